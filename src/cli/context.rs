@@ -8,8 +8,8 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use super::args::{Global, non_empty};
-use super::client::{ClusterClient, Credentials, Deadline, Endpoint, TlsFiles, Transport};
+use super::args::{GlobalFlags, non_empty};
+use super::client::{ClientTlsFiles, ClusterClient, Credentials, Deadline, Endpoint, Transport};
 use super::failure::{CommandFailure, exit};
 use super::output::Format;
 use super::terminal::shell_word;
@@ -25,7 +25,7 @@ const IMPORT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The global flags of a command, with methods that connect to the cluster as those flags specify.
 pub(crate) struct CommandContext {
-    pub(super) global: Global,
+    pub(super) global: GlobalFlags,
     /// Whether stdout is reserved for the result, so that the password prompt goes to the terminal.
     prompts_on_terminal: bool,
     /// The credentials for mirrors and child processes, or `None` for anonymous access. They are cached, so
@@ -35,7 +35,7 @@ pub(crate) struct CommandContext {
 }
 
 impl CommandContext {
-    pub(crate) fn new(global: Global) -> Self {
+    pub(crate) fn new(global: GlobalFlags) -> Self {
         let format = Format::from(global.output.as_str());
         Self { global, prompts_on_terminal: false, user: OnceLock::new(), format }
     }
@@ -51,7 +51,7 @@ impl CommandContext {
     pub(crate) fn cluster(&self) -> Result<ClusterClient, CommandFailure> {
         let cluster = self.build_cluster()?;
         if !self.global.no_sync {
-            self.synchronize(&cluster)?;
+            self.sync_endpoints(&cluster)?;
         }
         Ok(self.with_debug_output(cluster))
     }
@@ -80,7 +80,7 @@ impl CommandContext {
     /// Returns a builder for a mirror, configured with the endpoints, credentials and certificates from the
     /// flags.
     pub(crate) fn connector(&self) -> Result<Connector, CommandFailure> {
-        let Global { ca_file, cert_file, key_file, total_timeout, .. } = &self.global;
+        let GlobalFlags { ca_file, cert_file, key_file, total_timeout, .. } = &self.global;
         let urls = self.urls()?;
         let mut connector = Store::connector(&urls).name(process_name()).request_timeout(*total_timeout);
         if urls.iter().any(|url| url.starts_with("https:")) {
@@ -109,7 +109,7 @@ impl CommandContext {
             command.env("ETCDCTL_ENDPOINTS", self.urls()?.join(","));
         }
 
-        let Global { ca_file, cert_file, key_file, .. } = &self.global;
+        let GlobalFlags { ca_file, cert_file, key_file, .. } = &self.global;
         for (name, file) in [("CA", ca_file), ("CERT", cert_file), ("KEY", key_file)] {
             if let Some(file) = non_empty(file) {
                 command.env(format!("ETCDCTL_{name}_FILE"), std::path::absolute(file)?);
@@ -215,9 +215,12 @@ impl CommandContext {
     /// Creates the low-level HTTP client, with the certificates and timeouts from the flags, but without a
     /// user or password.
     pub(crate) fn transport(&self) -> Result<Transport, CommandFailure> {
-        let Global { ca_file, cert_file, key_file, timeout, total_timeout, .. } = &self.global;
-        let files =
-            TlsFiles { ca: non_empty(ca_file), certificate: non_empty(cert_file), key: non_empty(key_file) };
+        let GlobalFlags { ca_file, cert_file, key_file, timeout, total_timeout, .. } = &self.global;
+        let files = ClientTlsFiles {
+            ca: non_empty(ca_file),
+            certificate: non_empty(cert_file),
+            key: non_empty(key_file),
+        };
         Transport::new(&files, *timeout, *total_timeout).map_err(CommandFailure::plain)
     }
 
@@ -249,7 +252,7 @@ impl CommandContext {
 
     /// Returns the first non-empty value of `--endpoints` and its older aliases, `--endpoint` and `--peers`.
     pub(crate) fn named_endpoints(&self) -> Option<&str> {
-        let Global { endpoints, endpoint, peers, .. } = &self.global;
+        let GlobalFlags { endpoints, endpoint, peers, .. } = &self.global;
         let given = [endpoints, endpoint, peers].into_iter().flatten();
         given.map(String::as_str).find(|urls| !urls.is_empty())
     }
@@ -304,7 +307,7 @@ impl CommandContext {
         }
         match self.username() {
             Some(username) if on_terminal && !username.contains(':') => {
-                let password = ask_password_on_terminal("Password: ").map_err(CommandFailure::plain)?;
+                let password = prompt_password_on_terminal("Password: ").map_err(CommandFailure::plain)?;
                 Ok(Some(Credentials { user: username.to_owned(), password: Redacted(password) }))
             }
             Some(username) => {
@@ -317,11 +320,11 @@ impl CommandContext {
     }
 
     /// Adds the URLs of the members to the endpoints of `cluster`, and reports failures as etcdctl does.
-    fn synchronize(&self, cluster: &ClusterClient) -> Result<(), CommandFailure> {
+    fn sync_endpoints(&self, cluster: &ClusterClient) -> Result<(), CommandFailure> {
         if self.global.debug {
             eprintln!("start to sync cluster using endpoints({})", cluster.endpoints(","));
         }
-        match cluster.synchronize(self.deadline()) {
+        match cluster.sync_endpoints(self.deadline()) {
             Err(error) if error.is_cluster_down() => {
                 return Err(CommandFailure::client(&error, exit::BAD_CONNECTION));
             }
@@ -348,13 +351,13 @@ pub(crate) fn process_name() -> String {
 pub(crate) fn user_and_password(text: &str, prompt: &str) -> io::Result<(String, String)> {
     match text.split_once(':') {
         Some((user, password)) => Ok((user.to_owned(), password.to_owned())),
-        None => Ok((text.to_owned(), ask_password(prompt)?)),
+        None => Ok((text.to_owned(), prompt_password(prompt)?)),
     }
 }
 
 /// Prompts for a password on the terminal, without echo. If stdin is not a terminal, the next line of stdin
 /// is the password, and the prompt goes to stdout, as in etcdctl.
-pub(crate) fn ask_password(prompt: &str) -> io::Result<String> {
+pub(crate) fn prompt_password(prompt: &str) -> io::Result<String> {
     if io::stdin().is_terminal() {
         return rpassword::prompt_password(prompt);
     }
@@ -367,9 +370,9 @@ pub(crate) fn ask_password(prompt: &str) -> io::Result<String> {
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// Like [`ask_password`], but never writes to stdout. If stdin is exhausted, for example because `import` has
+/// Like [`prompt_password`], but never writes to stdout. If stdin is exhausted, for example because `import` has
 /// read its file from there, it prompts on the terminal.
-fn ask_password_on_terminal(prompt: &str) -> io::Result<String> {
+fn prompt_password_on_terminal(prompt: &str) -> io::Result<String> {
     let mut line = String::new();
     if io::stdin().is_terminal() || io::stdin().lock().read_line(&mut line)? == 0 {
         return rpassword::prompt_password(prompt).map_err(|error| {

@@ -125,9 +125,9 @@ fn run_command(
                 exit::UNKNOWN_COMMAND,
             ))
         }
-        ParsedArguments::Wrong { path, what } => {
+        ParsedArguments::InvalidFlag { path, what } => {
             print_notes(&notes);
-            Err(wrong_usage(&mut program, &path, &what).for_command(&path))
+            Err(usage_failure(&mut program, &path, &what).for_command(&path))
         }
         ParsedArguments::Run { path, words, switched_off } => {
             let mut program = variables::switch_off(program, &switched_off);
@@ -232,8 +232,8 @@ fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), CommandFailure
     let Some(command) = arguments.command else { return Ok(()) };
 
     // As PID 1 in a container, the process would ignore SIGINT and SIGTERM unless it installs a handler.
-    if signals::is_first_process() {
-        signals::handle(signals::Signal::end)?;
+    if signals::is_pid_1() {
+        signals::handle(signals::Signal::exit_process)?;
     }
 
     let context = CommandContext::new(arguments.global);
@@ -372,7 +372,7 @@ fn help_text(program: &mut clap::Command, path: &[String]) -> String {
 
 /// Reports an invalid flag as etcdctl does: the reason on stderr, the reason and the command's help on
 /// stdout.
-fn wrong_usage(program: &mut clap::Command, path: &[String], what: &str) -> CommandFailure {
+fn usage_failure(program: &mut clap::Command, path: &[String], what: &str) -> CommandFailure {
     let separator = if path.is_empty() { '.' } else { ':' };
     let help = help_text(program, path);
     // If stdout is closed, the reason still appears on stderr.
@@ -413,5 +413,5 @@ fn parse_failure(program: &mut clap::Command, path: &[String], error: &clap::Err
     let is_without_unit = argument.contains("DURATION") && value.bytes().all(|byte| byte.is_ascii_digit());
     let hint = if is_without_unit { format!("; write {value}s for seconds") } else { String::new() };
     let what = format!("invalid value {} for flag -{name}: {reason}{hint}", quote(value));
-    wrong_usage(program, if is_global { &[] } else { path }, &what)
+    usage_failure(program, if is_global { &[] } else { path }, &what)
 }

@@ -32,19 +32,19 @@ impl From<&str> for Format {
 
 /// Prints the response to a read or a write to `out`, which is stdout. On a terminal, control characters are
 /// escaped.
-pub(crate) fn show(out: &mut impl Write, answer: &KeysResponse, format: &Format) -> io::Result<()> {
+pub(crate) fn show(out: &mut impl Write, response: &KeysResponse, format: &Format) -> io::Result<()> {
     if !io::stdout().is_terminal() {
-        return write(out, answer, &answer.node.key, format);
+        return write(out, response, &response.node.key, format);
     }
     let mut text = Vec::new();
-    write(&mut text, answer, &terminal::name(&answer.node.key), format)?;
+    write(&mut text, response, &terminal::name(&response.node.key), format)?;
     out.write_all(terminal::lines(&String::from_utf8_lossy(&text)).as_bytes())
 }
 
-fn write(out: &mut impl Write, answer: &KeysResponse, key: &str, format: &Format) -> io::Result<()> {
-    let node = &answer.node;
-    let is_delete = answer.action == "delete";
-    let prev_value = answer.prev_node.as_ref().map(|node| node.value.as_str());
+fn write(out: &mut impl Write, response: &KeysResponse, key: &str, format: &Format) -> io::Result<()> {
+    let node = &response.node;
+    let is_delete = response.action == "delete";
+    let prev_value = response.prev_node.as_ref().map(|node| node.value.as_str());
     match format {
         Format::Simple if is_delete => writeln!(out, "PrevNode.Value: {}", prev_value.unwrap_or_default()),
         Format::Simple => writeln!(out, "{}", node.value),
@@ -56,10 +56,10 @@ fn write(out: &mut impl Write, answer: &KeysResponse, key: &str, format: &Format
                 writeln!(out, "PrevNode.Value: {prev_value}")?;
             }
             writeln!(out, "TTL: {}", node.ttl)?;
-            writeln!(out, "Index: {}", answer.index)?;
+            writeln!(out, "Index: {}", response.index)?;
             if is_delete { Ok(()) } else { writeln!(out, "\n{}", node.value) }
         }
-        Format::Json => writeln!(out, "{}", json(answer)),
+        Format::Json => writeln!(out, "{}", json(response)),
         Format::Unknown(name) => {
             eprintln!("Unsupported output format: {name}");
             Ok(())
@@ -110,13 +110,13 @@ struct GoFormatter;
 impl Formatter for GoFormatter {
     fn write_string_fragment<W: ?Sized + Write>(&mut self, out: &mut W, fragment: &str) -> io::Result<()> {
         let is_escaped = |character| matches!(character, '<' | '>' | '&' | '\u{2028}' | '\u{2029}');
-        for piece in fragment.split_inclusive(is_escaped) {
-            match piece.chars().next_back().filter(|&last| is_escaped(last)) {
+        for chunk in fragment.split_inclusive(is_escaped) {
+            match chunk.chars().next_back().filter(|&last| is_escaped(last)) {
                 Some(last) => {
-                    out.write_all(&piece.as_bytes()[..piece.len() - last.len_utf8()])?;
+                    out.write_all(&chunk.as_bytes()[..chunk.len() - last.len_utf8()])?;
                     write!(out, "\\u{:04x}", last as u32)?;
                 }
-                None => out.write_all(piece.as_bytes())?,
+                None => out.write_all(chunk.as_bytes())?,
             }
         }
         Ok(())

@@ -12,9 +12,9 @@ use crate::store::Store;
 
 /// The set of keys whose values are redacted in the output. The default mask redacts nothing.
 #[derive(Default)]
-pub(crate) struct Mask(Outline);
+pub(crate) struct SecretMask(Outline);
 
-impl Mask {
+impl SecretMask {
     /// Fetches the set of secret keys at or below `key` from the server. If stdout is not a terminal, or
     /// `--reveal` is set, returns a mask that redacts nothing.
     pub(crate) fn new(
@@ -30,7 +30,7 @@ impl Mask {
         Ok(Self(outline))
     }
 
-    /// Like [`Mask::new`], but finds the secret keys in a local `store` instead of querying a server.
+    /// Like [`SecretMask::new`], but finds the secret keys in a local `store` instead of querying a server.
     pub(crate) fn of_store(context: &CommandContext, store: &Store, key: &str) -> Self {
         if is_needed(context) { Self(Outline::read(&store.view(), key)) } else { Self::default() }
     }

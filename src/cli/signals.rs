@@ -34,8 +34,8 @@ impl Signal {
     }
 
     /// Terminates the process as the signal would without a handler.
-    pub(super) fn end(self) {
-        if !is_first_process() {
+    pub(super) fn exit_process(self) {
+        if !is_pid_1() {
             let _ = emulate_default_handler(self as i32);
         }
         // The exit code that shells report for a process that was killed by a signal.
@@ -44,7 +44,7 @@ impl Signal {
 }
 
 /// Returns whether this is the first process of a container.
-pub(super) fn is_first_process() -> bool {
+pub(super) fn is_pid_1() -> bool {
     process::id() == 1
 }
 
@@ -84,7 +84,7 @@ fn start() -> io::Result<()> {
 pub(super) fn exit_on_interrupt() -> Result<(), CommandFailure> {
     handle(|signal| match signal {
         Signal::Interrupt => process::exit(0),
-        Signal::Terminate => signal.end(),
+        Signal::Terminate => signal.exit_process(),
     })
 }
 
@@ -96,7 +96,7 @@ pub(super) fn leave_interrupt_to_editor() -> Result<(), CommandFailure> {
             // A handler runs only once, so install it again for the next signal. This cannot fail, because
             // the signal thread is already running.
             Signal::Interrupt => drop(handle(ignore_interrupt)),
-            Signal::Terminate => signal.end(),
+            Signal::Terminate => signal.exit_process(),
         }
     }
     handle(ignore_interrupt)
@@ -106,6 +106,6 @@ pub(super) fn leave_interrupt_to_editor() -> Result<(), CommandFailure> {
 pub(super) fn print_before_exit(text: String) -> Result<(), CommandFailure> {
     handle(move |signal| {
         eprintln!("{text}");
-        signal.end();
+        signal.exit_process();
     })
 }

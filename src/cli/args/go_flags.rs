@@ -48,7 +48,7 @@ pub(crate) enum ParsedArguments {
         name: String,
     },
     /// A flag is invalid.
-    Wrong {
+    InvalidFlag {
         /// The names that select the subcommand whose flag is invalid.
         path: Vec<String>,
         /// The error message, worded as etcdctl would print it.
@@ -124,7 +124,7 @@ impl<'a> CommandLineReader<'a> {
             if let Some(missing) = left.next_if(|arg| arg.is_required_set())
                 && left.any(Arg::is_trailing_var_arg_set)
             {
-                return Err(self.wrong(format!("{missing} is missing before --")));
+                return Err(self.invalid_flag(format!("{missing} is missing before --")));
             }
             self.only_arguments = true;
         } else if let Some(flag) = parse_flag(&word) {
@@ -138,7 +138,9 @@ impl<'a> CommandLineReader<'a> {
                 }
                 // Pass an unknown flag of `serve` on to clap, whose error suggests a similar flag.
                 None if !self.is_client() => self.flags.push(word),
-                None => return Err(self.wrong(format!("flag provided but not defined: -{}", flag.name))),
+                None => {
+                    return Err(self.invalid_flag(format!("flag provided but not defined: -{}", flag.name)));
+                }
             }
         } else if self.command.has_subcommands() {
             self.read_subcommand(&word)?;
@@ -233,7 +235,9 @@ impl<'a> CommandLineReader<'a> {
                     Some(value) => value.to_owned(),
                     None => match rest.next() {
                         Some(value) => value,
-                        None => return Err(self.wrong(format!("flag needs an argument: -{}", flag.name))),
+                        None => {
+                            return Err(self.invalid_flag(format!("flag needs an argument: -{}", flag.name)));
+                        }
                     },
                 };
                 self.check_repetition(&name, &value)?;
@@ -268,7 +272,7 @@ impl<'a> CommandLineReader<'a> {
         let start = format!("{name}=");
         let earlier = self.flags.iter().find_map(|word| word.as_bytes().strip_prefix(start.as_bytes()));
         if earlier.is_some_and(|earlier| earlier != value.as_bytes()) {
-            return Err(self.wrong(format!("{name} takes one value; run the command once for each")));
+            return Err(self.invalid_flag(format!("{name} takes one value; run the command once for each")));
         }
         Ok(())
     }
@@ -278,12 +282,12 @@ impl<'a> CommandLineReader<'a> {
         let Some(value) = flag.value else { return Ok(true) };
         let value = value.to_string_lossy();
         values::switch(&value).map_err(|_| {
-            self.wrong(format!("invalid boolean value \"{value}\" for -{}: parse error", flag.name))
+            self.invalid_flag(format!("invalid boolean value \"{value}\" for -{}: parse error", flag.name))
         })
     }
 
-    fn wrong(&self, what: String) -> ParsedArguments {
-        ParsedArguments::Wrong { path: self.path.clone(), what }
+    fn invalid_flag(&self, what: String) -> ParsedArguments {
+        ParsedArguments::InvalidFlag { path: self.path.clone(), what }
     }
 
     /// Assembles the command line for clap. If the words did not select a command that can run, selects the
@@ -372,11 +376,11 @@ mod tests {
         assert_eq!(run("set /a -5"), "spinney set -- /a -5");
         assert_eq!(run("set /a --bogus"), "spinney set -- /a --bogus");
         assert_eq!(run("set -- -a -r"), "spinney set -- -a -r");
-        let wrong = ParsedArguments::Wrong {
+        let invalid = ParsedArguments::InvalidFlag {
             path: vec!["set".into()],
             what: "flag provided but not defined: -bogus".into(),
         };
-        assert_eq!(of("set --bogus /a"), wrong);
+        assert_eq!(of("set --bogus /a"), invalid);
     }
 
     #[test]
@@ -388,7 +392,7 @@ mod tests {
     #[test]
     fn invalid_values_are_reported_as_by_etcdctl() {
         let what = |line: &str| match of(line) {
-            ParsedArguments::Wrong { what, .. } => what,
+            ParsedArguments::InvalidFlag { what, .. } => what,
             other => panic!("{other:?}"),
         };
         assert_eq!(what("get -q=maybe /a"), "invalid boolean value \"maybe\" for -q: parse error");
@@ -402,9 +406,11 @@ mod tests {
         assert_eq!(of("help set"), ParsedArguments::Help(vec!["set".into()]));
         assert_eq!(of("set -h"), ParsedArguments::Help(vec!["set".into()]));
         assert_eq!(of("help set -h"), ParsedArguments::Help(vec!["set".into()]));
-        let wrong =
-            ParsedArguments::Wrong { path: vec!["set".into()], what: "flag needs an argument: -ttl".into() };
-        assert_eq!(of("help set --ttl"), wrong);
+        let invalid = ParsedArguments::InvalidFlag {
+            path: vec!["set".into()],
+            what: "flag needs an argument: -ttl".into(),
+        };
+        assert_eq!(of("help set --ttl"), invalid);
         assert_eq!(of("member"), ParsedArguments::Help(vec!["member".into()]));
         let unknown = |path| ParsedArguments::Unknown { path, name: "nope".into() };
         assert_eq!(of("help nope"), unknown(vec![]));

@@ -35,7 +35,7 @@ pub(crate) use values::switch;
 const HELP_COLUMNS_MAX: usize = 110;
 
 /// Returns true if the command with this name connects to a server, and therefore uses the flags in
-/// [`Global`].
+/// [`GlobalFlags`].
 pub(crate) fn is_client(command: &str) -> bool {
     !matches!(command, "serve" | "backup" | "recover" | "completions")
 }
@@ -57,7 +57,7 @@ pub(crate) fn is_client(command: &str) -> bool {
 )]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    pub(crate) global: Global,
+    pub(crate) global: GlobalFlags,
     #[command(subcommand)]
     pub(crate) command: Option<Command>,
 }
@@ -65,7 +65,7 @@ pub(crate) struct Arguments {
 /// Flags of every command that connects to a server.
 #[derive(Args)]
 #[command(next_help_heading = "Connection")]
-pub(crate) struct Global {
+pub(crate) struct GlobalFlags {
     /// URLs of servers, or unix:PATH, separated by commas and tried in turn [default:
     /// http://127.0.0.1:2379,http://127.0.0.1:4001]
     #[arg(long, value_name = "URLS", env = "ETCDCTL_ENDPOINTS")]

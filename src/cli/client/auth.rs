@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::cluster::ClusterClient;
 use super::error::ClientError;
 use super::members::null_as_empty;
-use super::request::{Deadline, Reply, Request};
+use super::request::{Deadline, Request, Response};
 use crate::base::model::redact::REDACTED;
 
 /// The body of a request that creates or modifies a user.
@@ -115,8 +115,8 @@ struct Message {
 impl ClusterClient {
     pub(crate) fn enable_auth(&self, enable: bool, deadline: Deadline) -> Result<(), ClientError> {
         let method = if enable { "PUT" } else { "DELETE" };
-        let reply = self.send(&Request::new(method, "/v2/auth/enable"), deadline)?;
-        check_status(&reply, &[200, 201])
+        let response = self.send(&Request::new(method, "/v2/auth/enable"), deadline)?;
+        check_status(&response, &[200, 201])
     }
 
     /// Whether guests may write all keys once authentication is enabled. False if the server does not report
@@ -124,8 +124,8 @@ impl ClusterClient {
     pub(crate) fn would_stay_open(&self, deadline: Deadline) -> bool {
         match self.send(&Request::new("GET", "/v2/auth/roles/guest"), deadline) {
             // Enabling authentication creates a missing role `guest` with all permissions.
-            Ok(Reply { status: 404, .. }) => true,
-            Ok(Reply { status: 200, body, .. }) => parse::<Role>(&body).is_ok_and(|guest| {
+            Ok(Response { status: 404, .. }) => true,
+            Ok(Response { status: 200, body, .. }) => parse::<Role>(&body).is_ok_and(|guest| {
                 guest.permissions.kv.write.iter().flatten().any(|pattern| pattern == "/*")
             }),
             _ => false,
@@ -133,17 +133,17 @@ impl ClusterClient {
     }
 
     pub(crate) fn users(&self, deadline: Deadline) -> Result<Vec<String>, ClientError> {
-        let reply = self.send(&Request::new("GET", "/v2/auth/users"), deadline)?;
-        check_status(&reply, &[200])?;
-        Ok(parse::<Users>(&reply.body)?.users.into_iter().map(|user| user.user).collect())
+        let response = self.send(&Request::new("GET", "/v2/auth/users"), deadline)?;
+        check_status(&response, &[200])?;
+        Ok(parse::<Users>(&response.body)?.users.into_iter().map(|user| user.user).collect())
     }
 
     /// Fetches a user. Returns the user's name, and the names of its roles separated by spaces, as etcdctl
     /// prints them.
     pub(crate) fn user(&self, name: &str, deadline: Deadline) -> Result<(String, String), ClientError> {
-        let reply = self.send(&Request::new("GET", format!("/v2/auth/users/{name}")), deadline)?;
-        check_status(&reply, &[200])?;
-        let user: User = parse(&reply.body)?;
+        let response = self.send(&Request::new("GET", format!("/v2/auth/users/{name}")), deadline)?;
+        check_status(&response, &[200])?;
+        let user: User = parse(&response.body)?;
 
         // Imitate a quirk of etcdctl, which parses the list twice, as names and as objects. As a result, its
         // output begins with one extra space for each role that was sent as an object.
@@ -167,8 +167,8 @@ impl ClusterClient {
     }
 
     pub(crate) fn remove_user(&self, user: &str, deadline: Deadline) -> Result<(), ClientError> {
-        let reply = self.send(&Request::new("DELETE", format!("/v2/auth/users/{user}")), deadline)?;
-        check_status(&reply, &[200, 201])
+        let response = self.send(&Request::new("DELETE", format!("/v2/auth/users/{user}")), deadline)?;
+        check_status(&response, &[200, 201])
     }
 
     pub(crate) fn change_password(
@@ -198,26 +198,26 @@ impl ClusterClient {
         check_status(&self.change_user(&change, deadline)?, &[200])
     }
 
-    fn change_user(&self, change: &UserChange<'_>, deadline: Deadline) -> Result<Reply, ClientError> {
+    fn change_user(&self, change: &UserChange<'_>, deadline: Deadline) -> Result<Response, ClientError> {
         let password = if change.password.is_empty() { "" } else { REDACTED };
-        let shown = json(&UserChange { password, ..*change });
+        let redacted = json(&UserChange { password, ..*change });
         let request = Request::new("PUT", format!("/v2/auth/users/{}", change.user));
-        let request = request.json(json(change)).shown_as(shown);
+        let request = request.json(json(change)).redacted_as(redacted);
         self.send(&request, deadline)
     }
 
     pub(crate) fn roles(&self, deadline: Deadline) -> Result<Vec<String>, ClientError> {
-        let reply = self.send(&Request::new("GET", "/v2/auth/roles"), deadline)?;
-        match reply.status {
-            200 => Ok(parse::<Roles>(&reply.body)?.roles.into_iter().map(|role| role.role).collect()),
+        let response = self.send(&Request::new("GET", "/v2/auth/roles"), deadline)?;
+        match response.status {
+            200 => Ok(parse::<Roles>(&response.body)?.roles.into_iter().map(|role| role.role).collect()),
             status => Err(ClientError::UnexpectedStatus(status)),
         }
     }
 
     pub(crate) fn role(&self, name: &str, deadline: Deadline) -> Result<Role, ClientError> {
-        let reply = self.send(&Request::new("GET", format!("/v2/auth/roles/{name}")), deadline)?;
-        check_status(&reply, &[200])?;
-        parse(&reply.body)
+        let response = self.send(&Request::new("GET", format!("/v2/auth/roles/{name}")), deadline)?;
+        check_status(&response, &[200])?;
+        parse(&response.body)
     }
 
     pub(crate) fn add_role(&self, role: &str, deadline: Deadline) -> Result<(), ClientError> {
@@ -226,8 +226,8 @@ impl ClusterClient {
     }
 
     pub(crate) fn remove_role(&self, role: &str, deadline: Deadline) -> Result<(), ClientError> {
-        let reply = self.send(&Request::new("DELETE", format!("/v2/auth/roles/{role}")), deadline)?;
-        check_status(&reply, &[200, 201])
+        let response = self.send(&Request::new("DELETE", format!("/v2/auth/roles/{role}")), deadline)?;
+        check_status(&response, &[200, 201])
     }
 
     /// Grants `role` access to the keys that match `path` if `grant` is true, and revokes it otherwise.
@@ -248,12 +248,12 @@ impl ClusterClient {
             change.revoke = permissions;
         }
 
-        let reply = self.change_role(&change, deadline)?;
-        check_status(&reply, &[200])?;
-        parse(&reply.body)
+        let response = self.change_role(&change, deadline)?;
+        check_status(&response, &[200])?;
+        parse(&response.body)
     }
 
-    fn change_role(&self, change: &RoleChange<'_>, deadline: Deadline) -> Result<Reply, ClientError> {
+    fn change_role(&self, change: &RoleChange<'_>, deadline: Deadline) -> Result<Response, ClientError> {
         let request = Request::new("PUT", format!("/v2/auth/roles/{}", change.role)).json(json(change));
         self.send(&request, deadline)
     }
@@ -265,11 +265,11 @@ fn json(change: &impl Serialize) -> String {
 
 /// Checks that the response's status is one of `expected`. Otherwise, returns the error message from its
 /// body.
-fn check_status(reply: &Reply, expected: &[u16]) -> Result<(), ClientError> {
-    if expected.contains(&reply.status) {
+fn check_status(response: &Response, expected: &[u16]) -> Result<(), ClientError> {
+    if expected.contains(&response.status) {
         return Ok(());
     }
-    Err(match parse::<Message>(&reply.body) {
+    Err(match parse::<Message>(&response.body) {
         Ok(Message { message }) => ClientError::Message(message),
         Err(error) => error,
     })

@@ -11,8 +11,8 @@ use hyper::header::HeaderValue;
 
 use super::endpoint::Endpoint;
 use super::error::{ClientError, Refusal};
-use super::request::{Deadline, Reply, Request};
-use super::settings::Writes;
+use super::request::{Deadline, Request, Response};
+use super::settings::WriteSummary;
 use super::transport::Transport;
 
 /// A client of a cluster. It knows the URLs of the servers (the endpoints), and tries them in turn.
@@ -31,7 +31,7 @@ pub(crate) struct ClusterClient {
     pub(crate) note: Option<String>,
     /// A summary of the successful writes since the last [`ClusterClient::take_writes`]. The command uses the
     /// summary to check whether applications have accepted their changed settings.
-    writes: RefCell<Writes>,
+    writes: RefCell<WriteSummary>,
 }
 
 impl ClusterClient {
@@ -49,7 +49,7 @@ impl ClusterClient {
     }
 
     /// Returns the summary of the writes that have succeeded since the last call.
-    pub(crate) fn take_writes(&self) -> Writes {
+    pub(crate) fn take_writes(&self) -> WriteSummary {
         self.writes.take()
     }
 
@@ -65,7 +65,7 @@ impl ClusterClient {
 
     /// Fetches the list of members, and appends their client URLs to the endpoints. If the user has given a
     /// Unix socket, nothing is appended, so that the command stays off the network.
-    pub(crate) fn synchronize(&self, deadline: Deadline) -> Result<(), ClientError> {
+    pub(crate) fn sync_endpoints(&self, deadline: Deadline) -> Result<(), ClientError> {
         let members = self.members(deadline)?;
         let mut endpoints = self.endpoints.borrow_mut();
         if endpoints.iter().any(|endpoint| endpoint.socket().is_some()) {
@@ -90,9 +90,9 @@ impl ClusterClient {
     /// Sends the request to one endpoint after the other, until one responds with a status below 500. A
     /// request that is marked `at_most_once` fails over only if it was certainly not executed, and fails with
     /// a single error.
-    pub(crate) fn send(&self, request: &Request, deadline: Deadline) -> Result<Reply, ClientError> {
+    pub(crate) fn send(&self, request: &Request, deadline: Deadline) -> Result<Response, ClientError> {
         let endpoints = self.endpoints.borrow();
-        if request.once && self.pinned.get().is_none() && endpoints.len() > 1 {
+        if request.at_most_once && self.pinned.get().is_none() && endpoints.len() > 1 {
             // A hung server would use up the only attempt, so first find a responsive server with a read. If
             // no server responds, the request itself reports the failure.
             let _ = self.members(deadline);
@@ -100,11 +100,11 @@ impl ClusterClient {
 
         let mut errors = Vec::new();
         let mut may_use_advertised = true;
-        for number in self.failover_order() {
-            if number >= self.given_count && !may_use_advertised {
+        for position in self.failover_order() {
+            if position >= self.given_count && !may_use_advertised {
                 continue;
             }
-            match self.check_cluster(number, request, deadline) {
+            match self.check_cluster(position, request, deadline) {
                 Ok(()) => {}
                 Err(ClientError::Deadline) => return Err(ClientError::Deadline),
                 Err(error) => {
@@ -113,23 +113,23 @@ impl ClusterClient {
                 }
             }
 
-            let endpoint = &endpoints[number];
+            let endpoint = &endpoints[position];
             let error = match self.transport.send(endpoint, request, deadline) {
-                Ok(reply) if reply.status >= 500 => ClientError::server(endpoint, &reply),
-                Ok(reply) => {
-                    self.pinned.set(Some(number));
-                    if reply.cluster_id.is_some() {
-                        self.cluster_id.replace(reply.cluster_id.clone());
+                Ok(response) if response.status >= 500 => ClientError::server(endpoint, &response),
+                Ok(response) => {
+                    self.pinned.set(Some(position));
+                    if response.cluster_id.is_some() {
+                        self.cluster_id.replace(response.cluster_id.clone());
                     }
-                    if request.is_edit && matches!(reply.status, 200 | 201) {
-                        self.writes.borrow_mut().record(reply.hint);
+                    if request.is_edit && matches!(response.status, 200 | 201) {
+                        self.writes.borrow_mut().record(response.hint);
                     }
-                    return Ok(reply);
+                    return Ok(response);
                 }
                 Err(ClientError::Deadline) => return Err(ClientError::Deadline),
                 Err(error) => error,
             };
-            if request.once && !error.is_unexecuted() {
+            if request.at_most_once && !error.is_unexecuted() {
                 return Err(error);
             }
             // A read-only proxy refuses a write with this status, and the write must not bypass the proxy.
@@ -142,7 +142,7 @@ impl ClusterClient {
         if errors.is_empty() {
             return Err(ClientError::NoEndpoints);
         }
-        Err(if request.once { errors.swap_remove(0) } else { ClientError::Cluster(errors) })
+        Err(if request.at_most_once { errors.swap_remove(0) } else { ClientError::Cluster(errors) })
     }
 
     /// Downloads the response body of `request` into `file`.
@@ -157,9 +157,9 @@ impl ClusterClient {
     ) -> Result<(), Vec<(String, ClientError)>> {
         let endpoints = self.endpoints.borrow();
         let mut errors = Vec::new();
-        for number in self.failover_order() {
-            let endpoint = &endpoints[number];
-            if let Err(error) = self.check_cluster(number, request, Deadline::NEVER) {
+        for position in self.failover_order() {
+            let endpoint = &endpoints[position];
+            if let Err(error) = self.check_cluster(position, request, Deadline::NEVER) {
                 errors.push((endpoint.to_string(), error));
                 continue;
             }
@@ -169,12 +169,12 @@ impl ClusterClient {
             let result = emptied.and_then(|()| self.transport.download(endpoint, request, file));
 
             let is_permanent = match &result {
-                Ok(reply) => reply.status < 500,
+                Ok(response) => response.status < 500,
                 Err(error) => matches!(error, ClientError::FileWrite(_)),
             };
             let error = match result {
-                Ok(Reply { status: 200, .. }) => return Ok(()),
-                Ok(reply) => refusal(&reply),
+                Ok(Response { status: 200, .. }) => return Ok(()),
+                Ok(response) => refusal(&response),
                 Err(error) => error,
             };
             errors.push((endpoint.to_string(), error));
@@ -191,12 +191,17 @@ impl ClusterClient {
         (first..self.endpoints.borrow().len()).chain(0..first)
     }
 
-    /// Checks that the endpoint at position `number` belongs to the cluster that has responded so far. This
+    /// Checks that the endpoint at position `position` belongs to the cluster that has responded so far. This
     /// takes a separate request, because the response to a write would reveal a foreign cluster only after
     /// the write.
-    fn check_cluster(&self, number: usize, request: &Request, deadline: Deadline) -> Result<(), ClientError> {
+    fn check_cluster(
+        &self,
+        position: usize,
+        request: &Request,
+        deadline: Deadline,
+    ) -> Result<(), ClientError> {
         let expected = self.cluster_id.borrow();
-        if expected.is_none() || self.pinned.get() == Some(number) {
+        if expected.is_none() || self.pinned.get() == Some(position) {
             return Ok(());
         }
         // A watch compares lineages if it can, so that it follows a restore, which changes the cluster id.
@@ -204,15 +209,15 @@ impl ClusterClient {
             return Ok(());
         }
 
-        let endpoint = &self.endpoints.borrow()[number];
-        let reply = self.transport.send(endpoint, &Request::new("GET", "/v2/members"), deadline)?;
-        if reply.cluster_id == *expected {
+        let endpoint = &self.endpoints.borrow()[position];
+        let response = self.transport.send(endpoint, &Request::new("GET", "/v2/members"), deadline)?;
+        if response.cluster_id == *expected {
             return Ok(());
         }
-        if reply.status >= 500 {
-            return Err(ClientError::server(endpoint, &reply));
+        if response.status >= 500 {
+            return Err(ClientError::server(endpoint, &response));
         }
-        let flag = if number < self.given_count { "--endpoints" } else { "--advertise-client-urls" };
+        let flag = if position < self.given_count { "--endpoints" } else { "--advertise-client-urls" };
         Err(ClientError::Message(format!(
             "skipped {endpoint}, which belongs to another cluster; check {flag}"
         )))
@@ -220,11 +225,11 @@ impl ClusterClient {
 }
 
 /// Converts an error response from one of Spinney's own routes (`/spinney/v1/…`) to a [`ClientError`].
-pub(super) fn refusal(reply: &Reply) -> ClientError {
-    match serde_json::from_slice::<Refusal>(&reply.body) {
+pub(super) fn refusal(response: &Response) -> ClientError {
+    match serde_json::from_slice::<Refusal>(&response.body) {
         Ok(refusal) if refusal.code > 0 => ClientError::Refused(refusal),
         // An error response from a proxy contains a message, but no error code.
         Ok(refusal) if !refusal.message.is_empty() => ClientError::Message(refusal.message),
-        _ => ClientError::UnexpectedStatus(reply.status),
+        _ => ClientError::UnexpectedStatus(response.status),
     }
 }

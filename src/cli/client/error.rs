@@ -8,7 +8,7 @@ use std::net::ToSocketAddrs as _;
 use serde::Deserialize;
 
 use super::endpoint::Endpoint;
-use super::request::Reply;
+use super::request::Response;
 use super::tls;
 
 /// The reason why a request to the cluster failed.
@@ -40,7 +40,7 @@ pub(crate) enum ClientError {
         status: u16,
         /// The reason that the response body gives, if any.
         why: Option<String>,
-        /// See [`Reply::is_left_behind`].
+        /// See [`Response::is_left_behind`].
         is_left_behind: bool,
     },
     /// Writing a downloaded response to the local file failed.
@@ -90,19 +90,19 @@ pub(crate) struct Refusal {
 impl ClientError {
     /// Creates the error for a response with status 500 or above. If the body gives a reason, the message
     /// includes it. This differs from etcdctl, which reports `has no leader` whatever the reason is.
-    pub(super) fn server(endpoint: &Endpoint, reply: &Reply) -> Self {
+    pub(super) fn server(endpoint: &Endpoint, response: &Response) -> Self {
         #[derive(Deserialize)]
         struct ServerErrorBody {
             cause: Option<String>,
             message: Option<String>,
         }
-        let answer = serde_json::from_slice::<ServerErrorBody>(&reply.body).ok();
-        let why = answer.and_then(|ServerErrorBody { cause, message }| cause.or(message));
+        let body = serde_json::from_slice::<ServerErrorBody>(&response.body).ok();
+        let why = body.and_then(|ServerErrorBody { cause, message }| cause.or(message));
         Self::Server {
             endpoint: endpoint.to_string(),
-            status: reply.status,
+            status: response.status,
             why: why.filter(|why| !why.is_empty()),
-            is_left_behind: reply.is_left_behind,
+            is_left_behind: response.is_left_behind,
         }
     }
 

@@ -4,12 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::{self, ClusterClient};
 use super::error::ClientError;
-use super::keys::{KeysResponse, ResponseNode, answer, path_in};
-use super::request::{Deadline, Reply, Request};
+use super::keys::{KeysResponse, ResponseNode, parse_keys_response, path_in};
+use super::request::{Deadline, Request, Response};
 
 /// The past changes of a key, as far back as the server has kept them.
 #[derive(Debug, Deserialize, Serialize)]
-pub(crate) struct History {
+pub(crate) struct HistoryResponse {
     /// The store's index just before the oldest change that the server has kept.
     pub(crate) oldest: u64,
     #[serde(default)]
@@ -46,7 +46,7 @@ pub(crate) struct RecordedChange {
 
 /// Result of a revert.
 #[derive(Debug, Deserialize, Serialize)]
-pub(crate) struct Reverted {
+pub(crate) struct RevertResponse {
     /// The index of the last change that the revert made, or the store's current index if it changed nothing.
     pub(crate) index: u64,
     pub(crate) changes: Vec<RecordedChange>,
@@ -63,11 +63,11 @@ impl ClusterClient {
         recursive: bool,
         edits: bool,
         deadline: Deadline,
-    ) -> Result<History, ClientError> {
+    ) -> Result<HistoryResponse, ClientError> {
         let request = Request::new("GET", path_in("/spinney/v1/history", key));
         let query = format!("recursive={recursive}&edits={edits}&hidden={edits}&limit={}", u32::MAX);
-        let reply = self.send(&request.query(query), deadline)?;
-        parse(&reply)
+        let response = self.send(&request.query(query), deadline)?;
+        parse(&response)
     }
 
     /// Returns the node that was at `key` after the change `index`.
@@ -81,34 +81,39 @@ impl ClusterClient {
     ) -> Result<KeysResponse, ClientError> {
         let request = Request::new("GET", path_in("/spinney/v1/history", key));
         let query = format!("index={index}&recursive={recursive}&hidden={hidden}");
-        let reply = self.send(&request.query(query), deadline)?;
-        if reply.status == 200 { answer(reply) } else { Err(refusal(&reply)) }
+        let response = self.send(&request.query(query), deadline)?;
+        if response.status == 200 { parse_keys_response(response) } else { Err(refusal(&response)) }
     }
 
     /// Restores the node at `key` as it was after the change `index`.
-    pub(crate) fn revert(&self, key: &[u8], index: u64, deadline: Deadline) -> Result<Reverted, ClientError> {
+    pub(crate) fn revert(
+        &self,
+        key: &[u8],
+        index: u64,
+        deadline: Deadline,
+    ) -> Result<RevertResponse, ClientError> {
         let mut query = vec![format!("index={index}")];
         query.extend(self.note_parameter());
         let request = Request::new("POST", path_in("/spinney/v1/revert", key)).query(query.join("&"));
         // Never retry a revert, because the retry could undo a change that was made after the first attempt.
         // Restoring a large directory can take longer than `--timeout`, so only `deadline` applies.
-        parse(&self.send(&request.once(true).wait().edit(), deadline)?)
+        parse(&self.send(&request.at_most_once(true).without_header_timeout().edit(), deadline)?)
     }
 }
 
 /// Parses a JSON response from one of Spinney's own routes (`/spinney/v1/…`). Any status other than 200
 /// becomes an error.
-pub(super) fn parse<T: for<'a> Deserialize<'a>>(reply: &Reply) -> Result<T, ClientError> {
-    if reply.status != 200 {
-        return Err(refusal(reply));
+pub(super) fn parse<T: for<'a> Deserialize<'a>>(response: &Response) -> Result<T, ClientError> {
+    if response.status != 200 {
+        return Err(refusal(response));
     }
-    serde_json::from_slice(&reply.body).map_err(|_| ClientError::InvalidJson)
+    serde_json::from_slice(&response.body).map_err(|_| ClientError::InvalidJson)
 }
 
 /// Converts an error response like [`cluster::refusal`]. In addition, a plain-text 404 or 405 is reported as
 /// an unsupported command, because it means that the server does not know the route.
-fn refusal(reply: &Reply) -> ClientError {
-    match cluster::refusal(reply) {
+fn refusal(response: &Response) -> ClientError {
+    match cluster::refusal(response) {
         ClientError::UnexpectedStatus(404 | 405) => {
             let text =
                 "this server does not support the command: it is etcd or an earlier version of Spinney";

@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 
 use super::cluster::ClusterClient;
 use super::error::{ClientError, Refusal};
-use super::request::{Deadline, Reply, Request};
+use super::request::{Deadline, Request, Response};
 use crate::base::model::key::KEY_PARTS_MAX;
 use crate::compat::url::{encode_form, escape_query};
 
@@ -49,11 +49,11 @@ pub(crate) struct ResponseNode {
     pub(crate) leased: bool,
     /// True if the stored key is not valid UTF-8. `key` then contains U+FFFD in place of each invalid byte.
     #[serde(skip)]
-    pub(crate) is_key_damaged: bool,
+    pub(crate) is_key_lossy: bool,
     /// True if the stored value is not valid UTF-8. `value` then contains U+FFFD in place of each invalid
     /// byte.
     #[serde(skip)]
-    pub(crate) is_value_damaged: bool,
+    pub(crate) is_value_lossy: bool,
 }
 
 /// A node whose key, value and children are still raw JSON. The raw text is needed to detect bytes that were
@@ -99,8 +99,8 @@ impl ResponseNode {
         }
 
         let raw: RawNode<'_> = serde_json::from_str(json)?;
-        let (key, is_key_damaged) = parse_string(raw.key)?;
-        let (value, is_value_damaged) = parse_string(raw.value)?;
+        let (key, is_key_lossy) = parse_string(raw.key)?;
+        let (value, is_value_lossy) = parse_string(raw.value)?;
         let mut nodes = Vec::new();
         for child in raw.nodes.unwrap_or_default() {
             nodes.push(Self::parse_at(child.get(), level + 1)?);
@@ -117,8 +117,8 @@ impl ResponseNode {
             expiration,
             ttl,
             leased,
-            is_key_damaged,
-            is_value_damaged,
+            is_key_lossy,
+            is_value_lossy,
         })
     }
 }
@@ -139,8 +139,8 @@ fn parse_string(json: Option<&RawValue>) -> serde_json::Result<(String, bool)> {
     // If an odd number of backslashes precedes a match, the match's own backslash is escaped, and `ufffd` is
     // ordinary text.
     let is_escape = |at| json[..at].bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 0;
-    let is_damaged = json.match_indices(INVALID_BYTE).any(|(at, _)| is_escape(at));
-    Ok((serde_json::from_str(json)?, is_damaged))
+    let is_lossy = json.match_indices(INVALID_BYTE).any(|(at, _)| is_escape(at));
+    Ok((serde_json::from_str(json)?, is_lossy))
 }
 
 #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde's form")]
@@ -159,7 +159,7 @@ fn null_if_empty<S: Serializer>(nodes: &[ResponseNode], serializer: S) -> Result
 
 /// Condition of a write: whether the key has to exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Exist {
+pub(crate) enum PrevExist {
     /// The write succeeds whether or not the key exists.
     #[default]
     Any,
@@ -171,13 +171,13 @@ pub(crate) enum Exist {
 
 /// Parameters of a write.
 #[derive(Debug, Default)]
-pub(crate) struct Put<'a> {
+pub(crate) struct PutRequest<'a> {
     pub(crate) key: &'a [u8],
     /// The value to write, or `None` to write a directory.
     pub(crate) value: Option<&'a [u8]>,
     /// TTL in seconds. Zero and negative values mean no TTL.
     pub(crate) ttl: i64,
-    pub(crate) exist: Exist,
+    pub(crate) exist: PrevExist,
     /// Write only if the key currently holds this value. An empty value disables the check.
     pub(crate) prev_value: &'a [u8],
     /// Write only if the key was last modified at this index. Zero disables the check.
@@ -191,7 +191,7 @@ pub(crate) struct Put<'a> {
 
 /// Parameters of a read.
 #[derive(Debug, Default)]
-pub(crate) struct Get<'a> {
+pub(crate) struct GetRequest<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) recursive: bool,
     pub(crate) sorted: bool,
@@ -203,7 +203,7 @@ pub(crate) struct Get<'a> {
 
 /// Parameters of a removal.
 #[derive(Debug, Default)]
-pub(crate) struct Remove<'a> {
+pub(crate) struct RemoveRequest<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) dir: bool,
     pub(crate) recursive: bool,
@@ -214,17 +214,17 @@ pub(crate) struct Remove<'a> {
 }
 
 impl ClusterClient {
-    pub(crate) fn get(&self, get: &Get<'_>, deadline: Deadline) -> Result<KeysResponse, ClientError> {
-        let Get { key, recursive, sorted, quorum, hidden, at } = *get;
+    pub(crate) fn get(&self, get: &GetRequest<'_>, deadline: Deadline) -> Result<KeysResponse, ClientError> {
+        let GetRequest { key, recursive, sorted, quorum, hidden, at } = *get;
         if let Some(index) = at {
             return self.get_at(key, recursive, hidden, index, deadline);
         }
         let hidden = if hidden { "&hidden=true" } else { "" };
         let query = format!("quorum={quorum}&recursive={recursive}&sorted={sorted}{hidden}");
-        self.ask(&Request::new("GET", path(key)).query(query), deadline)
+        self.send_keys_request(&Request::new("GET", path(key)).query(query), deadline)
     }
 
-    pub(crate) fn put(&self, put: &Put<'_>, deadline: Deadline) -> Result<KeysResponse, ClientError> {
+    pub(crate) fn put(&self, put: &PutRequest<'_>, deadline: Deadline) -> Result<KeysResponse, ClientError> {
         let mut fields = Vec::new();
         if let Some(value) = put.value {
             fields.push(("value", value));
@@ -240,29 +240,29 @@ impl ClusterClient {
         if put.in_order {
             let request = Request::new("POST", path(put.key)).form(encode_form(&fields));
             // The write is not idempotent: a retry could add the value twice.
-            return self.ask(&request.once(true).edit(), deadline);
+            return self.send_keys_request(&request.at_most_once(true).edit(), deadline);
         }
 
         let mut query = conditions(put.prev_value, put.prev_index);
         // If the first attempt succeeds, these conditions no longer hold, so a retry would report a failure.
-        let fails_if_repeated = !query.is_empty() || put.exist == Exist::No;
+        let fails_if_retried = !query.is_empty() || put.exist == PrevExist::No;
         match put.exist {
-            Exist::Any => {}
-            Exist::Yes => query.insert(0, "prevExist=true".to_owned()),
-            Exist::No => query.insert(0, "prevExist=false".to_owned()),
+            PrevExist::Any => {}
+            PrevExist::Yes => query.insert(0, "prevExist=true".to_owned()),
+            PrevExist::No => query.insert(0, "prevExist=false".to_owned()),
         }
         if put.value.is_none() {
             query.insert(0, "dir=true".to_owned());
         }
 
         let request = Request::new("PUT", path(put.key)).query(query.join("&")).form(encode_form(&fields));
-        let request = if put.is_slow { request.wait() } else { request };
-        self.ask(&request.once(fails_if_repeated).edit(), deadline)
+        let request = if put.is_slow { request.without_header_timeout() } else { request };
+        self.send_keys_request(&request.at_most_once(fails_if_retried).edit(), deadline)
     }
 
     pub(crate) fn remove(
         &self,
-        remove: &Remove<'_>,
+        remove: &RemoveRequest<'_>,
         deadline: Deadline,
     ) -> Result<KeysResponse, ClientError> {
         let mut query = conditions(remove.prev_value, remove.prev_index);
@@ -275,7 +275,10 @@ impl ClusterClient {
         }
 
         // Do not retry at another endpoint. If the first attempt has removed the key, the retry would fail.
-        self.ask(&Request::new("DELETE", path(remove.key)).query(query.join("&")).once(true).edit(), deadline)
+        self.send_keys_request(
+            &Request::new("DELETE", path(remove.key)).query(query.join("&")).at_most_once(true).edit(),
+            deadline,
+        )
     }
 
     /// Returns the query parameter that carries the text of `--message`, if the user gave one.
@@ -283,8 +286,8 @@ impl ClusterClient {
         self.note.as_ref().map(|note| format!("note={}", escape_query(note.as_bytes())))
     }
 
-    fn ask(&self, request: &Request, deadline: Deadline) -> Result<KeysResponse, ClientError> {
-        answer(self.send(request, deadline)?)
+    fn send_keys_request(&self, request: &Request, deadline: Deadline) -> Result<KeysResponse, ClientError> {
+        parse_keys_response(self.send(request, deadline)?)
     }
 }
 
@@ -309,7 +312,7 @@ impl<'a> Watcher<'a> {
     pub(crate) fn next(&mut self) -> Result<KeysResponse, ClientError> {
         let mut request = self.request(self.wait_index);
         loop {
-            match self.cluster.ask(&request, Deadline::NEVER) {
+            match self.cluster.send_keys_request(&request, Deadline::NEVER) {
                 // The server ended the response without a change, for example because it is stopping.
                 Err(ClientError::EmptyBody) => {}
                 // The history no longer reaches back to the start of the watch, as is normal for a quiet key
@@ -322,9 +325,9 @@ impl<'a> Watcher<'a> {
                     request = self.request(index.saturating_add(1));
                 }
                 Err(error) => return Err(error),
-                Ok(answer) => {
-                    self.wait_index = answer.node.modified_index.saturating_add(1);
-                    return Ok(answer);
+                Ok(response) => {
+                    self.wait_index = response.node.modified_index.saturating_add(1);
+                    return Ok(response);
                 }
             }
         }
@@ -367,15 +370,15 @@ pub(super) fn path_in(api: &str, key: &[u8]) -> Vec<u8> {
 }
 
 /// Parses a response of the keys API into its result or its error.
-pub(super) fn answer(reply: Reply) -> Result<KeysResponse, ClientError> {
-    match reply.status {
-        200 | 201 if reply.body.is_empty() => Err(ClientError::EmptyBody),
+pub(super) fn parse_keys_response(response: Response) -> Result<KeysResponse, ClientError> {
+    match response.status {
+        200 | 201 if response.body.is_empty() => Err(ClientError::EmptyBody),
         200 | 201 => {
-            let answer: KeysResponse =
-                serde_json::from_slice(&reply.body).map_err(|_| ClientError::InvalidJson)?;
-            Ok(KeysResponse { index: reply.index.unwrap_or_default(), ..answer })
+            let parsed: KeysResponse =
+                serde_json::from_slice(&response.body).map_err(|_| ClientError::InvalidJson)?;
+            Ok(KeysResponse { index: response.index.unwrap_or_default(), ..parsed })
         }
-        _ => match serde_json::from_slice(&reply.body) {
+        _ => match serde_json::from_slice(&response.body) {
             Ok(refusal) => Err(ClientError::Refused(refusal)),
             Err(_) => Err(ClientError::InvalidJson),
         },
@@ -389,11 +392,11 @@ mod tests {
     #[test]
     fn invalid_bytes_differ_from_replacement_characters() {
         let node = |json: &str| ResponseNode::parse(json).unwrap();
-        let damaged = node(r#"{"key":"/Z\ufffdrich","value":"Z\\\ufffdrich"}"#);
-        assert!(damaged.is_key_damaged && damaged.is_value_damaged);
-        assert_eq!(damaged.value, "Z\\\u{fffd}rich");
+        let lossy = node(r#"{"key":"/Z\ufffdrich","value":"Z\\\ufffdrich"}"#);
+        assert!(lossy.is_key_lossy && lossy.is_value_lossy);
+        assert_eq!(lossy.value, "Z\\\u{fffd}rich");
         let intact = node("{\"key\":\"/\u{fffd}\",\"value\":\"\\\\ufffd\"}");
-        assert!(!intact.is_key_damaged && !intact.is_value_damaged);
+        assert!(!intact.is_key_lossy && !intact.is_value_lossy);
         assert_eq!(intact.value, r"\ufffd");
     }
 
@@ -405,9 +408,9 @@ mod tests {
             format!(r#"{{"action":"get","node":{open}{{"value":"x"}}{}}}"#, "]}".repeat(levels))
         };
         let check = move || {
-            let answer: KeysResponse = serde_json::from_str(&nest(KEY_PARTS_MAX)).unwrap();
+            let response: KeysResponse = serde_json::from_str(&nest(KEY_PARTS_MAX)).unwrap();
             assert_eq!(
-                std::iter::successors(Some(&answer.node), |node| node.nodes.first()).count(),
+                std::iter::successors(Some(&response.node), |node| node.nodes.first()).count(),
                 KEY_PARTS_MAX + 1
             );
             assert!(serde_json::from_str::<KeysResponse>(&nest(KEY_PARTS_MAX + 1)).is_err());

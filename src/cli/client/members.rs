@@ -6,7 +6,7 @@ use serde_json::json;
 use super::cluster::ClusterClient;
 use super::endpoint::Endpoint;
 use super::error::ClientError;
-use super::request::{Deadline, Reply, Request};
+use super::request::{Deadline, Request, Response};
 use super::transport::Transport;
 use crate::compat::peer_urls::peer_urls;
 
@@ -62,26 +62,26 @@ impl ClusterClient {
     }
 
     pub(crate) fn leader(&self, deadline: Deadline) -> Result<Member, ClientError> {
-        let reply = self.send(&Request::new("GET", "/v2/members/leader"), deadline)?;
-        if reply.status != 200 {
-            return Err(ClientError::UnexpectedStatus(reply.status));
+        let response = self.send(&Request::new("GET", "/v2/members/leader"), deadline)?;
+        if response.status != 200 {
+            return Err(ClientError::UnexpectedStatus(response.status));
         }
-        parse(&reply.body)
+        parse(&response.body)
     }
 
     pub(crate) fn add_member(&self, peer_url: &str, deadline: Deadline) -> Result<Member, ClientError> {
         let request = Request::new("POST", "/v2/members").json(peer_urls_body(&[peer_url])?);
-        let reply = self.send(&request, deadline)?;
-        match reply.status {
-            201 => parse(&reply.body),
-            409 => Err(ClientError::Message(parse::<Message>(&reply.body)?.message)),
+        let response = self.send(&request, deadline)?;
+        match response.status {
+            201 => parse(&response.body),
+            409 => Err(ClientError::Message(parse::<Message>(&response.body)?.message)),
             status => Err(ClientError::UnexpectedStatus(status)),
         }
     }
 
     pub(crate) fn remove_member(&self, id: &str, deadline: Deadline) -> Result<(), ClientError> {
-        let reply = self.send(&Request::new("DELETE", format!("/v2/members/{id}")), deadline)?;
-        match reply.status {
+        let response = self.send(&Request::new("DELETE", format!("/v2/members/{id}")), deadline)?;
+        match response.status {
             204 | 410 => Ok(()),
             status => Err(ClientError::UnexpectedStatus(status)),
         }
@@ -94,10 +94,10 @@ impl ClusterClient {
         deadline: Deadline,
     ) -> Result<(), ClientError> {
         let request = Request::new("PUT", format!("/v2/members/{id}")).json(peer_urls_body(peer_urls)?);
-        let reply = self.send(&request, deadline)?;
-        match reply.status {
+        let response = self.send(&request, deadline)?;
+        match response.status {
             204 => Ok(()),
-            404 | 409 => Err(ClientError::Message(parse::<Message>(&reply.body)?.message)),
+            404 | 409 => Err(ClientError::Message(parse::<Message>(&response.body)?.message)),
             status => Err(ClientError::UnexpectedStatus(status)),
         }
     }
@@ -112,11 +112,12 @@ impl ClusterClient {
         let body = json!({ "member": successor }).to_string();
         // The server responds only after the election, so allow a long wait. Do not retry, because a second
         // request could start another election.
-        let request = Request::new("PUT", "/spinney/v1/leader").json(body).wait().once(true);
-        let reply = self.send(&request, deadline)?;
-        match reply.status {
-            200 => parse(&reply.body),
-            400..500 => Err(ClientError::Message(match parse::<Message>(&reply.body) {
+        let request =
+            Request::new("PUT", "/spinney/v1/leader").json(body).without_header_timeout().at_most_once(true);
+        let response = self.send(&request, deadline)?;
+        match response.status {
+            200 => parse(&response.body),
+            400..500 => Err(ClientError::Message(match parse::<Message>(&response.body) {
                 Ok(Message { message }) => message,
                 Err(_) => "this server does not support transfers of leadership".to_owned(),
             })),
@@ -136,11 +137,11 @@ fn roles_request() -> Request {
     Request::new("GET", "/v2/members").query("roles=true".to_owned())
 }
 
-fn parse_members(reply: &Reply) -> Result<Vec<Member>, ClientError> {
-    if reply.status != 200 {
-        return Err(ClientError::UnexpectedStatus(reply.status));
+fn parse_members(response: &Response) -> Result<Vec<Member>, ClientError> {
+    if response.status != 200 {
+        return Err(ClientError::UnexpectedStatus(response.status));
     }
-    Ok(parse::<Members>(&reply.body)?.members)
+    Ok(parse::<Members>(&response.body)?.members)
 }
 
 /// Returns the request body for these peer URLs, or an error if one of them is invalid.

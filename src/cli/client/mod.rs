@@ -35,10 +35,12 @@ pub(crate) use cluster::ClusterClient;
 pub(crate) use endpoint::with_brackets;
 pub(crate) use endpoint::{Credentials, Endpoint};
 pub(crate) use error::{ClientError, ConnectionFault, Refusal};
-pub(crate) use history::{History, RecordedChange};
-pub(crate) use keys::{Exist, Get, KeysResponse, Put, Remove, ResponseNode, Watcher};
+pub(crate) use history::{HistoryResponse, RecordedChange};
+pub(crate) use keys::{
+    GetRequest, KeysResponse, PrevExist, PutRequest, RemoveRequest, ResponseNode, Watcher,
+};
 pub(crate) use members::Member;
 pub(crate) use request::{Deadline, Request};
-pub(crate) use settings::{ChangeRange, VerdictReply, whole_directory};
-pub(crate) use tls::TlsFiles;
+pub(crate) use settings::{ChangeRange, VerdictResponse, whole_directory};
+pub(crate) use tls::ClientTlsFiles;
 pub(crate) use transport::Transport;

@@ -13,13 +13,13 @@ use super::endpoint::{Credentials, Endpoint};
 /// Proxies that the environment variables name.
 #[derive(Default)]
 pub(super) struct Proxies {
-    for_http: Option<Proxy>,
-    for_https: Option<Proxy>,
+    for_http: Option<HttpProxy>,
+    for_https: Option<HttpProxy>,
     exceptions: Vec<NoProxyRule>,
 }
 
 /// An HTTP proxy, and the name of the environment variable that configured it, for error messages.
-pub(super) struct Proxy {
+pub(super) struct HttpProxy {
     variable: &'static str,
     endpoint: Endpoint,
 }
@@ -58,7 +58,7 @@ impl Proxies {
             }
             None
         };
-        let proxy = |names| value(names).map(|(variable, url)| Proxy::parse(variable, &url)).transpose();
+        let proxy = |names| value(names).map(|(variable, url)| HttpProxy::parse(variable, &url)).transpose();
         Ok(Self {
             for_http: proxy(["HTTP_PROXY", "http_proxy"])?,
             for_https: proxy(["HTTPS_PROXY", "https_proxy"])?,
@@ -69,7 +69,7 @@ impl Proxies {
     }
 
     /// Returns the proxy for the server at `host` and `port`, if there is one.
-    pub(super) fn for_server(&self, is_tls: bool, host: &str, port: u16) -> Option<&Proxy> {
+    pub(super) fn for_server(&self, is_tls: bool, host: &str, port: u16) -> Option<&HttpProxy> {
         let proxy = if is_tls { &self.for_https } else { &self.for_http };
         let address = host.parse::<IpAddr>().ok();
         // As in Go, requests to loopback addresses never use a proxy.
@@ -80,7 +80,7 @@ impl Proxies {
     }
 }
 
-impl Proxy {
+impl HttpProxy {
     fn parse(variable: &'static str, url: &str) -> Result<Self, String> {
         let with_scheme = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
         let endpoint =
@@ -105,7 +105,7 @@ impl Proxy {
 }
 
 /// Describes the proxy for error messages, by its URL and the variable that configured it.
-impl fmt::Display for Proxy {
+impl fmt::Display for HttpProxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the proxy {} of {}", self.endpoint, self.variable)
     }
@@ -186,7 +186,7 @@ mod tests {
 
     /// Returns whether requests to a server use the proxy.
     fn is_used(no_proxy: &str, host: &str, port: u16) -> bool {
-        let proxy = Proxy::parse("http_proxy", "proxy:3128").unwrap();
+        let proxy = HttpProxy::parse("http_proxy", "proxy:3128").unwrap();
         let proxies = Proxies { for_http: Some(proxy), for_https: None, exceptions: exceptions(no_proxy) };
         proxies.for_server(false, host, port).is_some()
     }

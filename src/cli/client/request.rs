@@ -16,13 +16,13 @@ pub(crate) struct Request {
     query: String,
     pub(super) body: Option<Body>,
     /// True if the server may take long to respond, as for a watch. `--timeout` then does not apply.
-    pub(super) wait: bool,
+    pub(super) skips_header_timeout: bool,
     /// For a watch, the lowest index of a change that it accepts. Zero means "from now on", until
     /// [`Request::record_start`] replaces it.
     pub(super) wait_index: Option<Cell<u64>>,
     /// True if the request must not reach a second endpoint, because a first attempt that seemed to
     /// fail may have been applied.
-    pub(super) once: bool,
+    pub(super) at_most_once: bool,
     /// True if the request changes keys. The server is then requested to report whether those keys are an
     /// application's settings.
     pub(super) is_edit: bool,
@@ -34,12 +34,12 @@ pub(super) struct Body {
     pub(super) text: String,
     /// If the body can contain a password, a redacted copy for `--debug` to print. Such a body is also never
     /// sent to an unknown server after a redirect.
-    pub(super) shown: Option<String>,
+    pub(super) redacted: Option<String>,
 }
 
 /// Response of an endpoint.
 #[derive(Debug)]
-pub(crate) struct Reply {
+pub(crate) struct Response {
     pub(crate) status: u16,
     /// The store's index (its change counter), from the `X-Etcd-Index` header.
     pub(crate) index: Option<u64>,
@@ -59,9 +59,9 @@ impl Request {
             path: path.into(),
             query: String::new(),
             body: None,
-            wait: false,
+            skips_header_timeout: false,
             wait_index: None,
-            once: false,
+            at_most_once: false,
             is_edit: false,
         }
     }
@@ -72,27 +72,27 @@ impl Request {
     }
 
     pub(super) fn form(mut self, text: String) -> Self {
-        self.body = Some(Body { content_type: "application/x-www-form-urlencoded", text, shown: None });
+        self.body = Some(Body { content_type: "application/x-www-form-urlencoded", text, redacted: None });
         self
     }
 
     pub(crate) fn json(mut self, text: String) -> Self {
-        self.body = Some(Body { content_type: "application/json", text, shown: None });
+        self.body = Some(Body { content_type: "application/json", text, redacted: None });
         self
     }
 
     /// Marks the body as containing a password, and sets the redacted text that `--debug` prints in its
     /// place.
-    pub(super) fn shown_as(mut self, text: String) -> Self {
+    pub(super) fn redacted_as(mut self, text: String) -> Self {
         if let Some(body) = &mut self.body {
-            body.shown = Some(text);
+            body.redacted = Some(text);
         }
         self
     }
 
     /// If `at_most_once` is true, forbids a retry after the request may have reached a server.
-    pub(crate) fn once(mut self, once: bool) -> Self {
-        self.once = once;
+    pub(crate) fn at_most_once(mut self, at_most_once: bool) -> Self {
+        self.at_most_once = at_most_once;
         self
     }
 
@@ -104,15 +104,15 @@ impl Request {
     }
 
     /// Exempts the request from `--timeout`, because the server may take long to respond.
-    pub(crate) fn wait(mut self) -> Self {
-        self.wait = true;
+    pub(crate) fn without_header_timeout(mut self) -> Self {
+        self.skips_header_timeout = true;
         self
     }
 
     /// Makes the request a watch for the first change at or after `wait_index`.
     pub(super) fn watch(mut self, wait_index: u64) -> Self {
         self.wait_index = Some(Cell::new(wait_index));
-        self.wait()
+        self.without_header_timeout()
     }
 
     /// Records that a server has accepted the request at `index`. A watch "from now on" resumes after that

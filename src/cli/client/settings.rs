@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use super::cluster::ClusterClient;
 use super::error::ClientError;
-use super::history::{Reverted, parse};
+use super::history::{RevertResponse, parse};
 use super::keys::path_in;
 use super::request::{Deadline, Request};
 use crate::base::model::key::Key;
@@ -52,7 +52,7 @@ impl VerdictHint {
 
 /// Summary of the successful writes of a command. Most commands make one write, but an import can make many.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Writes {
+pub(crate) struct WriteSummary {
     pub(crate) count: usize,
     /// Range from the first to the last write that has changed settings. `None` if no write has.
     pub(crate) settings_changes: Option<ChangeRange>,
@@ -61,7 +61,7 @@ pub(crate) struct Writes {
     pub(crate) lacks_hint: bool,
 }
 
-impl Writes {
+impl WriteSummary {
     /// Adds a successful write to the summary. `hint` tells whether the write changed settings.
     pub(super) fn record(&mut self, hint: Option<VerdictHint>) {
         self.count += 1;
@@ -79,7 +79,7 @@ impl Writes {
 /// The server's report on whether service replicas have applied an edit. It contains one verdict for each
 /// directory of settings that the edit changed.
 #[derive(Debug, Deserialize)]
-pub(crate) struct VerdictReply {
+pub(crate) struct VerdictResponse {
     pub(crate) verdicts: Vec<Verdict>,
     /// Whether a verdict was left out because the user may not read its directory.
     pub(crate) is_incomplete: bool,
@@ -93,19 +93,24 @@ impl ClusterClient {
         key: &[u8],
         changes: ChangeRange,
         deadline: Deadline,
-    ) -> Result<VerdictReply, ClientError> {
+    ) -> Result<VerdictResponse, ClientError> {
         let query = format!("previous={}&index={}", changes.previous, changes.index);
-        let request = Request::new("GET", path_in("/spinney/v1/verdict", key)).query(query).wait();
-        let reply = self.send(&request, deadline)?;
-        if reply.status == 401 {
+        let request =
+            Request::new("GET", path_in("/spinney/v1/verdict", key)).query(query).without_header_timeout();
+        let response = self.send(&request, deadline)?;
+        if response.status == 401 {
             // The user may write the key, but may not read any of the affected settings directories.
-            return Ok(VerdictReply { verdicts: Vec::new(), is_incomplete: true });
+            return Ok(VerdictResponse { verdicts: Vec::new(), is_incomplete: true });
         }
-        parse(&reply)
+        parse(&response)
     }
 
     /// Reverts the edit that `verdict` is about. Fails with code 101 if the directory was edited again since.
-    pub(crate) fn take_back(&self, verdict: &Verdict, deadline: Deadline) -> Result<Reverted, ClientError> {
+    pub(crate) fn revert_refused_edit(
+        &self,
+        verdict: &Verdict,
+        deadline: Deadline,
+    ) -> Result<RevertResponse, ClientError> {
         // The note in the history omits why the replicas refused the edit, because that reason can quote a
         // value.
         let note = format!("Take back edit {}, which replicas refuse", verdict.index);
@@ -114,7 +119,10 @@ impl ClusterClient {
         let path = path_in("/spinney/v1/revert", &whole_directory(&verdict.directory));
         // Do not retry. If the first attempt succeeded but its response was lost, a retry would mistake that
         // revert for another client's edit.
-        parse(&self.send(&Request::new("POST", path).query(query).once(true).wait().edit(), deadline)?)
+        parse(&self.send(
+            &Request::new("POST", path).query(query).at_most_once(true).without_header_timeout().edit(),
+            deadline,
+        )?)
     }
 
     /// Returns, for each service replica that reads its settings from `dir`, which edit it has applied or
@@ -128,8 +136,8 @@ impl ClusterClient {
     pub(crate) fn outline(&self, key: &[u8], deadline: Deadline) -> Result<Outline, ClientError> {
         let request =
             Request::new("GET", path_in("/spinney/v1/settings", key)).query("outline=true".to_owned());
-        let reply = self.send(&request, deadline)?;
-        if reply.status == 404 { Ok(Outline::default()) } else { parse(&reply) }
+        let response = self.send(&request, deadline)?;
+        if response.status == 404 { Ok(Outline::default()) } else { parse(&response) }
     }
 }
 

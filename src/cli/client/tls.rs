@@ -12,7 +12,7 @@ use crate::tls::{pem, verifier};
 
 /// Certificate files of the client. All are optional.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TlsFiles {
+pub(crate) struct ClientTlsFiles {
     /// CAs to trust instead of those of the system.
     pub(crate) ca: Option<PathBuf>,
     /// Client certificate.
@@ -21,7 +21,7 @@ pub(crate) struct TlsFiles {
     pub(crate) key: Option<PathBuf>,
 }
 
-impl TlsFiles {
+impl ClientTlsFiles {
     /// Returns whether any file is set.
     pub(super) fn are_set(&self) -> bool {
         self.ca.is_some() || self.certificate.is_some() || self.key.is_some()
@@ -29,8 +29,8 @@ impl TlsFiles {
 }
 
 /// Builds the TLS configuration from the certificate files. Errors that etcdctl also reports use its wording.
-pub(super) fn client(files: &TlsFiles) -> Result<TlsClient, String> {
-    let TlsFiles { ca, certificate, key } = files;
+pub(super) fn client(files: &ClientTlsFiles) -> Result<TlsClient, String> {
+    let ClientTlsFiles { ca, certificate, key } = files;
     let own = match (certificate, key) {
         (Some(certificate), Some(key)) => Some((certificate.as_path(), key.as_path())),
         (None, None) => None,

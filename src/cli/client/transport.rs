@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use hyper::header::{
     AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, LOCATION, PROXY_AUTHORIZATION, USER_AGENT,
 };
-use hyper::{HeaderMap, Response, StatusCode};
+use hyper::{HeaderMap, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
@@ -25,10 +25,10 @@ use super::endpoint::{Credentials, Endpoint};
 use super::error::{
     ClientError, ConnectionFault, dial_error, explain, misdirected, unix_dial_error, unusable,
 };
-use super::proxies::{Proxies, Proxy};
-use super::request::{Deadline, Reply, Request};
+use super::proxies::{HttpProxy, Proxies};
+use super::request::{Deadline, Request, Response};
 use super::settings::{VerdictHint, X_SPINNEY_VERDICT};
-use super::tls::{self, TlsFiles};
+use super::tls::{self, ClientTlsFiles};
 use crate::base::model::lineage::Lineage;
 use crate::base::model::redact::without_password;
 use crate::base::model::url::{UrlParts, join_port};
@@ -49,9 +49,9 @@ const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const REDIRECTS_MAX: usize = 10;
 /// Maximum size of a response: 4 GiB, or the largest allocation of a 32-bit machine. A store with default limits never
 /// sends as much.
-const REPLY_BYTES_MAX: usize = if usize::BITS > 32 { (4_u64 << 30) as usize } else { isize::MAX as usize };
+const RESPONSE_BYTES_MAX: usize = if usize::BITS > 32 { (4_u64 << 30) as usize } else { isize::MAX as usize };
 
-/// The header behind [`Reply::is_left_behind`].
+/// The header behind [`Response::is_left_behind`].
 const X_SPINNEY_LEFT_BEHIND: &str = "x-spinney-left-behind";
 
 /// Any byte stream that can carry HTTP, such as a TCP connection, a TLS session or a proxy tunnel.
@@ -62,7 +62,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 /// HTTP client for one request at a time.
 pub(crate) struct Transport {
     runtime: Runtime,
-    files: TlsFiles,
+    files: ClientTlsFiles,
     /// The TLS configuration. If the user gave no certificate files, it is created lazily, at the first
     /// `https://` request.
     tls: OnceCell<Result<TlsClient, String>>,
@@ -75,7 +75,7 @@ pub(crate) struct Transport {
     header_timeout: Duration,
     dial_timeout: Duration,
     debug: bool,
-    followed: FollowedStore,
+    lineage: LineageTracker,
     /// The connection of the last request, kept for reuse, and the server to which it leads.
     idle: RefCell<Option<(Endpoint, HttpConnection)>>,
 }
@@ -83,7 +83,7 @@ pub(crate) struct Transport {
 impl Transport {
     /// Creates a transport. Reads the certificate files and the environment variables for proxies.
     pub(crate) fn new(
-        files: &TlsFiles,
+        files: &ClientTlsFiles,
         header_timeout: Duration,
         total_timeout: Duration,
     ) -> Result<Self, String> {
@@ -105,7 +105,7 @@ impl Transport {
             header_timeout,
             dial_timeout,
             debug: false,
-            followed: FollowedStore::default(),
+            lineage: LineageTracker::default(),
             idle: RefCell::default(),
         })
     }
@@ -121,7 +121,7 @@ impl Transport {
 
     /// Returns true if a server has reported its lineage, with which later responses are compared.
     pub(super) fn knows_lineage(&self) -> bool {
-        self.followed.is_known()
+        self.lineage.is_known()
     }
 
     /// Prints each request to stderr from now on.
@@ -135,23 +135,23 @@ impl Transport {
         endpoint: &Endpoint,
         request: &Request,
         deadline: Deadline,
-    ) -> Result<Reply, ClientError> {
+    ) -> Result<Response, ClientError> {
         let remaining = deadline.remaining();
-        let reply = async {
-            let answer = self.send_following_redirects(endpoint, request).await?;
-            self.followed.check(endpoint, answer.headers())?;
-            if answer.status() == StatusCode::OK
-                && let Some(index) = index_of(answer.headers())
+        let exchange = async {
+            let response = self.send_following_redirects(endpoint, request).await?;
+            self.lineage.check(endpoint, response.headers())?;
+            if response.status() == StatusCode::OK
+                && let Some(index) = index_of(response.headers())
             {
                 request.record_start(index);
             }
-            self.read(endpoint, answer).await
+            self.read(endpoint, response).await
         };
         self.runtime.block_on(async {
             match remaining {
-                None => reply.await,
+                None => exchange.await,
                 Some(time) if time.is_zero() => Err(ClientError::Deadline),
-                Some(time) => timeout(time, reply).await.unwrap_or(Err(ClientError::Deadline)),
+                Some(time) => timeout(time, exchange).await.unwrap_or(Err(ClientError::Deadline)),
             }
         })
     }
@@ -163,18 +163,18 @@ impl Transport {
         endpoint: &Endpoint,
         request: &Request,
         out: &mut dyn Write,
-    ) -> Result<Reply, ClientError> {
+    ) -> Result<Response, ClientError> {
         let begin_timeout = self.header_timeout.max(DOWNLOAD_BEGIN_TIMEOUT);
         self.runtime.block_on(async {
             let timed_out = |_| ClientError::HeaderTimeout { endpoint: endpoint.to_string() };
-            let answer = timeout(begin_timeout, self.send_following_redirects(endpoint, request))
+            let response = timeout(begin_timeout, self.send_following_redirects(endpoint, request))
                 .await
                 .map_err(timed_out)??;
-            if answer.status() != StatusCode::OK {
-                return timeout(begin_timeout, self.read(endpoint, answer)).await.map_err(timed_out)?;
+            if response.status() != StatusCode::OK {
+                return timeout(begin_timeout, self.read(endpoint, response)).await.map_err(timed_out)?;
             }
 
-            let (head, mut body) = answer.into_parts();
+            let (head, mut body) = response.into_parts();
             let mut received = 0;
             let broken = |received: usize, why: &dyn Display| {
                 let what = format!("the connection broke after {received} bytes: {why}");
@@ -189,7 +189,7 @@ impl Transport {
                     received += data.len();
                 }
             }
-            Ok(to_reply(head.status, &head.headers, Vec::new()))
+            Ok(to_response(head.status, &head.headers, Vec::new()))
         })
     }
 
@@ -199,7 +199,7 @@ impl Transport {
         &self,
         endpoint: &Endpoint,
         request: &Request,
-    ) -> Result<Response<Incoming>, ClientError> {
+    ) -> Result<hyper::Response<Incoming>, ClientError> {
         let mut url = endpoint.url(&request.path, &request.full_query());
         for _ in 0..=REDIRECTS_MAX {
             if self.debug {
@@ -218,18 +218,18 @@ impl Transport {
                     without_password(origin.text)
                 ))
             };
-            if !is_trusted && request.body.as_ref().is_some_and(|body| body.shown.is_some()) {
+            if !is_trusted && request.body.as_ref().is_some_and(|body| body.redacted.is_some()) {
                 return Err(withheld());
             }
             let credentials = if is_trusted { self.credentials.as_ref() } else { None };
-            let answer = self.send_to_origin(endpoint, &origin, request, credentials).await?;
-            if !is_trusted && self.credentials.is_some() && answer.status() == StatusCode::UNAUTHORIZED {
+            let response = self.send_to_origin(endpoint, &origin, request, credentials).await?;
+            if !is_trusted && self.credentials.is_some() && response.status() == StatusCode::UNAUTHORIZED {
                 return Err(withheld());
             }
 
-            match answer.headers().get(LOCATION).and_then(|location| location.to_str().ok()) {
-                Some(location) if answer.status().is_redirection() => url = origin.redirected(location),
-                _ => return Ok(answer),
+            match response.headers().get(LOCATION).and_then(|location| location.to_str().ok()) {
+                Some(location) if response.status().is_redirection() => url = origin.redirected(location),
+                _ => return Ok(response),
             }
         }
         Err(ClientError::TooManyRedirects)
@@ -243,19 +243,22 @@ impl Transport {
         origin: &Origin<'_>,
         request: &Request,
         credentials: Option<&Credentials>,
-    ) -> Result<Response<Incoming>, ClientError> {
+    ) -> Result<hyper::Response<Incoming>, ClientError> {
         let (host, port) = origin.endpoint.host_and_port();
         let proxy = self.proxies.for_server(origin.is_tls, host, port);
         let message = Self::build_request(origin, proxy, request, credentials);
-        let limit =
-            if request.wait || self.header_timeout.is_zero() { None } else { Some(self.header_timeout) };
+        let limit = if request.skips_header_timeout || self.header_timeout.is_zero() {
+            None
+        } else {
+            Some(self.header_timeout)
+        };
         let timed_out = || ClientError::HeaderTimeout { endpoint: endpoint.to_string() };
 
-        let response = async {
+        let exchange = async {
             let idle = self.take_idle(origin).await;
             // No timeout is passed here, because `limit` also has to cover the time to connect.
             let sent = reuse::send(message, idle.into_iter(), || self.dial(origin, proxy, limit), None).await;
-            let (answer, connection) = sent.map_err(|error| match error {
+            let (response, connection) = sent.map_err(|error| match error {
                 HttpSendError::Connect(error) => error,
                 HttpSendError::NotSent { error, .. } | HttpSendError::NoResponse(error) => {
                     explain(&origin.endpoint, &error)
@@ -263,33 +266,33 @@ impl Transport {
                 HttpSendError::TimedOut => timed_out(),
             })?;
             self.idle.replace(Some((origin.endpoint.clone(), connection)));
-            Ok(answer)
+            Ok(response)
         };
-        let answer = match limit {
-            Some(limit) => timeout(limit, response).await.unwrap_or_else(|_| Err(timed_out()))?,
-            None => response.await?,
+        let response = match limit {
+            Some(limit) => timeout(limit, exchange).await.unwrap_or_else(|_| Err(timed_out()))?,
+            None => exchange.await?,
         };
 
         // Report an error page of the proxy as a connection failure. `/health` is exempt, because its
         // responses lack etcd's headers, and would be mistaken for the proxy's.
         if let Some(proxy) = proxy
             && request.path != b"/health"
-            && is_proxy_error(&answer)
+            && is_proxy_error(&response)
         {
             let what =
-                format!("{proxy} returned {} instead of a response of {}", answer.status(), origin.text);
+                format!("{proxy} returned {} instead of a response of {}", response.status(), origin.text);
             // If the status is 500 or above, the proxy may already have forwarded the request.
-            let is_sent = answer.status().is_server_error();
+            let is_sent = response.status().is_server_error();
             let fault = if is_sent { ConnectionFault::NoResponse } else { ConnectionFault::Unusable };
             return Err(ClientError::Connection { what, fault });
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Converts `request` to hyper's type, and adds all headers.
     fn build_request(
         origin: &Origin<'_>,
-        proxy: Option<&Proxy>,
+        proxy: Option<&HttpProxy>,
         request: &Request,
         credentials: Option<&Credentials>,
     ) -> hyper::Request<Full<Bytes>> {
@@ -304,7 +307,7 @@ impl Transport {
         if let Some(credentials) = credentials {
             add(AUTHORIZATION, &credentials.header());
         }
-        if request.wait {
+        if request.skips_header_timeout {
             add(X_SPINNEY_LINEAGE, "ask");
         }
         if request.is_edit {
@@ -314,7 +317,7 @@ impl Transport {
         // For plain HTTP, the proxy reads the request, which must contain the full URL and the proxy's
         // credentials. For HTTPS, the proxy only forwards bytes through a tunnel.
         let http_proxy = if origin.is_tls { None } else { proxy };
-        if let Some(user) = http_proxy.and_then(Proxy::user) {
+        if let Some(user) = http_proxy.and_then(HttpProxy::user) {
             add(PROXY_AUTHORIZATION, &user.header());
         }
         let mut body = Bytes::new();
@@ -346,7 +349,7 @@ impl Transport {
     async fn dial(
         &self,
         origin: &Origin<'_>,
-        proxy: Option<&Proxy>,
+        proxy: Option<&HttpProxy>,
         limit: Option<Duration>,
     ) -> Result<HttpConnection, ClientError> {
         if let Some(path) = origin.endpoint.socket() {
@@ -355,7 +358,7 @@ impl Transport {
         }
 
         let (host, port) = origin.endpoint.host_and_port();
-        let (first_host, first_port) = proxy.map_or((host, port), Proxy::host_and_port);
+        let (first_host, first_port) = proxy.map_or((host, port), HttpProxy::host_and_port);
         let dial_timeout = limit.map_or(self.dial_timeout, |limit| limit.min(self.dial_timeout));
         let stream = connect(first_host, first_port, dial_timeout).await;
         let stream = stream.map_err(|error| match proxy {
@@ -404,13 +407,17 @@ impl Transport {
     }
 
     /// Reads the whole response body into memory.
-    async fn read(&self, endpoint: &Endpoint, answer: Response<Incoming>) -> Result<Reply, ClientError> {
-        let (head, body) = answer.into_parts();
-        let collected = Limited::new(body, REPLY_BYTES_MAX).collect().await;
+    async fn read(
+        &self,
+        endpoint: &Endpoint,
+        response: hyper::Response<Incoming>,
+    ) -> Result<Response, ClientError> {
+        let (head, body) = response.into_parts();
+        let collected = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
         let body = collected.map_err(|error| match error.downcast::<hyper::Error>() {
             Ok(error) => explain(endpoint, &error),
             Err(error) if error.is::<LengthLimitError>() => {
-                ClientError::Message(format!("the response has more than {REPLY_BYTES_MAX} bytes"))
+                ClientError::Message(format!("the response has more than {RESPONSE_BYTES_MAX} bytes"))
             }
             Err(error) => ClientError::Message(error.to_string()),
         })?;
@@ -423,12 +430,12 @@ impl Transport {
                 "this command needs the v2 API, but {endpoint} runs with --enable-v2=false; use etcdctl, or remove that flag"
             )));
         }
-        Ok(to_reply(head.status, &head.headers, body.into()))
+        Ok(to_response(head.status, &head.headers, body.into()))
     }
 }
 
-fn to_reply(status: StatusCode, headers: &HeaderMap, body: Vec<u8>) -> Reply {
-    Reply {
+fn to_response(status: StatusCode, headers: &HeaderMap, body: Vec<u8>) -> Response {
+    Response {
         status: status.as_u16(),
         index: index_of(headers),
         cluster_id: headers.get("x-etcd-cluster-id").cloned(),
@@ -442,7 +449,7 @@ fn to_reply(status: StatusCode, headers: &HeaderMap, body: Vec<u8>) -> Reply {
 async fn tunnel(
     stream: Box<dyn Stream>,
     origin: &Origin<'_>,
-    proxy: &Proxy,
+    proxy: &HttpProxy,
 ) -> Result<Box<dyn Stream>, ClientError> {
     let failed = |why: String| unusable(format!("{proxy} {why}"));
     let broken = |error: hyper::Error| failed(format!("cannot connect to {}: {error}", origin.text));
@@ -454,11 +461,11 @@ async fn tunnel(
     }
     let request = request.body(Full::new(Bytes::new())).map_err(|error| failed(error.to_string()))?;
     let mut connection: HttpConnection = http_handshake(stream).await.map_err(broken)?;
-    let answer = connection.send_request(request).await.map_err(broken)?;
-    if answer.status() != StatusCode::OK {
-        return Err(failed(format!("refused to connect to {}: {}", origin.text, answer.status())));
+    let response = connection.send_request(request).await.map_err(broken)?;
+    if response.status() != StatusCode::OK {
+        return Err(failed(format!("refused to connect to {}: {}", origin.text, response.status())));
     }
-    Ok(Box::new(TokioIo::new(hyper::upgrade::on(answer).await.map_err(broken)?)))
+    Ok(Box::new(TokioIo::new(hyper::upgrade::on(response).await.map_err(broken)?)))
 }
 
 /// Returns the store's index from the `X-Etcd-Index` header, if present.
@@ -466,14 +473,17 @@ fn index_of(headers: &HeaderMap) -> Option<u64> {
     headers.get("x-etcd-index").and_then(|index| index.to_str().ok()?.parse().ok())
 }
 
-/// Returns true if `answer` is an error that the HTTP proxy generated itself. Errors from a server are
+/// Returns true if `response` is an error that the HTTP proxy generated itself. Errors from a server are
 /// recognised by their headers, or by the status 421.
-fn is_proxy_error(answer: &Response<Incoming>) -> bool {
-    let is_error = answer.status().is_client_error() || answer.status().is_server_error();
+fn is_proxy_error(response: &hyper::Response<Incoming>) -> bool {
+    let is_error = response.status().is_client_error() || response.status().is_server_error();
     is_error
-        && answer.status() != StatusCode::MISDIRECTED_REQUEST
-        && !answer.headers().contains_key(X_SPINNEY_LEFT_BEHIND)
-        && !answer.headers().keys().any(|name| name.as_str().starts_with("x-etcd") || name == "x-raft-index")
+        && response.status() != StatusCode::MISDIRECTED_REQUEST
+        && !response.headers().contains_key(X_SPINNEY_LEFT_BEHIND)
+        && !response
+            .headers()
+            .keys()
+            .any(|name| name.as_str().starts_with("x-etcd") || name == "x-raft-index")
 }
 
 /// The URL of one request, split into the server to connect to and the path to request. The server is either an
@@ -540,9 +550,9 @@ const X_SPINNEY_LINEAGE: HeaderName = HeaderName::from_static("x-spinney-lineage
 /// meaningful on one timeline of one store. So servers report the *lineage* of their data, which identifies that
 /// timeline, and the client compares the lineage between responses.
 #[derive(Default)]
-struct FollowedStore(RefCell<Option<Lineage>>);
+struct LineageTracker(RefCell<Option<Lineage>>);
 
-impl FollowedStore {
+impl LineageTracker {
     fn is_known(&self) -> bool {
         self.0.borrow().as_ref().is_some_and(Lineage::is_known)
     }
@@ -558,8 +568,8 @@ impl FollowedStore {
         if let Err(foreign) = check_succession(seen.as_ref(), Some(&offered)) {
             // Print a warning now, because the returned error is shown only if all other endpoints fail too.
             eprintln!("spinney: skipping {endpoint}: it has {foreign}");
-            let way_out = "check --endpoints, or start the command again to watch that data";
-            return Err(ClientError::Message(format!("{endpoint} has other data; {way_out}")));
+            let remedy = "check --endpoints, or start the command again to watch that data";
+            return Err(ClientError::Message(format!("{endpoint} has other data; {remedy}")));
         }
         *seen = Some(offered);
         Ok(())
@@ -568,7 +578,7 @@ impl FollowedStore {
 
 /// Prints a curl command that is equivalent to `request` to stderr. A password in the body is redacted.
 fn print_curl_command(request: &Request, endpoint: &Endpoint, url: &str) {
-    let body = request.body.as_ref().map(|body| body.shown.as_ref().unwrap_or(&body.text));
+    let body = request.body.as_ref().map(|body| body.redacted.as_ref().unwrap_or(&body.text));
     let body = body.map(|text| format!(" -d {}", quote(text))).unwrap_or_default();
     let socket = endpoint.socket().map(|path| format!(" --unix-socket {}", quote(path))).unwrap_or_default();
     eprintln!("cURL Command: curl{socket} -X {} {url}{body}", request.method);

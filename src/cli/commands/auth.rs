@@ -107,7 +107,7 @@ fn change_roles(
 fn change_password(context: &CommandContext, user: &str) -> Result<(), CommandFailure> {
     let cluster = context.cluster_for_auth()?;
     let deadline = context.deadline();
-    let password = context::ask_password("New password: ").map_err(password_error)?;
+    let password = context::prompt_password("New password: ").map_err(password_error)?;
     cluster.change_password(user, &password, deadline).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "Password updated")?;
     Ok(())

@@ -55,8 +55,8 @@ fn directory<'a>(flag: &str, path: &'a Path) -> Result<&'a Path, CommandFailure>
 fn copy(from: &Path, to: &Path) -> Result<(BackupInfo, Vec<String>), Error> {
     let write_error =
         |source| Error::Backup { what: "cannot write a temporary file".to_owned(), source: Some(source) };
-    let place = to.ancestors().find(|place| place.is_dir()).unwrap_or(Path::new("."));
-    let mut image = tempfile::tempfile_in(place).map_err(write_error)?;
+    let directory = to.ancestors().find(|directory| directory.is_dir()).unwrap_or(Path::new("."));
+    let mut image = tempfile::tempfile_in(directory).map_err(write_error)?;
 
     let store = Store::open_read_only(from)?;
     let mut writer = BufWriter::new(&mut image);

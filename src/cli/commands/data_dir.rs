@@ -15,7 +15,9 @@ use clap::{ArgMatches, Command};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::cli::client::{ClientError, Get, KeysResponse, Put, Refusal, Remove, ResponseNode};
+use crate::cli::client::{
+    ClientError, GetRequest, KeysResponse, PutRequest, Refusal, RemoveRequest, ResponseNode,
+};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::transfer::backend::directory;
@@ -50,7 +52,7 @@ pub(crate) fn refuse_connection_flags(program: &Command, matches: &ArgMatches) -
 }
 
 /// Reads a key or a directory, without changing any file.
-pub(super) fn get(path: &Path, request: &Get<'_>) -> Result<KeysResponse, CommandFailure> {
+pub(super) fn get(path: &Path, request: &GetRequest<'_>) -> Result<KeysResponse, CommandFailure> {
     let store = directory::open_read_only(path)?;
     let key = parse_key(request.key)?;
     let found = match request.at {
@@ -69,7 +71,7 @@ pub(super) fn get(path: &Path, request: &Get<'_>) -> Result<KeysResponse, Comman
 pub(super) fn set(
     context: &CommandContext,
     path: &Path,
-    request: &Put<'_>,
+    request: &PutRequest<'_>,
 ) -> Result<KeysResponse, CommandFailure> {
     let store = open_for_writing(path)?;
     let transaction = store.txn().put(parse_key(request.key)?, |mut put| {
@@ -91,7 +93,7 @@ pub(super) fn set(
 pub(super) fn remove(
     context: &CommandContext,
     path: &Path,
-    request: &Remove<'_>,
+    request: &RemoveRequest<'_>,
 ) -> Result<KeysResponse, CommandFailure> {
     let store = open_for_writing(path)?;
     let transaction = store.txn().remove(parse_key(request.key)?, |mut delete| {

@@ -9,10 +9,10 @@ use similar::{ChangeTag, TextDiff};
 
 use super::history::at_index_failure;
 use crate::cli::args::Diff;
-use crate::cli::client::{Get, ResponseNode};
+use crate::cli::client::{GetRequest, ResponseNode};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
-use crate::cli::secrets::Mask;
+use crate::cli::secrets::SecretMask;
 use crate::cli::terminal;
 use crate::settings::REDACTED;
 
@@ -34,12 +34,19 @@ pub(crate) fn run(context: &CommandContext, diff: &Diff) -> Result<(), CommandFa
     let cluster = context.cluster()?;
     let key = diff.key.as_encoded_bytes();
     let state = |at: Option<u64>| {
-        let get = |recursive| Get { key, recursive, hidden: true, quorum: true, at, ..Get::default() };
+        let get = |recursive| GetRequest {
+            key,
+            recursive,
+            hidden: true,
+            quorum: true,
+            at,
+            ..GetRequest::default()
+        };
         let read = |recursive| cluster.get(&get(recursive), context.deadline());
         // Read recursively only if the key is a directory. A recursive read requires permission for the keys
         // below it, and the user may be allowed to read only the key itself.
-        match read(false).and_then(|answer| if answer.node.dir { read(true) } else { Ok(answer) }) {
-            Ok(answer) => Ok(flatten(answer.node)),
+        match read(false).and_then(|response| if response.node.dir { read(true) } else { Ok(response) }) {
+            Ok(response) => Ok(flatten(response.node)),
             // "Key not found" and "Not a directory" both mean that the key did not exist at that index.
             Err(error) if matches!(error.code(), Some(100 | 104)) => Ok(BTreeMap::new()),
             Err(error) => Err(at_index_failure(&error, &diff.key)),
@@ -48,7 +55,7 @@ pub(crate) fn run(context: &CommandContext, diff: &Diff) -> Result<(), CommandFa
     let old = state(Some(diff.from))?;
     let new = state(diff.to)?;
 
-    let mask = Mask::new(context, &cluster, key)?;
+    let mask = SecretMask::new(context, &cluster, key)?;
     let mut out = io::BufWriter::new(anstream::stdout().lock());
     for key in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
         let old = old.get(key);

@@ -13,7 +13,7 @@ use tempfile::TempPath;
 use super::confirm::confirm;
 use super::export::{normalize_key, plain_document, reject_empty_key};
 use crate::cli::args::{Edit, TextFormat};
-use crate::cli::client::{ClusterClient, Exist, Get, Put};
+use crate::cli::client::{ClusterClient, GetRequest, PrevExist, PutRequest};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit};
 use crate::cli::output::{after_change, before_change};
@@ -21,10 +21,10 @@ use crate::cli::signals;
 use crate::cli::terminal;
 use crate::cli::transfer::apply::{ApplyOptions, transactions};
 use crate::cli::transfer::backend::{ApplyError, Backend};
-use crate::cli::transfer::current::{StoredContent, StoredNode};
 use crate::cli::transfer::document::{Children, Document, below, name};
 use crate::cli::transfer::formats::{self, Selection};
 use crate::cli::transfer::plan::{ImportPlan, ImportRules, ImportStep};
+use crate::cli::transfer::stored::{StoredContent, StoredNode};
 use crate::cli::verdict::{self, Undo, VerdictFailure};
 use crate::compat::url::clean_path;
 use crate::state::tree::v3::ESCAPE;
@@ -75,11 +75,11 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), CommandFa
     let path = String::from_utf8_lossy(&clean_path(key)).into_owned();
     let target = EditTarget { context, backend, cluster, key, shown: &terminal::name(&path) };
 
-    match cluster.get(&Get { key, quorum: true, ..Get::default() }, context.deadline()) {
-        Ok(answer) if answer.node.dir => {
+    match cluster.get(&GetRequest { key, quorum: true, ..GetRequest::default() }, context.deadline()) {
+        Ok(response) if response.node.dir => {
             target.edit(EditedDirectory::read(&target, normalize_key(&edit.key)?)?)
         }
-        Ok(answer) => target.edit(EditedValue { target: &target, before: Some(answer.node.into()) }),
+        Ok(response) => target.edit(EditedValue { target: &target, before: Some(response.node.into()) }),
         // Code 100 is "Key not found". The user then starts with an empty text, and saving it creates the
         // key.
         Err(error) if error.code() == Some(100) && key.ends_with(b"/") => {
@@ -136,14 +136,14 @@ impl EditTarget<'_> {
             };
 
             let print = || after_change(writeln!(io::stdout(), "{shown} is changed; its index is {index}"));
-            let (failure, is_taken_back) =
-                match verdict::finish(context, cluster, key, Undo::Automatic, print) {
-                    Ok(()) => return Ok(()),
-                    Err(VerdictFailure::TakenBack(failure)) => (failure, true),
-                    Err(VerdictFailure::Other(failure)) => (failure, false),
-                };
+            let (failure, is_reverted) = match verdict::finish(context, cluster, key, Undo::Automatic, print)
+            {
+                Ok(()) => return Ok(()),
+                Err(VerdictFailure::Reverted(failure)) => (failure, true),
+                Err(VerdictFailure::Other(failure)) => (failure, false),
+            };
             show(&failure);
-            if !is_taken_back || !wants_to_edit_again() {
+            if !is_reverted || !wants_to_edit_again() {
                 let text = format!("The edited text is in {}", keep(file));
                 return Err(CommandFailure::with_code(text, failure.code()));
             }
@@ -246,7 +246,7 @@ impl Editable for EditedValue<'_> {
         match &self.before {
             // The server has replaced the bytes that are not UTF-8 with U+FFFD. Writing that text back would
             // corrupt the value.
-            Some(StoredNode { content: StoredContent::Damaged(_), .. }) => {
+            Some(StoredNode { content: StoredContent::Lossy(_), .. }) => {
                 Err(CommandFailure::plain(format_args!(
                     "nothing was changed: the value of {shown} is not UTF-8; use `spinney set {shown} < FILE` to replace it"
                 )))
@@ -267,7 +267,7 @@ impl Editable for EditedValue<'_> {
                  value"
             )))),
             // A compare-and-swap counts as a renewal of the TTL, which would turn a setting into a registration.
-            Some(node) if node.ttl.is_some() && !node.is_renewed() && !node.is_key_damaged => {
+            Some(node) if node.ttl.is_some() && !node.is_renewed() && !node.is_key_lossy => {
                 Ok(Some(self.target.backend.apply(&[ImportStep::overwrite(node, value)], false, None)?))
             }
             _ => self.compare_and_swap(value).map(Some),
@@ -277,7 +277,8 @@ impl Editable for EditedValue<'_> {
     fn refresh_indexes(&mut self) {
         let &EditTarget { context, cluster, key, .. } = self.target;
         if let Some(before) = &mut self.before
-            && let Ok(current) = cluster.get(&Get { key, quorum: true, ..Get::default() }, context.deadline())
+            && let Ok(current) =
+                cluster.get(&GetRequest { key, quorum: true, ..GetRequest::default() }, context.deadline())
             && current.node.value.as_bytes() == before.value()
         {
             *before = current.node.into();
@@ -289,13 +290,15 @@ impl EditedValue<'_> {
     /// Writes `value` with the key's TTL, unless another client has changed or created the key since it was read.
     fn compare_and_swap(&self, value: &[u8]) -> Result<u64, SaveError> {
         let &EditTarget { context, cluster, key, .. } = self.target;
-        let put = Put { key, value: Some(value), ..Put::default() };
+        let put = PutRequest { key, value: Some(value), ..PutRequest::default() };
         let put = match &self.before {
-            Some(node) => Put { prev_index: node.modified, ttl: node.ttl.map_or(0, u64::cast_signed), ..put },
-            None => Put { exist: Exist::No, ..put },
+            Some(node) => {
+                PutRequest { prev_index: node.modified, ttl: node.ttl.map_or(0, u64::cast_signed), ..put }
+            }
+            None => PutRequest { exist: PrevExist::No, ..put },
         };
 
-        cluster.put(&put, context.deadline()).map(|answer| answer.node.modified_index).map_err(|error| {
+        cluster.put(&put, context.deadline()).map(|response| response.node.modified_index).map_err(|error| {
             let failure = CommandFailure::server(&error);
             match error.code() {
                 _ if error.is_unconfirmed() => SaveError::Unconfirmed(failure),

@@ -8,9 +8,9 @@ use crate::cli::failure::CommandFailure;
 use crate::cli::output::count;
 use crate::cli::terminal::{self, list};
 use crate::cli::transfer::backend::{Backend, StoredSubtree};
-use crate::cli::transfer::current::{StoredContent, StoredNode};
 use crate::cli::transfer::document::{Children, Document, FormatError, below, name};
-use crate::cli::transfer::formats::{self, Metadata, Variables};
+use crate::cli::transfer::formats::{self, ExportedVariables, Metadata};
+use crate::cli::transfer::stored::{StoredContent, StoredNode};
 use crate::compat::url::clean_path;
 use crate::state::tree::v3::ESCAPE;
 
@@ -107,8 +107,8 @@ fn format_file(
         return Ok((formats::write(document, metadata, export.format, export.lists)?, Vec::new()));
     };
 
-    let variables = Variables::of(document, prefix)?;
-    let Variables { empty, respelled, .. } = &variables;
+    let variables = ExportedVariables::of(document, prefix)?;
+    let ExportedVariables { empty, respelled, .. } = &variables;
     if export.all
         && let Some(path) = empty.first().or(respelled.first())
     {
@@ -193,7 +193,7 @@ struct OmittedKeys {
 impl Exporter<'_> {
     /// Converts a node with all nodes below it. Returns `None` if the node is omitted.
     fn document(&mut self, node: StoredNode) -> Option<Document> {
-        if node.is_key_damaged {
+        if node.is_key_lossy {
             return self.omit(&node, "its name is not UTF-8");
         }
         if let Some(ttl) = node.ttl {
@@ -229,7 +229,7 @@ impl Exporter<'_> {
                 Some(Document::Value(value))
             }
             StoredContent::Value(_) => self.omit(&node, "its value is not UTF-8; use --format yaml"),
-            StoredContent::Damaged(_) => {
+            StoredContent::Lossy(_) => {
                 let reason = "its value is not UTF-8, which servers cannot send; use `spinney export --data-dir DIR \
                               --format yaml`";
                 self.omit(&node, reason)

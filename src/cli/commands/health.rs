@@ -119,19 +119,19 @@ fn check(transport: &Transport, member: &Member, urls: &mut Vec<String>) -> Resu
 /// suffix for the output line: `: REASON`, or an empty string if the member gave no reason.
 fn unhealthy_reason(transport: &Transport, url: &str) -> Result<Option<String>, String> {
     let endpoint = Endpoint::parse(url)?;
-    let reply = transport.send(&endpoint, &Request::new("GET", "/health"), Deadline::NEVER);
-    let reply = reply.map_err(|error| match error {
+    let response = transport.send(&endpoint, &Request::new("GET", "/health"), Deadline::NEVER);
+    let response = response.map_err(|error| match error {
         // Match etcdctl's output, in which Go's HTTP client puts the request before the error.
         ClientError::Connection { what, .. } => format!("Get \"{url}/health\": {what}"),
         error => error.to_string(),
     })?;
 
-    let answer: Value = serde_json::from_slice(&reply.body).map_err(|error| error.to_string())?;
-    let health = &answer["health"];
+    let body: Value = serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
+    let health = &body["health"];
     if health == "true" || *health == Value::Bool(true) {
         return Ok(None);
     }
-    let reason = answer["reason"].as_str().filter(|reason| !reason.is_empty());
+    let reason = body["reason"].as_str().filter(|reason| !reason.is_empty());
     Ok(Some(reason.map(|reason| format!(": {reason}")).unwrap_or_default()))
 }
 
@@ -177,8 +177,8 @@ fn statuses(transport: &Transport, urls: &[String]) -> Vec<ServerStatus> {
     let status = |url: &String| {
         let endpoint = Endpoint::parse(url).ok()?;
         let request = Request::new("GET", "/spinney/v1/status");
-        let reply = transport.send(&endpoint, &request, Deadline::NEVER).ok()?;
-        let mut status: ServerStatus = serde_json::from_slice(&reply.body).ok()?;
+        let response = transport.send(&endpoint, &request, Deadline::NEVER).ok()?;
+        let mut status: ServerStatus = serde_json::from_slice(&response.body).ok()?;
         status.url.clone_from(url);
         Some(status)
     };

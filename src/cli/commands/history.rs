@@ -11,11 +11,11 @@ use anstyle::Style;
 use super::diff::{has_lines, show_lines};
 use super::export::reject_empty_key;
 use crate::cli::args::{History, Revert};
-use crate::cli::client::{self, ClientError, Get, RecordedChange, ResponseNode};
+use crate::cli::client::{ClientError, GetRequest, HistoryResponse, RecordedChange, ResponseNode};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format, after_change, count};
-use crate::cli::secrets::Mask;
+use crate::cli::secrets::SecretMask;
 use crate::cli::terminal;
 use crate::cli::verdict::{self, Undo};
 
@@ -25,7 +25,7 @@ const DIMMED: Style = Style::new().dimmed();
 pub(crate) fn history(context: &CommandContext, history: &History) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = history.key.as_encoded_bytes();
-    let mask = Mask::new(context, &cluster, key)?;
+    let mask = SecretMask::new(context, &cluster, key)?;
     let read = |edits| -> Result<_, CommandFailure> {
         let found = match cluster.history(key, true, edits, context.deadline()) {
             // Code 110 means that permission was denied. The user may be allowed to read the key itself but
@@ -44,7 +44,7 @@ pub(crate) fn history(context: &CommandContext, history: &History) -> Result<(),
     let edits = if history.changes { Vec::new() } else { read(true)?.edits };
     let mut out = io::BufWriter::new(anstream::stdout().lock());
     if context.format == Format::Json {
-        writeln!(out, "{}", output::json(&client::History { edits, ..read(false)? }))?;
+        writeln!(out, "{}", output::json(&HistoryResponse { edits, ..read(false)? }))?;
         return Ok(out.flush()?);
     }
 
@@ -78,7 +78,7 @@ pub(crate) fn history(context: &CommandContext, history: &History) -> Result<(),
 pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), CommandFailure> {
     reject_empty_key(&revert.key)?;
     let cluster = context.cluster()?;
-    let mask = Mask::new(context, &cluster, revert.key.as_encoded_bytes())?;
+    let mask = SecretMask::new(context, &cluster, revert.key.as_encoded_bytes())?;
 
     let reverted = cluster.revert(revert.key.as_encoded_bytes(), revert.to, context.import_deadline());
     let shown = revert.key.to_string_lossy();
@@ -94,7 +94,7 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Co
     redact_secrets(&mask, reverted.changes.iter_mut());
 
     let is_missing = || {
-        let get = Get { key: revert.key.as_encoded_bytes(), ..Get::default() };
+        let get = GetRequest { key: revert.key.as_encoded_bytes(), ..GetRequest::default() };
         cluster.get(&get, context.deadline()).is_err_and(|error| error.code() == Some(100))
     };
     let print = || {
@@ -106,8 +106,12 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Co
         show(&mut out, &reverted.changes, "")?;
         for change in reverted.changes.iter().filter(|change| change.action == "delete" && change.node.dir) {
             let before = change.node.modified_index - 1;
-            let get =
-                Get { key: change.node.key.as_bytes(), recursive: true, at: Some(before), ..Get::default() };
+            let get = GetRequest {
+                key: change.node.key.as_bytes(),
+                recursive: true,
+                at: Some(before),
+                ..GetRequest::default()
+            };
             // The revert has succeeded, so it is not an error if the count is not available.
             if let Ok(deleted) = cluster.get(&get, context.deadline()) {
                 let keys = count(count_values(&deleted.node), "key", "keys");
@@ -148,7 +152,7 @@ pub(super) fn at_index_failure(error: &ClientError, key: &OsStr) -> CommandFailu
 }
 
 /// Redacts the old and new values in `changes` for the keys that are secrets.
-fn redact_secrets<'a>(mask: &Mask, changes: impl Iterator<Item = &'a mut RecordedChange>) {
+fn redact_secrets<'a>(mask: &SecretMask, changes: impl Iterator<Item = &'a mut RecordedChange>) {
     for change in changes {
         if let Some(previous) = &mut change.prev_node {
             mask.redact(previous);

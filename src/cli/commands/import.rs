@@ -15,12 +15,12 @@ use crate::cli::output::{after_change, before_change, count};
 use crate::cli::terminal;
 use crate::cli::transfer::apply::{ApplyOptions, IndexChange, apply, check, transactions};
 use crate::cli::transfer::backend::{Backend, StoredSubtree};
-use crate::cli::transfer::current::{StoredContent, StoredNode};
 use crate::cli::transfer::document::{Children, Document, below, name};
-use crate::cli::transfer::formats::{self, Doubt, FileContent, Metadata, Selection};
+use crate::cli::transfer::formats::{self, FileContent, Incompleteness, Metadata, Selection};
 use crate::cli::transfer::plan::{
-    ImportPlan, ImportRules, Lifetimes, follow_moves, left_behind, show_left_behind,
+    ImportPlan, ImportRules, RemainingTtls, follow_moves, left_behind, show_left_behind,
 };
+use crate::cli::transfer::stored::{StoredContent, StoredNode};
 use crate::cli::verdict::{self, Undo};
 
 /// Everything that an import needs to know about a file, apart from its keys and values.
@@ -28,7 +28,7 @@ use crate::cli::verdict::{self, Undo};
 pub(super) struct ImportSource {
     /// The remaining TTLs of the keys, or `None` if the file does not record TTLs. Backups and files written
     /// by `export --all` record them, but ordinary files do not.
-    pub(super) lifetimes: Option<Lifetimes>,
+    pub(super) ttls: Option<RemainingTtls>,
     /// The index of the store that the file was exported from. Only files written by `export --all` and dumps
     /// of etcd record it.
     pub(super) index: Option<u64>,
@@ -37,7 +37,7 @@ pub(super) struct ImportSource {
     /// Notes to print before the changes.
     pub(super) notes: Vec<String>,
     /// Set if the file shows signs of being incomplete.
-    pub(super) doubt: Option<Doubt>,
+    pub(super) incompleteness: Option<Incompleteness>,
     /// If the file is a dump of only one key or subdirectory within the target directory, this is that key.
     /// `--prune` removes nothing outside of it.
     pub(super) scope: Option<String>,
@@ -53,7 +53,7 @@ pub(super) struct ImportSource {
 pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), CommandFailure> {
     reject_empty_key(&import.key)?;
     let key = normalize_key(&import.key)?;
-    let FileContent { document, metadata, lists, notes, doubt, scope, has_variable_names, .. } =
+    let FileContent { document, metadata, lists, notes, incompleteness, scope, has_variable_names, .. } =
         read(import, &key)?;
     let complete = import.mode.complete;
     let file = shown(&import.file);
@@ -61,7 +61,7 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Comma
         Some(document) => document,
         None if complete => Document::Directory(Children::new()),
         None => {
-            let like = if doubt == Some(Doubt::NO_KEYS) {
+            let like = if incompleteness == Some(Incompleteness::NO_KEYS) {
                 "a dump with a mistyped prefix"
             } else {
                 "after a failed export"
@@ -77,12 +77,12 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Comma
     // A file with metadata comes from `export --all`, which writes variables only if they preserve every name
     // exactly.
     let adapts_names = has_variable_names && metadata.is_none();
-    let lifetimes = metadata.as_ref().map(|metadata| lifetimes(&key, &metadata.ttl));
+    let ttls = metadata.as_ref().map(|metadata| absolute_ttls(&key, &metadata.ttl));
     let Metadata { index, omitted, renewed, .. } = metadata.unwrap_or_default();
     let omitted = omitted.iter().map(|path| absolute(&key, path)).collect();
     let renewed = renewed.iter().map(|path| absolute(&key, path)).collect();
     let source =
-        ImportSource { lifetimes, index, lists, notes, doubt, scope, omitted, renewed, adapts_names };
+        ImportSource { ttls, index, lists, notes, incompleteness, scope, omitted, renewed, adapts_names };
     import_source(context, &mut backend, &key, &import.file, wanted, source, &import.mode)
 }
 
@@ -98,11 +98,11 @@ pub(super) fn import_source(
     mode: &ImportMode,
 ) -> Result<(), CommandFailure> {
     let ImportSource {
-        mut lifetimes,
+        mut ttls,
         index: source_index,
         lists,
         notes,
-        doubt,
+        incompleteness,
         scope,
         omitted,
         renewed,
@@ -116,7 +116,7 @@ pub(super) fn import_source(
         if adapts_names {
             formats::adapt_variables(&mut wanted, current);
         }
-        follow_moves(&mut wanted, current, &mut lifetimes);
+        follow_moves(&mut wanted, current, &mut ttls);
         add_hidden(backend, key, &wanted, current)?;
         if let Some(scope) = &scope {
             narrow(current, scope);
@@ -134,7 +134,7 @@ pub(super) fn import_source(
     // keys are skipped. A file whose index is ahead of the store cannot be such an export.
     let stale = if changes_renewed || source_index > Some(index) { BTreeSet::new() } else { renewed };
     let rules =
-        ImportRules { prune, lists, lifetimes, copies_store: source_index.is_some(), changes_renewed, stale };
+        ImportRules { prune, lists, ttls, copies_store: source_index.is_some(), changes_renewed, stale };
     let plan = ImportPlan::new(key, current.as_ref(), &wanted, rules).map_err(CommandFailure::plain)?;
 
     // The store's index must reach the index of the source, and any index in the name of an in-order key.
@@ -191,8 +191,8 @@ pub(super) fn import_source(
     }
 
     check(backend, &plan.steps, options)?;
-    if !complete && let Some(doubt) = doubt {
-        check_doubt(&plan, doubt, file, prune)?;
+    if !complete && let Some(incompleteness) = incompleteness {
+        check_incomplete_file(&plan, incompleteness, file, prune)?;
     }
     if dry_run {
         return Err(CommandFailure::silent(exit::BAD_ARGUMENTS));
@@ -242,13 +242,18 @@ fn apply_and_report(
 }
 
 /// Fails if `file`, which looks incomplete, would cause keys to be removed or values to be emptied.
-fn check_doubt(plan: &ImportPlan, doubt: Doubt, file: &Path, prune: bool) -> Result<(), CommandFailure> {
-    let (loss, why) = match doubt {
-        Doubt::Keys(why) | Doubt::Values(why) if plan.removals() > 0 => {
+fn check_incomplete_file(
+    plan: &ImportPlan,
+    incompleteness: Incompleteness,
+    file: &Path,
+    prune: bool,
+) -> Result<(), CommandFailure> {
+    let (loss, why) = match incompleteness {
+        Incompleteness::MissingKeys(why) | Incompleteness::MissingValues(why) if plan.removals() > 0 => {
             let cause = if prune { "--prune" } else { "replacing the lists" };
             (format!("{cause} would remove {}", count(plan.removals(), "key", "keys")), why)
         }
-        Doubt::Values(why) if plan.replacements() > 0 => {
+        Incompleteness::MissingValues(why) if plan.replacements() > 0 => {
             (format!("{} would become empty", count(plan.replacements(), "value", "values")), why)
         }
         _ => return Ok(()),
@@ -267,14 +272,14 @@ fn shown(file: &Path) -> path::Display<'_> {
 /// Reads and parses the file to import, or stdin if the file name is `-`.
 fn read(import: &Import, key: &str) -> Result<FileContent, CommandFailure> {
     let path = import.file.as_path();
-    let wrong = |what: String| CommandFailure::plain(format_args!("{}: {what}", shown(path)));
+    let failed = |what: String| CommandFailure::plain(format_args!("{}: {what}", shown(path)));
     let is_stdin = path == Path::new("-");
     if !is_stdin {
-        check_path(path, &import.key).map_err(wrong)?;
+        check_path(path, &import.key).map_err(failed)?;
     }
     let format = match import.format {
         Some(format) => format,
-        None => formats::from_file_name(path).map_err(wrong)?,
+        None => formats::from_file_name(path).map_err(failed)?,
     };
 
     let bytes = if is_stdin {
@@ -283,9 +288,9 @@ fn read(import: &Import, key: &str) -> Result<FileContent, CommandFailure> {
     } else {
         fs::read(path)
     };
-    let text = formats::decode(bytes.map_err(|error| wrong(error.to_string()))?, format).map_err(wrong)?;
+    let text = formats::decode(bytes.map_err(|error| failed(error.to_string()))?, format).map_err(failed)?;
     let selection = Selection { document: import.document, env_prefix: import.env_prefix.as_deref() };
-    formats::read_selected(&text, format, key, selection).map_err(|error| wrong(error.at(key)))
+    formats::read_selected(&text, format, key, selection).map_err(|error| failed(error.at(key)))
 }
 
 /// Fails if `path` is missing or is a directory. This runs before the format is inferred from the name, which
@@ -302,7 +307,7 @@ fn check_path(path: &Path, key: &OsStr) -> Result<(), String> {
 }
 
 /// Converts a map of TTLs whose paths are relative to the directory `key` into one with full keys.
-fn lifetimes(key: &str, ttls: &BTreeMap<String, u64>) -> Lifetimes {
+fn absolute_ttls(key: &str, ttls: &BTreeMap<String, u64>) -> RemainingTtls {
     ttls.iter().map(|(path, ttl)| (absolute(key, path), *ttl)).collect()
 }
 

@@ -11,7 +11,7 @@ use crate::cli::failure::{CommandFailure, exit, explain};
 use crate::cli::output::{self, Format};
 use crate::cli::terminal;
 use crate::cli::wrap::variables::Variables;
-use crate::cli::wrap::{CommandExit, Order, RETRY_PAUSE, TimeLimits, Wrapper, note, now};
+use crate::cli::wrap::{CommandExit, ControlMessage, RETRY_INTERVAL, TimeLimits, Wrapper, note, now};
 use crate::error::{Error, ErrorKind};
 use crate::locks::job::driver::JobDriver;
 use crate::locks::job::planner::JobSpan;
@@ -27,7 +27,7 @@ const MARGIN_DIVISOR: u32 = 5;
 pub(crate) fn run(context: &CommandContext, flags: &args::Lock) -> Result<CommandExit, CommandFailure> {
     let store = context.mirror(&[&flags.key])?;
     let mut wrapper = Wrapper::new(context, &flags.supervision)?;
-    let ending = if let Some(schedule) = flags.once {
+    let exit_status = if let Some(schedule) = flags.once {
         run_once(&store, &mut wrapper, flags, schedule, |wrapper, run| {
             hold(&store, wrapper, flags, run.lock(), Some(run.period()))
         })
@@ -42,7 +42,7 @@ pub(crate) fn run(context: &CommandContext, flags: &args::Lock) -> Result<Comman
     };
     // If the shutdown fails, the key expires by itself, so the outcome of the command stays the same.
     let _ = store.shutdown().wait();
-    ending
+    exit_status
 }
 
 /// Waits until the lock is acquired, and retries after transient errors. Returns `None` if a signal
@@ -71,7 +71,7 @@ fn acquire(store: &Store, wrapper: &mut Wrapper, flags: &args::Lock) -> Result<O
                     reported = problem;
                 }
 
-                wrapper.wait(None, Some(now() + RETRY_PAUSE));
+                wrapper.wait(None, Some(now() + RETRY_INTERVAL));
                 waiter = enter();
             }
             Poll::Ready(lock) => return Ok(lock?),
@@ -108,12 +108,12 @@ fn hold(
         variables.insert("SPINNEY_JOB_PERIOD".to_owned(), period.to_string().into());
     }
 
-    let plan = TimeLimits {
+    let limits = TimeLimits {
         deadline: Some(deadline()),
         margin: flags.ttl / MARGIN_DIVISOR,
         ..TimeLimits::default()
     };
-    let job = wrapper.start(&variables, plan)?;
+    let job = wrapper.start(&variables, limits)?;
 
     let mut lost = Some(lock.lost());
     loop {
@@ -125,12 +125,12 @@ fn hold(
         }
 
         // Send the deadline four times per margin, so that the supervisor learns of each renewal in time.
-        job.send(Order::Deadline(deadline()));
-        wrapper.wait(Some(&job), Some(now() + plan.margin / 4));
+        job.send(ControlMessage::Deadline(deadline()));
+        wrapper.wait(Some(&job), Some(now() + limits.margin / 4));
         wrapper.report(store);
 
-        let Some(ending) = job.ending()? else { continue };
-        if ending == CommandExit::Expired {
+        let Some(exit_status) = job.exit_status()? else { continue };
+        if exit_status == CommandExit::Expired {
             note(format_args!("stopped the command: the lock {} has expired or was deleted", flags.key));
         }
         if let Some(daemons) = job.daemons() {
@@ -138,7 +138,7 @@ fn hold(
                 "these daemons keep running without the lock: {daemons}; to wait for them, use --wait-for-all"
             ));
         }
-        return Ok(ending);
+        return Ok(exit_status);
     }
 }
 
@@ -157,28 +157,28 @@ fn run_once(
     let job = job.on_error(|message| note(message));
     let mut driver = JobDriver::new(job, JobSpan::OnePeriod)?;
 
-    let Some(run) = wait_for_turn(wrapper, &mut driver)? else {
+    let Some(run) = wait_for_run(wrapper, &mut driver)? else {
         return Ok(wrapper.stopped_by.map_or(CommandExit::Code(0), CommandExit::Signal));
     };
 
-    let ending = run_command(wrapper, &run)?;
-    if ending != CommandExit::Code(0) {
+    let exit_status = run_command(wrapper, &run)?;
+    if exit_status != CommandExit::Code(0) {
         // Dropping the driver releases the lock, so that a waiting host takes over.
-        return Ok(ending);
+        return Ok(exit_status);
     }
 
     // Many programs exit with 0 when they are asked to stop, although their work is incomplete. The command
     // has to be idempotent anyway, whereas a skipped period would go unnoticed.
     if wrapper.stopped_by.is_some() {
         note("the command was asked to stop, so its period does not count as done");
-        return Ok(ending);
+        return Ok(exit_status);
     }
 
     // A signal does not interrupt the commit, because the command would then run again elsewhere. The driver
     // gives up by itself when the lock expires.
     driver.end_run(Ok(()));
     match driver.wait_for_next_run() {
-        Ok(_) => Ok(ending),
+        Ok(_) => Ok(exit_status),
         Err(error) => Err(CommandFailure::plain(format_args!(
             "the command has succeeded, but may run again, because that could not be recorded: {}",
             explain(&error)
@@ -187,10 +187,10 @@ fn run_once(
 }
 
 /// Returns `None` if another host has completed the period, or if a signal interrupts the wait.
-fn wait_for_turn(wrapper: &mut Wrapper, driver: &mut JobDriver) -> Result<Option<JobRun>, CommandFailure> {
-    let mut turn = pin!(driver.next_run());
+fn wait_for_run(wrapper: &mut Wrapper, driver: &mut JobDriver) -> Result<Option<JobRun>, CommandFailure> {
+    let mut next_run = pin!(driver.next_run());
     while wrapper.stopped_by.is_none() {
-        match wrapper.poll(turn.as_mut()) {
+        match wrapper.poll(next_run.as_mut()) {
             Poll::Ready(run) => return Ok(run?),
             Poll::Pending => wrapper.wait(None, None),
         }

@@ -97,8 +97,8 @@ fn version_of(context: &CommandContext, member: &Member) -> Result<Option<String
     let transport = context.transport()?;
     let request = Request::new("GET", "/spinney/v1/status");
     let mut statuses = member.client_urls.iter().filter_map(|url| {
-        let reply = transport.send(&Endpoint::parse(url).ok()?, &request, context.deadline()).ok()?;
-        serde_json::from_slice::<VersionStatus>(&reply.body).ok()
+        let response = transport.send(&Endpoint::parse(url).ok()?, &request, context.deadline()).ok()?;
+        serde_json::from_slice::<VersionStatus>(&response.body).ok()
     });
     // A URL with `localhost`, or that of a load balancer, may lead to another member.
     let status = statuses.find(|status| status.member == member.id && status.name == member.name);

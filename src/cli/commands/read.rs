@@ -6,40 +6,40 @@ use std::io::{self, IsTerminal as _, Write};
 use super::data_dir;
 use super::history::at_index_failure;
 use crate::cli::args::{Get, Ls};
-use crate::cli::client::{self, ResponseNode};
+use crate::cli::client::{GetRequest, ResponseNode};
 use crate::cli::context::{self, CommandContext};
 use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format};
 use crate::cli::terminal;
 
 pub(crate) fn get(context: &CommandContext, get: &Get) -> Result<(), CommandFailure> {
-    let request = client::Get { sorted: get.sort, quorum: get.quorum, at: get.at, ..client::Get::default() };
-    let answer = if let Some(path) = &get.data_dir {
-        data_dir::get(path, &client::Get { key: context::key(get.key.as_ref())?, ..request })?
+    let request = GetRequest { sorted: get.sort, quorum: get.quorum, at: get.at, ..GetRequest::default() };
+    let response = if let Some(path) = &get.data_dir {
+        data_dir::get(path, &GetRequest { key: context::key(get.key.as_ref())?, ..request })?
     } else {
         let cluster = context.cluster()?;
-        let request = client::Get { key: context::key(get.key.as_ref())?, ..request };
+        let request = GetRequest { key: context::key(get.key.as_ref())?, ..request };
         cluster.get(&request, context.deadline()).map_err(|error| match (get.at, &get.key) {
             (Some(_), Some(key)) => at_index_failure(&error, key),
             _ => CommandFailure::server(&error),
         })?
     };
-    if answer.node.dir {
-        return Err(CommandFailure::plain(format_args!("{}: is a directory", answer.node.key)));
+    if response.node.dir {
+        return Err(CommandFailure::plain(format_args!("{}: is a directory", response.node.key)));
     }
-    Ok(output::show(&mut io::stdout().lock(), &answer, &context.format)?)
+    Ok(output::show(&mut io::stdout().lock(), &response, &context.format)?)
 }
 
 pub(crate) fn ls(context: &CommandContext, ls: &Ls) -> Result<(), CommandFailure> {
     let key = ls.key.as_ref().map_or(&b"/"[..], |key| key.as_encoded_bytes());
-    let request = client::Get {
+    let request = GetRequest {
         key,
         recursive: ls.recursive,
         sorted: ls.sort,
         quorum: ls.quorum,
-        ..client::Get::default()
+        ..GetRequest::default()
     };
-    let answer = match &ls.data_dir {
+    let response = match &ls.data_dir {
         Some(path) => data_dir::get(path, &request)?,
         None => context
             .cluster()?
@@ -52,12 +52,12 @@ pub(crate) fn ls(context: &CommandContext, ls: &Ls) -> Result<(), CommandFailure
         // Escape control characters for a terminal, but give scripts the exact keys.
         let shown: fn(&str) -> Cow<'_, str> =
             if io::stdout().is_terminal() { terminal::name } else { |key| Cow::Borrowed(key) };
-        if !answer.node.dir {
-            writeln!(out, "{}", shown(&answer.node.key))?;
+        if !response.node.dir {
+            writeln!(out, "{}", shown(&response.node.key))?;
         }
-        list(&mut out, &answer.node, ls.slash, shown)?;
+        list(&mut out, &response.node, ls.slash, shown)?;
     } else {
-        output::show(&mut out, &answer, &context.format)?;
+        output::show(&mut out, &response, &context.format)?;
     }
     Ok(out.flush()?)
 }

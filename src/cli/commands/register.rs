@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::cli::args::Register;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, explain};
-use crate::cli::wrap::{self, CommandExit, Job, RETRY_PAUSE, TimeLimits, Wrapper, note, now};
+use crate::cli::wrap::{self, CommandExit, Job, RETRY_INTERVAL, TimeLimits, Wrapper, note, now};
 use crate::error::ErrorKind::Unavailable;
 use crate::locks::Registration;
 use crate::store::{Store, Waiter};
@@ -18,10 +18,10 @@ pub(crate) fn run(context: &CommandContext, flags: &Register) -> Result<CommandE
     // Take a lease and drop it at once, so that a TTL that is too short is rejected before the command
     // starts.
     drop(store.lease(flags.ttl).wait()?);
-    let ending = keep_registered(context, &mut store, flags);
+    let exit_status = keep_registered(context, &mut store, flags);
     // If the shutdown fails, the key expires by itself, so the outcome of the command stays the same.
     let _ = store.shutdown().wait();
-    ending
+    exit_status
 }
 
 /// Starts the command, if there is one, and keeps the key registered until the command exits. Without a
@@ -41,7 +41,7 @@ fn keep_registered(
     };
 
     let mut check = HealthCheck { running: None, position: 0, next_at: now(), has_passed: None };
-    let mut claim = Claim::Absent(now());
+    let mut state = RegistrationState::Absent(now());
     // A refusal of the first write stops the command, so that a mistake is noticed at once. After a start
     // during an outage, that write can come hours later, and must not stop a working service.
     let mut is_first = !wrap::awaits_cluster(store);
@@ -49,35 +49,38 @@ fn keep_registered(
         // If the cluster has lost its data or was set up anew, reconnect and register again. This is safe
         // because `register` does not depend on anything that it has read from the store.
         if wrapper.reconnect(store, &flags.key, flags.cache.as_deref()) {
-            claim = Claim::Absent(now());
+            state = RegistrationState::Absent(now());
         }
 
         let next_check = check.advance(&wrapper, flags)?;
         // Remove the key as soon as a shutdown begins, so that clients go elsewhere while the command
         // finishes its requests.
         let is_wanted = check.has_passed.unwrap_or(flags.check.is_empty()) && wrapper.stopped_by.is_none();
-        claim =
-            if is_wanted { claim.advance(&wrapper, store, flags, is_first)? } else { Claim::Absent(now()) };
-        if matches!(claim, Claim::Held(..)) {
+        state = if is_wanted {
+            state.advance(&wrapper, store, flags, is_first)?
+        } else {
+            RegistrationState::Absent(now())
+        };
+        if matches!(state, RegistrationState::Held(..)) {
             is_first = false;
         }
 
-        let next_retry = now() + RETRY_PAUSE;
+        let next_retry = now() + RETRY_INTERVAL;
         let wake_at = next_check.map_or(next_retry, |next_check| next_check.min(next_retry));
         wrapper.wait(job.as_ref(), Some(wake_at));
-        let ending = match &job {
-            Some(job) => job.ending()?,
+        let exit_status = match &job {
+            Some(job) => job.exit_status()?,
             None => wrapper.stopped_by.map(CommandExit::Signal),
         };
-        if let Some(ending) = ending {
-            return Ok(ending);
+        if let Some(exit_status) = exit_status {
+            return Ok(exit_status);
         }
     }
 }
 
 /// The state of the key that announces the service. Dropping the claim deletes the key if this process holds
 /// it.
-enum Claim {
+enum RegistrationState {
     /// The request that registers the key is in progress.
     Writing(Waiter<Registration>),
     /// The key was written. From now on, the registration keeps the key alive, and prints its own problems.
@@ -86,7 +89,7 @@ enum Claim {
     Absent(Duration),
 }
 
-impl Claim {
+impl RegistrationState {
     /// Advances the registration as far as possible without blocking, and returns the new state.
     ///
     /// An error is returned only if the key has never been registered (`first`). Later errors are printed and
@@ -99,7 +102,7 @@ impl Claim {
         first: bool,
     ) -> Result<Self, CommandFailure> {
         let Register { key, value, ttl, .. } = flags;
-        let later = now() + RETRY_PAUSE;
+        let later = now() + RETRY_INTERVAL;
         loop {
             self = match &mut self {
                 Self::Writing(waiter) => match wrapper.poll(waiter) {
@@ -138,8 +141,8 @@ impl HealthCheck {
             return Ok(None);
         }
         if let Some(job) = &self.running {
-            let Some(ending) = job.ending()? else { return Ok(None) };
-            self.record(ending == CommandExit::Code(0), flags);
+            let Some(exit_status) = job.exit_status()? else { return Ok(None) };
+            self.record(exit_status == CommandExit::Code(0), flags);
         }
         if now() < self.next_at {
             return Ok(Some(self.next_at));
@@ -148,11 +151,11 @@ impl HealthCheck {
         let words = ["/bin/sh".into(), "-c".into(), flags.check[self.position].clone()];
         let mut command = wrapper.command(&words[0])?;
         command.stdin(Stdio::null()).stdout(Stdio::null());
-        let plan = TimeLimits { deadline: Some(now() + flags.ttl), ..TimeLimits::default() };
+        let limits = TimeLimits { deadline: Some(now() + flags.ttl), ..TimeLimits::default() };
         // If the check cannot be started, for example because the machine has run out of processes, keep the
         // previous result and retry later. A healthy service thus stays registered.
-        self.running = Job::start(command, &words, plan).map_err(note).ok();
-        self.next_at = now() + RETRY_PAUSE;
+        self.running = Job::start(command, &words, limits).map_err(note).ok();
+        self.next_at = now() + RETRY_INTERVAL;
         Ok(Some(self.next_at))
     }
 

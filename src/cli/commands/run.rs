@@ -30,7 +30,7 @@ use crate::cli::terminal;
 use crate::cli::transfer::formats::default_prefix;
 use crate::cli::wrap::variables::{self, VariableLayer, Variables};
 use crate::cli::wrap::{
-    self, CommandExit, Order, RETRY_PAUSE, TimeLimits, Wrapper, awaits_cluster, note, now,
+    self, CommandExit, ControlMessage, RETRY_INTERVAL, TimeLimits, Wrapper, awaits_cluster, note, now,
 };
 use crate::engine::mirror::protocol::PREFIXES_MAX;
 use crate::error::{Error, ErrorKind};
@@ -163,7 +163,7 @@ fn supervise(
             debounce.change(now());
         }
 
-        match job.ending()? {
+        match job.exit_status()? {
             Some(_) if is_restarting && wrapper.stopped_by.is_none() => {
                 // Take the newest variables, so that changes made while the old command was shutting down do
                 // not cause a second restart.
@@ -171,7 +171,7 @@ fn supervise(
                 job = wrapper.start(&variables, TimeLimits::default())?;
                 is_restarting = false;
             }
-            Some(ending) => return Ok(ending),
+            Some(exit_status) => return Ok(exit_status),
             None => {}
         }
 
@@ -193,19 +193,20 @@ fn supervise(
         {
             variables = new.clone();
             match on_change {
-                OnChange::Signal(signal) => job.send(Order::Signal(signal)),
+                OnChange::Signal(signal) => job.send(ControlMessage::Signal(signal)),
                 OnChange::Restart => {
                     let directories = source.environment.directories().join(" or ");
                     note(format_args!("{directories} has changed: restarting the command"));
                     is_restarting = true;
-                    job.send(Order::Stop);
+                    job.send(ControlMessage::Stop);
                 }
             }
         }
 
         // Wake up regularly even if no key changes, because connection problems trigger no watch event but
         // have to be reported.
-        let wake_at = [debounce.deadline(), react_at, Some(now() + RETRY_PAUSE)].into_iter().flatten().min();
+        let wake_at =
+            [debounce.deadline(), react_at, Some(now() + RETRY_INTERVAL)].into_iter().flatten().min();
         wrapper.wait(Some(&job), wake_at);
     }
 }
@@ -230,7 +231,7 @@ struct Environment<'a> {
     /// Whether each file is a setting, by its key and `created` index, which an update in place keeps.
     decisions: RefCell<HashMap<(Key, Index), bool>>,
     /// True if the latest read needed a response from the cluster and got none, so that it has to be retried.
-    lacks_answer: Cell<bool>,
+    lacks_response: Cell<bool>,
     is_first_read: Cell<bool>,
 }
 
@@ -265,7 +266,7 @@ impl<'a> Environment<'a> {
             directories,
             allowed: &flags.allow,
             decisions: RefCell::default(),
-            lacks_answer: Cell::new(false),
+            lacks_response: Cell::new(false),
             is_first_read: Cell::new(true),
         })
     }
@@ -276,7 +277,7 @@ impl<'a> Environment<'a> {
 
     /// Returns true if another read may give different variables, even though no key has changed.
     fn needs_retry(&self, store: &Store) -> bool {
-        self.lacks_answer.get() && store.status().mirror.is_some_and(|mirror| mirror.member.is_some())
+        self.lacks_response.get() && store.status().mirror.is_some_and(|mirror| mirror.member.is_some())
     }
 
     /// Returns the variables of all directories at one index. Each new key with a TTL costs one request.
@@ -285,7 +286,7 @@ impl<'a> Environment<'a> {
         self.decisions
             .borrow_mut()
             .retain(|(key, created), _| view.get(key).is_ok_and(|file| file.created() == *created));
-        self.lacks_answer.set(false);
+        self.lacks_response.set(false);
 
         let mut layers = Vec::new();
         let mut registrations = Vec::new();
@@ -330,7 +331,7 @@ impl<'a> Environment<'a> {
             // After a start from the cache, no server is reachable, so this is only a guess. The first
             // deadline of a registration has usually passed by then.
             (Some(deadline), None) if awaits_cluster(store) => {
-                self.lacks_answer.set(true);
+                self.lacks_response.set(true);
                 return Ok(store.now() < deadline);
             }
             // A mirror receives no renewals, so only the cluster knows whether the file was renewed.
@@ -338,7 +339,7 @@ impl<'a> Environment<'a> {
                 Ok(latest) => !is_leased(&latest),
                 Err(error) if error.kind() == ErrorKind::NotFound => false,
                 Err(error) => {
-                    self.lacks_answer.set(true);
+                    self.lacks_response.set(true);
                     return Err(error);
                 }
             },

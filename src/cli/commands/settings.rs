@@ -28,9 +28,9 @@ pub(crate) fn run(context: &CommandContext, settings: &Settings) -> Result<(), C
     if found.members.is_empty() {
         let dir = settings.dir.to_string_lossy();
         let outline = cluster.outline(dir.as_bytes(), context.deadline()).unwrap_or_default();
-        let asked = Key::parse(&dir).ok();
+        let requested = Key::parse(&dir).ok();
         let mut below = outline.directories.clone();
-        below.retain(|known| asked.as_ref().is_some_and(|asked| known.is_below(asked)));
+        below.retain(|known| requested.as_ref().is_some_and(|requested| known.is_below(requested)));
         if !below.is_empty() {
             for dir in below {
                 let found = cluster.settings(dir.as_bytes(), context.deadline());
@@ -92,8 +92,8 @@ fn show_keys(out: &mut impl io::Write, found: &Overview) -> io::Result<()> {
             write!(out, "  {}", terminal::name(origin))?;
 
             // Name the replicas only if some of them take the value from elsewhere.
-            if list.iter().map(|some| some.mirrors.max(1)).sum::<u64>() < total {
-                let names: Vec<_> = list.iter().map(|some| replicas(&some.member, some.mirrors)).collect();
+            if list.iter().map(|group| group.mirrors.max(1)).sum::<u64>() < total {
+                let names: Vec<_> = list.iter().map(|group| replicas(&group.member, group.mirrors)).collect();
                 write!(out, " ({})", names.join(", "))?;
             }
         }
@@ -109,11 +109,11 @@ fn show_keys(out: &mut impl io::Write, found: &Overview) -> io::Result<()> {
             None => format!("{} in the file", terminal::name(&unknown.local.key)),
         };
         let names: Vec<_> =
-            unknown.replicas.iter().map(|some| replicas(&some.member, some.mirrors)).collect();
+            unknown.replicas.iter().map(|group| replicas(&group.member, group.mirrors)).collect();
         writeln!(out, "no replica knows {what} ({}){}", names.join(", "), hint(unknown.nearest.as_ref()))?;
     }
-    for some in &found.unreported {
-        let name = replicas(&some.member, some.mirrors);
+    for group in &found.unreported {
+        let name = replicas(&group.member, group.mirrors);
         writeln!(out, "{name}: no keys are reported, so unknown keys cannot be detected")?;
     }
     if found.is_truncated {

@@ -25,7 +25,7 @@ use crate::cli::signals;
 use crate::cli::terminal;
 use crate::cli::transfer::backend::Backend;
 use crate::cli::transfer::document::{Children, Document};
-use crate::cli::transfer::plan::Lifetimes;
+use crate::cli::transfer::plan::RemainingTtls;
 use crate::compat::key_encoding;
 use crate::consensus::wal::WalError;
 use crate::engine::verify_backup;
@@ -76,7 +76,7 @@ fn open(path: &Path) -> Result<(BufReader<File>, u64), CommandFailure> {
 
 /// Downloads a backup to the file at `path`.
 fn save(context: &CommandContext, path: &Path) -> Result<(), CommandFailure> {
-    let wrong =
+    let failed =
         |error: &dyn std::fmt::Display| CommandFailure::plain(format_args!("{}: {error}", path.display()));
     if path == Path::new("-") {
         return Err(CommandFailure::plain(
@@ -84,7 +84,7 @@ fn save(context: &CommandContext, path: &Path) -> Result<(), CommandFailure> {
         ));
     }
 
-    let target = resolve_target(path).map_err(|error| wrong(&error))?;
+    let target = resolve_target(path).map_err(|error| failed(&error))?;
     let directory = target.parent().filter(|directory| !directory.as_os_str().is_empty());
     let directory = directory.unwrap_or(Path::new("."));
     fs::metadata(directory)
@@ -96,22 +96,22 @@ fn save(context: &CommandContext, path: &Path) -> Result<(), CommandFailure> {
         .prefix(".spinney-")
         .suffix(".part")
         .tempfile_in(directory)
-        .map_err(|error| wrong(&error))?;
+        .map_err(|error| failed(&error))?;
 
     // A signal terminates the process without running destructors, so the handler has to delete the file.
     let unfinished = file.path().to_owned();
     signals::handle(move |signal| {
         let _ = fs::remove_file(unfinished);
-        signal.end();
+        signal.exit_process();
     })?;
 
-    let request = Request::new("GET", "/spinney/v1/snapshot").wait();
+    let request = Request::new("GET", "/spinney/v1/snapshot").without_header_timeout();
     context.cluster()?.download(&request, file.as_file_mut()).map_err(|errors| match &errors[..] {
-        [.., (_, ClientError::FileWrite(error))] => wrong(error),
+        [.., (_, ClientError::FileWrite(error))] => failed(error),
         errors => download_failure(errors),
     })?;
 
-    let info = verify_and_persist(file, &target, directory).map_err(|error| wrong(&error))?;
+    let info = verify_and_persist(file, &target, directory).map_err(|error| failed(&error))?;
     let BackupInfo { cluster, index, files, .. } = info;
     let keys = count(files, "key", "keys");
     after_change(writeln!(
@@ -280,7 +280,7 @@ fn restore_to_server(
         error => CommandFailure::plain(explain(&error)),
     })?;
 
-    let mut saved = SavedKeys { time: view.time(), lifetimes: Lifetimes::new(), not_utf8: Vec::new() };
+    let mut saved = SavedKeys { time: view.time(), ttls: RemainingTtls::new(), not_utf8: Vec::new() };
     let Some(wanted) = saved.document(&node) else {
         let why = if holds_only_leases(&node) {
             "had only locks or registrations, which belong to running programs and are not restored"
@@ -291,7 +291,7 @@ fn restore_to_server(
     };
 
     let mut backend = Backend::open(context, None)?;
-    let source = ImportSource { lifetimes: Some(saved.lifetimes), ..ImportSource::default() };
+    let source = ImportSource { ttls: Some(saved.ttls), ..ImportSource::default() };
     // `read_backup` has verified that the file is complete.
     import_source(context, &mut backend, key, path, wanted, source, &ImportMode { complete: true, ..*mode })?;
 
@@ -317,7 +317,7 @@ fn holds_only_leases(node: &Node) -> bool {
 struct SavedKeys {
     /// The time at which the backup was made. Remaining TTLs are computed from it.
     time: Timestamp,
-    lifetimes: Lifetimes,
+    ttls: RemainingTtls,
     /// Keys that are skipped because their name is not UTF-8, which a transaction cannot express.
     not_utf8: Vec<Vec<u8>>,
 }
@@ -343,7 +343,7 @@ impl SavedKeys {
             if seconds == 0 {
                 return None;
             }
-            self.lifetimes.insert(key.to_owned(), seconds);
+            self.ttls.insert(key.to_owned(), seconds);
         }
 
         let Some(nodes) = node.entries() else { return Some(Document::Value(node.value().to_vec())) };

@@ -7,11 +7,11 @@ use anstyle::{AnsiColor, Style};
 use super::history::at_index_failure;
 use crate::base::node::list::sort_items;
 use crate::cli::args::Tree;
-use crate::cli::client::{Get, ResponseNode};
+use crate::cli::client::{GetRequest, ResponseNode};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format, count};
-use crate::cli::secrets::Mask;
+use crate::cli::secrets::SecretMask;
 use crate::cli::terminal;
 use crate::cli::transfer::document;
 use crate::state::tree::v3;
@@ -24,29 +24,30 @@ const DIMMED: Style = Style::new().dimmed();
 pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = tree.key.as_encoded_bytes();
-    let get = Get { key, recursive: true, sorted: true, hidden: true, at: tree.at, ..Get::default() };
-    let answer = cluster.get(&get, context.deadline());
-    let mut answer = answer.map_err(|error| at_index_failure(&error, &tree.key))?;
-    if !tree.all && remove_hidden(&mut answer.node) && io::stderr().is_terminal() {
+    let get =
+        GetRequest { key, recursive: true, sorted: true, hidden: true, at: tree.at, ..GetRequest::default() };
+    let response = cluster.get(&get, context.deadline());
+    let mut response = response.map_err(|error| at_index_failure(&error, &tree.key))?;
+    if !tree.all && remove_hidden(&mut response.node) && io::stderr().is_terminal() {
         eprintln!("names that begin with _ are hidden: --all shows them");
     }
 
-    let mask = &Mask::new(context, &cluster, key)?;
+    let mask = &SecretMask::new(context, &cluster, key)?;
     let mut out = io::BufWriter::new(anstream::stdout().lock());
     if context.format == Format::Json {
-        mask.redact(&mut answer.node);
-        prune(&mut answer.node, tree.depth, tree.keys_only);
-        writeln!(out, "{}", output::json(&answer))?;
+        mask.redact(&mut response.node);
+        prune(&mut response.node, tree.depth, tree.keys_only);
+        writeln!(out, "{}", output::json(&response))?;
         return Ok(out.flush()?);
     }
 
-    let root = &answer.node;
+    let root = &response.node;
     let name = if root.key.is_empty() { "/" } else { &root.key };
     describe(&mut out, root, name, tree, mask)?;
-    let mut drawing = Drawing { out, tree, mask, directories: 0, values: 0 };
-    drawing.children(root, "", 1)?;
+    let mut printer = TreePrinter { out, tree, mask, directories: 0, values: 0 };
+    printer.children(root, "", 1)?;
 
-    let Drawing { mut out, directories, values, .. } = drawing;
+    let TreePrinter { mut out, directories, values, .. } = printer;
     if root.dir {
         writeln!(
             out,
@@ -88,15 +89,15 @@ fn prune(node: &mut ResponseNode, depth: Option<usize>, keys_only: bool) {
 }
 
 /// Draws a tree of keys, and counts its directories and values for the summary line.
-struct Drawing<'a, W> {
+struct TreePrinter<'a, W> {
     out: W,
     tree: &'a Tree,
-    mask: &'a Mask,
+    mask: &'a SecretMask,
     directories: usize,
     values: usize,
 }
 
-impl<W: Write> Drawing<'_, W> {
+impl<W: Write> TreePrinter<'_, W> {
     /// Draws the children of `node`, on lines that start with `margin`.
     fn children(&mut self, node: &ResponseNode, margin: &str, level: usize) -> io::Result<()> {
         let mut children = Vec::from_iter(node.nodes.iter().map(|child| (document::name(&child.key), child)));
@@ -133,7 +134,7 @@ fn describe(
     node: &ResponseNode,
     name: &str,
     tree: &Tree,
-    mask: &Mask,
+    mask: &SecretMask,
 ) -> io::Result<()> {
     let name = terminal::name(name);
     if node.dir {

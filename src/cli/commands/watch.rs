@@ -26,15 +26,15 @@ pub(crate) fn watch(context: &CommandContext, watch: &Watch) -> Result<(), Comma
 
     let mut watcher = Watcher::new(&cluster, key, watch.recursive, index(watch.after_index));
     loop {
-        let answer = watcher.next().map_err(|error| CommandFailure::server(&error))?;
-        if answer.node.dir {
+        let response = watcher.next().map_err(|error| CommandFailure::server(&error))?;
+        if response.node.dir {
             continue;
         }
         let mut out = io::stdout().lock();
         if watch.recursive {
-            writeln!(out, "[{}] {}", answer.action, answer.node.key)?;
+            writeln!(out, "[{}] {}", response.action, response.node.key)?;
         }
-        output::show(&mut out, &answer, &context.format)?;
+        output::show(&mut out, &response, &context.format)?;
         out.flush()?;
         if !watch.forever {
             return Ok(());
@@ -44,7 +44,7 @@ pub(crate) fn watch(context: &CommandContext, watch: &Watch) -> Result<(), Comma
 
 /// When `exec-watch` exits, the programs that it started get this long to react to SIGTERM before they are
 /// killed.
-const END_TIMEOUT: Duration = Duration::from_secs(5);
+const KILL_AFTER: Duration = Duration::from_secs(5);
 
 pub(crate) fn exec_watch(context: &CommandContext, watch: &ExecWatch) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
@@ -53,55 +53,55 @@ pub(crate) fn exec_watch(context: &CommandContext, watch: &ExecWatch) -> Result<
     }
     let key = context::key(watch.key.as_ref())?;
 
-    let programs = Arc::<Programs>::default();
+    let programs = Arc::<ChildProcesses>::default();
     let running = Arc::clone(&programs);
     signals::handle(move |signal| {
-        running.end();
+        running.terminate_all();
         match signal {
             // etcdctl also exits with status 0 after Ctrl-C.
             Signal::Interrupt => process::exit(0),
-            Signal::Terminate => signal.end(),
+            Signal::Terminate => signal.exit_process(),
         }
     })?;
 
     let mut watcher = Watcher::new(&cluster, key, watch.recursive, index(watch.after_index));
     let failure = loop {
         match watcher.next() {
-            Ok(answer) if answer.node.dir => eprintln!("Ignored dir {} change", answer.node.key),
-            Ok(answer) => {
-                if let Err(failure) = programs.start(&watch.program, &answer) {
+            Ok(response) if response.node.dir => eprintln!("Ignored dir {} change", response.node.key),
+            Ok(response) => {
+                if let Err(failure) = programs.start(&watch.program, &response) {
                     break failure;
                 }
             }
             Err(error) => break CommandFailure::server(&error),
         }
     };
-    programs.end();
+    programs.terminate_all();
     Err(failure)
 }
 
 /// The programs that `exec-watch` has started and that are still running. Each runs in its own process group,
 /// so that signals also reach its child processes.
 #[derive(Default)]
-struct Programs {
+struct ChildProcesses {
     running: Mutex<Vec<Pid>>,
-    program_ended: Condvar,
+    child_exited: Condvar,
 }
 
-impl Programs {
+impl ChildProcesses {
     /// Starts `program` with the change in its environment variables, and does not wait for it. So the next
     /// change may start another instance while this one is still running.
-    fn start(self: &Arc<Self>, program: &[OsString], answer: &KeysResponse) -> Result<(), CommandFailure> {
+    fn start(self: &Arc<Self>, program: &[OsString], response: &KeysResponse) -> Result<(), CommandFailure> {
         let (name, arguments) =
             program.split_first().expect("`exec_watch` has checked that there is a program");
         let mut running = self.running.lock();
         let child = Command::new(name)
             .args(arguments)
             .stdin(Stdio::null())
-            .env("ETCD_WATCH_ACTION", &answer.action)
-            .env("ETCD_WATCH_MODIFIED_INDEX", answer.node.modified_index.to_string())
-            .env("ETCD_WATCH_KEY", &answer.node.key)
-            .env("ETCD_WATCH_VALUE", &answer.node.value)
+            .env("ETCD_WATCH_ACTION", &response.action)
+            .env("ETCD_WATCH_MODIFIED_INDEX", response.node.modified_index.to_string())
+            .env("ETCD_WATCH_KEY", &response.node.key)
+            .env("ETCD_WATCH_VALUE", &response.node.value)
             .process_group(0)
             .spawn();
         let child = child.map_err(|error| {
@@ -126,12 +126,12 @@ impl Programs {
         let group = Pid::from_child(&child);
         let _ = child.wait();
         self.running.lock().retain(|running| *running != group);
-        self.program_ended.notify_all();
+        self.child_exited.notify_all();
     }
 
     /// Sends SIGTERM to all running programs, and waits for them to exit. Kills any that are still running
-    /// after [`END_TIMEOUT`].
-    fn end(&self) {
+    /// after [`KILL_AFTER`].
+    fn terminate_all(&self) {
         let mut running = self.running.lock();
         let signal = |running: &[Pid], signal| {
             for group in running {
@@ -140,7 +140,7 @@ impl Programs {
             }
         };
         signal(&running, rustix::process::Signal::TERM);
-        self.program_ended.wait_while_for(&mut running, |running| !running.is_empty(), END_TIMEOUT);
+        self.child_exited.wait_while_for(&mut running, |running| !running.is_empty(), KILL_AFTER);
         signal(&running, rustix::process::Signal::KILL);
     }
 }

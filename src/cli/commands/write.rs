@@ -7,7 +7,9 @@ use std::io;
 use super::data_dir;
 use crate::base::model::key::Key;
 use crate::cli::args::{Directory, Mk, Rm, Rmdir, Set, Update};
-use crate::cli::client::{ClusterClient, Exist, Get, KeysResponse, Put, Remove, whole_directory};
+use crate::cli::client::{
+    ClusterClient, GetRequest, KeysResponse, PrevExist, PutRequest, RemoveRequest, whole_directory,
+};
 use crate::cli::context::{self, CommandContext};
 use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format};
@@ -16,24 +18,30 @@ use crate::cli::verdict::{self, Undo, VerdictFailure};
 
 pub(crate) fn set(context: &CommandContext, set: &Set) -> Result<(), CommandFailure> {
     let prev_value = set.swap_with_value.as_ref().map_or(&b""[..], |value| value.as_encoded_bytes());
-    let put = Put { ttl: set.ttl, prev_value, prev_index: index(set.swap_with_index), ..Put::default() };
+    let put = PutRequest {
+        ttl: set.ttl,
+        prev_value,
+        prev_index: index(set.swap_with_index),
+        ..PutRequest::default()
+    };
     let Some(path) = &set.data_dir else {
         return put_value(context, set.key.as_ref(), set.value.as_ref(), put);
     };
 
     let key = context::key(set.key.as_ref())?;
     let value = context::value(set.value.as_ref())?;
-    let answer = data_dir::set(context, path, &Put { key, value: Some(&value), ..put })?;
-    Ok(output::show(&mut io::stdout().lock(), &answer, &context.format)?)
+    let response = data_dir::set(context, path, &PutRequest { key, value: Some(&value), ..put })?;
+    Ok(output::show(&mut io::stdout().lock(), &response, &context.format)?)
 }
 
 pub(crate) fn mk(context: &CommandContext, mk: &Mk) -> Result<(), CommandFailure> {
-    let put = Put { ttl: mk.ttl, exist: Exist::No, in_order: mk.in_order, ..Put::default() };
+    let put =
+        PutRequest { ttl: mk.ttl, exist: PrevExist::No, in_order: mk.in_order, ..PutRequest::default() };
     put_value(context, mk.key.as_ref(), mk.value.as_ref(), put)
 }
 
 pub(crate) fn update(context: &CommandContext, update: &Update) -> Result<(), CommandFailure> {
-    let put = Put { ttl: update.ttl, exist: Exist::Yes, ..Put::default() };
+    let put = PutRequest { ttl: update.ttl, exist: PrevExist::Yes, ..PutRequest::default() };
     put_value(context, update.key.as_ref(), update.value.as_ref(), put)
 }
 
@@ -42,25 +50,25 @@ fn put_value(
     context: &CommandContext,
     key: Option<&OsString>,
     value: Option<&OsString>,
-    put: Put<'_>,
+    put: PutRequest<'_>,
 ) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = context::key(key)?;
     let value = context::value(value)?;
-    let put = Put { key, value: Some(&value), ..put };
+    let put = PutRequest { key, value: Some(&value), ..put };
     let with_hint = |failure: CommandFailure| match edit_hint(context, &cluster, key) {
         Some(hint) => CommandFailure::with_code(format_args!("{}{hint}", failure.text()), failure.code()),
         None => failure,
     };
 
-    let answer = cluster.put(&put, context.deadline()).map_err(|error| match error.code() {
+    let response = cluster.put(&put, context.deadline()).map_err(|error| match error.code() {
         // These codes are etcd's "Not a file" and "Not a directory", and the refusal of a guard.
         Some(102 | 104 | 209) if put.ttl == 0 => with_hint(CommandFailure::server(&error)),
         _ => CommandFailure::server(&error),
     })?;
-    let print = || Ok(output::show(&mut io::stdout().lock(), &answer, &context.format)?);
+    let print = || Ok(output::show(&mut io::stdout().lock(), &response, &context.format)?);
     verdict::finish(context, &cluster, key, Undo::Automatic, print).map_err(|failure| match failure {
-        VerdictFailure::TakenBack(failure) => with_hint(failure),
+        VerdictFailure::Reverted(failure) => with_hint(failure),
         VerdictFailure::Other(failure) => failure,
     })
 }
@@ -76,7 +84,7 @@ fn edit_hint(context: &CommandContext, cluster: &ClusterClient, key: &[u8]) -> O
 
     // A key that holds a number is not a list, a struct or an enum, so the hint would only distract from a
     // typo.
-    let stored = cluster.get(&Get { key, ..Get::default() }, context.deadline());
+    let stored = cluster.get(&GetRequest { key, ..GetRequest::default() }, context.deadline());
     if stored.is_ok_and(|stored| stored.node.value.parse::<f64>().is_ok()) {
         return None;
     }
@@ -87,32 +95,32 @@ fn edit_hint(context: &CommandContext, cluster: &ClusterClient, key: &[u8]) -> O
 }
 
 pub(crate) fn mkdir(context: &CommandContext, directory: &Directory) -> Result<(), CommandFailure> {
-    put_directory(context, directory, Exist::No)
+    put_directory(context, directory, PrevExist::No)
 }
 
 pub(crate) fn setdir(context: &CommandContext, directory: &Directory) -> Result<(), CommandFailure> {
-    put_directory(context, directory, Exist::Any)
+    put_directory(context, directory, PrevExist::Any)
 }
 
 pub(crate) fn updatedir(context: &CommandContext, directory: &Directory) -> Result<(), CommandFailure> {
-    put_directory(context, directory, Exist::Yes)
+    put_directory(context, directory, PrevExist::Yes)
 }
 
 fn put_directory(
     context: &CommandContext,
     directory: &Directory,
-    exist: Exist,
+    exist: PrevExist,
 ) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = context::key(directory.key.as_ref())?;
-    let put = Put { key, ttl: directory.ttl, exist, ..Put::default() };
-    let answer = cluster.put(&put, context.deadline()).map_err(|error| CommandFailure::server(&error))?;
+    let put = PutRequest { key, ttl: directory.ttl, exist, ..PutRequest::default() };
+    let response = cluster.put(&put, context.deadline()).map_err(|error| CommandFailure::server(&error))?;
     let print = || {
         // A directory has no value to print.
         if context.format == Format::Simple {
             return Ok(());
         }
-        Ok(output::show(&mut io::stdout().lock(), &answer, &context.format)?)
+        Ok(output::show(&mut io::stdout().lock(), &response, &context.format)?)
     };
     Ok(verdict::finish(context, &cluster, key, Undo::Automatic, print)?)
 }
@@ -130,8 +138,8 @@ pub(crate) fn rm(context: &CommandContext, rm: &Rm) -> Result<(), CommandFailure
     }
 }
 
-fn remove_request(rm: &Rm) -> Result<Remove<'_>, CommandFailure> {
-    Ok(Remove {
+fn remove_request(rm: &Rm) -> Result<RemoveRequest<'_>, CommandFailure> {
+    Ok(RemoveRequest {
         key: context::key(rm.key.as_ref())?,
         dir: rm.dir,
         recursive: rm.recursive,
@@ -142,7 +150,8 @@ fn remove_request(rm: &Rm) -> Result<Remove<'_>, CommandFailure> {
 
 pub(crate) fn rmdir(context: &CommandContext, key: &Rmdir) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
-    let remove = Remove { key: context::key(key.key.as_ref())?, dir: true, ..Remove::default() };
+    let remove =
+        RemoveRequest { key: context::key(key.key.as_ref())?, dir: true, ..RemoveRequest::default() };
     remove_node(context, &cluster, &remove)
 }
 
@@ -150,17 +159,17 @@ pub(crate) fn rmdir(context: &CommandContext, key: &Rmdir) -> Result<(), Command
 fn remove_node(
     context: &CommandContext,
     cluster: &ClusterClient,
-    remove: &Remove<'_>,
+    remove: &RemoveRequest<'_>,
 ) -> Result<(), CommandFailure> {
-    let answer =
+    let response =
         cluster.remove(remove, context.deadline()).map_err(|error| CommandFailure::server(&error))?;
-    Ok(verdict::finish(context, cluster, remove.key, Undo::Automatic, || print_removal(context, &answer))?)
+    Ok(verdict::finish(context, cluster, remove.key, Undo::Automatic, || print_removal(context, &response))?)
 }
 
-fn print_removal(context: &CommandContext, answer: &KeysResponse) -> Result<(), CommandFailure> {
+fn print_removal(context: &CommandContext, response: &KeysResponse) -> Result<(), CommandFailure> {
     // A directory has no value to print.
-    if answer.node.dir && context.format == Format::Simple {
+    if response.node.dir && context.format == Format::Simple {
         return Ok(());
     }
-    Ok(output::show(&mut io::stdout().lock(), answer, &context.format)?)
+    Ok(output::show(&mut io::stdout().lock(), response, &context.format)?)
 }

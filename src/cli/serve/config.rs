@@ -8,7 +8,7 @@ use tokio_rustls::rustls::{DEFAULT_VERSIONS, SupportedProtocolVersion};
 use super::client_options::ClientOptions;
 use super::listen::{Listener, Url};
 use super::log;
-use super::peers::Peers;
+use super::peers::PeerConfig;
 use crate::base::model::redact::without_password;
 use crate::cli::args::{Durability as DurabilityFlag, Serve, ServerTls, non_empty};
 use crate::engine::Durability;
@@ -28,7 +28,7 @@ pub(super) struct ServeConfig {
     pub(super) listen_metrics: Vec<Url>,
     /// Value of `--advertise-client-urls`. Default: the URLs of the TCP listeners.
     advertise: Option<Vec<String>>,
-    pub(super) peers: Peers,
+    pub(super) peers: PeerConfig,
     /// Value of `--force-new-cluster`.
     pub(super) force_new_cluster: bool,
     pub(super) cors: Cors,
@@ -127,7 +127,7 @@ impl ServeConfig {
             }
         }
 
-        let peers = Peers::from_flags(serve, || belongs_to_member(&data_dir))?;
+        let peers = PeerConfig::from_flags(serve, || belongs_to_member(&data_dir))?;
         let durability = match serve.durability {
             DurabilityFlag::Disk => Durability::Disk,
             DurabilityFlag::Process if peers.membership.is_some() => {

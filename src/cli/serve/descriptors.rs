@@ -14,13 +14,13 @@ const RESERVE: usize = 256;
 
 /// Number of file descriptors that this process may use.
 #[derive(Clone, Copy)]
-pub(super) struct Descriptors {
+pub(super) struct DescriptorBudget {
     limit: usize,
     /// Number of descriptors for client connections.
     for_clients: usize,
 }
 
-impl Descriptors {
+impl DescriptorBudget {
     /// Raises the process's soft limit on open files to the hard limit. Service managers such as systemd
     /// expect a program to do this itself.
     pub(super) fn raise() -> Self {
@@ -49,8 +49,9 @@ impl Descriptors {
         // The system always assigns the lowest free number. So duplicating stderr shows that all descriptors
         // below the duplicate are in use.
         let next = io::stderr().as_fd().try_clone_to_owned().map(|copy| copy.as_raw_fd());
-        let has_room = next.is_ok_and(|next| usize::try_from(next).is_ok_and(|next| next < self.for_clients));
-        if has_room {
+        let has_capacity =
+            next.is_ok_and(|next| usize::try_from(next).is_ok_and(|next| next < self.for_clients));
+        if has_capacity {
             return None;
         }
 

@@ -15,7 +15,7 @@ use crate::cli::failure::CommandFailure;
 
 /// What the server does when it is given an unsupported flag of etcd. Each variant contains the explanation
 /// for the user.
-enum EtcdFlag {
+enum FlagPolicy {
     /// The server starts, and logs a note.
     Ignored(&'static str),
     /// The server does not start.
@@ -25,7 +25,7 @@ enum EtcdFlag {
     RefusedUnless(&'static str, &'static str),
 }
 
-use EtcdFlag::{Ignored, Refused, RefusedUnless};
+use FlagPolicy::{Ignored, Refused, RefusedUnless};
 
 const SNAPSHOTS: &str = "a snapshot is taken when the log reaches --log-bytes, and old files are reused";
 const MEMBER_NAMES: &str = "every certificate that --peer-trusted-ca-file verifies is accepted, whatever its name; \
@@ -51,8 +51,8 @@ const CHECKS: &str = "checksums of stored data and of messages are always verifi
 const OLD: &str = "etcd has ignored it since version 2";
 const OLD_CA_FLAG: &str = "use --trusted-ca-file and --client-cert-auth";
 
-/// Name of a flag, whether it takes a value, and its treatment.
-type Flag = (&'static str, bool, EtcdFlag);
+/// Name of a flag, whether it takes a value, and its policy.
+type Flag = (&'static str, bool, FlagPolicy);
 
 /// The flags of etcd 3.4 that this server does not implement, and later flags that it refuses.
 const FLAGS: &[Flag] = &[
@@ -241,7 +241,7 @@ pub(crate) fn define(program: Command) -> Command {
 /// ignored, or fails if a flag prevents startup.
 pub(crate) fn review(serve: &ArgMatches) -> Result<Vec<String>, CommandFailure> {
     let mut notes = Vec::new();
-    for (name, has_value, treatment) in FLAGS.iter().chain(OLD_FLAGS).chain(LATER_FLAGS) {
+    for (name, has_value, policy) in FLAGS.iter().chain(OLD_FLAGS).chain(LATER_FLAGS) {
         let value = if *has_value {
             serve.get_one::<String>(name).map(String::as_str)
         } else {
@@ -249,7 +249,7 @@ pub(crate) fn review(serve: &ArgMatches) -> Result<Vec<String>, CommandFailure> 
         };
         // As in etcd, a flag with an empty value counts as not set.
         let Some(value) = value.filter(|value| !value.is_empty()) else { continue };
-        match treatment {
+        match policy {
             // etcd's sample configuration lists cipher suites, although it sets up no TLS.
             _ if *name == "cipher-suites" && !has_tls(serve) => {
                 notes.push(format!("--{name} is ignored: TLS is off"))
@@ -293,8 +293,8 @@ pub(super) fn why_option_is_ignored(name: &str) -> Option<&'static str> {
     match name {
         "experimental-snapshot-catch-up-entries" => Some(SNAPSHOTS),
         _ => {
-            let (_, _, treatment) = LATER_FLAGS.iter().find(|(flag, ..)| *flag == name)?;
-            let (Ignored(why) | Refused(why) | RefusedUnless(_, why)) = treatment;
+            let (_, _, policy) = LATER_FLAGS.iter().find(|(flag, ..)| *flag == name)?;
+            let (Ignored(why) | Refused(why) | RefusedUnless(_, why)) = policy;
             Some(why)
         }
     }

@@ -64,7 +64,7 @@ fn create_marker(path: &Path) -> Result<(), CommandFailure> {
 
 /// Removes the marker after a start without `--force-new-cluster`, so that the flag
 /// works again the next time it is given.
-pub(super) fn note_flag_removed(path: &Path) {
+pub(super) fn remove_marker(path: &Path) {
     // Ignore errors, because usually the marker does not exist. If it cannot be removed, the next start with
     // the flag logs that the flag is ignored.
     let _ = fs::remove_file(path.join(FORCED_FILE));
@@ -81,8 +81,8 @@ fn recover(path: &Path, membership: Option<&MemberFlags>) -> Result<(), CommandF
             return Ok(());
         }
         Err(error) => {
-            let way_out = "to start without recovering, as with an empty directory, remove the flag";
-            return Err(CommandFailure::plain(format_args!("{FLAG}: {}; {way_out}", explain(&error))));
+            let remedy = "to start without recovering, as with an empty directory, remove the flag";
+            return Err(CommandFailure::plain(format_args!("{FLAG}: {}; {remedy}", explain(&error))));
         }
     };
 
@@ -152,12 +152,12 @@ fn cluster_of(
     secret: Option<&Secret>,
     config: &net::NetConfig,
 ) -> Option<ClusterId> {
-    let question =
+    let request =
         JoinQuestion::CheckInitialMember { cluster: recovery.cluster, from: recovery.member, to: member.id };
-    let question = codec::encode(&JoinMessage::new(question));
+    let request = codec::encode(&JoinMessage::new(request));
     member.peer_addresses.iter().find_map(|address| {
         let (net::Responder { cluster, .. }, response) =
-            net::ask(address, &|_| question.clone(), secret, config).ok()?;
+            net::ask(address, &|_| request.clone(), secret, config).ok()?;
         match codec::decode(&response).ok()? {
             JoinResponse::AlreadyMember => Some(cluster),
             JoinResponse::NotSeen { position, .. } if position != LogPosition::default() => Some(cluster),

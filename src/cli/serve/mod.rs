@@ -79,7 +79,7 @@ use crate::http::{Server, Startup};
 use crate::lineage::{StopKind, StopReason};
 use crate::store::{Cluster, Status, Store};
 use config::ServeConfig;
-use descriptors::Descriptors;
+use descriptors::DescriptorBudget;
 use listen::{Listener, Url};
 use ready::WaitLog;
 use service_manager::StartTimeoutExtension;
@@ -97,7 +97,7 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
     })?;
     ignore_file_size_signal()?;
     let timeout_extension = StartTimeoutExtension::request();
-    let mut descriptors = Descriptors::raise();
+    let mut descriptors = DescriptorBudget::raise();
 
     for note in notes {
         log(&format!("note: {note}"));
@@ -437,7 +437,7 @@ fn open(
 
     let store = builder.start().map_err(|error| CommandFailure::plain(open_error(config, &error)))?;
     if !config.force_new_cluster {
-        force_new_cluster::note_flag_removed(&config.data_dir);
+        force_new_cluster::remove_marker(&config.data_dir);
     }
     Ok(store)
 }

@@ -18,7 +18,7 @@ use crate::consensus::net::{PeerTls, Secret};
 use crate::store::{Builder, MemberInfo, Store};
 
 /// Result of validating the flags of `serve` that concern the cluster.
-pub(super) struct Peers {
+pub(super) struct PeerConfig {
     /// Peer URLs that a standalone server reports for itself when a client lists the members. Empty in a
     /// cluster, where the list comes from the stored membership.
     pub(super) urls: Vec<String>,
@@ -145,7 +145,7 @@ impl fmt::Display for PeerAddress {
 /// Default of `--listen-peer-urls`, as in etcd.
 const DEFAULT_PEER_ADDRESS: &str = "localhost:2380";
 
-impl Peers {
+impl PeerConfig {
     /// Validates the flags that concern the cluster. `has_run` tells whether the data directory belongs to a
     /// member that has run before. If so, invalid `--initial-*` flags are ignored, because only the first
     /// start needs them.
@@ -530,7 +530,7 @@ fn choose_advertised<'a>(
     let is_elsewhere = match published(data_dir) {
         // The member has run before, so keep the choice that it made at its first start.
         Some(published) => published.iter().eq(listen.iter().map(PeerAddress::as_str)),
-        None => may_join && leads_nowhere(&targets, &sockets),
+        None => may_join && are_all_unreachable(&targets, &sockets),
     };
     if !is_elsewhere {
         return listed;
@@ -574,7 +574,7 @@ fn published(data_dir: &Path) -> Option<Vec<String>> {
 
 /// Listens on `sockets` for a moment, and tries to connect to each of `targets`. Returns true if all attempts
 /// fail, which shows that no target is forwarded to this process.
-fn leads_nowhere(targets: &[SocketAddr], sockets: &[SocketAddr]) -> bool {
+fn are_all_unreachable(targets: &[SocketAddr], sockets: &[SocketAddr]) -> bool {
     // Ignore addresses that cannot be bound. The store reports that error when it opens.
     let listeners: Vec<_> = sockets.iter().filter_map(|socket| TcpListener::bind(socket).ok()).collect();
     !listeners.is_empty()

@@ -12,7 +12,7 @@ use crate::store::Store;
 
 /// For this long after a member of a cluster starts, only urgent problems are logged, because the other
 /// members may still be starting.
-const START_TIME: Duration = Duration::from_secs(10);
+const STARTUP_GRACE: Duration = Duration::from_secs(10);
 
 /// Interval at which the server polls for problems to log.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,16 +27,16 @@ const CLOCK_CHANGE_MIN: Duration = Duration::from_secs(10);
 /// be exported.
 #[allow(clippy::disallowed_methods, reason = "timestamps in the log do not affect the store")]
 pub(super) async fn until_log_fails(store: &Store) -> String {
-    let since_1970 = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let unix_time = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let started = Instant::now();
-    let read_clocks = || Clocks { wall: since_1970(), running: started.elapsed() };
+    let read_clocks = || ClockReadings { wall: unix_time(), running: started.elapsed() };
     let mut last_check = read_clocks();
     let mut tracker = ProblemTracker::default();
     let mut was_open = false;
-    let mut could_go_back = !store.engine().tree().is_grace_enabled();
+    let mut could_downgrade = !store.engine().tree().is_grace_enabled();
     loop {
-        if could_go_back && has_ended_way_back(store) {
-            could_go_back = false;
+        if could_downgrade && is_downgrade_blocked(store) {
+            could_downgrade = false;
             log(
                 "note: a lease or registration has enabled grace periods; from now on, going back to Spinney 0.3 or \
                  earlier needs the restore of a backup",
@@ -56,7 +56,7 @@ pub(super) async fn until_log_fails(store: &Store) -> String {
         // The other warnings of a server are known when it opens, and were logged then.
         problems.retain(|problem| !problem.kind.is_warning() || problem.kind == ProblemKind::LogTimeDiffers);
         let now = read_clocks();
-        if store.cluster().is_some() && now.running < START_TIME {
+        if store.cluster().is_some() && now.running < STARTUP_GRACE {
             problems.retain(|problem| is_urgent(problem.kind));
         }
 
@@ -72,7 +72,7 @@ pub(super) async fn until_log_fails(store: &Store) -> String {
 
 /// Whether a write has made a downgrade to 0.3 impossible. A cluster whose lineage has an incarnation id
 /// could never be downgraded to 0.3.
-fn has_ended_way_back(store: &Store) -> bool {
+fn is_downgrade_blocked(store: &Store) -> bool {
     let tree = store.engine().tree();
     tree.is_grace_enabled() && !tree.lineage().is_stamped()
 }
@@ -92,7 +92,7 @@ fn delay(kind: ProblemKind) -> Duration {
 
 /// Returns the line for `event`. The line for a new problem shows the time at which the problem was first
 /// found.
-fn describe(event: &ProblemEvent, now: Clocks) -> String {
+fn describe(event: &ProblemEvent, now: ClockReadings) -> String {
     match event {
         ProblemEvent::Begun { problem, age } => {
             let label = if problem.kind.is_warning() { "warning" } else { "problem" };
@@ -112,14 +112,14 @@ fn timestamp(wall: Duration) -> Timestamp {
 /// Readings of the wall clock and the monotonic clock, taken together so that a jump of the wall clock can be
 /// detected.
 #[derive(Clone, Copy)]
-struct Clocks {
+struct ClockReadings {
     /// The wall clock, as the time since the Unix epoch.
     wall: Duration,
     /// Time since monitoring began, on the monotonic clock, which stops while the machine is suspended.
     running: Duration,
 }
 
-impl Clocks {
+impl ClockReadings {
     /// Replaces these readings with `now`. Returns a line to log if the wall clock has jumped in between.
     fn update(&mut self, now: Self) -> Option<String> {
         let expected = self.wall + now.running.saturating_sub(self.running);
@@ -143,12 +143,12 @@ mod tests {
     use super::*;
     use crate::base::problem::HealthProblem;
 
-    fn clocks(wall: u64, running: u64) -> Clocks {
-        Clocks { wall: Duration::from_secs(wall), running: Duration::from_secs(running) }
+    fn clocks(wall: u64, running: u64) -> ClockReadings {
+        ClockReadings { wall: Duration::from_secs(wall), running: Duration::from_secs(running) }
     }
 
     #[test]
-    fn a_change_of_the_machines_clock_is_logged_once() {
+    fn a_jump_of_the_wall_clock_is_logged_once() {
         let mut last_check = clocks(60, 0);
         let mut check = |wall, running| last_check.update(clocks(wall, running)).unwrap_or_default();
         assert_eq!(check(70, 10), "");

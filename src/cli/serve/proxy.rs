@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::runtime::Builder;
 
 use super::config::{tls, urls};
-use super::descriptors::Descriptors;
+use super::descriptors::DescriptorBudget;
 use super::listen::{self, Url};
 use super::{cannot_serve, log, log_addresses, runtime, service_manager, until_signal};
 use crate::base::model::redact::without_password;
@@ -20,7 +20,7 @@ pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Command
     let buffer_bytes = usize::try_from(proxy.buffer_bytes).unwrap_or(usize::MAX);
     // Each client costs two file descriptors: one for its connection to the proxy, and one for the proxy's
     // connection to a member.
-    let limits = Descriptors::raise().limit_connections(Limits { buffer_bytes, ..Limits::default() }, 2);
+    let limits = DescriptorBudget::raise().limit_connections(Limits { buffer_bytes, ..Limits::default() }, 2);
     let listen = urls("listen-client-urls", &proxy.listen_client_urls).map_err(CommandFailure::plain)?;
     let config = proxy_config(context, proxy, &listen)?;
 

@@ -103,7 +103,7 @@ impl WaitLog {
 
 /// Index of a new store that no client has written to. It is not 0, because each store starts with
 /// [`Command::begin`](crate::state::tree::Command::begin).
-const BEGUN_INDEX: u64 = 3;
+const INITIAL_INDEX: u64 = 3;
 
 /// Interval between attempts to enable v3. It is short, because clients of a new cluster are refused
 /// meanwhile.
@@ -133,7 +133,7 @@ pub(super) async fn enable_v3(store: &Store, serve: &Serve) {
 /// If v3 should be enabled, submits the command that enables it, and retries until that succeeds.
 async fn propose_v3_if_due(store: &Store, serve: &Serve) {
     let view = store.view();
-    let is_unwritten = view.index().get() <= BEGUN_INDEX && view.root().children().next().is_none();
+    let is_unwritten = view.index().get() <= INITIAL_INDEX && view.root().children().next().is_none();
     let is_new = is_unwritten && serve.initial_cluster_state != ClusterState::Existing;
     drop(view);
     let is_requested = serve.enable_v3 == EnableV3::Always;

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   import   file ─► formats/ ─► document ─┬─► plan ─► apply ─► backend/
-//!                    backend/ ─► current ──┘
-//!   export   backend/ ─► current ─► document ─► formats/ ─► file
+//!                    backend/ ─► stored ───┘
+//!   export   backend/ ─► stored ─► document ─► formats/ ─► file
 //! ```
 //!
 //! - A [`document`] is the tree of names and values in a file. [`formats`] parses and writes it.
@@ -16,10 +16,10 @@
 
 pub(super) mod apply;
 pub(super) mod backend;
-pub(super) mod current;
 pub(super) mod document;
 pub(super) mod formats;
 pub(super) mod plan;
+pub(super) mod stored;
 
 use std::path::Path;
 

@@ -6,17 +6,17 @@ use std::io::{self, Write};
 
 use anstyle::AnsiColor;
 
-use super::current::{StoredContent, StoredNode};
 use super::document::{self, Children, Document, below, name};
+use super::stored::{StoredContent, StoredNode};
 use crate::base::node::leased::is_contender;
 use crate::base::node::list::item_rank;
 use crate::cli::output::count;
-use crate::cli::secrets::Mask;
+use crate::cli::secrets::SecretMask;
 use crate::cli::terminal::{self, list};
 use crate::state::tree::v3::{ESCAPE, OWN_VALUE};
 
 /// Maps each key that expires to its remaining TTL in seconds.
-pub(crate) type Lifetimes = BTreeMap<String, u64>;
+pub(crate) type RemainingTtls = BTreeMap<String, u64>;
 
 /// A stored TTL still counts as equal to the TTL in an exported file if it is at most this many seconds
 /// longer. A key copied by an earlier import expires later than its original, because copying takes time.
@@ -37,7 +37,7 @@ pub(crate) struct ImportRules {
     /// The remaining TTLs recorded in a backup, a dump of etcd's v2 API, or a file written by `export --all`.
     /// This is `None` for ordinary files, which say nothing about TTLs, and may contain U+FFFD in place of
     /// bytes that are not UTF-8.
-    pub(crate) lifetimes: Option<Lifetimes>,
+    pub(crate) ttls: Option<RemainingTtls>,
     /// Whether the import makes an exact copy of another store, as with a file written by `export --all`. If
     /// so, stored TTLs are adjusted to match the file, and `prune` also removes keys with a TTL.
     pub(crate) copies_store: bool,
@@ -151,16 +151,16 @@ impl ImportStep {
 }
 
 impl ImportPlan {
-    /// Plans the changes that turn `now`, the stored content of `key`, into `wanted`. Fails if a value has to
+    /// Plans the changes that turn `stored`, the stored content of `key`, into `wanted`. Fails if a value has to
     /// replace a directory, or the other way round, and the rules do not allow removing the old node.
     pub(crate) fn new(
         key: &str,
-        now: Option<&StoredNode>,
+        stored: Option<&StoredNode>,
         wanted: &Document,
         rules: ImportRules,
     ) -> Result<Self, String> {
         let mut plan = Self { rules, ..Self::default() };
-        plan.compare(key, now, wanted)?;
+        plan.compare(key, stored, wanted)?;
         Ok(plan)
     }
 
@@ -180,7 +180,7 @@ impl ImportPlan {
     /// The result is empty for a backup or a full export, because such keys were hidden in the original
     /// store, too.
     fn new_hidden_keys(&self, key: &str) -> Vec<String> {
-        if self.rules.lifetimes.is_some() {
+        if self.rules.ttls.is_some() {
             return Vec::new();
         }
 
@@ -195,30 +195,30 @@ impl ImportPlan {
         hidden
     }
 
-    /// Plans the changes for `key` and everything below it. `now` is `None` if the key is not in the store.
-    fn compare(&mut self, key: &str, now: Option<&StoredNode>, wanted: &Document) -> Result<(), String> {
+    /// Plans the changes for `key` and everything below it. `stored` is `None` if the key is not in the store.
+    fn compare(&mut self, key: &str, stored: Option<&StoredNode>, wanted: &Document) -> Result<(), String> {
         // The keys of locks and leases are never changed. They are only reported if they differ.
-        if now.is_some_and(|node| self.is_leased(node)) || self.is_leased_in_file(key, wanted) {
+        if stored.is_some_and(|node| self.is_leased(node)) || self.is_leased_in_file(key, wanted) {
             let is_same =
                 |node: &StoredNode| matches!(wanted, Document::Value(value) if value == node.value());
-            if !now.is_some_and(is_same) {
+            if !stored.is_some_and(is_same) {
                 self.leased.push(key.to_owned());
             }
             return Ok(());
         }
 
         // A value cannot overwrite a directory, or the other way round, so the old node has to go first.
-        let now = match now {
+        let stored = match stored {
             Some(node) if node.is_dir() != matches!(wanted, Document::Directory(_)) => {
                 self.remove_replaced(key, node)?;
                 None
             }
-            now => now,
+            stored => stored,
         };
 
         match wanted {
-            Document::Value(value) => self.compare_value(key, now, value),
-            Document::Directory(children) => self.compare_directory(key, now, children)?,
+            Document::Value(value) => self.compare_value(key, stored, value),
+            Document::Directory(children) => self.compare_directory(key, stored, children)?,
         }
         Ok(())
     }
@@ -227,17 +227,17 @@ impl ImportPlan {
     fn compare_directory(
         &mut self,
         key: &str,
-        now: Option<&StoredNode>,
+        stored: Option<&StoredNode>,
         children: &Children,
     ) -> Result<(), String> {
         let mut existing: BTreeMap<&str, &StoredNode> = BTreeMap::new();
-        let mut damaged = BTreeSet::new();
-        match now.map(|now| &now.content) {
+        let mut lossy = BTreeSet::new();
+        match stored.map(|stored| &stored.content) {
             Some(StoredContent::Directory(nodes)) => {
                 for node in nodes {
                     let name = document::name(&node.key);
-                    if node.is_key_damaged {
-                        damaged.insert(name);
+                    if node.is_key_lossy {
+                        lossy.insert(name);
                         self.remove_or_keep(node);
                     } else if !children.contains_key(name) {
                         self.remove_or_keep(node);
@@ -254,17 +254,17 @@ impl ImportPlan {
             _ => {}
         }
 
-        if let Some(now) = now
+        if let Some(stored) = stored
             && self.rules.copies_store
-            && self.ttl_differs(key, now)
+            && self.ttl_differs(key, stored)
         {
-            self.add_step(key, true, None, now.ttl, Some(Vec::new()), Precondition::Directory);
+            self.add_step(key, true, None, stored.ttl, Some(Vec::new()), Precondition::Directory);
         }
 
         // If a stored name is not UTF-8, an exported file may contain it with U+FFFD in place of the invalid
         // bytes. Skip such a name, so that it does not create a second key.
         for (name, child) in
-            document::in_order(children).into_iter().filter(|(name, _)| !damaged.contains(name))
+            document::in_order(children).into_iter().filter(|(name, _)| !lossy.contains(name))
         {
             self.compare(&document::below(key, name), existing.get(name).copied(), child)?;
         }
@@ -272,15 +272,15 @@ impl ImportPlan {
     }
 
     /// Plans a write of `value` to `key`, unless the stored value and TTL match the file already.
-    fn compare_value(&mut self, key: &str, now: Option<&StoredNode>, value: &[u8]) {
-        let Some(node) = now else {
+    fn compare_value(&mut self, key: &str, stored: Option<&StoredNode>, value: &[u8]) {
+        let Some(node) = stored else {
             return self.add_step(key, false, None, None, Some(value.to_vec()), Precondition::Absent);
         };
 
         // If a stored value is not UTF-8, an exported file may contain it with U+FFFD in place of the invalid
         // bytes. That lossy copy must not overwrite the original.
         let is_lossy_copy = || {
-            self.rules.lifetimes.is_none()
+            self.rules.ttls.is_none()
                 && !node.is_text()
                 && String::from_utf8_lossy(value).contains('\u{fffd}')
         };
@@ -295,7 +295,7 @@ impl ImportPlan {
                 Some(value.to_vec()),
                 Precondition::Index(node.modified),
             );
-        } else if self.rules.lifetimes.is_none() && node.ttl.is_some() {
+        } else if self.rules.ttls.is_none() && node.ttl.is_some() {
             self.expiring.push(key.to_owned());
         }
     }
@@ -303,14 +303,16 @@ impl ImportPlan {
     /// Plans the removal of a stored directory that the file replaces with a value, or the other way round.
     /// Fails if the rules do not allow removing all of it.
     fn remove_replaced(&mut self, key: &str, node: &StoredNode) -> Result<(), String> {
-        let (now, wanted) = if node.is_dir() { ("directory", "value") } else { ("value", "directory") };
+        let (stored, wanted) = if node.is_dir() { ("directory", "value") } else { ("value", "directory") };
         let key = terminal::name(key);
         if !self.rules.prunes(&node.key) {
-            return Err(format!("{key} is a {now}, but a {wanted} in the file; use --prune to replace it"));
+            return Err(format!(
+                "{key} is a {stored}, but a {wanted} in the file; use --prune to replace it"
+            ));
         }
         if !self.remove_or_keep(node) {
             return Err(format!(
-                "{key} is a {now}, but a {wanted} in the file; --prune keeps its keys that have a TTL or are not UTF-8; use \
+                "{key} is a {stored}, but a {wanted} in the file; --prune keeps its keys that have a TTL or are not UTF-8; use \
                  `spinney rm --recursive {key}` to remove it"
             ));
         }
@@ -367,13 +369,13 @@ impl ImportPlan {
 
     /// Returns the TTL of a key in the file, in seconds.
     fn ttl(&self, key: &str) -> Option<u64> {
-        self.rules.lifetimes.as_ref()?.get(key).copied()
+        self.rules.ttls.as_ref()?.get(key).copied()
     }
 
     /// Returns whether the current TTL of `node` has to change.
     fn ttl_differs(&self, key: &str, node: &StoredNode) -> bool {
         match (self.ttl(key), node.ttl) {
-            _ if self.rules.lifetimes.is_none() => false,
+            _ if self.rules.ttls.is_none() => false,
             (Some(wanted), Some(ttl)) if self.rules.copies_store => {
                 ttl > wanted.saturating_add(TTL_EXCESS_MAX) || wanted > ttl.saturating_add(TTL_DEFICIT_MAX)
             }
@@ -404,7 +406,7 @@ impl ImportPlan {
     }
 
     /// Prints the changes as a diff.
-    pub(crate) fn show(&self, out: &mut impl Write, mask: &Mask) -> io::Result<()> {
+    pub(crate) fn show(&self, out: &mut impl Write, mask: &SecretMask) -> io::Result<()> {
         let red = AnsiColor::Red.on_default();
         let green = AnsiColor::Green.on_default();
         let seconds = |ttl: &Option<u64>| ttl.map_or_else(String::new, |ttl| format!(" ({ttl} s left)"));
@@ -480,16 +482,16 @@ impl ImportPlan {
 }
 
 /// Moves the values to be imported (`wanted`) between `KEY` and `KEY/_%value`, to match where the store
-/// (`current`) keeps each v3 key now. Their TTLs in `lifetimes` move with them.
+/// (`current`) keeps each v3 key now. Their TTLs in `ttls` move with them.
 ///
 /// In the v3 API, `/a` can have a value while `/a/b` exists, too. The tree then makes `/a` a directory, and
 /// stores its value in `/a/_%value`. If `/a/b` is attached to a lease, it can appear or disappear at any
 /// time, and an import must not touch it. So the value of `/a` may have moved since the export or backup.
-pub(crate) fn follow_moves(wanted: &mut Document, current: &StoredNode, lifetimes: &mut Option<Lifetimes>) {
+pub(crate) fn follow_moves(wanted: &mut Document, current: &StoredNode, ttls: &mut Option<RemainingTtls>) {
     let mut move_ttl = |from: &str, to: &str| {
-        let Some(lifetimes) = lifetimes else { return };
-        if let Some(ttl) = lifetimes.remove(from) {
-            lifetimes.insert(to.to_owned(), ttl);
+        let Some(ttls) = ttls else { return };
+        if let Some(ttl) = ttls.remove(from) {
+            ttls.insert(to.to_owned(), ttl);
         }
     };
 
@@ -498,7 +500,7 @@ pub(crate) fn follow_moves(wanted: &mut Document, current: &StoredNode, lifetime
         (Document::Directory(children), StoredContent::Directory(nodes)) => {
             for node in nodes {
                 if let Some(child) = children.get_mut(name(&node.key)) {
-                    follow_moves(child, node, lifetimes);
+                    follow_moves(child, node, ttls);
                 }
             }
         }
@@ -562,7 +564,7 @@ mod tests {
         let content = StoredContent::Value(value.to_vec());
         StoredNode {
             key: key.to_owned(),
-            is_key_damaged: false,
+            is_key_lossy: false,
             content,
             created: modified,
             modified,
@@ -575,24 +577,24 @@ mod tests {
         StoredNode { content: StoredContent::Directory(nodes), ..file(key, b"", 1) }
     }
 
-    fn plan(now: Option<&StoredNode>, wanted: &str, prune: bool) -> Result<Vec<String>, String> {
+    fn plan(stored: Option<&StoredNode>, wanted: &str, prune: bool) -> Result<Vec<String>, String> {
         let wanted = formats::read(wanted, TextFormat::Json, "/d").unwrap().document.unwrap();
-        let plan = ImportPlan::new("/d", now, &wanted, ImportRules { prune, ..ImportRules::default() })?;
+        let plan = ImportPlan::new("/d", stored, &wanted, ImportRules { prune, ..ImportRules::default() })?;
         let mut shown = Vec::new();
-        plan.show(&mut anstream::StripStream::new(&mut shown), &Mask::default()).unwrap();
+        plan.show(&mut anstream::StripStream::new(&mut shown), &SecretMask::default()).unwrap();
         Ok(String::from_utf8(shown).unwrap().lines().map(str::to_owned).collect())
     }
 
     #[test]
     fn equal_content_needs_no_change() {
-        let now = directory("/d", vec![file("/d/a", b"1", 5), directory("/d/e", vec![])]);
-        assert!(plan(Some(&now), r#"{"a": 1, "e": {}}"#, true).unwrap().is_empty());
-        assert!(plan(Some(&now), "{}", false).unwrap().is_empty());
+        let stored = directory("/d", vec![file("/d/a", b"1", 5), directory("/d/e", vec![])]);
+        assert!(plan(Some(&stored), r#"{"a": 1, "e": {}}"#, true).unwrap().is_empty());
+        assert!(plan(Some(&stored), "{}", false).unwrap().is_empty());
     }
 
     #[test]
     fn keys_are_added_changed_and_removed() {
-        let now = directory(
+        let stored = directory(
             "/d",
             vec![
                 file("/d/a", b"1", 5),
@@ -603,20 +605,20 @@ mod tests {
         let wanted = r#"{"a": "x", "c": {"d": {}, "e": "4"}}"#;
         let added = ["+ /d/c/d/", "+ /d/c/e = \"4\""];
         assert_eq!(
-            plan(Some(&now), wanted, false).unwrap(),
+            plan(Some(&stored), wanted, false).unwrap(),
             [&["- /d/a = \"1\"", "+ /d/a = \"x\""][..], &added].concat()
         );
         let pruned = ["- /d/b = \"2\"", "- /d/e/f = \"3\"", "- /d/e/", "- /d/a = \"1\"", "+ /d/a = \"x\""];
-        assert_eq!(plan(Some(&now), wanted, true).unwrap(), [&pruned[..], &added].concat());
+        assert_eq!(plan(Some(&stored), wanted, true).unwrap(), [&pruned[..], &added].concat());
         assert_eq!(plan(None, "{}", false).unwrap(), ["+ /d/"]);
     }
 
     #[test]
     fn keys_with_a_ttl_stay_with_their_directories() {
         let lease = StoredNode { ttl: Some(9), ..file("/d/e/lease", b"me", 7) };
-        let now = directory("/d", vec![directory("/d/e", vec![lease, file("/d/e/f", b"1", 8)])]);
-        assert_eq!(plan(Some(&now), "{}", true).unwrap(), ["- /d/e/f = \"1\""]);
-        assert!(plan(Some(&now), r#"{"e": 1}"#, true).unwrap_err().contains("TTL"));
+        let stored = directory("/d", vec![directory("/d/e", vec![lease, file("/d/e/f", b"1", 8)])]);
+        assert_eq!(plan(Some(&stored), "{}", true).unwrap(), ["- /d/e/f = \"1\""]);
+        assert!(plan(Some(&stored), r#"{"e": 1}"#, true).unwrap_err().contains("TTL"));
     }
 
     #[test]
@@ -624,8 +626,8 @@ mod tests {
         let wanted = formats::read(r#"{"lock": "me"}"#, TextFormat::Json, "/d").unwrap().document.unwrap();
         let changes = |existing, in_file| {
             let lock = StoredNode { ttl: Some(existing), ..file("/d/lock", b"me", 7) };
-            let lifetimes = Some(Lifetimes::from([("/d/lock".to_owned(), in_file)]));
-            let rules = ImportRules { prune: true, lifetimes, copies_store: true, ..ImportRules::default() };
+            let ttls = Some(RemainingTtls::from([("/d/lock".to_owned(), in_file)]));
+            let rules = ImportRules { prune: true, ttls, copies_store: true, ..ImportRules::default() };
             ImportPlan::new("/d", Some(&directory("/d", vec![lock])), &wanted, rules).unwrap().steps.len()
         };
         assert_eq!([59, 60, 65].map(|existing| changes(existing, 60)), [0; 3]);
@@ -635,7 +637,7 @@ mod tests {
     #[test]
     fn renewed_keys_are_left_alone_unless_the_rules_allow_a_change() {
         let renewed = |key| StoredNode { ttl: Some(9), created: 6, ..file(key, b"me", 7) };
-        let now = directory(
+        let stored = directory(
             "/d",
             vec![renewed("/d/a"), renewed("/d/b"), directory("/d/e", vec![renewed("/d/e/f")])],
         );
@@ -643,43 +645,41 @@ mod tests {
         let wanted = formats::read(text, TextFormat::Json, "/d").unwrap().document.unwrap();
         let copy = || ImportRules {
             prune: true,
-            lifetimes: Some(Lifetimes::new()),
+            ttls: Some(RemainingTtls::new()),
             copies_store: true,
             ..ImportRules::default()
         };
         let rules = ImportRules { stale: ["/d/g/h".to_owned()].into(), ..copy() };
-        let plan = ImportPlan::new("/d", Some(&now), &wanted, rules).unwrap();
+        let plan = ImportPlan::new("/d", Some(&stored), &wanted, rules).unwrap();
         assert_eq!(plan.steps, []);
         assert_eq!(plan.leased, ["/d/e/f", "/d/b", "/d/g/h"]);
         let plan =
-            ImportPlan::new("/d", Some(&now), &wanted, ImportRules { changes_renewed: true, ..copy() })
+            ImportPlan::new("/d", Some(&stored), &wanted, ImportRules { changes_renewed: true, ..copy() })
                 .unwrap();
         assert_eq!((plan.steps.len(), plan.leased.len()), (5, 0));
     }
 
     #[test]
     fn keys_and_values_that_are_not_utf8_stay() {
-        let damaged = StoredNode {
-            content: StoredContent::Damaged("Z\u{fffd}rich".to_owned()),
-            ..file("/d/b", b"", 6)
-        };
-        let name = StoredNode { is_key_damaged: true, ..file("/d/c\u{fffd}", b"1", 7) };
-        let now = directory("/d", vec![file("/d/a", b"Z\xfcrich", 5), damaged, name, file("/d/d", b"1", 8)]);
-        assert_eq!(plan(Some(&now), "{}", true).unwrap(), ["- /d/d = \"1\""]);
+        let lossy =
+            StoredNode { content: StoredContent::Lossy("Z\u{fffd}rich".to_owned()), ..file("/d/b", b"", 6) };
+        let name = StoredNode { is_key_lossy: true, ..file("/d/c\u{fffd}", b"1", 7) };
+        let stored = directory("/d", vec![file("/d/a", b"Z\xfcrich", 5), lossy, name, file("/d/d", b"1", 8)]);
+        assert_eq!(plan(Some(&stored), "{}", true).unwrap(), ["- /d/d = \"1\""]);
         let shown = "{\"a\": \"Z\u{fffd}rich\", \"b\": \"Z\u{fffd}rich\", \"d\": 1}";
-        assert!(plan(Some(&now), shown, true).unwrap().is_empty());
-        let replaced = plan(Some(&now), r#"{"a": "Zürich"}"#, false).unwrap();
+        assert!(plan(Some(&stored), shown, true).unwrap().is_empty());
+        let replaced = plan(Some(&stored), r#"{"a": "Zürich"}"#, false).unwrap();
         assert_eq!(replaced, [r#"- /d/a = "Z\xfcrich""#, r#"+ /d/a = "Zürich""#]);
     }
 
     #[test]
     fn replacing_a_directory_by_a_value_needs_prune() {
-        let now =
+        let stored =
             directory("/d", vec![directory("/d/e", vec![file("/d/e/f", b"1", 8)]), file("/d/g", b"2", 9)]);
         let wanted = r#"{"e": 1, "g": {"h": 3}}"#;
-        assert!(plan(Some(&now), wanted, false).unwrap_err().contains("--prune"));
+        assert!(plan(Some(&stored), wanted, false).unwrap_err().contains("--prune"));
         let steps = ["- /d/e/f = \"1\"", "- /d/e/", "+ /d/e = \"1\"", "- /d/g = \"2\"", "+ /d/g/h = \"3\""];
-        assert_eq!(plan(Some(&now), wanted, true).unwrap(), steps);
+        assert_eq!(plan(Some(&stored), wanted, true).unwrap(), steps);
     }
 
     #[test]

@@ -15,7 +15,7 @@ mod messages;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use super::client::{ChangeRange, ClientError, ClusterClient, Deadline, VerdictReply, whole_directory};
+use super::client::{ChangeRange, ClientError, ClusterClient, Deadline, VerdictResponse, whole_directory};
 use super::context::CommandContext;
 use super::failure::{CommandFailure, exit};
 use crate::settings::Verdict;
@@ -38,7 +38,7 @@ pub(crate) enum Undo {
 /// Failure of a command after its write has succeeded.
 pub(crate) enum VerdictFailure {
     /// The replicas have refused the edit, and the earlier content is restored.
-    TakenBack(CommandFailure),
+    Reverted(CommandFailure),
     /// Any other failure. The edit may still be in the store.
     Other(CommandFailure),
 }
@@ -46,7 +46,7 @@ pub(crate) enum VerdictFailure {
 impl From<VerdictFailure> for CommandFailure {
     fn from(failure: VerdictFailure) -> Self {
         match failure {
-            VerdictFailure::TakenBack(failure) | VerdictFailure::Other(failure) => failure,
+            VerdictFailure::Reverted(failure) | VerdictFailure::Other(failure) => failure,
         }
     }
 }
@@ -108,18 +108,18 @@ fn check_edit(
     }
     let Some(changes) = writes.settings_changes else { return Ok(lines) };
 
-    let reply = match wait_for_verdicts(context, cluster, key, changes) {
-        Ok(reply) => reply,
+    let response = match wait_for_verdicts(context, cluster, key, changes) {
+        Ok(response) => response,
         Err(error) if verify && undo != Undo::Manual => {
             let text = format!("Error:  {}", messages::no_verdict(&error));
             return Err(VerdictFailure::Other(CommandFailure::with_code(text, exit::SERVER_ERROR)));
         }
         Err(error) => return Ok(vec![format!("warning: {}", messages::no_verdict(&error))]),
     };
-    if verify && reply.is_incomplete {
+    if verify && response.is_incomplete {
         lines.push(messages::not_verified("this user may not read the whole directory of the settings"));
     }
-    if undo == Undo::Impossible && reply.verdicts.is_empty() && !reply.is_incomplete {
+    if undo == Undo::Impossible && response.verdicts.is_empty() && !response.is_incomplete {
         // The server uses its history to find out which directories an edit has changed. This command has
         // cleared the history, so the lack of verdicts proves nothing.
         lines.push(messages::not_verified(
@@ -129,14 +129,14 @@ fn check_edit(
 
     // Revert automatically only if the command made a single write. The server cannot know that several
     // writes belong together, and reverting one of them would leave half an import.
-    let may_take_back = verify && undo == Undo::Automatic && writes.count == 1;
-    if may_take_back && let Some(refused) = reply.verdicts.iter().find(|verdict| verdict.take_back) {
-        return Err(take_back(context, cluster, refused));
+    let may_revert = verify && undo == Undo::Automatic && writes.count == 1;
+    if may_revert && let Some(refused) = response.verdicts.iter().find(|verdict| verdict.take_back) {
+        return Err(revert_refused_edit(context, cluster, refused));
     }
 
     // Report success only on a terminal, because scripts expect no more output than etcdctl prints.
     let is_interactive = io::stdout().is_terminal() && io::stderr().is_terminal();
-    for verdict in &reply.verdicts {
+    for verdict in &response.verdicts {
         if is_interactive {
             lines.extend(messages::success(verdict));
         }
@@ -156,28 +156,32 @@ fn wait_for_verdicts(
     cluster: &ClusterClient,
     key: &[u8],
     changes: ChangeRange,
-) -> Result<VerdictReply, ClientError> {
+) -> Result<VerdictResponse, ClientError> {
     let total_timeout = context.global.total_timeout;
     let mut time_left = context.global.timeout.min(total_timeout);
     loop {
         // The server deliberately delays its response while it waits for replicas, so add that time to the
         // timeout.
         let deadline = Deadline::after(total_timeout.saturating_add(SERVER_WAIT));
-        let reply = cluster.verdicts(key, changes, deadline)?;
+        let response = cluster.verdicts(key, changes, deadline)?;
         time_left = time_left.saturating_sub(SERVER_WAIT);
-        if time_left < SERVER_WAIT || reply.verdicts.iter().all(|verdict| verdict.is_final) {
-            return Ok(reply);
+        if time_left < SERVER_WAIT || response.verdicts.iter().all(|verdict| verdict.is_final) {
+            return Ok(response);
         }
     }
 }
 
 /// Reverts a refused edit, and returns the failure with which the command exits.
-fn take_back(context: &CommandContext, cluster: &ClusterClient, verdict: &Verdict) -> VerdictFailure {
+fn revert_refused_edit(
+    context: &CommandContext,
+    cluster: &ClusterClient,
+    verdict: &Verdict,
+) -> VerdictFailure {
     let failure = |outcome: &str| {
         let refusal = CommandFailure::server(&messages::guard_error(verdict));
         CommandFailure::with_code(format_args!("{}{outcome}", refusal.text()), refusal.code())
     };
-    match cluster.take_back(verdict, context.import_deadline()) {
+    match cluster.revert_refused_edit(verdict, context.import_deadline()) {
         Ok(reverted) if reverted.changes.is_empty() => VerdictFailure::Other(failure(
             "the edit was not taken back: a revert leaves keys with a renewed TTL alone; correct the key with `spinney set`",
         )),
@@ -188,7 +192,7 @@ fn take_back(context: &CommandContext, cluster: &ClusterClient, verdict: &Verdic
             if let Some(changes) = cluster.take_writes().settings_changes {
                 let _ = wait_for_verdicts(context, cluster, &whole_directory(&verdict.directory), changes);
             }
-            VerdictFailure::TakenBack(failure(&messages::taken_back(verdict)))
+            VerdictFailure::Reverted(failure(&messages::taken_back(verdict)))
         }
         Err(error) => VerdictFailure::Other(failure(&messages::not_taken_back(
             verdict,

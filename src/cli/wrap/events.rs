@@ -10,7 +10,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use signal_hook::consts::{SIGCHLD, SIGCONT, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
 
-use super::{Order, now};
+use super::{ControlMessage, now};
 use crate::base::os::calls::unix::is_ignored;
 use crate::base::os::threads::spawn;
 
@@ -19,19 +19,19 @@ pub(super) enum WrapEvent {
     /// This process received the signal with this number.
     Signal(i32),
     /// The supervisor received a message from its wrapper.
-    Order(Order),
+    ControlMessage(ControlMessage),
     /// A future is ready to be polled again, or the wait has timed out.
     Wake,
 }
 
 /// The queue on which the main loop waits. It is unbounded, but stays short, because the loop blocks on
 /// nothing else while a command runs.
-pub(super) struct Events {
+pub(super) struct EventQueue {
     pub(super) sender: Sender<WrapEvent>,
     receiver: Receiver<WrapEvent>,
 }
 
-impl Events {
+impl EventQueue {
     /// Creates the queue, and installs signal handlers. From then on, the handled signals arrive as events
     /// instead of having their default effect.
     pub(super) fn new() -> io::Result<Arc<Self>> {
@@ -68,7 +68,7 @@ impl Events {
     }
 }
 
-impl Wake for Events {
+impl Wake for EventQueue {
     fn wake(self: Arc<Self>) {
         let _ = self.sender.send(WrapEvent::Wake);
     }

@@ -14,9 +14,9 @@ use rustix::process::{Pid, WaitOptions, waitpid};
 use serde::Deserialize as _;
 use signal_hook::consts::SIGCONT;
 
-use super::family::{self, Family, ProcessIdentity, ProcessTable as _, SystemProcesses};
+use super::process_tree::{self, ProcessIdentity, ProcessTable as _, ProcessTree, SystemProcesses};
 use super::supervisor::SupervisorSetup;
-use super::{CommandExit, Order, TimeLimits, note, supervisor};
+use super::{CommandExit, ControlMessage, TimeLimits, note, supervisor};
 use crate::base::os::calls::unix::group_and_session;
 use crate::cli::failure::CommandFailure;
 use crate::cli::output;
@@ -35,15 +35,15 @@ impl Job {
     pub(crate) fn command() -> io::Result<Command> {
         // Prefer `/proc/self/exe`, which refers to the running version even after an upgrade has replaced the
         // file.
-        Ok(Command::new(if family::has_proc() { "/proc/self/exe".into() } else { env::current_exe()? }))
+        Ok(Command::new(if process_tree::has_proc() { "/proc/self/exe".into() } else { env::current_exe()? }))
     }
 
-    /// Spawns a supervisor that runs `words`, a program and its arguments, within the time limits of `plan`.
+    /// Spawns a supervisor that runs `words`, a program and its arguments, within the time `limits`.
     /// `command` must come from [`Job::command`].
     ///
     /// This is meant for checks and reloads. They hold no lock, so their daemons always keep running.
-    pub(crate) fn start(command: Command, words: &[OsString], plan: TimeLimits) -> io::Result<Self> {
-        let setup = SupervisorSetup { always_spares_daemons: true, ..SupervisorSetup::new(plan) };
+    pub(crate) fn start(command: Command, words: &[OsString], limits: TimeLimits) -> io::Result<Self> {
+        let setup = SupervisorSetup { always_spares_daemons: true, ..SupervisorSetup::new(limits) };
         Self::start_with(command, words, setup)
     }
 
@@ -67,7 +67,7 @@ impl Job {
     }
 
     /// Sends a control message to the supervisor.
-    pub(crate) fn send(&self, order: Order) {
+    pub(crate) fn send(&self, message: ControlMessage) {
         // Resume the supervisor in case it was suspended, because it could not enforce the deadline
         // otherwise.
         if let Some(supervisor) = self.supervisor {
@@ -75,15 +75,15 @@ impl Job {
         }
 
         // A write error is ignored, because it means that the supervisor has already exited.
-        let _ = (&self.socket).write_all(output::json(&order).as_bytes());
+        let _ = (&self.socket).write_all(output::json(&message).as_bytes());
     }
 
     /// Returns the command's exit status, or `None` while any of its processes is still running. Does not
     /// wait for the command. Fails if the supervisor was killed. Do not call this again after a result or an
     /// error.
-    pub(crate) fn ending(&self) -> Result<Option<CommandExit>, CommandFailure> {
+    pub(crate) fn exit_status(&self) -> Result<Option<CommandExit>, CommandFailure> {
         match CommandExit::deserialize(&mut serde_json::Deserializer::from_reader(&self.socket)) {
-            Ok(ending) => return Ok(Some(ending)),
+            Ok(exit_status) => return Ok(Some(exit_status)),
             Err(error) if error.io_error_kind() == Some(io::ErrorKind::WouldBlock) => return Ok(None),
             Err(_) => {}
         }
@@ -97,7 +97,7 @@ impl Job {
     /// exited.
     pub(crate) fn daemons(self) -> Option<String> {
         let supervisor = self.supervisor?;
-        let mut family = self.family()?;
+        let mut tree = self.process_tree()?;
 
         // Reap the supervisor first, so that the daemons are not reparented during the scan.
         drop(self);
@@ -105,30 +105,30 @@ impl Job {
             let _ = waitpid(Pid::from_raw(supervisor.id), WaitOptions::empty());
         }
 
-        family.search();
-        let daemons = family.running();
-        if daemons.is_empty() { None } else { Some(family::describe(&daemons)) }
+        tree.scan();
+        let daemons = tree.running();
+        if daemons.is_empty() { None } else { Some(process_tree::describe(&daemons)) }
     }
 
     /// Kills the processes that this process has adopted from the supervisor, and waits until they are gone.
     fn kill_orphans(&self) {
-        let Some(mut family) = self.family() else { return };
+        let Some(mut tree) = self.process_tree() else { return };
         let mut has_reported = false;
-        while family.search() {
-            let refused = family.kill();
+        while tree.scan() {
+            let refused = tree.kill();
             if !refused.is_empty() && !has_reported {
-                note(family::describe_refusal(&refused));
+                note(process_tree::describe_refusal(&refused));
                 has_reported = true;
             }
 
-            thread::sleep(supervisor::SEARCH_INTERVAL);
-            while family::reap().is_some() {}
+            thread::sleep(supervisor::SCAN_INTERVAL);
+            while process_tree::reap().is_some() {}
         }
     }
 
-    fn family(&self) -> Option<Family> {
+    fn process_tree(&self) -> Option<ProcessTree> {
         let (own_group, _) = group_and_session();
-        Some(Family::new(SystemProcesses, own_group).starting_with(self.supervisor?))
+        Some(ProcessTree::new(SystemProcesses, own_group).starting_with(self.supervisor?))
     }
 }
 

@@ -5,7 +5,7 @@
 //! expired. Three processes are involved:
 //!
 //! ```text
-//!   wrapper ──── orders ───► supervisor ──── signals ───► command, and what it starts
+//!   wrapper ─── messages ──► supervisor ──── signals ───► command, and what it starts
 //!   talks to the store       has no store                 a process group of its own
 //! ```
 //!
@@ -19,8 +19,8 @@
 
 pub(super) mod debounce;
 mod events;
-mod family;
 mod job;
+mod process_tree;
 pub(super) mod supervisor;
 #[cfg(test)]
 mod tests;
@@ -47,23 +47,23 @@ use crate::base::os::calls::unix::suspend;
 use crate::base::problem::ProblemKind;
 use crate::engine::mirror::client::Cache;
 use crate::store::Store;
-use events::{Events, WrapEvent};
-pub(super) use family::reap;
+use events::{EventQueue, WrapEvent};
 pub(super) use job::Job;
+pub(super) use process_tree::reap;
 use supervisor::SupervisorSetup;
 use supervisor::machine::is_shutdown_signal;
-pub(super) use supervisor::machine::{CommandExit, Order, TimeLimits};
+pub(super) use supervisor::machine::{CommandExit, ControlMessage, TimeLimits};
 use variables::Variables;
 
 /// How long to wait before retrying a request that failed because the cluster was unavailable.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state that the event loops of `run`, `lock` and `register` have in common. While it waits, it forwards
 /// signals to the user's command and reaps exited child processes.
 pub(super) struct Wrapper<'a> {
     context: &'a CommandContext,
     flags: &'a Supervision,
-    events: Arc<Events>,
+    events: Arc<EventQueue>,
     /// The connection problem that was last printed, remembered so that it is not printed again. `None` while
     /// there is no problem.
     problem: Option<(ProblemKind, String)>,
@@ -81,11 +81,11 @@ impl<'a> Wrapper<'a> {
         // When running as PID 1, the CLI has installed a handler that exits on SIGINT and SIGTERM. Disable
         // that handler, because the wrapper forwards these signals.
         signals::handle(|_| {})?;
-        family::adopt_orphans();
+        process_tree::adopt_orphans();
         Ok(Self {
             context,
             flags,
-            events: Events::new()?,
+            events: EventQueue::new()?,
             problem: None,
             stopped_by: None,
             keeps_terminal: false,
@@ -101,14 +101,14 @@ impl<'a> Wrapper<'a> {
     }
 
     /// Starts the command that the user gave on the command line, with `variables` added to its environment.
-    /// `--kill-after` and `--wait-for-all` override their limits in `plan`.
-    pub(super) fn start(&self, variables: &Variables, plan: TimeLimits) -> Result<Job, CommandFailure> {
+    /// `--kill-after` and `--wait-for-all` override the matching fields of `limits`.
+    pub(super) fn start(&self, variables: &Variables, limits: TimeLimits) -> Result<Job, CommandFailure> {
         let mut command = self.command(&self.flags.command[0])?;
         command.envs(variables);
         variables::adapt_for_etcdctl(&mut command, &self.flags.command);
 
         let limits =
-            TimeLimits { grace: self.flags.kill_after, wait_for_all: self.flags.wait_for_all, ..plan };
+            TimeLimits { grace: self.flags.kill_after, wait_for_all: self.flags.wait_for_all, ..limits };
         let setup = SupervisorSetup {
             stop_signal: self.flags.stop_signal.unwrap_or(SIGTERM),
             wrapper_keeps_terminal: self.keeps_terminal,
@@ -175,24 +175,24 @@ impl<'a> Wrapper<'a> {
     /// there is one. A signal that asks this process to stop is also recorded in `stopped_by`.
     pub(super) fn wait(&mut self, job: Option<&Job>, until: Option<Duration>) {
         match (self.events.next(until), job) {
-            (WrapEvent::Signal(SIGCHLD), _) => while family::reap().is_some() {},
+            (WrapEvent::Signal(SIGCHLD), _) => while process_tree::reap().is_some() {},
             (WrapEvent::Signal(SIGTSTP), None) => suspend(),
             (WrapEvent::Signal(SIGTSTP), Some(job)) => {
-                job.send(Order::Signal(SIGTSTP));
+                job.send(ControlMessage::Signal(SIGTSTP));
                 suspend();
                 // Without a shell, this process is not suspended, so no SIGCONT arrives to be forwarded.
-                job.send(Order::Signal(SIGCONT));
+                job.send(ControlMessage::Signal(SIGCONT));
             }
             (WrapEvent::Signal(signal), Some(job)) => {
                 if is_shutdown_signal(signal) {
                     self.stopped_by.get_or_insert(signal);
                 }
-                job.send(Order::Signal(signal));
+                job.send(ControlMessage::Signal(signal));
             }
             (WrapEvent::Signal(signal), None) if signal == SIGHUP || is_shutdown_signal(signal) => {
                 self.stopped_by.get_or_insert(signal);
             }
-            (WrapEvent::Signal(_) | WrapEvent::Order(_) | WrapEvent::Wake, _) => {}
+            (WrapEvent::Signal(_) | WrapEvent::ControlMessage(_) | WrapEvent::Wake, _) => {}
         }
     }
 }
@@ -249,13 +249,13 @@ pub(super) fn cannot_run(program: &OsStr, error: &io::Error) -> CommandExit {
 }
 
 /// Exits this process with a status that reflects how the user's command exited.
-pub(super) fn exit_as(ending: CommandExit) -> ! {
-    if ending == CommandExit::Signal(SIGINT) {
+pub(super) fn exit_as(exit_status: CommandExit) -> ! {
+    if exit_status == CommandExit::Signal(SIGINT) {
         // Die of SIGINT instead of exiting with a code, because only then does a shell abort the loop from
         // which it called us.
-        Signal::Interrupt.end();
+        Signal::Interrupt.exit_process();
     }
-    process::exit(match ending {
+    process::exit(match exit_status {
         CommandExit::Code(code) => code.into(),
         CommandExit::Signal(signal) => 128 + signal,
         CommandExit::Expired => exit::LOCK_LOST.into(),

@@ -8,7 +8,8 @@ use signal_hook::consts::{SIGHUP, SIGKILL, SIGTERM};
 
 use super::debounce::Debounce;
 use super::supervisor::machine::{
-    CommandExit, DETACH_TIME, EndPhase, Forwarding, Order, SupervisorMachine, SupervisorStep, TimeLimits,
+    CommandExit, ControlMessage, DETACH_TIME, Forwarding, ShutdownPhase, SupervisorMachine, SupervisorStep,
+    TimeLimits,
 };
 use super::variables::{self, VariableLayer};
 use crate::store::Store;
@@ -35,18 +36,18 @@ impl Random {
 
 /// A simulated process. In a list of processes, the first is the command's main process.
 struct Process {
-    ends_at: Duration,
-    ending: CommandExit,
+    exits_at: Duration,
+    exit_status: CommandExit,
     /// How long the process takes to exit after SIGTERM.
     cleanup: Duration,
 }
 
 impl Process {
-    /// Makes the process die of `signal` at `ends_at`, unless it exits earlier anyway.
-    fn signal(&mut self, ends_at: Duration, signal: i32) {
-        if ends_at < self.ends_at {
-            self.ends_at = ends_at;
-            self.ending = CommandExit::Signal(signal);
+    /// Makes the process die of `signal` at `exits_at`, unless it exits earlier anyway.
+    fn signal(&mut self, exits_at: Duration, signal: i32) {
+        if exits_at < self.exits_at {
+            self.exits_at = exits_at;
+            self.exit_status = CommandExit::Signal(signal);
         }
     }
 }
@@ -57,32 +58,32 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
     let mut random = Random(seed);
     let deadline = if random.below(4) > 0 { Some(random.time(40)) } else { None };
     let wait_for_all = if random.below(3) == 0 { Some(random.time(30)) } else { None };
-    let plan = TimeLimits { grace: random.time(15), deadline, margin: random.time(8), wait_for_all };
+    let limits = TimeLimits { grace: random.time(15), deadline, margin: random.time(8), wait_for_all };
     let mut processes: Vec<_> = (0..=random.below(3))
         .map(|_| Process {
-            ends_at: random.time(90),
-            ending: CommandExit::Code([0, 0, 1, 137][random.below(4) as usize]),
+            exits_at: random.time(90),
+            exit_status: CommandExit::Code([0, 0, 1, 137][random.below(4) as usize]),
             cleanup: random.time(20),
         })
         .collect();
 
     // Generate the wrapper's control messages. After the last message, the wrapper stays silent, as if it
     // were frozen.
-    let mut orders = Vec::new();
+    let mut messages = Vec::new();
     let mut at = Duration::ZERO;
     for _ in 0..random.below(10) {
         at += random.time(10) + TICK;
-        let order = match random.below(12) {
-            0 => Order::Stop,
-            1 | 2 if deadline.is_some() => Order::Deadline(at),
-            3 => Order::Signal(SIGTERM),
-            4.. if deadline.is_some() => Order::Deadline(at + random.time(40)),
-            _ => Order::Signal(SIGHUP),
+        let message = match random.below(12) {
+            0 => ControlMessage::Stop,
+            1 | 2 if deadline.is_some() => ControlMessage::Deadline(at),
+            3 => ControlMessage::Signal(SIGTERM),
+            4.. if deadline.is_some() => ControlMessage::Deadline(at + random.time(40)),
+            _ => ControlMessage::Signal(SIGHUP),
         };
-        orders.insert(0, (at, order));
+        messages.insert(0, (at, message));
     }
 
-    let mut machine = SupervisorMachine::new(plan);
+    let mut machine = SupervisorMachine::new(limits);
     let mut now = Duration::ZERO;
     let mut deadline = deadline;
     let mut has_started = false;
@@ -94,12 +95,12 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
     let mut reports = 0;
     for _ in 0..200 {
         // Report the events that are due to the state machine, and work out independently what it should do.
-        if let Some((_, order)) = orders.pop_if(|(at, _)| *at <= now) {
-            let forwarding = machine.order(now, order);
-            match order {
-                Order::Deadline(new) => deadline = Some(new),
-                Order::Stop => stopped_at = stopped_at.min(now),
-                Order::Signal(SIGTERM) => {
+        if let Some((_, message)) = messages.pop_if(|(at, _)| *at <= now) {
+            let forwarding = machine.handle_message(now, message);
+            match message {
+                ControlMessage::Deadline(new) => deadline = Some(new),
+                ControlMessage::Stop => stopped_at = stopped_at.min(now),
+                ControlMessage::Signal(SIGTERM) => {
                     sigterms += 1;
                     let wanted = if sigterms == 1 { Forwarding::Stop } else { Forwarding::StopAgain };
                     assert_eq!(forwarding, Some(wanted), "seed {seed}");
@@ -107,29 +108,35 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
                         stopped_at = stopped_at.min(now);
                     }
                 }
-                Order::Signal(other) => assert_eq!(forwarding, Some(Forwarding::ToMainProcess(other))),
+                ControlMessage::Signal(other) => {
+                    assert_eq!(forwarding, Some(Forwarding::ToMainProcess(other)))
+                }
             }
         }
-        if has_started && processes[0].ends_at <= now {
-            machine.record_ending(now, processes[0].ending);
+        if has_started && processes[0].exits_at <= now {
+            machine.record_exit(now, processes[0].exit_status);
             if expected.is_none() {
-                expected = Some(processes[0].ending);
-                has_finished_by_itself =
-                    stopped_at == NEVER && sigterms == 0 && processes[0].ending != CommandExit::Code(137);
+                expected = Some(processes[0].exit_status);
+                has_finished_by_itself = stopped_at == NEVER
+                    && sigterms == 0
+                    && processes[0].exit_status != CommandExit::Code(137);
                 let delay = if has_finished_by_itself { wait_for_all } else { None };
                 stopped_at = stopped_at.min(now + delay.unwrap_or(DETACH_TIME));
             }
         }
-        if deadline.is_some_and(|deadline| deadline <= now + plan.margin) {
+        if deadline.is_some_and(|deadline| deadline <= now + limits.margin) {
             expected.get_or_insert(CommandExit::Expired);
             stopped_at = stopped_at.min(now);
         }
-        let kill_at = deadline.unwrap_or(NEVER).min(stopped_at + plan.grace);
-        let is_alive = has_started && processes.iter().any(|process| process.ends_at > now);
+        let kill_at = deadline.unwrap_or(NEVER).min(stopped_at + limits.grace);
+        let is_alive = has_started && processes.iter().any(|process| process.exits_at > now);
 
         let step = machine.next(now);
         assert_eq!(machine.spares_daemons(), has_finished_by_itself && wait_for_all.is_none(), "seed {seed}");
-        let sends_signal = matches!(step, SupervisorStep::End { phase: EndPhase::Ask | EndPhase::Kill, .. });
+        let sends_signal = matches!(
+            step,
+            SupervisorStep::ShutDown { phase: ShutdownPhase::Terminate | ShutdownPhase::Kill, .. }
+        );
         if sends_signal && is_alive && machine.record_stopping() {
             reports += 1;
         }
@@ -143,26 +150,26 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
                 has_started = true;
                 continue;
             }
-            SupervisorStep::Finish(ending) => {
+            SupervisorStep::Finish(exit_status) => {
                 assert!(!is_alive, "seed {seed}: a process is left");
                 let has_lost_work = has_finished_by_itself && signal.is_some();
                 assert_eq!(reports, u32::from(has_lost_work), "seed {seed}: lost work is reported once");
                 if has_lost_work && wait_for_all.is_some() && expected == Some(CommandExit::Code(0)) {
                     expected = Some(CommandExit::Code(125));
                 }
-                assert_eq!(Some(ending), expected, "seed {seed}");
-                return (ending, signal);
+                assert_eq!(Some(exit_status), expected, "seed {seed}");
+                return (exit_status, signal);
             }
-            SupervisorStep::End { .. } if !is_alive => {
+            SupervisorStep::ShutDown { .. } if !is_alive => {
                 machine.mark_all_gone();
                 continue;
             }
-            SupervisorStep::End { phase: EndPhase::Linger, until } => {
-                let stop_at = deadline.map_or(NEVER, |deadline| deadline - plan.margin).min(stopped_at);
+            SupervisorStep::ShutDown { phase: ShutdownPhase::Linger, until } => {
+                let stop_at = deadline.map_or(NEVER, |deadline| deadline - limits.margin).min(stopped_at);
                 assert!(now < until && until <= stop_at, "seed {seed}: SIGTERM is late");
                 Some(until)
             }
-            SupervisorStep::End { phase: EndPhase::Kill, .. } => {
+            SupervisorStep::ShutDown { phase: ShutdownPhase::Kill, .. } => {
                 assert!(kill_at <= now, "seed {seed}: SIGKILL is early");
                 for process in &mut processes {
                     process.signal(now, SIGKILL);
@@ -170,7 +177,7 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
                 signal = Some(SIGKILL);
                 continue;
             }
-            SupervisorStep::End { phase: EndPhase::Ask, until } => {
+            SupervisorStep::ShutDown { phase: ShutdownPhase::Terminate, until } => {
                 assert!(stopped_at <= now, "seed {seed}: SIGTERM without a reason");
                 assert!(now < until && until <= kill_at, "seed {seed}: SIGKILL is late");
                 for process in &mut processes {
@@ -183,7 +190,7 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
                 assert!(stopped_at == NEVER, "seed {seed}: the command has to end");
                 assert_eq!(
                     until,
-                    deadline.map(|deadline| deadline - plan.margin),
+                    deadline.map(|deadline| deadline - limits.margin),
                     "seed {seed}: SIGTERM is late"
                 );
                 until
@@ -191,10 +198,10 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
         };
 
         // Advance the clock to the next process exit, timeout or control message.
-        let ends = processes.iter().map(|process| process.ends_at);
+        let ends = processes.iter().map(|process| process.exits_at);
         let ends =
-            ends.filter(|at| *at > now || (*at == now && expected.is_none() && *at == processes[0].ends_at));
-        now = ends.chain(until).chain(orders.last().map(|(at, _)| *at)).min().unwrap();
+            ends.filter(|at| *at > now || (*at == now && expected.is_none() && *at == processes[0].exits_at));
+        now = ends.chain(until).chain(messages.last().map(|(at, _)| *at)).min().unwrap();
     }
     panic!("seed {seed}: the supervisor does not finish");
 }
@@ -203,9 +210,9 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
 fn a_supervisor_signals_neither_early_nor_late_and_finishes_last() {
     let first = std::env::var("SPINNEY_SEED").map_or(0, |seed| seed.parse().unwrap());
     let results: Vec<_> = (first..first + 20_000).map(supervise).collect();
-    for ending in [CommandExit::Code(0), CommandExit::Expired] {
+    for exit_status in [CommandExit::Code(0), CommandExit::Expired] {
         for signal in [None, Some(SIGTERM), Some(SIGKILL)] {
-            assert!(results.contains(&(ending, signal)), "no seed has {ending:?} after {signal:?}");
+            assert!(results.contains(&(exit_status, signal)), "no seed has {exit_status:?} after {signal:?}");
         }
     }
 }

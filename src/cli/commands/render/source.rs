@@ -81,10 +81,10 @@ impl RenderSource {
             // The first key is always added, even if a prefix seems to cover it. In that case it is a reserved
             // key, and connecting fails with the explanation.
             if let [first, others @ ..] = &keys.unmirrored()[..] {
-                let mut prefixes = extended(&self.prefixes, first.clone());
+                let mut prefixes = add_prefix(&self.prefixes, first.clone());
                 for key in others {
                     if !covers(&prefixes, key) {
-                        prefixes = extended(&prefixes, key.clone());
+                        prefixes = add_prefix(&prefixes, key.clone());
                     }
                 }
                 self.connect(prefixes)?;
@@ -202,7 +202,7 @@ fn covers(prefixes: &[Key], key: &Key) -> bool {
 
 /// Adds `key` to the list of mirrored `prefixes`. If the list would get too long, adds the closest ancestor
 /// of `key` that also covers existing prefixes instead, and removes the covered prefixes.
-fn extended(prefixes: &[Key], key: Key) -> Vec<Key> {
+fn add_prefix(prefixes: &[Key], key: Key) -> Vec<Key> {
     let mut added = key;
     loop {
         let mut all: Vec<Key> = prefixes.iter().filter(|old| !old.is_below(&added)).cloned().collect();
@@ -258,8 +258,8 @@ impl KeyReader {
         }
 
         let mut fetched = self.fetched.lock();
-        if let Some((_, answer)) = fetched.iter().find(|(known, _)| *known == key) {
-            return answer.clone();
+        if let Some((_, lookup)) = fetched.iter().find(|(known, _)| *known == key) {
+            return lookup.clone();
         }
 
         // With this many keys, the next mirror will cover a whole directory of them. Stop the template,
@@ -268,9 +268,9 @@ impl KeyReader {
             return Err(Error::NotMirrored { key }.to_string());
         }
 
-        let answer = to_lookup(self.store.get_latest(&key));
-        fetched.push((key, answer.clone()));
-        answer
+        let lookup = to_lookup(self.store.get_latest(&key));
+        fetched.push((key, lookup.clone()));
+        lookup
     }
 
     /// Returns the keys that were read although the mirror does not cover them, in the order of the reads.
@@ -301,11 +301,14 @@ mod tests {
         let mut prefixes = Vec::new();
         for key in keys.into_iter().map(|key| Key::parse(&key).unwrap()) {
             if !covers(&prefixes, &key) {
-                let next = extended(&prefixes, key.clone());
+                let next = add_prefix(&prefixes, key.clone());
                 assert!(next.len() <= PREFIXES_MAX);
                 assert!(prefixes.iter().chain([&key]).all(|key| covers(&next, key)), "{next:?}");
                 let is_exact = next.iter().all(|prefix| *prefix == key || prefixes.contains(prefix));
-                assert!(is_exact || prefixes.len() == PREFIXES_MAX, "{next:?} needs more rights than {key}");
+                assert!(
+                    is_exact || prefixes.len() == PREFIXES_MAX,
+                    "{next:?} needs more permissions than {key}"
+                );
                 prefixes = next;
             }
         }

@@ -71,7 +71,7 @@ impl StateDirectory {
 
         // Earlier versions kept their files directly beside the output file.
         let old_file = |kind: &str| sibling(output, &format!(".spinney-{kind}."), "");
-        directory.take_over(&old_file("state"), &old_file("store"))?;
+        directory.migrate_from(&old_file("state"), &old_file("store"))?;
         for kind in ["store", "new"] {
             let _ = fs::remove_file(old_file(kind));
         }
@@ -79,7 +79,7 @@ impl StateDirectory {
         // Earlier runs may not have used `--state-dir`.
         if parent.is_some() && default.is_dir() {
             open_trusted_directory(&default)?;
-            directory.take_over(&default.join("state"), &default.join("store"))?;
+            directory.migrate_from(&default.join("state"), &default.join("store"))?;
             fs::remove_dir_all(default)?;
         }
         Ok(directory)
@@ -106,7 +106,7 @@ impl StateDirectory {
 
     /// Merges the state and the lineage from another location into this directory, if there are any. The old
     /// state is removed last, so that a crash only causes the merge to be repeated.
-    fn take_over(&mut self, state_path: &Path, lineage_path: &Path) -> io::Result<()> {
+    fn migrate_from(&mut self, state_path: &Path, lineage_path: &Path) -> io::Result<()> {
         if !state_path.exists() {
             return Ok(());
         }
@@ -236,7 +236,7 @@ fn lock_state_file(path: &Path) -> io::Result<(File, RenderState)> {
 
     let state = match file.metadata()?.len() {
         0 => RenderState::default(),
-        _ => serde_json::from_reader(&file).map_err(|_| damaged(path))?,
+        _ => serde_json::from_reader(&file).map_err(|_| corrupt(path))?,
     };
     Ok((file, state))
 }
@@ -245,9 +245,9 @@ fn read_lineage(path: &Path) -> io::Result<Option<Lineage>> {
     if !path.try_exists()? {
         return Ok(None);
     }
-    fs::read_to_string(path)?.parse().map(Some).map_err(|_| damaged(path))
+    fs::read_to_string(path)?.parse().map(Some).map_err(|_| corrupt(path))
 }
 
-fn damaged(path: &Path) -> io::Error {
+fn corrupt(path: &Path) -> io::Error {
     io::Error::other(format!("{} is damaged; remove it", path.display()))
 }

@@ -171,7 +171,7 @@ impl<'a> Renderer<'a> {
         let job = Job::start(command, &["/bin/sh".into(), "-c".into(), text.into()], limits)?;
 
         let what = loop {
-            match job.ending()? {
+            match job.exit_status()? {
                 None => std::thread::sleep(Duration::from_millis(10)),
                 Some(CommandExit::Code(0)) => return Ok(()),
                 Some(CommandExit::Code(code)) => break format!("failed with status {code}"),
@@ -197,24 +197,24 @@ fn labelled<'a>(flag: &'a str, commands: &'a [OsString]) -> impl Iterator<Item =
 /// Fails if, for any of the files, `rendering` comes from a different store or from older data than the file
 /// does.
 fn check_store(targets: &[TargetFile<'_>], rendering: &Rendering) -> Result<(), CommandFailure> {
-    let mut first_objection = None;
+    let mut first_refusal = None;
     let mut directories = Vec::new();
     for target in targets {
         let lineage = target.directory.lineage().map_err(|error| target.failure(&error))?;
-        if let Some(why) = objection(target.directory.state.index, lineage.as_ref(), rendering) {
-            first_objection.get_or_insert(format!("{} stays as it is, because {why}", target.name.display()));
+        if let Some(why) = refusal_reason(target.directory.state.index, lineage.as_ref(), rendering) {
+            first_refusal.get_or_insert(format!("{} stays as it is, because {why}", target.name.display()));
             directories.push(shell_word(target.directory.path.as_os_str().as_encoded_bytes()).to_string());
         }
     }
 
-    let Some(what) = first_objection else { return Ok(()) };
+    let Some(what) = first_refusal else { return Ok(()) };
     let remedy = format!("if this is the right store, run `rm -r {}`", directories.join(" "));
     Err(CommandFailure::with_code(format_args!("{what}; {remedy}"), exit::SERVER_ERROR))
 }
 
 /// Returns the reason, if any, why `new` must not replace a file that was rendered at `index` from the store
 /// that `lineage` identifies.
-fn objection(index: u64, lineage: Option<&Lineage>, new: &Rendering) -> Option<String> {
+fn refusal_reason(index: u64, lineage: Option<&Lineage>, new: &Rendering) -> Option<String> {
     if let Err(foreign) = check_succession(lineage, new.lineage.as_ref()) {
         return Some(format!("the server has {foreign}"));
     }

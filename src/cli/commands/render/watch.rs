@@ -17,25 +17,25 @@ use crate::cli::wrap::{note, now, reap};
 
 /// How long `render --watch` waits before retrying after a failure. It also polls for deleted files and for
 /// problems of the mirror at this interval, because they trigger no watch event.
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum backoff between retries of a failing reload. A program that was repaired gets its
 /// configuration within this time.
-const RELOAD_PAUSE_MAX: Duration = Duration::from_secs(60);
+const RELOAD_BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// Exponential backoff for a failing reload, because each attempt may restart a service.
 #[derive(Default)]
 struct ReloadBackoff {
     /// The delay after the most recent failure, or zero if the reload has not failed.
-    pause: Duration,
+    delay: Duration,
     retry_at: Duration,
 }
 
 impl ReloadBackoff {
     /// Records a failure at the time `now`, and returns the delay until the next attempt.
     fn record_failure(&mut self, now: Duration) -> Duration {
-        self.pause = (self.pause * 2).clamp(RETRY_PAUSE, RELOAD_PAUSE_MAX);
-        self.retry_at = now + self.pause;
-        self.pause
+        self.delay = (self.delay * 2).clamp(RETRY_INTERVAL, RELOAD_BACKOFF_MAX);
+        self.retry_at = now + self.delay;
+        self.delay
     }
 
     fn allows_attempt(&self, now: Duration) -> bool {
@@ -43,7 +43,7 @@ impl ReloadBackoff {
     }
 
     fn is_failing(&self) -> bool {
-        !self.pause.is_zero()
+        !self.delay.is_zero()
     }
 }
 
@@ -98,8 +98,8 @@ impl RenderLoop<'_> {
             match self.renderer.reload() {
                 Ok(()) => self.backoff = ReloadBackoff::default(),
                 Err(failure) => {
-                    let pause = self.backoff.record_failure(now());
-                    note(format_args!("{}; trying again in {pause:?}", failure.text().trim_end()));
+                    let delay = self.backoff.record_failure(now());
+                    note(format_args!("{}; trying again in {delay:?}", failure.text().trim_end()));
                 }
             }
         }
@@ -122,7 +122,7 @@ impl RenderLoop<'_> {
             // Reap child processes that have exited, so that they do not remain as zombies.
             while reap().is_some() {}
 
-            let timeout = self.debounce.deadline().map_or(RETRY_PAUSE, |due| due.saturating_sub(now()));
+            let timeout = self.debounce.deadline().map_or(RETRY_INTERVAL, |due| due.saturating_sub(now()));
             if self.renderer.source.wait(timeout, &self.hangups) {
                 self.debounce.change(now());
             }
@@ -174,14 +174,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pause_after_a_failed_reload_doubles_up_to_a_minute() {
+    fn the_backoff_after_a_failed_reload_doubles_up_to_a_minute() {
         let mut backoff = ReloadBackoff::default();
         let mut now = Duration::ZERO;
-        for pause in [2, 4, 8, 16, 32, 60, 60].map(Duration::from_secs) {
+        for delay in [2, 4, 8, 16, 32, 60, 60].map(Duration::from_secs) {
             assert!(backoff.allows_attempt(now));
-            assert_eq!(backoff.record_failure(now), pause);
+            assert_eq!(backoff.record_failure(now), delay);
 
-            now += pause;
+            now += delay;
             assert!(!backoff.allows_attempt(now - Duration::from_millis(1)));
         }
     }

@@ -9,12 +9,12 @@ mod server;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::current::StoredNode;
 use super::plan::{ImportStep, Precondition};
+use super::stored::StoredNode;
 use crate::cli::client::{ClientError, ClusterClient};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit, explain};
-use crate::cli::secrets::Mask;
+use crate::cli::secrets::SecretMask;
 use crate::cli::terminal;
 use crate::cli::transfer::reject_etcd_directory;
 use crate::consensus::wal::WalError;
@@ -93,11 +93,11 @@ impl<'a> Backend<'a> {
     }
 
     /// Returns a mask that redacts the secret values at and below `key` when they are printed.
-    pub(crate) fn mask(&self, context: &CommandContext, key: &str) -> Result<Mask, CommandFailure> {
+    pub(crate) fn mask(&self, context: &CommandContext, key: &str) -> Result<SecretMask, CommandFailure> {
         match self {
-            Self::Server(server) => Mask::new(context, &server.cluster, key.as_bytes()),
-            Self::Directory(store) => Ok(Mask::of_store(context, store, key)),
-            Self::Missing(_) => Ok(Mask::default()),
+            Self::Server(server) => SecretMask::new(context, &server.cluster, key.as_bytes()),
+            Self::Directory(store) => Ok(SecretMask::of_store(context, store, key)),
+            Self::Missing(_) => Ok(SecretMask::default()),
         }
     }
 

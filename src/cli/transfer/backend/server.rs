@@ -4,8 +4,8 @@ use serde::Serialize;
 
 use super::{ApplyError, ImportStep, Precondition, StoredSubtree, checks, value_too_large};
 use crate::cli::client::{
-    ClientError, ClusterClient, ConnectionFault, Exist, Get, KeysResponse, Put, Refusal as Refused, Remove,
-    Request,
+    ClientError, ClusterClient, ConnectionFault, GetRequest, KeysResponse, PrevExist, PutRequest, Refusal,
+    RemoveRequest, Request,
 };
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit};
@@ -24,13 +24,13 @@ impl Server<'_> {
         at: Option<u64>,
     ) -> Result<StoredSubtree, CommandFailure> {
         let key = key.as_bytes();
-        let get = Get { key, recursive: true, sorted: true, quorum: true, hidden, at };
+        let get = GetRequest { key, recursive: true, sorted: true, quorum: true, hidden, at };
         match self.cluster.get(&get, self.context.deadline()) {
             Ok(KeysResponse { node, index, has_hidden, .. }) => {
                 Ok(StoredSubtree { node: Some(node.into()), index, has_hidden })
             }
             // Code 100 is etcd's "Key not found".
-            Err(ClientError::Refused(Refused { code: 100, index, .. })) => {
+            Err(ClientError::Refused(Refusal { code: 100, index, .. })) => {
                 Ok(StoredSubtree { node: None, index, has_hidden: false })
             }
             Err(error) => Err(timeout_hint(&error)),
@@ -40,8 +40,8 @@ impl Server<'_> {
     /// Returns whether the server is etcd. Only Spinney can list hidden keys, so this requests them and
     /// checks whether the server ignored that parameter.
     pub(super) fn is_etcd(&self) -> bool {
-        let get = Get { key: b"/", hidden: true, ..Get::default() };
-        self.cluster.get(&get, self.context.deadline()).is_ok_and(|answer| !answer.has_hidden)
+        let get = GetRequest { key: b"/", hidden: true, ..GetRequest::default() };
+        self.cluster.get(&get, self.context.deadline()).is_ok_and(|response| !response.has_hidden)
     }
 
     pub(super) fn users_and_roles(&self) -> Result<[Vec<String>; 2], ClientError> {
@@ -56,13 +56,13 @@ impl Server<'_> {
         let request = transaction_request(steps, with_hidden, None, None, true);
         // Skip the dry run if it cannot be sent. This includes a read-only proxy, whose status 501 `send`
         // returns as an error.
-        let Ok(reply) = self.cluster.send(&request, self.context.import_deadline()) else { return Ok(()) };
-        match (reply.status, serde_json::from_slice(&reply.body)) {
+        let Ok(response) = self.cluster.send(&request, self.context.import_deadline()) else { return Ok(()) };
+        match (response.status, serde_json::from_slice(&response.body)) {
             // Besides success, accept the responses that mean that no dry run is possible. 401: the user may
             // only read, which is enough for --dry-run. 400: an older Spinney does not know the field
             // `dry_run`. 404 and 405: etcd does not have this route.
-            (200 | 401, _) | (400, Ok(Refused { code: 210, .. })) | (404 | 405, Err(_)) => Ok(()),
-            (status, reply) => Err(classify_response(status, reply.ok(), steps)),
+            (200 | 401, _) | (400, Ok(Refusal { code: 210, .. })) | (404 | 405, Err(_)) => Ok(()),
+            (status, body) => Err(classify_response(status, body.ok(), steps)),
         }
     }
 
@@ -100,12 +100,12 @@ impl Server<'_> {
         const KEY: &[u8] = b"/_spinney_index";
         let Self { context, cluster } = self;
         loop {
-            let put = Put { key: KEY, value: Some(b"raised by an import"), ..Put::default() };
+            let put = PutRequest { key: KEY, value: Some(b"raised by an import"), ..PutRequest::default() };
             let written = cluster.put(&put, context.deadline()).map_err(|error| timeout_hint(&error))?;
 
             // Removing the key raises the index once more.
             if written.node.modified_index + 1 >= to {
-                let remove = Remove { key: KEY, ..Remove::default() };
+                let remove = RemoveRequest { key: KEY, ..RemoveRequest::default() };
                 let removed = cluster.remove(&remove, context.deadline());
                 return removed
                     .map_err(|error| timeout_hint(&error))
@@ -125,25 +125,34 @@ fn write(
     let key = step.key.as_bytes();
     let ttl = step.ttl.map_or(0, |ttl| i64::try_from(ttl).unwrap_or(i64::MAX));
     let (exist, prev_index) = match step.precondition {
-        Precondition::Absent => (Exist::No, 0),
-        Precondition::Index(index) => (Exist::Any, index),
-        Precondition::Empty => (Exist::Any, 0),
-        Precondition::Directory => (Exist::Yes, 0),
+        Precondition::Absent => (PrevExist::No, 0),
+        Precondition::Index(index) => (PrevExist::Any, index),
+        Precondition::Empty => (PrevExist::Any, 0),
+        Precondition::Directory => (PrevExist::Yes, 0),
     };
 
-    let answer = match (&step.after, step.is_dir) {
+    let response = match (&step.after, step.is_dir) {
         (None, dir) => {
-            let remove = Remove { key, dir, recursive: dir && with_hidden, prev_index, ..Remove::default() };
+            let remove = RemoveRequest {
+                key,
+                dir,
+                recursive: dir && with_hidden,
+                prev_index,
+                ..RemoveRequest::default()
+            };
             cluster.remove(&remove, context.deadline())
         }
-        (Some(_), true) => cluster.put(&Put { key, ttl, exist, ..Put::default() }, context.deadline()),
+        (Some(_), true) => {
+            cluster.put(&PutRequest { key, ttl, exist, ..PutRequest::default() }, context.deadline())
+        }
         (Some(value), false) => {
             let value = Some(value.as_slice());
-            let put = Put { key, value, ttl, exist, prev_index, is_slow: true, ..Put::default() };
+            let put =
+                PutRequest { key, value, ttl, exist, prev_index, is_slow: true, ..PutRequest::default() };
             cluster.put(&put, context.import_deadline())
         }
     };
-    answer.map(|answer| answer.node.modified_index)
+    response.map(|response| response.node.modified_index)
 }
 
 /// Request body of a transaction.
@@ -225,7 +234,7 @@ fn transaction_request(
 
     // Only a dry run may be retried at another server. If the first server has applied a real transaction,
     // the preconditions of the retry would fail.
-    Request::new("POST", "/spinney/v1/txn").json(body).once(!dry_run).wait()
+    Request::new("POST", "/spinney/v1/txn").json(body).at_most_once(!dry_run).without_header_timeout()
 }
 
 /// Applies `steps` in one transaction, and returns the server's new index.
@@ -237,13 +246,13 @@ fn transact(
     index: Option<u64>,
 ) -> Result<u64, ApplyError> {
     let request = transaction_request(steps, with_hidden, index, cluster.note.as_deref(), false).edit();
-    let reply =
+    let response =
         cluster.send(&request, context.import_deadline()).map_err(|error| classify_error(&error, steps))?;
-    match (reply.status, serde_json::from_slice(&reply.body)) {
-        (200, _) => Ok(reply.index.unwrap_or_default()),
+    match (response.status, serde_json::from_slice(&response.body)) {
+        (200, _) => Ok(response.index.unwrap_or_default()),
         // Either the server is an older Spinney that does not know the field `index`, or another member of
         // its cluster is too old to raise its index.
-        (400 | 409, Ok(Refused { code: 210 | 300, .. })) if index.is_some() => Err(ApplyError::FixedIndex),
+        (400 | 409, Ok(Refusal { code: 210 | 300, .. })) if index.is_some() => Err(ApplyError::FixedIndex),
         (401, Ok(refusal)) if index.is_some() => Err(ApplyError::Failed(CommandFailure::with_code(
             format_args!(
                 "{}\nThe file comes from a store with a higher index. Raising the index needs write permission for all keys.",
@@ -253,13 +262,13 @@ fn transact(
         ))),
         // etcd does not have this route, and responds with plain text instead of JSON.
         (404 | 405, Err(_)) => Err(ApplyError::NoTransactions),
-        (status, reply) => Err(classify_response(status, reply.ok(), steps)),
+        (status, body) => Err(classify_response(status, body.ok(), steps)),
     }
 }
 
 /// Classifies the HTTP response to a failed transaction. `refusal` is the parsed body, or `None` if the body
 /// is not an error in etcd's format.
-fn classify_response(status: u16, refusal: Option<Refused>, steps: &[ImportStep]) -> ApplyError {
+fn classify_response(status: u16, refusal: Option<Refusal>, steps: &[ImportStep]) -> ApplyError {
     let error = refusal.map_or(ClientError::UnexpectedStatus(status), ClientError::Refused);
     match classify_error(&error, steps) {
         ApplyError::Failed(failure) if status == 413 => ApplyError::TooLarge(failure),
@@ -284,7 +293,7 @@ fn classify_error(error: &ClientError, steps: &[ImportStep]) -> ApplyError {
             value_too_large(&CommandFailure::server(error), steps)
         }
         // These codes are etcd's "Compare failed" and "Key already exists".
-        ClientError::Refused(Refused { code: 101 | 105, .. }) => {
+        ClientError::Refused(Refusal { code: 101 | 105, .. }) => {
             ApplyError::Conflict(CommandFailure::server(error))
         }
         _ => ApplyError::Failed(timeout_hint(error)),
@@ -293,13 +302,13 @@ fn classify_error(error: &ClientError, steps: &[ImportStep]) -> ApplyError {
 
 /// Returns whether the server rejected a value as too large. Other size limits use the same error code, so
 /// this also inspects the message.
-fn is_about_value(refusal: &Refused) -> bool {
+fn is_about_value(refusal: &Refusal) -> bool {
     refusal.code == 210 && refusal.cause.starts_with("value ")
 }
 
 /// Returns whether a server or proxy rejected the request body as too large. etcd has no error code for this,
 /// so the only sign is the message of Go's HTTP library.
-fn is_about_body(refusal: &Refused) -> bool {
+fn is_about_body(refusal: &Refusal) -> bool {
     [&refusal.cause, &refusal.message].iter().any(|text| text.contains("POST too large"))
 }
 

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::json::Fields;
-use super::{Doubt, FileContent, Metadata};
+use super::{FileContent, Incompleteness, Metadata};
 use crate::cli::client::ResponseNode;
 use crate::cli::output::count;
 use crate::cli::terminal::{self, list};
@@ -76,7 +76,10 @@ struct ConsulPair {
 fn consul(pairs: Vec<ConsulPair>) -> Result<FileContent, FormatError> {
     // `[]` could just as well be an ordinary empty list, so do not tell the user that it was read as a dump.
     if pairs.is_empty() {
-        return Ok(FileContent { doubt: Some(Doubt::NO_KEYS), ..FlatKeys::default().content(Vec::new()) });
+        return Ok(FileContent {
+            incompleteness: Some(Incompleteness::NO_KEYS),
+            ..FlatKeys::default().content(Vec::new())
+        });
     }
 
     let mut notes = vec![format!("read as a dump of Consul with {}", count(pairs.len(), "key", "keys"))];
@@ -143,7 +146,7 @@ impl TryFrom<Value> for Integer {
 fn etcd3(dump: Etcd3Dump) -> Result<FileContent, FormatError> {
     let pairs = dump.kvs.unwrap_or_default();
     if pairs.is_empty() {
-        return Ok(FileContent { doubt: Some(Doubt::NO_KEYS), ..FileContent::default() });
+        return Ok(FileContent { incompleteness: Some(Incompleteness::NO_KEYS), ..FileContent::default() });
     }
 
     let mut notes =
@@ -152,11 +155,11 @@ fn etcd3(dump: Etcd3Dump) -> Result<FileContent, FormatError> {
     if is_partial {
         notes.push("etcd has more keys than the dump; repeat `etcdctl get` without --limit".to_owned());
     }
-    let doubt = if pairs.iter().all(|pair| pair.value.is_none()) {
+    let incompleteness = if pairs.iter().all(|pair| pair.value.is_none()) {
         notes.push("all values are empty, as in a dump with --keys-only".to_owned());
-        Some(Doubt::Values("it has no values, as a dump with --keys-only"))
+        Some(Incompleteness::MissingValues("it has no values, as a dump with --keys-only"))
     } else if is_partial {
-        Some(Doubt::Keys("it says that etcd has more keys"))
+        Some(Incompleteness::MissingKeys("it says that etcd has more keys"))
     } else {
         None
     };
@@ -176,7 +179,7 @@ fn etcd3(dump: Etcd3Dump) -> Result<FileContent, FormatError> {
         })?;
         keys.add(key, value.as_deref())?;
     }
-    Ok(FileContent { doubt, ..keys.content(notes) })
+    Ok(FileContent { incompleteness, ..keys.content(notes) })
 }
 
 /// Builds a tree from the flat keys of Consul or of etcd's v3 API. A key that ends with a slash becomes a
@@ -250,15 +253,15 @@ fn etcd2(root: ResponseNode, key: &str) -> Result<FileContent, FormatError> {
     }
 
     let mut notes = vec![format!("read as a dump of etcd from {}", terminal::name(&root_key))];
-    notes.extend(dump.damaged.iter().map(|key| {
+    notes.extend(dump.lossy.iter().map(|key| {
         format!("omitted {}: it was not UTF-8, and the dump lacks the original bytes", terminal::name(key))
     }));
 
     let is_shallow = dump.directories > 0 && dump.directories == dump.empty;
-    let doubt = if !has_keys {
-        Some(Doubt::NO_KEYS)
+    let incompleteness = if !has_keys {
+        Some(Incompleteness::NO_KEYS)
     } else if is_shallow {
-        Some(Doubt::Keys("all its directories are empty, as in a dump without --recursive"))
+        Some(Incompleteness::MissingKeys("all its directories are empty, as in a dump without --recursive"))
     } else {
         None
     };
@@ -278,7 +281,7 @@ fn etcd2(root: ResponseNode, key: &str) -> Result<FileContent, FormatError> {
         document: Some(Document::Directory(children)),
         metadata,
         notes,
-        doubt,
+        incompleteness,
         scope,
         ..FileContent::default()
     })
@@ -295,7 +298,7 @@ struct Etcd2Dump<'a> {
     metadata: Metadata,
     /// Keys that are skipped because their name or value contains U+FFFD, which etcd writes in place of bytes
     /// that are not UTF-8.
-    damaged: Vec<String>,
+    lossy: Vec<String>,
     /// Number of directories below the root of the dump.
     directories: usize,
     /// Number of directories below the root of the dump that have no children.
@@ -308,7 +311,7 @@ impl Etcd2Dump<'_> {
         check_level(level)?;
         let path = node.key.strip_prefix(self.directory).unwrap_or(&node.key).trim_start_matches('/');
         if node.key.contains('\u{fffd}') || node.value.contains('\u{fffd}') {
-            self.damaged.push(node.key.clone());
+            self.lossy.push(node.key.clone());
             if node.nodes.is_empty() {
                 self.metadata.omitted.push(path.to_owned());
             }
@@ -383,7 +386,9 @@ mod tests {
         assert_eq!(dump(text, "/x").document, plain(r#"{"b": "1"}"#));
 
         let text = r#"{"action":"get","node":{"dir":true,"nodes":[{"key":"/a","dir":true,"modifiedIndex":4,"createdIndex":4}]}}"#;
-        assert!(matches!(dump(text, "/").doubt, Some(Doubt::Keys(why)) if why.contains("--recursive")));
+        assert!(
+            matches!(dump(text, "/").incompleteness, Some(Incompleteness::MissingKeys(why)) if why.contains("--recursive"))
+        );
         let error = r#"{"errorCode":100,"message":"Key not found","cause":"/x","index":5}"#;
         assert!(recognise(error, "/").unwrap().unwrap_err().at("/").contains("Key not found"));
     }
@@ -404,25 +409,31 @@ mod tests {
     }
 
     #[test]
-    fn dumps_that_lack_keys_or_values_are_doubted() {
+    fn dumps_that_lack_keys_or_values_count_as_incomplete() {
         let etcd3 =
             |rest: &str| dump(&format!(r#"{{"header":{{"cluster_id":7,"member_id":8}}{rest}}}"#), "/");
         let kvs = r#","kvs":[{"key":"L2E=","value":"MQ=="}]"#;
-        assert_eq!(etcd3(&format!(r#"{kvs},"count":1"#)).doubt, None);
+        assert_eq!(etcd3(&format!(r#"{kvs},"count":1"#)).incompleteness, None);
         for rest in [r#","more":true"#, r#","count":2"#, r#","count":"2""#] {
-            assert!(matches!(etcd3(&format!("{kvs}{rest}")).doubt, Some(Doubt::Keys(_))), "{rest}");
+            assert!(
+                matches!(etcd3(&format!("{kvs}{rest}")).incompleteness, Some(Incompleteness::MissingKeys(_))),
+                "{rest}"
+            );
         }
-        assert!(matches!(etcd3(r#","kvs":[{"key":"L2E="}]"#).doubt, Some(Doubt::Values(_))));
+        assert!(matches!(
+            etcd3(r#","kvs":[{"key":"L2E="}]"#).incompleteness,
+            Some(Incompleteness::MissingValues(_))
+        ));
         for rest in ["", r#","count":2"#, r#","kvs":[]"#, r#","kvs":null"#, r#","deleted":1"#] {
             assert_eq!(etcd3(rest).document, None, "{rest}");
         }
         for text in ["[]", r#"{"action":"get","node":{"key":"/a","dir":true}}"#] {
-            assert_eq!(dump(text, "/").doubt, Some(Doubt::NO_KEYS), "{text}");
+            assert_eq!(dump(text, "/").incompleteness, Some(Incompleteness::NO_KEYS), "{text}");
         }
     }
 
     #[test]
-    fn responses_of_etcds_gateway_are_no_settings() {
+    fn responses_of_etcds_gateway_are_read_as_dumps() {
         let header = r#""header":{"cluster_id":"14841639068965178418","member_id":"8"}"#;
         let kvs = r#"[{"key":"L2E=","value":"MQ=="},{"key":"L2I=","value":"MQ==","lease":"7"}]"#;
         assert_eq!(dump(&format!(r#"{{{header},"kvs":{kvs}}}"#), "/").document, plain(r#"{"a": 1}"#));
@@ -445,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn similar_files_are_no_dumps() {
+    fn similar_files_are_not_dumps() {
         for text in [
             r#"{"action": "get", "node": "n1"}"#,
             r#"{"action": "get", "node": {"key": "k", "name": "n1"}}"#,

@@ -84,18 +84,18 @@ fn assignments(text: &str) -> Result<Vec<Assignment>, FormatError> {
         }
 
         let at = text.len() - rest.len();
-        let wrong = |what: &str| FormatError::new(format_args!("line {}: {what}", line_at(at)));
-        let (name, _) = line.split_once('=').ok_or_else(|| wrong("there is no =; write NAME=value"))?;
+        let failed = |what: &str| FormatError::new(format_args!("line {}: {what}", line_at(at)));
+        let (name, _) = line.split_once('=').ok_or_else(|| failed("there is no =; write NAME=value"))?;
         let value = &rest[name.len() + 1..];
         let name = name.trim_end();
         let exported = name.strip_prefix("export").filter(|name| name.starts_with(char::is_whitespace));
         let name = exported.map_or(name, str::trim_start);
         if !is_valid_name(name) {
             // The line may be a command of a shell script, or `set A=1` from a Windows batch file.
-            return Err(wrong("a name has a space, a # or a quote; write NAME=value"));
+            return Err(failed("a name has a space, a # or a quote; write NAME=value"));
         }
 
-        let ParsedValue { value, has_reference, after } = parse_value(value).map_err(wrong)?;
+        let ParsedValue { value, has_reference, after } = parse_value(value).map_err(failed)?;
         rest = after;
         match first_lines.get(name) {
             None => {
@@ -105,7 +105,7 @@ fn assignments(text: &str) -> Result<Vec<Assignment>, FormatError> {
             Some(&(_, position)) if assignments[position].value == value => {}
             Some(&(first, _)) => {
                 let name = terminal::name(name);
-                return Err(wrong(&format!(
+                return Err(failed(&format!(
                     "{name} has another value in line {}; remove one",
                     line_at(first)
                 )));
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_as_typed() {
+    fn values_keep_their_spelling() {
         let text = "# comment\r\n\r\nA=1.10\r\nexport B = b c # comment\nC='$HOME #1' # x\nD=\"a\\nb\\$c\\d\"\nE=\n\
                     F=a#b\nG=\"two\nlines\"\nH=#\nI=x=y\n  J=`it's`\nK=\t\nL=é  \n\
                     export\u{a0}M=8080\u{a0}# from a web page\n\u{feff}N=C:\\dir\\\nO='a \\\nb'\n\

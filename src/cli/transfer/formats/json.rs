@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use super::OrderedDocument;
 use super::metadata::{self, Metadata};
-use super::nested::{Converter, Parsed};
+use super::nested::{Converter, ParsedNode};
 use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
 
 /// Parses JSON from which the comments have been removed already. A top-level field named `//` does not
@@ -70,7 +70,7 @@ fn nesting(text: &str) -> usize {
 
 /// Parses a JSON value whose syntax has been checked already. Each level is parsed separately from its raw
 /// text, so that numbers keep their exact spelling and serde_json's recursion limit does not apply.
-fn node(raw: &RawValue, level: usize) -> Result<Parsed, FormatError> {
+fn node(raw: &RawValue, level: usize) -> Result<ParsedNode, FormatError> {
     check_level(level)?;
     let text = raw.get();
     match text.as_bytes().first() {
@@ -80,21 +80,21 @@ fn node(raw: &RawValue, level: usize) -> Result<Parsed, FormatError> {
             let elements = elements.map(|(number, element)| {
                 node(element, level + 1).map_err(|error| error.below(&number.to_string()))
             });
-            Ok(Parsed::List(elements.collect::<Result<Vec<_>, _>>()?))
+            Ok(ParsedNode::List(elements.collect::<Result<Vec<_>, _>>()?))
         }
-        Some(b'"') => Ok(Parsed::Text(parse::<String>(text)?.into_bytes())),
-        _ if text == "null" => Ok(Parsed::Null),
-        _ => Ok(Parsed::Unquoted(text.to_owned())),
+        Some(b'"') => Ok(ParsedNode::Text(parse::<String>(text)?.into_bytes())),
+        _ if text == "null" => Ok(ParsedNode::Null),
+        _ => Ok(ParsedNode::Unquoted(text.to_owned())),
     }
 }
 
-fn directory(fields: Vec<(String, &RawValue)>, level: usize) -> Result<Parsed, FormatError> {
+fn directory(fields: Vec<(String, &RawValue)>, level: usize) -> Result<ParsedNode, FormatError> {
     let mut children = Vec::new();
     for (name, field) in fields {
         let child = node(field, level + levels(&name)).map_err(|error| error.below(&name))?;
         children.push((name, child));
     }
-    Ok(Parsed::Map(children))
+    Ok(ParsedNode::Map(children))
 }
 
 fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, FormatError> {
@@ -236,14 +236,14 @@ mod tests {
     }
 
     #[test]
-    fn scalars_are_as_typed() {
+    fn scalars_keep_their_spelling() {
         let typed = ["1.10", "1e3", "-0", "0.30000000000000004", "12345678901234567890123", "1E+2", "true"];
         assert_eq!(values(&format!("[{}]", typed.join(" , "))), typed);
         assert_eq!(values(r#"["\ud83d\ude00\u00e9\/", ""]"#), ["😀é/", ""]);
     }
 
     #[test]
-    fn comments_are_no_keys() {
+    fn comments_are_not_keys() {
         let (document, metadata) = read(r#"{"a": "1", "//": "a comment"}"#).unwrap();
         assert_eq!(write(&document, None, false).unwrap(), "{\n  \"a\": \"1\"\n}\n");
         assert_eq!(metadata, None);
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn brackets_in_strings_are_no_nesting() {
+    fn brackets_in_strings_do_not_nest() {
         assert_eq!(nesting(r#"{"[\\\"[": [{}, "[["], "b": ["]"]}"#), 3);
     }
 

@@ -39,7 +39,7 @@ use nested::Converter;
 
 pub(crate) use encoding::decode;
 pub(crate) use metadata::Metadata;
-pub(crate) use variables::{Variables, adapt as adapt_variables, default_prefix};
+pub(crate) use variables::{ExportedVariables, adapt as adapt_variables, default_prefix};
 
 /// The result of parsing a file for an import.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub(crate) struct FileContent {
     /// The keys that the file writes as lists. In `document`, they look like maps with numbers as names.
     pub(crate) lists: BTreeSet<String>,
     /// Set if the file shows signs of being incomplete.
-    pub(crate) doubt: Option<Doubt>,
+    pub(crate) incompleteness: Option<Incompleteness>,
     /// If the file is a dump of only one key or subdirectory within the import's target directory, this is
     /// that key. `--prune` removes nothing outside of it.
     pub(crate) scope: Option<String>,
@@ -68,15 +68,15 @@ pub(crate) struct FileContent {
 /// A suspicion that a file is incomplete, with the reason to show to the user. Unless `--complete` is given,
 /// an import of such a file refuses changes that could lose data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Doubt {
+pub(crate) enum Incompleteness {
     /// Keys may be missing.
-    Keys(&'static str),
+    MissingKeys(&'static str),
     /// The values may have been left out of the file, and some keys may be missing as well.
-    Values(&'static str),
+    MissingValues(&'static str),
 }
 
-impl Doubt {
-    pub(crate) const NO_KEYS: Self = Self::Keys("it has no keys, as a dump with a mistyped prefix");
+impl Incompleteness {
+    pub(crate) const NO_KEYS: Self = Self::MissingKeys("it has no keys, as a dump with a mistyped prefix");
 }
 
 /// The command-line flags that select which part of a file is imported.
@@ -162,14 +162,16 @@ fn read_with(
     if format == TextFormat::Json {
         return Ok(content);
     }
-    let doubt = if !text.ends_with('\n') {
-        Some(Doubt::Keys("its last line has no line break, as in a file that was cut off"))
+    let incompleteness = if !text.ends_with('\n') {
+        Some(Incompleteness::MissingKeys("its last line has no line break, as in a file that was cut off"))
     } else if metadata::lacks_end(text) {
-        Some(Doubt::Keys("it lacks the last line that `export --all` wrote, as a file that was cut off"))
+        Some(Incompleteness::MissingKeys(
+            "it lacks the last line that `export --all` wrote, as a file that was cut off",
+        ))
     } else {
         None
     };
-    Ok(FileContent { metadata: metadata::from_comments(text)?, doubt, ..content })
+    Ok(FileContent { metadata: metadata::from_comments(text)?, incompleteness, ..content })
 }
 
 /// Parses a JSON file, which is either a dump of etcd or Consul, or an ordinary tree of names and values.
@@ -209,7 +211,7 @@ pub(crate) fn write(
 /// Formats `variables` as a .env file. Their common `prefix` is recorded in a comment, so that `import` can
 /// turn the names back into paths.
 pub(crate) fn write_variables(
-    variables: &Variables,
+    variables: &ExportedVariables,
     metadata: Option<&Metadata>,
     prefix: &str,
 ) -> Result<String, FormatError> {
@@ -383,7 +385,7 @@ mod tests {
                 );
             }
         }
-        let variables = Variables::of(&list, "APP").unwrap();
+        let variables = ExportedVariables::of(&list, "APP").unwrap();
         assert_eq!(letters(write_variables(&variables, None, "APP").unwrap()), "abcdefghijkl");
     }
 
@@ -487,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_file_is_no_empty_directory() {
+    fn an_empty_file_is_not_an_empty_directory() {
         for format in ALL {
             assert_eq!(read(" \n", format, "/").unwrap().document, None);
         }

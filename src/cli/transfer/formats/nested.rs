@@ -19,7 +19,7 @@ use crate::state::tree::v3::ESCAPE;
 
 /// A value parsed from JSON, TOML or YAML, before it is converted into keys. The parsers limit the nesting
 /// depth, so it is safe to recurse over it.
-pub(super) enum Parsed {
+pub(super) enum ParsedNode {
     Null,
     Text(Vec<u8>),
     /// An unquoted value in its original spelling. It may be a number or a bool.
@@ -32,7 +32,7 @@ pub(super) enum Parsed {
 
 /// A reason to warn the user that a key may not be imported as they expect.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Remark {
+enum ImportWarning {
     /// The value is null, so the key was omitted.
     Null,
     /// The name contains `/`, and was read as a path.
@@ -51,7 +51,7 @@ pub(super) struct Converter {
     /// Names from the top of the file down to the current value.
     path: Vec<String>,
     /// For each kind of warning, the paths of the keys that it applies to.
-    remarks: BTreeMap<Remark, Vec<String>>,
+    warnings: BTreeMap<ImportWarning, Vec<String>>,
     /// The path of each list.
     lists: Vec<Vec<String>>,
     /// Path of the first `null` in a list.
@@ -60,33 +60,33 @@ pub(super) struct Converter {
 
 impl Converter {
     /// Converts a value with everything below it.
-    pub(super) fn document(&mut self, parsed: Parsed) -> Result<Document, FormatError> {
+    pub(super) fn document(&mut self, parsed: ParsedNode) -> Result<Document, FormatError> {
         match parsed {
             // Lists and maps handle null children themselves, so this case means that the whole file is
             // `null`. The caller then rejects it, like any file that consists of a single value.
-            Parsed::Null => Ok(Document::text("")),
-            Parsed::Text(bytes) => Ok(Document::Value(bytes)),
-            Parsed::Unquoted(typed) => {
+            ParsedNode::Null => Ok(Document::text("")),
+            ParsedNode::Text(bytes) => Ok(Document::Value(bytes)),
+            ParsedNode::Unquoted(typed) => {
                 if is_respelled_by_parsers(&typed) {
-                    self.remark(Remark::Spelling);
+                    self.warn(ImportWarning::Spelling);
                 }
                 Ok(Document::text(typed))
             }
-            Parsed::Date(typed) => {
-                self.remark(Remark::Date);
+            ParsedNode::Date(typed) => {
+                self.warn(ImportWarning::Date);
                 Ok(Document::text(typed))
             }
-            Parsed::List(items) => self.list(items),
-            Parsed::Map(fields) => self.directory(fields),
+            ParsedNode::List(items) => self.list(items),
+            ParsedNode::Map(fields) => self.directory(fields),
         }
     }
 
-    fn list(&mut self, items: Vec<Parsed>) -> Result<Document, FormatError> {
+    fn list(&mut self, items: Vec<ParsedNode>) -> Result<Document, FormatError> {
         self.lists.push(self.path.clone());
         let mut documents = Vec::new();
         for (number, item) in items.into_iter().enumerate() {
             self.path.push(number.to_string());
-            if matches!(item, Parsed::Null) {
+            if matches!(item, ParsedNode::Null) {
                 self.null_item.get_or_insert_with(|| self.path.join("/"));
             } else {
                 documents.push(self.document(item).map_err(|error| error.below(&number.to_string()))?);
@@ -96,13 +96,13 @@ impl Converter {
         Ok(Document::list(documents))
     }
 
-    fn directory(&mut self, fields: Vec<(String, Parsed)>) -> Result<Document, FormatError> {
+    fn directory(&mut self, fields: Vec<(String, ParsedNode)>) -> Result<Document, FormatError> {
         let mut children = Vec::new();
         let mut nulls = BTreeSet::new();
         for (name, value) in fields {
             let name = self.enter(name);
-            if matches!(value, Parsed::Null) {
-                self.remark(Remark::Null);
+            if matches!(value, ParsedNode::Null) {
+                self.warn(ImportWarning::Null);
                 nulls.insert(name);
             } else {
                 let child = self.document(value).map_err(|error| error.below(&name))?;
@@ -134,15 +134,15 @@ impl Converter {
 
         self.path.push(name.trim_start_matches('/').to_owned());
         if name.contains('/') {
-            self.remark(Remark::Path);
+            self.warn(ImportWarning::Path);
         } else if decode_name(&name) != name && !name.starts_with(ESCAPE) {
-            self.remark(Remark::EncodedName);
+            self.warn(ImportWarning::EncodedName);
         }
         name
     }
 
-    fn remark(&mut self, remark: Remark) {
-        self.remarks.entry(remark).or_default().push(self.path.join("/"));
+    fn warn(&mut self, warning: ImportWarning) {
+        self.warnings.entry(warning).or_default().push(self.path.join("/"));
     }
 
     /// Fails if a list in the file contained `null`, which is also an error in a settings file. Skipping the
@@ -155,7 +155,7 @@ impl Converter {
 
     /// Returns the keys below `dir` that were omitted, because their value is null.
     pub(super) fn null_keys(&self, dir: &str) -> Vec<String> {
-        self.remarks.get(&Remark::Null).into_iter().flatten().map(|path| below(dir, path)).collect()
+        self.warnings.get(&ImportWarning::Null).into_iter().flatten().map(|path| below(dir, path)).collect()
     }
 
     /// Returns the keys that the file's lists get in an import into `dir`.
@@ -170,29 +170,29 @@ impl Converter {
     /// value may be a secret.
     pub(super) fn notes(&self, dir: &str, is_export: bool) -> Vec<String> {
         let mut notes = Vec::new();
-        for (remark, paths) in &self.remarks {
+        for (warning, paths) in &self.warnings {
             let number = count(paths.len(), "key", "keys");
             let keys = list(&paths.iter().map(|path| below(dir, path)).collect::<Vec<_>>());
-            notes.push(match remark {
+            notes.push(match warning {
                 // An export contains names exactly as they were stored, so their percent-encoding is
                 // intended.
-                Remark::EncodedName if is_export => continue,
-                Remark::Null => format!(
+                ImportWarning::EncodedName if is_export => continue,
+                ImportWarning::Null => format!(
                     "omitted {number} with null or no value ({keys}): write \"\" for an empty value"
                 ),
-                Remark::Path => format!(
+                ImportWarning::Path => format!(
                     "read / as a path in {number} ({keys}): in a settings file, such a name is one key of a map; \
                      write %2F for each / to import it as one"
                 ),
-                Remark::EncodedName => format!(
+                ImportWarning::EncodedName => format!(
                     "kept the percent-encoding of {number} ({keys}): settings decode such a name in the store, \
                      but not in a settings file; write %25 if you mean the character %"
                 ),
-                Remark::Spelling => format!(
+                ImportWarning::Spelling => format!(
                     "kept the spelling of {number} ({keys}): in a settings file, 1_000 would become 1000, 2.0 \
                      would become 2, and True would become true; write that form, or use quotes for text"
                 ),
-                Remark::Date => format!(
+                ImportWarning::Date => format!(
                     "kept the date in {number} as text ({keys}): in a settings file, a date is text only in quotes"
                 ),
             });

@@ -46,14 +46,14 @@ fn document<'a>(mut lines: impl Iterator<Item = (usize, &'a str)>) -> Result<Doc
         }
 
         let (name, value) = split(&line);
-        let wrong = |what| FormatError::new(format_args!("line {}: {what}", number + 1));
+        let failed = |what| FormatError::new(format_args!("line {}: {what}", number + 1));
         if line.starts_with('[') && line.trim_end().ends_with(']') {
-            return Err(wrong(
+            return Err(failed(
                 "a section, as in an .ini file; .properties files have none, so write its name before each key",
             ));
         }
-        let name = unescaped(name).map_err(wrong)?;
-        let value = unescaped(value).map_err(wrong)?;
+        let name = unescaped(name).map_err(failed)?;
+        let value = unescaped(value).map_err(failed)?;
         add(&mut children, name, Document::text(value))?;
     }
     Ok(Document::Directory(children))

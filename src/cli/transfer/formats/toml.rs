@@ -5,7 +5,7 @@ use toml_parser::parser::{RecursionGuard, parse_document};
 use toml_parser::{ParseError, Source};
 
 use super::OrderedDocument;
-use super::nested::{Converter, Parsed};
+use super::nested::{Converter, ParsedNode};
 use crate::base::model::key::KEY_PARTS_MAX;
 use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
 
@@ -31,7 +31,7 @@ fn check_nesting(text: &str) -> Result<(), FormatError> {
     if is_too_deep { check_level(usize::MAX) } else { Ok(()) }
 }
 
-fn directory(text: &str, table: DeTable<'_>, level: usize) -> Result<Parsed, FormatError> {
+fn directory(text: &str, table: DeTable<'_>, level: usize) -> Result<ParsedNode, FormatError> {
     check_level(level)?;
     let mut children = Vec::new();
     for (name, field) in table {
@@ -39,27 +39,27 @@ fn directory(text: &str, table: DeTable<'_>, level: usize) -> Result<Parsed, For
         let child = node(text, field, level + levels(&name)).map_err(|error| error.below(&name))?;
         children.push((name, child));
     }
-    Ok(Parsed::Map(children))
+    Ok(ParsedNode::Map(children))
 }
 
 /// Converts one TOML value. Numbers, bools and dates are copied from `text`, the whole file, so that they
 /// keep their original spelling.
-fn node(text: &str, field: toml::Spanned<DeValue<'_>>, level: usize) -> Result<Parsed, FormatError> {
+fn node(text: &str, field: toml::Spanned<DeValue<'_>>, level: usize) -> Result<ParsedNode, FormatError> {
     let typed = field.span();
     match field.into_inner() {
-        DeValue::String(value) => Ok(Parsed::Text(value.into_owned().into_bytes())),
+        DeValue::String(value) => Ok(ParsedNode::Text(value.into_owned().into_bytes())),
         DeValue::Table(table) => directory(text, table, level),
         DeValue::Array(elements) => {
             check_level(level)?;
             let elements = elements.into_iter().enumerate().map(|(number, element)| {
                 node(text, element, level + 1).map_err(|error| error.below(&number.to_string()))
             });
-            Ok(Parsed::List(elements.collect::<Result<Vec<_>, _>>()?))
+            Ok(ParsedNode::List(elements.collect::<Result<Vec<_>, _>>()?))
         }
         DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_) => {
-            Ok(Parsed::Unquoted(text[typed].to_owned()))
+            Ok(ParsedNode::Unquoted(text[typed].to_owned()))
         }
-        DeValue::Datetime(_) => Ok(Parsed::Date(text[typed].to_owned())),
+        DeValue::Datetime(_) => Ok(ParsedNode::Date(text[typed].to_owned())),
     }
 }
 
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn scalars_are_as_typed() {
+    fn scalars_keep_their_spelling() {
         let typed = [
             "1.10",
             "0o755",

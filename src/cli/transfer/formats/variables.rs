@@ -10,8 +10,8 @@ use super::text_of;
 use crate::base::model::key::Key;
 use crate::cli::output::count;
 use crate::cli::terminal::{self, list};
-use crate::cli::transfer::current::{StoredContent, StoredNode};
 use crate::cli::transfer::document::{Children, Document, FormatError, add, name};
+use crate::cli::transfer::stored::{StoredContent, StoredNode};
 use crate::settings::{is_variable_for, variable_key};
 
 /// The start of the comment line in which `export` records the prefix of the variables, so that `import` can
@@ -20,7 +20,7 @@ const COMMENT: &str = "# spinney --env-prefix ";
 
 /// The keys of a directory, converted into environment variables.
 #[derive(Default)]
-pub(crate) struct Variables {
+pub(crate) struct ExportedVariables {
     /// Maps the name of each variable to its value.
     pub(super) values: Children,
     /// The paths of empty values and empty directories. They are left out, because an empty variable counts
@@ -31,7 +31,7 @@ pub(crate) struct Variables {
     pub(crate) respelled: Vec<String>,
 }
 
-impl Variables {
+impl ExportedVariables {
     /// Converts the keys in `document` into variables. Fails if a key cannot be written as a variable, or if
     /// two keys would get the same variable.
     pub(crate) fn of(document: &Document, prefix: &str) -> Result<Self, FormatError> {
@@ -222,7 +222,8 @@ mod tests {
     #[test]
     fn keys_become_variables() {
         let keys = r#"{"db": {"url": "u", "maxConns": 5, "none": {}}, "log-level": "x", "_a": [1], "b": ""}"#;
-        let Variables { values, empty, respelled } = Variables::of(&document(keys), "APP").unwrap();
+        let ExportedVariables { values, empty, respelled } =
+            ExportedVariables::of(&document(keys), "APP").unwrap();
         let expected =
             r#"{"APP__DB__URL": "u", "APP__DB__MAXCONNS": 5, "APP__LOG_LEVEL": "x", "APP___A__0": 1}"#;
         assert_eq!(Document::Directory(values), document(expected));
@@ -241,7 +242,7 @@ mod tests {
             (r#"{"a-b": 1, "a_b": 2}"#, "/a_b: has the same variable as a-b"),
             (r#"{"A": {"b": 1}, "a": {"c": 2}}"#, "/a: has the same variable as A"),
         ] {
-            let error = Variables::of(&document(keys), "APP").err().unwrap().at("/");
+            let error = ExportedVariables::of(&document(keys), "APP").err().unwrap().at("/");
             assert!(error.contains(reason), "{keys}: {error}");
         }
     }

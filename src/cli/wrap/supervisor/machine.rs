@@ -39,7 +39,7 @@ pub(crate) struct TimeLimits {
 
 /// A message from the wrapper process to the supervisor of its command.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) enum Order {
+pub(crate) enum ControlMessage {
     /// Moves the command's deadline to this time on the monotonic clock.
     Deadline(Duration),
     /// Sends the stop signal, and kills the command if it outlasts [`TimeLimits::grace`].
@@ -86,11 +86,11 @@ pub(crate) enum Forwarding {
 
 /// What happens to the remaining processes of a command that is shutting down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum EndPhase {
+pub(crate) enum ShutdownPhase {
     /// The processes may still finish or detach.
     Linger,
     /// Each process receives the stop signal once.
-    Ask,
+    Terminate,
     Kill,
 }
 
@@ -103,7 +103,7 @@ pub(crate) enum SupervisorStep {
     Wait(Option<Duration>),
     /// The command is shutting down. Treat its remaining processes as `phase` says. Then wait
     /// for an event, but wake up at `until` at the latest.
-    End { phase: EndPhase, until: Duration },
+    ShutDown { phase: ShutdownPhase, until: Duration },
     /// No process of the command is left. Report this result to the wrapper, and exit.
     Finish(CommandExit),
 }
@@ -112,12 +112,12 @@ pub(crate) enum SupervisorStep {
 /// to do.
 #[derive(Debug, Default)]
 pub(crate) struct SupervisorMachine {
-    plan: TimeLimits,
+    limits: TimeLimits,
     has_started: bool,
     /// When the stop signal is due. `None` while there is no reason to stop the command.
     terminate_at: Option<Duration>,
     /// The result to report: the command's exit status or [`CommandExit::Expired`], whichever occurred first.
-    ending: Option<CommandExit>,
+    exit_status: Option<CommandExit>,
     /// True once all processes of the command have exited.
     all_gone: bool,
     /// True once the wrapper has requested a stop, or has forwarded a shutdown signal.
@@ -131,20 +131,20 @@ pub(crate) struct SupervisorMachine {
 }
 
 impl SupervisorMachine {
-    pub(crate) fn new(plan: TimeLimits) -> Self {
-        Self { plan, ..Self::default() }
+    pub(crate) fn new(limits: TimeLimits) -> Self {
+        Self { limits, ..Self::default() }
     }
 
     /// Applies a control message from the wrapper. If it is a signal, returns how the caller has to forward
     /// it.
-    pub(crate) fn order(&mut self, now: Duration, order: Order) -> Option<Forwarding> {
-        match order {
-            Order::Deadline(deadline) => self.plan.deadline = Some(deadline),
-            Order::Stop => {
+    pub(crate) fn handle_message(&mut self, now: Duration, message: ControlMessage) -> Option<Forwarding> {
+        match message {
+            ControlMessage::Deadline(deadline) => self.limits.deadline = Some(deadline),
+            ControlMessage::Stop => {
                 self.is_interrupted = true;
                 self.stop(now);
             }
-            Order::Signal(signal) => return Some(self.receive_signal(now, signal)),
+            ControlMessage::Signal(signal) => return Some(self.receive_signal(now, signal)),
         }
         None
     }
@@ -153,7 +153,7 @@ impl SupervisorMachine {
         if is_shutdown_signal(signal) {
             self.is_interrupted = true;
             // A running main process decides itself how long its shutdown takes.
-            if self.ending.is_some() {
+            if self.exit_status.is_some() {
                 self.stop(now);
             }
         }
@@ -174,15 +174,15 @@ impl SupervisorMachine {
     }
 
     /// Records that the command's main process has exited, could not be started, or has run out of time, and
-    /// schedules the stop of the remaining processes. If this is called again, the first `ending` is kept.
-    pub(crate) fn record_ending(&mut self, now: Duration, ending: CommandExit) {
-        if self.ending.is_none() {
-            self.ending = Some(ending);
-            self.has_finished_by_itself = !self.is_interrupted && !ending.is_abrupt();
+    /// schedules the stop of the remaining processes. If this is called again, the first `exit_status` is kept.
+    pub(crate) fn record_exit(&mut self, now: Duration, exit_status: CommandExit) {
+        if self.exit_status.is_none() {
+            self.exit_status = Some(exit_status);
+            self.has_finished_by_itself = !self.is_interrupted && !exit_status.is_abrupt();
         }
 
-        let delay = match self.plan.wait_for_all {
-            _ if ending == CommandExit::Expired => Duration::ZERO,
+        let delay = match self.limits.wait_for_all {
+            _ if exit_status == CommandExit::Expired => Duration::ZERO,
             Some(limit) if self.has_finished_by_itself => limit,
             _ => DETACH_TIME,
         };
@@ -194,12 +194,12 @@ impl SupervisorMachine {
     /// After an interruption, a daemon cannot be distinguished from the job itself, because `su` also runs
     /// its command in a new session.
     pub(crate) fn spares_daemons(&self) -> bool {
-        self.has_finished_by_itself && self.plan.wait_for_all.is_none()
+        self.has_finished_by_itself && self.limits.wait_for_all.is_none()
     }
 
     /// Returns true if the main process has died of SIGINT, which Ctrl-C sends to its whole process group.
     pub(crate) fn has_died_of_sigint(&self) -> bool {
-        self.ending == Some(CommandExit::Signal(SIGINT))
+        self.exit_status == Some(CommandExit::Signal(SIGINT))
     }
 
     /// Returns true if the main process has died of a SIGINT that did not come from the wrapper.
@@ -219,7 +219,7 @@ impl SupervisorMachine {
 
     /// Returns true if the user has to be told about a SIGKILL, because no other message explains it.
     pub(crate) fn reports_kill(&self) -> bool {
-        self.ending != Some(CommandExit::Expired) && !self.has_stopped_leftovers
+        self.exit_status != Some(CommandExit::Expired) && !self.has_stopped_leftovers
     }
 
     /// Records that all processes of the command have exited.
@@ -230,19 +230,19 @@ impl SupervisorMachine {
     /// Returns what the supervisor has to do at the time `now`.
     pub(crate) fn next(&mut self, now: Duration) -> SupervisorStep {
         // The command expires ahead of its deadline, so that it has time to shut down cleanly.
-        let expires_at = self.plan.deadline.map(|deadline| deadline.saturating_sub(self.plan.margin));
+        let expires_at = self.limits.deadline.map(|deadline| deadline.saturating_sub(self.limits.margin));
         if expires_at.is_some_and(|expires_at| expires_at <= now) {
-            self.record_ending(now, CommandExit::Expired);
+            self.record_exit(now, CommandExit::Expired);
         }
 
-        if let Some(ending) = self.ending
+        if let Some(exit_status) = self.exit_status
             && (self.all_gone || !self.has_started)
         {
-            let is_incomplete = self.has_stopped_leftovers && self.plan.wait_for_all.is_some();
-            if is_incomplete && ending == CommandExit::Code(0) {
+            let is_incomplete = self.has_stopped_leftovers && self.limits.wait_for_all.is_some();
+            if is_incomplete && exit_status == CommandExit::Code(0) {
                 return SupervisorStep::Finish(CommandExit::Code(exit::WRAPPER_FAILED));
             }
-            return SupervisorStep::Finish(ending);
+            return SupervisorStep::Finish(exit_status);
         }
         if !self.has_started {
             self.has_started = true;
@@ -250,15 +250,15 @@ impl SupervisorMachine {
         }
         let Some(terminate_at) = self.terminate_at else { return SupervisorStep::Wait(expires_at) };
 
-        let deadline = self.plan.deadline.unwrap_or(Duration::MAX);
-        let kill_at = terminate_at.saturating_add(self.plan.grace).min(deadline);
+        let deadline = self.limits.deadline.unwrap_or(Duration::MAX);
+        let kill_at = terminate_at.saturating_add(self.limits.grace).min(deadline);
         if kill_at <= now {
-            SupervisorStep::End { phase: EndPhase::Kill, until: Duration::MAX }
+            SupervisorStep::ShutDown { phase: ShutdownPhase::Kill, until: Duration::MAX }
         } else if terminate_at <= now {
-            SupervisorStep::End { phase: EndPhase::Ask, until: kill_at }
+            SupervisorStep::ShutDown { phase: ShutdownPhase::Terminate, until: kill_at }
         } else {
-            SupervisorStep::End {
-                phase: EndPhase::Linger,
+            SupervisorStep::ShutDown {
+                phase: ShutdownPhase::Linger,
                 until: terminate_at.min(expires_at.unwrap_or(Duration::MAX)),
             }
         }

@@ -3,7 +3,7 @@
 //!
 //! The wrapper starts it as `spinney --supervise SOCKET PROGRAM…`, where `SOCKET` is the number of an
 //! inherited file descriptor. The two processes exchange JSON over that socket. The wrapper sends a
-//! [`SupervisorSetup`], and then any number of [`Order`]s. The supervisor responds once, with the command's
+//! [`SupervisorSetup`], and then any number of [`ControlMessage`]s. The supervisor responds once, with the command's
 //! [`CommandExit`]. If the socket closes, the wrapper is gone, and the supervisor stops the command.
 //!
 //! Start reading at [`machine`], which makes the decisions. This file carries them out, and [`terminal`]
@@ -26,13 +26,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::Deserializer;
 use signal_hook::consts::{SIGCONT, SIGINT, SIGKILL, SIGTERM};
 
-use super::events::{Events, WrapEvent};
-use super::family::{self, Family, SystemProcesses};
+use super::events::{EventQueue, WrapEvent};
+use super::process_tree::{self, ProcessTree, SystemProcesses};
 use super::{cannot_run, note, now};
 use crate::base::os::calls::unix::{die_with_parent, group_and_session, inherited, send_signal};
 use crate::base::os::threads::spawn;
 use crate::cli::output;
-use machine::{CommandExit, EndPhase, Forwarding, Order, SupervisorMachine, SupervisorStep, TimeLimits};
+use machine::{
+    CommandExit, ControlMessage, Forwarding, ShutdownPhase, SupervisorMachine, SupervisorStep, TimeLimits,
+};
 use terminal::Terminal;
 
 /// If this is the first argument of `spinney`, the process runs as a supervisor.
@@ -40,7 +42,7 @@ pub(crate) const FLAG: &str = "--supervise";
 
 /// While a command is shutting down, the supervisor scans for its remaining processes at this interval.
 /// Polling is necessary because SIGCHLD only reports the exit of direct children.
-pub(super) const SEARCH_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// On a system where orphans are not adopted, the supervisor scans for new descendants at this interval while
 /// the command runs, so that it still knows them after their parents have exited.
@@ -83,23 +85,24 @@ pub(crate) fn run(words: &[OsString]) -> io::Result<()> {
     let [socket, program, arguments @ ..] = words else { return Err(misuse()) };
     let socket = socket.to_str().and_then(|number| inherited(number.parse().ok()?)).ok_or_else(misuse)?;
     let socket = UnixStream::from(socket);
-    let mut orders = Deserializer::from_reader(BufReader::new(socket.try_clone()?));
-    let setup = SupervisorSetup::deserialize(&mut orders)?;
+    let mut messages = Deserializer::from_reader(BufReader::new(socket.try_clone()?));
+    let setup = SupervisorSetup::deserialize(&mut messages)?;
 
     // When the wrapper is gone, the command is normally stopped gracefully. But wrappers can be nested, and
     // on a system where orphans cannot be found, an outer supervisor would not wait for this command. In that
     // case, the command is killed at once, by a deadline in the past.
-    let adopts_orphans = family::adopt_orphans();
-    let last_order = if adopts_orphans { Order::Stop } else { Order::Deadline(Duration::ZERO) };
-    let events = Events::new()?;
+    let adopts_orphans = process_tree::adopt_orphans();
+    let last_message =
+        if adopts_orphans { ControlMessage::Stop } else { ControlMessage::Deadline(Duration::ZERO) };
+    let events = EventQueue::new()?;
     let queue = events.sender.clone();
     spawn("spinney-orders", move || {
-        for order in orders.into_iter().map_while(Result::ok) {
-            if queue.send(WrapEvent::Order(order)).is_err() {
+        for message in messages.into_iter().map_while(Result::ok) {
+            if queue.send(WrapEvent::ControlMessage(message)).is_err() {
                 return;
             }
         }
-        let _ = queue.send(WrapEvent::Order(last_order));
+        let _ = queue.send(WrapEvent::ControlMessage(last_message));
     })?;
 
     let mut command = Command::new(program);
@@ -107,7 +110,7 @@ pub(crate) fn run(words: &[OsString]) -> io::Result<()> {
     let supervisor = Supervisor {
         setup,
         machine: SupervisorMachine::new(setup.limits),
-        family: Family::new(SystemProcesses, setup.wrapper_group),
+        tree: ProcessTree::new(SystemProcesses, setup.wrapper_group),
         adopts_orphans,
         events,
         child: None,
@@ -115,11 +118,11 @@ pub(crate) fn run(words: &[OsString]) -> io::Result<()> {
         has_killed: false,
         printers: Vec::new(),
     };
-    let ending = supervisor.run(command);
+    let exit_status = supervisor.run(command);
 
     // Send the result in a single write, so that the wrapper never reads half of it. If the write fails, the
     // wrapper is gone, and nobody needs the result.
-    let _ = (&socket).write_all(output::json(&ending).as_bytes());
+    let _ = (&socket).write_all(output::json(&exit_status).as_bytes());
     Ok(())
 }
 
@@ -127,9 +130,9 @@ pub(crate) fn run(words: &[OsString]) -> io::Result<()> {
 struct Supervisor {
     setup: SupervisorSetup,
     machine: SupervisorMachine,
-    family: Family,
+    tree: ProcessTree,
     adopts_orphans: bool,
-    events: Arc<Events>,
+    events: Arc<EventQueue>,
     /// The ID of the command's main process, which is also the ID of its process group. `None` before the
     /// process is started and after it has been reaped.
     child: Option<Pid>,
@@ -143,24 +146,24 @@ struct Supervisor {
 impl Supervisor {
     /// Runs `command`, and returns its exit status once all its processes are gone.
     fn run(mut self, mut command: Command) -> CommandExit {
-        let ending = loop {
+        let exit_status = loop {
             self.reap();
             match self.machine.next(now()) {
                 SupervisorStep::Start => self.start(&mut command),
                 SupervisorStep::Wait(until) if self.adopts_orphans => self.wait(until),
                 SupervisorStep::Wait(until) => {
-                    self.family.search();
+                    self.tree.scan();
                     self.wait(Some(until.unwrap_or(Duration::MAX).min(now() + TRACKING_INTERVAL)));
                 }
-                SupervisorStep::End { phase, until } => {
-                    if self.family.search() {
+                SupervisorStep::ShutDown { phase, until } => {
+                    if self.tree.scan() {
                         self.stop_remaining(phase);
-                        self.wait(Some(until.min(now() + SEARCH_INTERVAL)));
+                        self.wait(Some(until.min(now() + SCAN_INTERVAL)));
                     } else {
                         self.machine.mark_all_gone();
                     }
                 }
-                SupervisorStep::Finish(ending) => break ending,
+                SupervisorStep::Finish(exit_status) => break exit_status,
             }
         };
 
@@ -176,7 +179,7 @@ impl Supervisor {
                 terminal.signal_wrapper(Signal::INT);
             }
         }
-        ending
+        exit_status
     }
 
     /// Spawns the command. If that fails, prints the error, and records it as the command's result.
@@ -184,16 +187,16 @@ impl Supervisor {
         let child = match command.spawn() {
             Ok(child) => Pid::from_child(&child),
             Err(error) => {
-                let ending = cannot_run(command.get_program(), &error);
-                self.machine.record_ending(now(), ending);
+                let exit_status = cannot_run(command.get_program(), &error);
+                self.machine.record_exit(now(), exit_status);
                 return;
             }
         };
 
         self.child = Some(child);
-        self.family.set_main(child.as_raw_pid());
+        self.tree.set_main(child.as_raw_pid());
         if self.setup.always_spares_daemons {
-            self.family.spare_daemons();
+            self.tree.spare_daemons();
         }
 
         self.terminal = Terminal::open(self.setup.wrapper_group, child);
@@ -209,13 +212,13 @@ impl Supervisor {
     }
 
     /// Signals the processes that the latest scan has found, as `phase` requires.
-    fn stop_remaining(&mut self, phase: EndPhase) {
-        if phase == EndPhase::Linger {
+    fn stop_remaining(&mut self, phase: ShutdownPhase) {
+        if phase == ShutdownPhase::Linger {
             return;
         }
 
-        if !self.family.has_only_zombies() && self.machine.record_stopping() {
-            let names = family::describe(&self.family.running());
+        if !self.tree.has_only_zombies() && self.machine.record_stopping() {
+            let names = process_tree::describe(&self.tree.running());
             let advice = match self.setup.limits.wait_for_all {
                 Some(_) => "they have not finished within --wait-for-all, or the wait was cut short",
                 None => "to let them finish, make the command wait for them",
@@ -223,8 +226,8 @@ impl Supervisor {
             self.print(format!("stopping the processes that the command has left behind: {names}; {advice}"));
         }
 
-        if phase == EndPhase::Ask {
-            self.family.ask_to_stop(self.setup.stop_signal, self.machine.has_died_of_sigint());
+        if phase == ShutdownPhase::Terminate {
+            self.tree.terminate(self.setup.stop_signal, self.machine.has_died_of_sigint());
         } else {
             self.kill_remaining();
         }
@@ -235,17 +238,17 @@ impl Supervisor {
         if let Some(child) = self.child {
             send_signal(child, SIGKILL);
         }
-        let refused = self.family.kill();
+        let refused = self.tree.kill();
         if self.has_killed {
             return;
         }
         self.has_killed = true;
 
         if !refused.is_empty() {
-            let message = family::describe_refusal(&refused);
+            let message = process_tree::describe_refusal(&refused);
             self.print(message);
-        } else if self.machine.reports_kill() && !self.family.has_only_zombies() {
-            let names = family::describe(&self.family.running());
+        } else if self.machine.reports_kill() && !self.tree.has_only_zombies() {
+            let names = process_tree::describe(&self.tree.running());
             self.print(format!("killed {names}, which did not stop in time"));
         }
     }
@@ -258,7 +261,7 @@ impl Supervisor {
     /// Reaps all children that have exited, and reacts if the command's main process has exited or was
     /// suspended.
     fn reap(&mut self) {
-        while let Some((process, status)) = family::reap() {
+        while let Some((process, status)) = process_tree::reap() {
             if Some(process) != self.child {
                 continue;
             }
@@ -269,15 +272,15 @@ impl Supervisor {
                 continue;
             }
 
-            let ending = match status.terminating_signal() {
+            let exit_status = match status.terminating_signal() {
                 Some(signal) => CommandExit::Signal(signal),
                 None => CommandExit::Code(status.exit_status().unwrap_or_default() as u8),
             };
-            self.machine.record_ending(now(), ending);
+            self.machine.record_exit(now(), exit_status);
             self.child = None;
-            self.family.mark_main_reaped();
+            self.tree.mark_main_reaped();
             if self.machine.spares_daemons() {
-                self.family.spare_daemons();
+                self.tree.spare_daemons();
             }
         }
     }
@@ -285,8 +288,8 @@ impl Supervisor {
     /// Waits for one event, or until the time `until`, and handles the event. Signals that are sent to the
     /// supervisor itself are ignored, because the wrapper receives them too and forwards them.
     fn wait(&mut self, until: Option<Duration>) {
-        if let WrapEvent::Order(order) = self.events.next(until)
-            && let Some(forwarding) = self.machine.order(now(), order)
+        if let WrapEvent::ControlMessage(message) = self.events.next(until)
+            && let Some(forwarding) = self.machine.handle_message(now(), message)
         {
             self.forward(forwarding);
         }
@@ -295,18 +298,18 @@ impl Supervisor {
     fn forward(&mut self, forwarding: Forwarding) {
         // The signal may orphan processes, which could then no longer be found.
         if !self.adopts_orphans {
-            self.family.search();
+            self.tree.scan();
         }
 
         match forwarding {
-            Forwarding::Stop => self.family.ask_main_group(self.setup.stop_signal),
+            Forwarding::Stop => self.tree.terminate_main_group(self.setup.stop_signal),
             Forwarding::StopAgain => self.signal_and_continue(self.setup.stop_signal),
             Forwarding::ToGroup(SIGINT) => self.signal_and_continue(SIGINT),
             Forwarding::ToGroup(SIGCONT) => {
                 self.offer_terminal();
-                self.family.signal_main_group(SIGCONT);
+                self.tree.signal_main_group(SIGCONT);
             }
-            Forwarding::ToGroup(signal) => self.family.signal_main_group(signal),
+            Forwarding::ToGroup(signal) => self.tree.signal_main_group(signal),
             Forwarding::ToMainProcess(signal) => {
                 if let Some(child) = self.child {
                     send_signal(child, signal);
@@ -318,7 +321,7 @@ impl Supervisor {
     /// Sends `signal` to the command's process group, followed by SIGCONT, because a suspended process would
     /// not run its signal handler.
     fn signal_and_continue(&mut self, signal: i32) {
-        self.family.signal_main_group(signal);
-        self.family.signal_main_group(SIGCONT);
+        self.tree.signal_main_group(signal);
+        self.tree.signal_main_group(SIGCONT);
     }
 }

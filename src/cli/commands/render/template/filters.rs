@@ -129,7 +129,7 @@ fn from_json(state: &State, text: String) -> Result<Value> {
 fn json_to_value(json: Json) -> Value {
     match json {
         Json::Null => ().into(),
-        Json::Bool(truth) => truth.into(),
+        Json::Bool(boolean) => boolean.into(),
         Json::Number(number) => number.as_i128().map_or_else(|| number.as_f64().into(), Value::from),
         Json::String(text) => text.into(),
         Json::Array(items) => items.into_iter().map(json_to_value).collect(),

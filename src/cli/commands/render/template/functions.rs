@@ -84,12 +84,12 @@ fn glob(state: &State, keys: &KeyReader, pattern: &str) -> Result<Value> {
 
 /// Returns true if `name` matches `pattern`, in which each `*` stands for any text.
 fn matches_wildcards(name: &str, pattern: &str) -> bool {
-    let pieces: Vec<&str> = pattern.split('*').collect();
-    let [first, middle @ .., last] = &pieces[..] else { return name == pattern };
+    let segments: Vec<&str> = pattern.split('*').collect();
+    let [first, middle @ .., last] = &segments[..] else { return name == pattern };
 
     let Some(mut rest) = name.strip_prefix(first) else { return false };
-    for piece in middle {
-        let Some((_, after)) = rest.split_once(piece) else { return false };
+    for segment in middle {
+        let Some((_, after)) = rest.split_once(segment) else { return false };
         rest = after;
     }
     rest.ends_with(last)

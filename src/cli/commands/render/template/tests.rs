@@ -468,10 +468,12 @@ fn a_switch_is_a_boolean_in_every_kind_of_condition() {
         "{{ [{'a': x}, {}] | selectattr('a') | length }}{{ [{'a': x}, {}] | rejectattr('a') | length }}",
         "{{ 'a' if x is true }}{{ 'b' if x is false }}{{ 'c' if x is not sameas true }}",
     ];
-    for (word, truth) in [("off", false), ("no", false), ("False", false), ("false\n", false), ("Yes", true)]
+    for (word, boolean) in
+        [("off", false), ("no", false), ("False", false), ("false\n", false), ("Yes", true)]
     {
         for text in templates {
-            let expected = Environment::new().render_str(text, minijinja::context!(x => truth)).expect(text);
+            let expected =
+                Environment::new().render_str(text, minijinja::context!(x => boolean)).expect(text);
             assert_eq!(render_with_x(word, text), (Ok(expected), String::new()), "{word}: {text}");
         }
     }

@@ -17,17 +17,17 @@ const SPACES_PER_BYTE_MAX: usize = 8;
 
 /// Returns `text` with its continuation lines indented as far as YAML requires. Line numbers do not change.
 /// Returns `None` if nothing needs indenting, or if it would take too many spaces.
-pub(super) fn completed(text: &str) -> Option<String> {
+pub(super) fn repair(text: &str) -> Option<String> {
     let mut scanner = IndentScanner::default();
-    let mut completed = String::new();
+    let mut repaired = String::new();
     let mut spaces_left = text.len().saturating_mul(SPACES_PER_BYTE_MAX);
     for line in text.split_inclusive('\n') {
         let missing = scanner.missing_spaces(line);
         spaces_left = spaces_left.checked_sub(missing)?;
-        completed.extend(std::iter::repeat_n(' ', missing));
-        completed.push_str(line);
+        repaired.extend(std::iter::repeat_n(' ', missing));
+        repaired.push_str(line);
     }
-    if completed.len() > text.len() { Some(completed) } else { None }
+    if repaired.len() > text.len() { Some(repaired) } else { None }
 }
 
 /// Tracks just enough YAML syntax to tell whether a line begins inside brackets or quotes, and how far it
@@ -141,7 +141,7 @@ mod tests {
             ("a: \"b\\\"\nc\"\nd: 'e''\nf'\n", "a: \"b\\\"\n c\"\nd: 'e''\n f'\n"),
             ("a: |\n  [\nb: [[\n],\n]\n", "a: |\n  [\nb: [[\n ],\n ]\n"),
         ] {
-            assert_eq!(completed(text).as_deref(), Some(expected));
+            assert_eq!(repair(text).as_deref(), Some(expected));
         }
     }
 
@@ -155,12 +155,12 @@ mod tests {
             "a: # [\n# '\nb: 1\n",
             "a: [\n---\nb: 1\n",
         ] {
-            assert_eq!(completed(text), None, "{text}");
+            assert_eq!(repair(text), None, "{text}");
         }
     }
 
     #[test]
     fn the_added_spaces_are_limited() {
-        assert_eq!(completed(&format!("{}a: [\n{}]\n", " ".repeat(1000), "1,\n".repeat(1000))), None);
+        assert_eq!(repair(&format!("{}a: [\n{}]\n", " ".repeat(1000), "1,\n".repeat(1000))), None);
     }
 }

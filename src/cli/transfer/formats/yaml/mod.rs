@@ -24,7 +24,7 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
 
-use super::nested::{Converter, Parsed};
+use super::nested::{Converter, ParsedNode};
 use super::{FilePart, select_document};
 use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
 
@@ -43,7 +43,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// The parser's events for one YAML document, each with the number of the line where it starts.
-type Events<'a> = Vec<(Event<'a>, usize)>;
+type EventQueue<'a> = Vec<(Event<'a>, usize)>;
 
 /// Parses a YAML file. If it contains several documents, `number` selects one, counted from 1. Returns `None`
 /// if the file contains only comments.
@@ -57,7 +57,7 @@ pub(super) fn read(
         Ok(parts) => parts,
         Err(error) => {
             // The parser is stricter about indentation than many other tools, so repair it and retry.
-            indented = indentation::completed(text).ok_or(error)?;
+            indented = indentation::repair(text).ok_or(error)?;
             parse(&indented)?
         }
     };
@@ -75,13 +75,13 @@ pub(super) fn read(
 }
 
 /// Runs the YAML parser over `text`, and groups its events by document. Empty documents are left out.
-fn parse(text: &str) -> Result<Vec<FilePart<Events<'_>>>, FormatError> {
+fn parse(text: &str) -> Result<Vec<FilePart<EventQueue<'_>>>, FormatError> {
     // If the file does not end with a line break, `open_end` is the position of its end.
     let ends_with_newline = text.trim_end_matches([' ', '\t']).ends_with('\n');
     let open_end = if ends_with_newline { None } else { Some(text.chars().count()) };
 
     let mut parts = Vec::new();
-    let mut events = Events::new();
+    let mut events = EventQueue::new();
     for parsed in Parser::new_from_str(text) {
         let (mut event, span) = parsed.map_err(|error| {
             let line = error.marker().line();
@@ -438,27 +438,27 @@ impl YamlNode {
 
     /// Converts the node into the representation that YAML shares with JSON and TOML. `level` is the node's
     /// nesting depth in the file.
-    fn parsed(&self, level: usize) -> Result<Parsed, FormatError> {
+    fn parsed(&self, level: usize) -> Result<ParsedNode, FormatError> {
         check_level(level)?;
         let child =
             |name: &str, node: &Self| node.parsed(level + levels(name)).map_err(|error| error.below(name));
         match self {
-            Self::Value(value) => Ok(Parsed::Text(value.to_vec())),
-            Self::Unquoted(text) if is_null(text) => Ok(Parsed::Null),
-            Self::Unquoted(text) => Ok(Parsed::Unquoted(text.to_string())),
+            Self::Value(value) => Ok(ParsedNode::Text(value.to_vec())),
+            Self::Unquoted(text) if is_null(text) => Ok(ParsedNode::Null),
+            Self::Unquoted(text) => Ok(ParsedNode::Unquoted(text.to_string())),
             Self::List(elements) => {
                 let mut items = Vec::new();
                 for (number, element) in elements.iter().enumerate() {
                     items.push(child(&number.to_string(), element)?);
                 }
-                Ok(Parsed::List(items))
+                Ok(ParsedNode::List(items))
             }
             Self::Mapping(fields) => {
                 let mut children = Vec::new();
                 for (name, node) in fields.iter() {
                     children.push((name.clone(), child(name, node)?));
                 }
-                Ok(Parsed::Map(children))
+                Ok(ParsedNode::Map(children))
             }
         }
     }
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn scalars_are_as_typed() {
+    fn scalars_keep_their_spelling() {
         for typed in ["1.10", "0o755", "0755", "1e3", "yes", "2024-01-02", "1_000", "-0", "a#b", "12:30:45"] {
             assert_eq!(at(&format!("a: {typed}  # comment\r\n"), "a"), typed);
         }

@@ -13,7 +13,7 @@ pub(crate) struct StoredNode {
     pub(crate) key: String,
     /// True if the stored key is not valid UTF-8. In that case, `key` contains U+FFFD in place of the invalid
     /// bytes, and cannot be used in requests.
-    pub(crate) is_key_damaged: bool,
+    pub(crate) is_key_lossy: bool,
     pub(crate) content: StoredContent,
     /// Index of the change that created the key.
     pub(crate) created: u64,
@@ -32,7 +32,7 @@ pub(crate) enum StoredContent {
     Value(Vec<u8>),
     /// A value that is not valid UTF-8 and was read from a server. The server's response contains U+FFFD in
     /// place of the invalid bytes, so the original value is unknown.
-    Damaged(String),
+    Lossy(String),
 }
 
 impl From<client::ResponseNode> for StoredNode {
@@ -42,12 +42,12 @@ impl From<client::ResponseNode> for StoredNode {
             client::ResponseNode { dir: true, nodes, .. } => {
                 StoredContent::Directory(nodes.into_iter().map(Self::from).collect())
             }
-            client::ResponseNode { is_value_damaged: true, value, .. } => StoredContent::Damaged(value),
+            client::ResponseNode { is_value_lossy: true, value, .. } => StoredContent::Lossy(value),
             client::ResponseNode { value, .. } => StoredContent::Value(value.into_bytes()),
         };
         Self {
             key: node.key,
-            is_key_damaged: node.is_key_damaged,
+            is_key_lossy: node.is_key_lossy,
             content,
             created: node.created_index,
             modified: node.modified_index,
@@ -68,7 +68,7 @@ impl StoredNode {
         let key = key_encoding::to_wire(node.key());
         Self {
             key: String::from_utf8_lossy(&key).into_owned(),
-            is_key_damaged: str::from_utf8(&key).is_err(),
+            is_key_lossy: str::from_utf8(&key).is_err(),
             content: if node.is_dir() {
                 StoredContent::Directory(children.map(|child| Self::of(child, now, hidden)).collect())
             } else {
@@ -115,17 +115,17 @@ impl StoredNode {
         match &self.content {
             StoredContent::Directory(_) => b"",
             StoredContent::Value(value) => value,
-            StoredContent::Damaged(text) => text.as_bytes(),
+            StoredContent::Lossy(text) => text.as_bytes(),
         }
     }
 
     /// Returns whether key and value are UTF-8, so that every format can represent them.
     pub(crate) fn is_text(&self) -> bool {
-        !self.is_key_damaged
+        !self.is_key_lossy
             && match &self.content {
                 StoredContent::Directory(_) => true,
                 StoredContent::Value(value) => str::from_utf8(value).is_ok(),
-                StoredContent::Damaged(_) => false,
+                StoredContent::Lossy(_) => false,
             }
     }
 }

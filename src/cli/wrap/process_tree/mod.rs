@@ -10,9 +10,9 @@
 //! nested wrapper pass the signal on to their children, which would otherwise receive it twice. If such a
 //! program exits instead, its children become roots. SIGKILL goes to the whole tree at once.
 //!
-//! A *daemon* is a root in another session, with its descendants. [`Family::spare_daemons`] excludes daemons.
+//! A *daemon* is a root in another session, with its descendants. [`ProcessTree::spare_daemons`] excludes daemons.
 //!
-//! [`Family`] reaches the operating system only through a [`ProcessTable`], so that tests can simulate it.
+//! [`ProcessTree`] reaches the operating system only through a [`ProcessTable`], so that tests can simulate it.
 
 mod table;
 #[cfg(test)]
@@ -32,7 +32,7 @@ pub(super) use table::{
 const NAMES_MAX: usize = 3;
 
 /// The processes that have to be stopped together with a command.
-pub(super) struct Family<T = SystemProcesses> {
+pub(super) struct ProcessTree<T = SystemProcesses> {
     table: T,
     /// The wrapper's process group. It is never signalled as a whole, because it can also contain unrelated
     /// processes, such as the script that called the wrapper.
@@ -43,18 +43,18 @@ pub(super) struct Family<T = SystemProcesses> {
     group: Option<i32>,
     is_main_reaped: bool,
     /// True if the latest scan could not confirm that `group` is still the command's.
-    is_group_doubtful: bool,
+    is_group_unconfirmed: bool,
     daemons: SparedDaemons,
 
     /// The processes that the latest scan has found.
-    members: Vec<ProcessInfo>,
+    processes: Vec<ProcessInfo>,
     /// The process groups in which the latest scan has found a process outside the tree.
     foreign_groups: HashSet<i32>,
     /// The process groups that have already received the stop signal.
-    asked_groups: HashSet<i32>,
+    signalled_groups: HashSet<i32>,
     /// The processes that have received the stop signal individually, because their group contains unrelated
     /// processes.
-    asked_processes: HashSet<ProcessIdentity>,
+    signalled_processes: HashSet<ProcessIdentity>,
 }
 
 /// Which daemons are excluded from a process tree.
@@ -68,7 +68,7 @@ enum SparedDaemons {
     Only(HashSet<i32>),
 }
 
-impl<T: ProcessTable> Family<T> {
+impl<T: ProcessTable> ProcessTree<T> {
     /// Creates the process tree of a supervisor, all of whose descendants belong to the command.
     pub(super) fn new(table: T, wrapper_group: i32) -> Self {
         Self {
@@ -77,12 +77,12 @@ impl<T: ProcessTable> Family<T> {
             oldest: None,
             group: None,
             is_main_reaped: false,
-            is_group_doubtful: false,
+            is_group_unconfirmed: false,
             daemons: SparedDaemons::None,
-            members: Vec::new(),
+            processes: Vec::new(),
             foreign_groups: HashSet::new(),
-            asked_groups: HashSet::new(),
-            asked_processes: HashSet::new(),
+            signalled_groups: HashSet::new(),
+            signalled_processes: HashSet::new(),
         }
     }
 
@@ -110,16 +110,16 @@ impl<T: ProcessTable> Family<T> {
     /// Scans the process table for the tree's processes, and returns true if any is left. The methods that
     /// send signals rely on the result, so call this right before them. Zombies count as part of the tree, so
     /// call [`reap`] first.
-    pub(super) fn search(&mut self) -> bool {
+    pub(super) fn scan(&mut self) -> bool {
         let adopts_orphans = self.table.adopts_orphans();
         let has_children = self.table.has_children();
         // Listing all processes is slow on a large machine, and most commands leave nothing behind.
         let all = if adopts_orphans && !has_children { Vec::new() } else { self.table.list() };
-        self.forget_ended_group();
+        self.forget_stale_group();
 
         let (own_id, _) = self.table.own_id_and_session();
-        let known: HashSet<_> = self.members.iter().map(|member| member.identity).collect();
-        self.members = self.with_descendants(&all, |process| {
+        let known: HashSet<_> = self.processes.iter().map(|process| process.identity).collect();
+        self.processes = self.with_descendants(&all, |process| {
             let is_child =
                 process.parent == own_id && self.oldest.is_none_or(|oldest| oldest <= process.identity);
             let is_orphan_of_group = !adopts_orphans && Some(process.group) == self.group;
@@ -127,14 +127,14 @@ impl<T: ProcessTable> Family<T> {
         });
         self.remove_daemons();
 
-        let ids = self.member_ids();
-        let strangers = all.iter().filter(|process| !ids.contains(&process.identity.id));
-        self.foreign_groups = strangers.map(|process| process.group).collect();
+        let ids = self.process_ids();
+        let unrelated = all.iter().filter(|process| !ids.contains(&process.identity.id));
+        self.foreign_groups = unrelated.map(|process| process.group).collect();
 
         // Between two scans, the command's group may have become empty, and an unrelated process may have
         // received its ID. The ID cannot be reused while the group contains a child of this process. If
         // orphans are adopted, the group is therefore signalled only while it contains such a child.
-        self.is_group_doubtful = adopts_orphans
+        self.is_group_unconfirmed = adopts_orphans
             && self.is_main_reaped
             && self.group.is_some_and(|group| !self.has_child_in(group));
         if adopts_orphans && !has_children {
@@ -143,33 +143,33 @@ impl<T: ProcessTable> Family<T> {
 
         // A daemon can leave a child in the command's group, such as its logger. Do not wait for that child.
         let is_group_abandoned =
-            self.is_group_doubtful && self.group.is_some_and(|group| self.foreign_groups.contains(&group));
+            self.is_group_unconfirmed && self.group.is_some_and(|group| self.foreign_groups.contains(&group));
 
         // `/proc` may hide the processes of other users, so also ask the kernel whether any is left. If
         // daemons are spared, a hidden child counts only if the command's group shows that the child is not a
         // daemon.
         let owns_all_children = self.oldest.is_none() && matches!(self.daemons, SparedDaemons::None);
-        !self.members.is_empty()
+        !self.processes.is_empty()
             || (self.group.is_some() && !is_group_abandoned)
             || (adopts_orphans && owns_all_children && has_children)
     }
 
     /// Returns the processes that were running at the latest scan, without zombies.
     pub(super) fn running(&self) -> Vec<&ProcessInfo> {
-        self.members.iter().filter(|member| !member.is_zombie).collect()
+        self.processes.iter().filter(|process| !process.is_zombie).collect()
     }
 
     /// Returns true if the latest scan has found processes, but all of them had already exited.
     pub(super) fn has_only_zombies(&self) -> bool {
-        !self.members.is_empty() && self.running().is_empty()
+        !self.processes.is_empty() && self.running().is_empty()
     }
 
     /// Sends `signal` to the command's own process group, if the group still exists. This needs no scan until
     /// the main process was reaped.
     pub(super) fn signal_main_group(&mut self, signal: i32) {
-        self.forget_ended_group();
+        self.forget_stale_group();
         if let Some(group) = self.group
-            && !self.is_group_doubtful
+            && !self.is_group_unconfirmed
         {
             self.table.signal_group(group, signal);
         }
@@ -177,10 +177,10 @@ impl<T: ProcessTable> Family<T> {
 
     /// Sends the stop signal `signal` to the command's own process group, unless the group has already
     /// received it.
-    pub(super) fn ask_main_group(&mut self, signal: i32) {
+    pub(super) fn terminate_main_group(&mut self, signal: i32) {
         if let Some(group) = self.group
-            && !self.is_group_doubtful
-            && self.asked_groups.insert(group)
+            && !self.is_group_unconfirmed
+            && self.signalled_groups.insert(group)
         {
             // SIGCONT follows, because a suspended process would not run its signal handler.
             self.signal_main_group(signal);
@@ -194,18 +194,19 @@ impl<T: ProcessTable> Family<T> {
     /// `has_had_sigint` says that the command's own group has already received SIGINT. That group is then
     /// left alone while it contains a process with a handler for SIGINT, which is presumably shutting down.
     /// Afterwards, the group still receives the stop signal, because a shell's background jobs ignore SIGINT.
-    pub(super) fn ask_to_stop(&mut self, signal: i32, has_had_sigint: bool) {
+    pub(super) fn terminate(&mut self, signal: i32, has_had_sigint: bool) {
         self.admit_no_more_daemons();
 
-        let is_draining = |member: &&ProcessInfo| Some(member.group) == self.group && member.handles_sigint;
+        let is_draining =
+            |process: &&ProcessInfo| Some(process.group) == self.group && process.handles_sigint;
         if !(has_had_sigint && self.running().iter().any(is_draining)) {
-            self.ask_main_group(signal);
+            self.terminate_main_group(signal);
         }
 
-        let groups: HashSet<_> = self.heads().map(|head| head.group).collect();
+        let groups: HashSet<_> = self.roots().map(|root| root.group).collect();
         for group in groups {
-            if Some(group) != self.group && !self.asked_groups.contains(&group) {
-                self.ask_other_group(group, signal);
+            if Some(group) != self.group && !self.signalled_groups.contains(&group) {
+                self.terminate_other_group(group, signal);
             }
         }
     }
@@ -216,7 +217,7 @@ impl<T: ProcessTable> Family<T> {
         self.signal_main_group(SIGKILL);
 
         // A signal to a group also reaches the processes that were forked since the scan.
-        let groups: HashSet<_> = self.heads().map(|head| head.group).collect();
+        let groups: HashSet<_> = self.roots().map(|root| root.group).collect();
         for group in groups {
             if self.owns_group(group) {
                 self.table.signal_group(group, SIGKILL);
@@ -224,10 +225,10 @@ impl<T: ProcessTable> Family<T> {
         }
 
         let mut refused = Vec::new();
-        for member in &self.members {
-            let is_permitted = self.table.signal_process(member.identity, SIGKILL);
-            if !is_permitted && !member.is_zombie {
-                refused.push(member);
+        for process in &self.processes {
+            let is_permitted = self.table.signal_process(process.identity, SIGKILL);
+            if !is_permitted && !process.is_zombie {
+                refused.push(process);
             }
         }
         refused
@@ -235,19 +236,21 @@ impl<T: ProcessTable> Family<T> {
 
     /// Sends the stop signal to the tree's processes in `group`: all at once if that is safe, and otherwise
     /// one by one.
-    fn ask_other_group(&mut self, group: i32, signal: i32) {
-        let in_group = self.members.iter().filter(|member| member.group == group);
-        let processes: Vec<_> = in_group.map(|member| member.identity).collect();
+    fn terminate_other_group(&mut self, group: i32, signal: i32) {
+        let in_group = self.processes.iter().filter(|process| process.group == group);
+        let processes: Vec<_> = in_group.map(|process| process.identity).collect();
 
-        if self.owns_group(group) && !processes.iter().any(|process| self.asked_processes.contains(process)) {
-            self.asked_groups.insert(group);
+        if self.owns_group(group)
+            && !processes.iter().any(|process| self.signalled_processes.contains(process))
+        {
+            self.signalled_groups.insert(group);
             self.table.signal_group(group, signal);
             self.table.signal_group(group, SIGCONT);
             return;
         }
 
         for process in processes {
-            if self.asked_processes.insert(process) {
+            if self.signalled_processes.insert(process) {
                 self.table.signal_process(process, signal);
                 self.table.signal_process(process, SIGCONT);
             }
@@ -263,11 +266,11 @@ impl<T: ProcessTable> Family<T> {
 
     fn has_child_in(&self, group: i32) -> bool {
         let (own_id, _) = self.table.own_id_and_session();
-        self.members.iter().any(|member| member.group == group && member.parent == own_id)
+        self.processes.iter().any(|process| process.group == group && process.parent == own_id)
     }
 
     /// Forgets the command's own process group if it is empty, or if a new process has received its ID.
-    fn forget_ended_group(&mut self) {
+    fn forget_stale_group(&mut self) {
         if let Some(group) = self.group
             && self.is_main_reaped
             && (!self.table.has_group(group) || self.table.find(group).is_some())
@@ -300,18 +303,18 @@ impl<T: ProcessTable> Family<T> {
         found.into_iter().cloned().collect()
     }
 
-    /// Removes the spared daemons from `members`.
+    /// Removes the spared daemons from `processes`.
     fn remove_daemons(&mut self) {
         let (_, own_session) = self.table.own_id_and_session();
-        let is_spared = |head: &&ProcessInfo| match &self.daemons {
+        let is_spared = |root: &&ProcessInfo| match &self.daemons {
             SparedDaemons::None => false,
-            SparedDaemons::All(_) => head.session != own_session,
-            SparedDaemons::Only(sessions) => sessions.contains(&head.session),
+            SparedDaemons::All(_) => root.session != own_session,
+            SparedDaemons::Only(sessions) => sessions.contains(&root.session),
         };
-        let heads: HashSet<_> = self.heads().filter(is_spared).map(|head| head.identity).collect();
-        let daemons = self.with_descendants(&self.members, |member| heads.contains(&member.identity));
+        let roots: HashSet<_> = self.roots().filter(is_spared).map(|root| root.identity).collect();
+        let daemons = self.with_descendants(&self.processes, |process| roots.contains(&process.identity));
 
-        self.members.retain(|member| daemons.iter().all(|daemon| daemon.identity != member.identity));
+        self.processes.retain(|process| daemons.iter().all(|daemon| daemon.identity != process.identity));
         if let SparedDaemons::All(sessions) = &mut self.daemons {
             *sessions = daemons.iter().map(|daemon| daemon.session).collect();
             sessions.remove(&own_session);
@@ -325,13 +328,13 @@ impl<T: ProcessTable> Family<T> {
         }
     }
 
-    fn heads(&self) -> impl Iterator<Item = &ProcessInfo> {
-        let ids = self.member_ids();
-        self.members.iter().filter(move |member| !ids.contains(&member.parent))
+    fn roots(&self) -> impl Iterator<Item = &ProcessInfo> {
+        let ids = self.process_ids();
+        self.processes.iter().filter(move |process| !ids.contains(&process.parent))
     }
 
-    fn member_ids(&self) -> HashSet<i32> {
-        self.members.iter().map(|member| member.identity.id).collect()
+    fn process_ids(&self) -> HashSet<i32> {
+        self.processes.iter().map(|process| process.identity.id).collect()
     }
 }
 
@@ -351,7 +354,7 @@ pub(super) fn describe(processes: &[&ProcessInfo]) -> String {
     }
 }
 
-/// Returns the message for the processes that [`Family::kill`] was not permitted to signal.
+/// Returns the message for the processes that [`ProcessTree::kill`] was not permitted to signal.
 pub(super) fn describe_refusal(refused: &[&ProcessInfo]) -> String {
     format!(
         "not permitted to stop {}, so still waiting; run spinney as their user or as root",

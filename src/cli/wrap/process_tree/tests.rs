@@ -1,4 +1,4 @@
-//! Tests of [`Family`] on a simulated machine. Its processes fork, exit and change their groups at random,
+//! Tests of [`ProcessTree`] on a simulated machine. Its processes fork, exit and change their groups at random,
 //! even in the middle of a scan, and it has so few process IDs that they are reused all the time.
 
 use std::cell::RefCell;
@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use signal_hook::consts::{SIGKILL, SIGTERM};
 
-use super::{Family, ProcessIdentity, ProcessInfo, ProcessTable};
+use super::{ProcessIdentity, ProcessInfo, ProcessTable, ProcessTree};
 use crate::base::model::random::Random;
 
 const WRAPPER: i32 = 2;
@@ -112,7 +112,11 @@ impl Machine {
 
     fn deliver(&mut self, id: i32, signal: i32) -> bool {
         let process = self.processes.get_mut(&id).unwrap();
-        assert!(process.is_descendant, "seed {}: a stranger has received signal {signal}", self.seed);
+        assert!(
+            process.is_descendant,
+            "seed {}: an unrelated process has received signal {signal}",
+            self.seed
+        );
         if process.is_protected {
             return false;
         }
@@ -180,44 +184,44 @@ impl ProcessTable for &RefCell<Machine> {
     }
 }
 
-fn family_on(machine: &RefCell<Machine>) -> Family<&RefCell<Machine>> {
-    let mut family = Family::new(machine, WRAPPER);
-    family.set_main(MAIN);
-    family
+fn tree_on(machine: &RefCell<Machine>) -> ProcessTree<&RefCell<Machine>> {
+    let mut tree = ProcessTree::new(machine, WRAPPER);
+    tree.set_main(MAIN);
+    tree
 }
 
 /// Reaps zombies and scans, as the supervisor does in each iteration. Returns true if any process of the tree
 /// is left.
-fn reap_and_search(family: &mut Family<&RefCell<Machine>>) -> bool {
-    if family.table.find(MAIN).is_some_and(|main| main.is_zombie) {
-        family.mark_main_reaped();
+fn reap_and_scan(tree: &mut ProcessTree<&RefCell<Machine>>) -> bool {
+    if tree.table.find(MAIN).is_some_and(|main| main.is_zombie) {
+        tree.mark_main_reaped();
     }
-    family.table.borrow_mut().processes.retain(|_, process| !process.info.is_zombie);
-    family.search()
+    tree.table.borrow_mut().processes.retain(|_, process| !process.info.is_zombie);
+    tree.scan()
 }
 
 #[test]
-fn all_descendants_end_and_no_stranger_is_signalled() {
+fn all_descendants_exit_and_no_unrelated_process_is_signalled() {
     let first = std::env::var("SPINNEY_SEED").map_or(0, |seed| seed.parse().unwrap());
     let count = std::env::var("SPINNEY_SEEDS").map_or(1_000, |count| count.parse().unwrap());
     for seed in first..first + count {
         let machine = Machine::new(seed, true);
-        let mut family = family_on(&machine);
+        let mut tree = tree_on(&machine);
         for _ in 0..40 {
             machine.borrow_mut().step();
         }
         machine.borrow_mut().is_busy = true;
 
-        family.ask_main_group(SIGTERM);
-        for turn in 0.. {
-            assert!(turn < 50, "seed {seed}: the family does not end");
-            if !reap_and_search(&mut family) {
+        tree.terminate_main_group(SIGTERM);
+        for iteration in 0.. {
+            assert!(iteration < 50, "seed {seed}: the process tree does not exit");
+            if !reap_and_scan(&mut tree) {
                 break;
             }
-            if turn < 3 {
-                family.ask_to_stop(SIGTERM, false);
+            if iteration < 3 {
+                tree.terminate(SIGTERM, false);
             } else {
-                family.kill();
+                tree.kill();
             }
         }
         assert!(machine.borrow().ids(|process| process.is_descendant).is_empty(), "seed {seed}: one is left");
@@ -227,67 +231,67 @@ fn all_descendants_end_and_no_stranger_is_signalled() {
 #[test]
 fn a_daemon_is_spared_but_not_a_process_that_our_own_signal_has_orphaned() {
     let machine = Machine::new(0, true);
-    let mut family = family_on(&machine);
+    let mut tree = tree_on(&machine);
     let daemon = machine.borrow_mut().fork_into_new_session(MAIN).unwrap();
     let su = machine.borrow_mut().fork(MAIN).unwrap().identity.id;
     machine.borrow_mut().fork_into_new_session(su);
     machine.borrow_mut().exit(MAIN);
 
-    family.spare_daemons();
-    assert!(reap_and_search(&mut family));
-    family.ask_to_stop(SIGTERM, false);
+    tree.spare_daemons();
+    assert!(reap_and_scan(&mut tree));
+    tree.terminate(SIGTERM, false);
     assert_eq!(machine.borrow().ids(|process| process.sigterms > 0), [su]);
 
     machine.borrow_mut().exit(su);
-    assert!(reap_and_search(&mut family));
-    family.kill();
-    assert!(!reap_and_search(&mut family));
+    assert!(reap_and_scan(&mut tree));
+    tree.kill();
+    assert!(!reap_and_scan(&mut tree));
     assert_eq!(machine.borrow().ids(|process| process.is_descendant), [daemon]);
 }
 
 #[test]
 fn a_child_of_a_daemon_in_the_group_of_the_command_is_not_waited_for() {
     let machine = Machine::new(0, true);
-    let mut family = family_on(&machine);
+    let mut tree = tree_on(&machine);
     let daemon = machine.borrow_mut().fork_into_new_session(MAIN).unwrap();
     machine.borrow_mut().fork(MAIN).unwrap().parent = daemon;
     machine.borrow_mut().exit(MAIN);
 
-    family.spare_daemons();
-    assert!(!reap_and_search(&mut family));
+    tree.spare_daemons();
+    assert!(!reap_and_scan(&mut tree));
 }
 
 #[test]
 fn a_process_that_may_not_be_signalled_is_named_and_waited_for() {
     let machine = Machine::new(0, true);
-    let mut family = family_on(&machine);
+    let mut tree = tree_on(&machine);
     let sudo = machine.borrow_mut().fork_into_new_session(MAIN).unwrap();
     machine.borrow_mut().fork_into_new_session(sudo);
     machine.borrow_mut().processes.get_mut(&sudo).unwrap().is_protected = true;
 
-    assert!(reap_and_search(&mut family));
-    assert_eq!(family.kill().iter().map(|process| process.identity.id).collect::<Vec<_>>(), [sudo]);
-    assert!(reap_and_search(&mut family));
+    assert!(reap_and_scan(&mut tree));
+    assert_eq!(tree.kill().iter().map(|process| process.identity.id).collect::<Vec<_>>(), [sudo]);
+    assert!(reap_and_scan(&mut tree));
     assert_eq!(machine.borrow().ids(|process| process.is_descendant), [sudo]);
 
     machine.borrow_mut().exit(sudo);
-    assert!(!reap_and_search(&mut family));
+    assert!(!reap_and_scan(&mut tree));
 }
 
 #[test]
-fn without_adoption_an_orphan_is_remembered_but_not_confused_with_the_heir_of_its_id() {
+fn without_adoption_an_orphan_is_remembered_but_not_confused_with_a_reused_pid() {
     let machine = Machine::new(0, false);
-    let mut family = family_on(&machine);
+    let mut tree = tree_on(&machine);
     let [orphan, replaced] = [(); 2].map(|()| machine.borrow_mut().fork_into_new_session(MAIN).unwrap());
-    assert!(reap_and_search(&mut family));
+    assert!(reap_and_scan(&mut tree));
 
     machine.borrow_mut().exit(MAIN);
     machine.borrow_mut().exit(replaced);
     assert_eq!(machine.borrow_mut().fork_into_new_session(NEIGHBOUR), Some(replaced));
-    assert!(reap_and_search(&mut family));
-    family.ask_to_stop(SIGTERM, false);
+    assert!(reap_and_scan(&mut tree));
+    tree.terminate(SIGTERM, false);
     assert_eq!(machine.borrow().ids(|process| process.sigterms > 0), [orphan]);
 
-    family.kill();
-    assert!(!reap_and_search(&mut family));
+    tree.kill();
+    assert!(!reap_and_scan(&mut tree));
 }
