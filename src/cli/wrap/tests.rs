@@ -12,6 +12,7 @@ use super::supervisor::machine::{
     TimeLimits,
 };
 use super::variables::{self, VariableLayer};
+use crate::base::model::random::Random;
 use crate::store::Store;
 
 /// The smallest step of simulated time.
@@ -19,19 +20,9 @@ const TICK: Duration = Duration::from_millis(100);
 
 const NEVER: Duration = Duration::from_secs(1 << 40);
 
-/// Generator of pseudorandom numbers (splitmix64).
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb) % bound
-    }
-
-    fn time(&mut self, bound: u64) -> Duration {
-        TICK * self.below(bound) as u32
-    }
+/// Returns a random duration of fewer than `bound` ticks.
+fn ticks_below(random: &mut Random, bound: u64) -> Duration {
+    TICK * random.below(bound) as u32
 }
 
 /// A simulated process. In a list of processes, the first is the command's main process.
@@ -55,15 +46,20 @@ impl Process {
 /// Simulates one random run of a supervisor, and checks the timing of each step. The supervisor always sleeps
 /// as long as its state machine allows. Returns the command's exit status, and the last signal sent to it.
 fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
-    let mut random = Random(seed);
-    let deadline = if random.below(4) > 0 { Some(random.time(40)) } else { None };
-    let wait_for_all = if random.below(3) == 0 { Some(random.time(30)) } else { None };
-    let limits = TimeLimits { grace: random.time(15), deadline, margin: random.time(8), wait_for_all };
+    let mut random = Random::new(seed);
+    let deadline = if random.below(4) > 0 { Some(ticks_below(&mut random, 40)) } else { None };
+    let wait_for_all = if random.below(3) == 0 { Some(ticks_below(&mut random, 30)) } else { None };
+    let limits = TimeLimits {
+        grace: ticks_below(&mut random, 15),
+        deadline,
+        margin: ticks_below(&mut random, 8),
+        wait_for_all,
+    };
     let mut processes: Vec<_> = (0..=random.below(3))
         .map(|_| Process {
-            exits_at: random.time(90),
+            exits_at: ticks_below(&mut random, 90),
             exit_status: CommandExit::Code([0, 0, 1, 137][random.below(4) as usize]),
-            cleanup: random.time(20),
+            cleanup: ticks_below(&mut random, 20),
         })
         .collect();
 
@@ -72,12 +68,12 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
     let mut messages = Vec::new();
     let mut at = Duration::ZERO;
     for _ in 0..random.below(10) {
-        at += random.time(10) + TICK;
+        at += ticks_below(&mut random, 10) + TICK;
         let message = match random.below(12) {
             0 => ControlMessage::Stop,
             1 | 2 if deadline.is_some() => ControlMessage::Deadline(at),
             3 => ControlMessage::Signal(SIGTERM),
-            4.. if deadline.is_some() => ControlMessage::Deadline(at + random.time(40)),
+            4.. if deadline.is_some() => ControlMessage::Deadline(at + ticks_below(&mut random, 40)),
             _ => ControlMessage::Signal(SIGHUP),
         };
         messages.insert(0, (at, message));
@@ -220,9 +216,9 @@ fn a_supervisor_signals_neither_early_nor_late_and_finishes_last() {
 #[test]
 fn each_change_gets_one_reaction_after_a_quiet_period_or_the_maximum_wait() {
     for seed in 0..2_000 {
-        let mut random = Random(seed);
-        let quiet = random.time(8);
-        let max = random.time(20);
+        let mut random = Random::new(seed);
+        let quiet = ticks_below(&mut random, 8);
+        let max = ticks_below(&mut random, 20);
         let rarity = random.below(12) + 1;
         let mut debounce = Debounce::new(quiet, max);
         let mut waiting = Vec::new();
