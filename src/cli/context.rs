@@ -370,8 +370,8 @@ pub(crate) fn prompt_password(prompt: &str) -> io::Result<String> {
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// Like [`prompt_password`], but never writes to stdout. If stdin is exhausted, for example because `import` has
-/// read its file from there, it prompts on the terminal.
+/// Like [`prompt_password`], but never writes to stdout. If stdin is exhausted, for example because `import`
+/// has read its file from there, it prompts on the terminal.
 fn prompt_password_on_terminal(prompt: &str) -> io::Result<String> {
     let mut line = String::new();
     if io::stdin().is_terminal() || io::stdin().lock().read_line(&mut line)? == 0 {

@@ -191,7 +191,7 @@ impl ClusterClient {
         (first..self.endpoints.borrow().len()).chain(0..first)
     }
 
-    /// Checks that the endpoint at position `position` belongs to the cluster that has responded so far. This
+    /// Checks that the endpoint at `position` belongs to the cluster that has responded so far. This
     /// takes a separate request, because the response to a write would reveal a foreign cluster only after
     /// the write.
     fn check_cluster(

@@ -54,6 +54,10 @@ const RESPONSE_BYTES_MAX: usize = if usize::BITS > 32 { (4_u64 << 30) as usize }
 /// The header behind [`Response::is_left_behind`].
 const X_SPINNEY_LEFT_BEHIND: &str = "x-spinney-left-behind";
 
+/// A client sends this header to request the server's lineage. The response returns the lineage in the same
+/// header.
+const X_SPINNEY_LINEAGE: HeaderName = HeaderName::from_static("x-spinney-lineage");
+
 /// Any byte stream that can carry HTTP, such as a TCP connection, a TLS session or a proxy tunnel.
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
@@ -486,8 +490,8 @@ fn is_proxy_error(response: &hyper::Response<Incoming>) -> bool {
             .any(|name| name.as_str().starts_with("x-etcd") || name == "x-raft-index")
 }
 
-/// The URL of one request, split into the server to connect to and the path to request. The server is either an
-/// endpoint or the target of a redirect.
+/// The URL of one request, split into the server to connect to and the path to request. The server is either
+/// an endpoint or the target of a redirect.
 struct Origin<'a> {
     is_tls: bool,
     /// The URL up to its path: scheme, host and port.
@@ -540,15 +544,11 @@ impl<'a> Origin<'a> {
     }
 }
 
-/// A client sends this header to request the server's lineage. The response returns the lineage in the same
-/// header.
-const X_SPINNEY_LINEAGE: HeaderName = HeaderName::from_static("x-spinney-lineage");
-
 /// Remembers the lineage of the store that this command has watched so far.
 ///
 /// This prevents a watch from failing over to a foreign cluster. A watch resumes at an index, which is only
-/// meaningful on one timeline of one store. So servers report the *lineage* of their data, which identifies that
-/// timeline, and the client compares the lineage between responses.
+/// meaningful on one timeline of one store. So servers report the *lineage* of their data, which identifies
+/// that timeline, and the client compares the lineage between responses.
 #[derive(Default)]
 struct LineageTracker(RefCell<Option<Lineage>>);
 

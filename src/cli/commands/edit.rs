@@ -29,6 +29,11 @@ use crate::cli::verdict::{self, Undo, VerdictFailure};
 use crate::compat::url::clean_path;
 use crate::state::tree::v3::ESCAPE;
 
+const HEADING: &str = "# Your changes are saved as one edit. A key that you remove here is deleted.\n\
+    # Hidden keys, keys with a TTL or a lease, and binary values are not shown, and stay as they are.\n";
+
+const NEW_HEADING: &str = "# This directory is new. Write its keys as YAML, such as `port: 8080`.\n";
+
 /// The key that is edited, and the connection to its store.
 struct EditTarget<'a> {
     context: &'a CommandContext,
@@ -320,11 +325,6 @@ fn without_added_newline<'a>(before: &str, after: &'a [u8]) -> &'a [u8] {
     let became_multiline = !before.contains('\n') && shorter.contains(&b'\n');
     if before.ends_with('\n') || became_multiline { after } else { shorter }
 }
-
-const HEADING: &str = "# Your changes are saved as one edit. A key that you remove here is deleted.\n\
-    # Hidden keys, keys with a TTL or a lease, and binary values are not shown, and stay as they are.\n";
-
-const NEW_HEADING: &str = "# This directory is new. Write its keys as YAML, such as `port: 8080`.\n";
 
 /// Edits a directory as one YAML document, which is written as by `export` and saved as by `import --prune`.
 ///

@@ -142,7 +142,8 @@ fn hold(
     }
 }
 
-/// `lock --once`: runs a command for one period of a job, so that the same crontab line on several hosts runs once.
+/// `lock --once`: runs a command for one period of a job, so that the same crontab line on several hosts runs
+/// once.
 ///
 /// Waits until the current period is done, or until this host holds the job's lock. With the lock, calls
 /// `run_command`, and records the period as done if the command succeeds.

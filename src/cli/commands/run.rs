@@ -54,7 +54,7 @@ pub(crate) fn run(context: &CommandContext, flags: &Run) -> Result<CommandExit, 
     // A server without a leader may have sent stale keys. Only a user who has set `--cache` accepts them.
     if flags.cache.is_none() {
         store.latest().wait()?;
-    } else if wrap::awaits_cluster(&store) {
+    } else if awaits_cluster(&store) {
         note("the cluster is unavailable, so the command starts with variables that may be old");
     }
     let mut first_read = pin!(environment.read(&store));

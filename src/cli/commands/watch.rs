@@ -19,6 +19,10 @@ use crate::cli::failure::{CommandFailure, exit};
 use crate::cli::output;
 use crate::cli::signals::{self, Signal};
 
+/// When `exec-watch` exits, the programs that it started get this long to react to SIGTERM before they are
+/// killed.
+const KILL_AFTER: Duration = Duration::from_secs(5);
+
 pub(crate) fn watch(context: &CommandContext, watch: &Watch) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = context::key(watch.key.as_ref())?;
@@ -41,10 +45,6 @@ pub(crate) fn watch(context: &CommandContext, watch: &Watch) -> Result<(), Comma
         }
     }
 }
-
-/// When `exec-watch` exits, the programs that it started get this long to react to SIGTERM before they are
-/// killed.
-const KILL_AFTER: Duration = Duration::from_secs(5);
 
 pub(crate) fn exec_watch(context: &CommandContext, watch: &ExecWatch) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;

@@ -84,6 +84,12 @@ use listen::{Listener, Url};
 use ready::WaitLog;
 use service_manager::StartTimeoutExtension;
 
+/// Interval between checks of the membership and of rejected connections.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Maximum time that the server waits for stderr to become writable before it drops a log line.
+const LOG_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 250_000_000 };
+
 /// Runs the server until SIGTERM or SIGINT, and returns when the requests in progress have finished. `notes`
 /// are remarks from parsing the command line, such as ignored flags, and are logged first.
 pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure> {
@@ -318,9 +324,6 @@ pub(super) fn until_signal() -> Result<impl Future<Output = ()>, CommandFailure>
     })
 }
 
-/// Interval between checks of the membership and of rejected connections.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-
 /// Returns why the server has to exit, or `None` if it can keep running. A failed disk is left to
 /// [`problem_log::until_log_fails`], which also serves a standalone server.
 fn exit_reason(cluster: &Cluster) -> Option<StopReason> {
@@ -480,9 +483,6 @@ fn open_error(config: &ServeConfig, error: &Error) -> String {
         _ => format!("cannot open {}: {reason}{hint}", path.display()),
     }
 }
-
-/// Maximum time that the server waits for stderr to become writable before it drops a log line.
-const LOG_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 250_000_000 };
 
 /// Writes a log line to stderr. If stderr is blocked, as a full pipe or a paused terminal is, the line is
 /// dropped after a short wait. Otherwise the server could hang here, and never react to a signal.

@@ -17,6 +17,13 @@ use crate::cli::args::{ClusterState, MemberTls, Serve, non_empty};
 use crate::consensus::net::{PeerTls, Secret};
 use crate::store::{Builder, MemberInfo, Store};
 
+/// Default of `--listen-peer-urls`, as in etcd.
+const DEFAULT_PEER_ADDRESS: &str = "localhost:2380";
+
+/// Timeout for testing whether an address in `--initial-cluster` accepts connections. A machine that is gone
+/// does not respond at all, so each of its addresses delays the start by this long.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Result of validating the flags of `serve` that concern the cluster.
 pub(super) struct PeerConfig {
     /// Peer URLs that a standalone server reports for itself when a client lists the members. Empty in a
@@ -141,9 +148,6 @@ impl fmt::Display for PeerAddress {
         f.write_str(&self.0)
     }
 }
-
-/// Default of `--listen-peer-urls`, as in etcd.
-const DEFAULT_PEER_ADDRESS: &str = "localhost:2380";
 
 impl PeerConfig {
     /// Validates the flags that concern the cluster. `has_run` tells whether the data directory belongs to a
@@ -489,10 +493,6 @@ fn read_secret(flag: &str, path: &Path) -> Result<Vec<u8>, String> {
     }
     Ok(secret)
 }
-
-/// Timeout for testing whether an address in `--initial-cluster` accepts connections. A machine that is gone
-/// does not respond at all, so each of its addresses delays the start by this long.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Chooses the peer addresses that this member advertises if `--initial-advertise-peer-urls` is not set.
 ///

@@ -28,6 +28,22 @@ const LOG_AFTER: Duration = Duration::from_secs(2);
 /// because a member that serves no clients never publishes any.
 const URLS_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Delay before the first log line about a wait, and minimum interval between such lines. Shorter waits are
+/// not worth logging, because members that start together always wait for each other a little.
+const LOG_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Index of a new store that no client has written to. It is not 0, because each store starts with
+/// [`Command::begin`](crate::state::tree::Command::begin).
+const INITIAL_INDEX: u64 = 3;
+
+/// Interval between attempts to enable v3. It is short, because clients of a new cluster are refused
+/// meanwhile.
+const V3_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Maximum time that a starting server keeps clients waiting while it tries to enable v3. After that, it
+/// serves the v2 API, and keeps trying in the background.
+pub(super) const V3_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// Completes when this member may respond to clients.
 ///
 /// The member must first apply all entries that the cluster had committed when it started. Otherwise a client
@@ -66,10 +82,6 @@ async fn until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
     true
 }
 
-/// Delay before the first log line about a wait, and minimum interval between such lines. Shorter waits are
-/// not worth logging, because members that start together always wait for each other a little.
-const LOG_INTERVAL: Duration = Duration::from_secs(3);
-
 /// Publishes the reason why a starting member is not ready yet, at once in `/health`, and in the log if the
 /// wait lasts.
 pub(super) struct WaitLog {
@@ -100,18 +112,6 @@ impl WaitLog {
         }
     }
 }
-
-/// Index of a new store that no client has written to. It is not 0, because each store starts with
-/// [`Command::begin`](crate::state::tree::Command::begin).
-const INITIAL_INDEX: u64 = 3;
-
-/// Interval between attempts to enable v3. It is short, because clients of a new cluster are refused
-/// meanwhile.
-const V3_RETRY_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Maximum time that a starting server keeps clients waiting while it tries to enable v3. After that, it
-/// serves the v2 API, and keeps trying in the background.
-pub(super) const V3_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Enables v3 if the flags and the state of the store call for it, and logs whether v3 is on.
 ///

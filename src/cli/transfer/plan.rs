@@ -151,8 +151,8 @@ impl ImportStep {
 }
 
 impl ImportPlan {
-    /// Plans the changes that turn `stored`, the stored content of `key`, into `wanted`. Fails if a value has to
-    /// replace a directory, or the other way round, and the rules do not allow removing the old node.
+    /// Plans the changes that turn `stored`, the current content of `key`, into `wanted`. Fails if a value
+    /// has to replace a directory, or the other way round, and the rules do not allow removing the old node.
     pub(crate) fn new(
         key: &str,
         stored: Option<&StoredNode>,

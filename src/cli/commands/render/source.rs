@@ -295,8 +295,8 @@ mod tests {
 
     use super::*;
 
-    /// Simulates a template that reads `keys` in order, and returns the prefixes that end up mirrored. After each
-    /// key, asserts that the prefixes cover everything read so far, and are no wider than necessary.
+    /// Simulates a template that reads `keys` in order, and returns the prefixes that end up mirrored. After
+    /// each key, asserts that the prefixes cover everything read so far, and are no wider than necessary.
     fn after_reading(keys: impl IntoIterator<Item = String>) -> Vec<Key> {
         let mut prefixes = Vec::new();
         for key in keys.into_iter().map(|key| Key::parse(&key).unwrap()) {

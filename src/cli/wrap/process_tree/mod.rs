@@ -10,9 +10,11 @@
 //! nested wrapper pass the signal on to their children, which would otherwise receive it twice. If such a
 //! program exits instead, its children become roots. SIGKILL goes to the whole tree at once.
 //!
-//! A *daemon* is a root in another session, with its descendants. [`ProcessTree::spare_daemons`] excludes daemons.
+//! A *daemon* is a root in another session, with its descendants. [`ProcessTree::spare_daemons`] excludes
+//! daemons.
 //!
-//! [`ProcessTree`] reaches the operating system only through a [`ProcessTable`], so that tests can simulate it.
+//! [`ProcessTree`] reaches the operating system only through a [`ProcessTable`], so that tests can simulate
+//! it.
 
 mod table;
 #[cfg(test)]

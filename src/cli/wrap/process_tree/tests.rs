@@ -1,5 +1,5 @@
-//! Tests of [`ProcessTree`] on a simulated machine. Its processes fork, exit and change their groups at random,
-//! even in the middle of a scan, and it has so few process IDs that they are reused all the time.
+//! Tests of [`ProcessTree`] on a simulated machine. Its processes fork, exit and change their groups at
+//! random, even in the middle of a scan, and it has so few process IDs that they are reused all the time.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -174,7 +174,8 @@ impl SupervisorMachine {
     }
 
     /// Records that the command's main process has exited, could not be started, or has run out of time, and
-    /// schedules the stop of the remaining processes. If this is called again, the first `exit_status` is kept.
+    /// schedules the stop of the remaining processes. If this is called again, the first `exit_status` is
+    /// kept.
     pub(crate) fn record_exit(&mut self, now: Duration, exit_status: CommandExit) {
         if self.exit_status.is_none() {
             self.exit_status = Some(exit_status);

@@ -3,8 +3,9 @@
 //!
 //! The wrapper starts it as `spinney --supervise SOCKET PROGRAM…`, where `SOCKET` is the number of an
 //! inherited file descriptor. The two processes exchange JSON over that socket. The wrapper sends a
-//! [`SupervisorSetup`], and then any number of [`ControlMessage`]s. The supervisor responds once, with the command's
-//! [`CommandExit`]. If the socket closes, the wrapper is gone, and the supervisor stops the command.
+//! [`SupervisorSetup`], and then any number of [`ControlMessage`]s. The supervisor responds once, with the
+//! command's [`CommandExit`]. If the socket closes, the wrapper is gone, and the supervisor stops the
+//! command.
 //!
 //! Start reading at [`machine`], which makes the decisions. This file carries them out, and [`terminal`]
 //! handles job control.

@@ -20,6 +20,11 @@ pub(super) const COMPARE: &str = "_compare";
 /// The names of the tests that compare two values.
 const TESTS: &str = "== != eq equalto ne in < <= > >= lt le gt ge lessthan greaterthan";
 
+/// The template function `_factor(value, line)`, which checks and returns an operand of `*`.
+pub(super) const FACTOR: &str = "_factor";
+/// The template function `_summand(left, right)`, which checks the operands of `+`, and returns `[left]`.
+pub(super) const SUMMAND: &str = "_summand";
+
 pub(super) fn install(environment: &mut Environment<'static>, warnings: &TemplateWarnings) {
     environment.add_function(COMPARE, compare_chain);
     for name in TESTS.split(' ') {
@@ -148,11 +153,6 @@ fn builtin(state: &State, test: &str, operands: &[Value; 2]) -> Result<bool> {
     }
     call_builtin(state, |builtins| builtins.perform_test(test, operands))
 }
-
-/// The template function `_factor(value, line)`, which checks and returns an operand of `*`.
-pub(super) const FACTOR: &str = "_factor";
-/// The template function `_summand(left, right)`, which checks the operands of `+`, and returns `[left]`.
-pub(super) const SUMMAND: &str = "_summand";
 
 fn factor(value: &Value, line: usize, warnings: &TemplateWarnings) -> Result<Value> {
     if let Some(number) = value.as_str().and_then(number) {

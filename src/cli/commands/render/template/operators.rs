@@ -16,6 +16,9 @@ use super::{operands, switches};
 const COMPARISONS: [&str; 8] = ["==", "!=", "<", "<=", ">", ">=", "not", "in"];
 const CALCULATIONS: [&str; 8] = ["+", "-", "~", "*", "/", "//", "%", "**"];
 
+/// The words that are keywords after an operand. Elsewhere they are names, as in `route.if`.
+const INFIX_WORDS: [&str; 8] = ["and", "else", "if", "in", "is", "not", "or", "recursive"];
+
 /// Returns the new source. Conditions are changed only if `has_switches` is true.
 pub(super) fn rewrite(source: &str, has_switches: bool) -> String {
     let (tags, end) = tags(source);
@@ -241,9 +244,6 @@ fn variable_path(operand: &[Token<'_>]) -> Option<String> {
     let is_path = names.all(|name| matches!(name, [word] if word.close.is_empty() && !word.is_literal()));
     if is_path { Some(operand.iter().map(|token| token.text).collect()) } else { None }
 }
-
-/// The words that are keywords after an operand. Elsewhere they are names, as in `route.if`.
-const INFIX_WORDS: [&str; 8] = ["and", "else", "if", "in", "is", "not", "or", "recursive"];
 
 /// A `{{ … }}` or a `{% … %}`.
 struct Tag<'a> {

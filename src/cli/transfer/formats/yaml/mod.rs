@@ -5,7 +5,7 @@
 //! resolves all three itself. Start reading at [`read`], which takes these steps:
 //!
 //! ```text
-//!   text ─► events ─► events of one document ─► YamlNode (aliases and merges resolved) ─► Parsed ─► Document
+//!   text ─► events ─► events of one document ─► YamlNode (aliases and merges resolved) ─► ParsedNode ─► Document
 //! ```
 //!
 //! Names are kept exactly as they appear in the file, because a merge compares whole names. A name with
@@ -43,7 +43,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// The parser's events for one YAML document, each with the number of the line where it starts.
-type EventQueue<'a> = Vec<(Event<'a>, usize)>;
+type Events<'a> = Vec<(Event<'a>, usize)>;
 
 /// Parses a YAML file. If it contains several documents, `number` selects one, counted from 1. Returns `None`
 /// if the file contains only comments.
@@ -75,13 +75,13 @@ pub(super) fn read(
 }
 
 /// Runs the YAML parser over `text`, and groups its events by document. Empty documents are left out.
-fn parse(text: &str) -> Result<Vec<FilePart<EventQueue<'_>>>, FormatError> {
+fn parse(text: &str) -> Result<Vec<FilePart<Events<'_>>>, FormatError> {
     // If the file does not end with a line break, `open_end` is the position of its end.
     let ends_with_newline = text.trim_end_matches([' ', '\t']).ends_with('\n');
     let open_end = if ends_with_newline { None } else { Some(text.chars().count()) };
 
     let mut parts = Vec::new();
-    let mut events = EventQueue::new();
+    let mut events = Events::new();
     for parsed in Parser::new_from_str(text) {
         let (mut event, span) = parsed.map_err(|error| {
             let line = error.marker().line();
