@@ -177,10 +177,10 @@ impl Raft {
         Message::AppendAnswer { outcome, round, lease_until, space: self.space() }
     }
 
-    /// Returns how many more bytes of entries this follower is ready to receive. Committed entries that wait
-    /// to be applied reduce the amount. Uncommitted entries do not, because the leader already limits them,
-    /// and may have to send further entries before it can commit them.
+    /// Returns how many more bytes of entries this follower is ready to receive. Uncommitted entries do not
+    /// reduce the amount, because the leader already limits them, and may have to send further entries before
+    /// it can commit them.
     fn space(&self) -> u64 {
-        self.config.uncommitted_bytes.saturating_sub(self.proposals.backlog)
+        if self.is_append_blocked { 0 } else { self.config.uncommitted_bytes }
     }
 }

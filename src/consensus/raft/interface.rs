@@ -103,9 +103,9 @@ pub enum Input {
     /// with the next entries, and this input tells it to send the index now. Flushing early only costs extra
     /// messages. Without any flush, followers learn the index from the next heartbeat.
     Flush,
-    /// Reports how many bytes of committed entries are still queued to be applied, so that a follower can
-    /// slow its leader down. This input is unnecessary if entries are applied immediately.
-    Backlog(u64),
+    /// Reports whether this follower's log lacks the space for an entry that the leader has sent. While it
+    /// does, the follower advertises no space, so that the leader does not resend the entry after each response.
+    AppendBlocked(bool),
     /// Reports how much room is left for the log of this member or of a peer.
     Space {
         /// The member that the report is about.

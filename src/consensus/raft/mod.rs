@@ -178,6 +178,8 @@ pub struct Raft {
     receiving: Option<IncomingSnapshot>,
     /// The members that are short of space for their log. All others have [enough](LogSpace::Enough).
     spaces: SmallMap<MemberId, LogSpace>,
+    /// True while the log lacks the space for the leader's next entry: see [`Input::AppendBlocked`].
+    is_append_blocked: bool,
     /// The peers that are reported as stuck.
     stuck: BTreeSet<MemberId>,
     /// Set while an initial member that started with an empty disk asks its peers whether it may take part.
@@ -276,6 +278,7 @@ impl Raft {
             requests: LeaderRequests::default(),
             receiving: None,
             spaces: SmallMap::new(),
+            is_append_blocked: false,
             stuck: BTreeSet::new(),
             bootstrap_check,
             is_stopped: false,
@@ -303,7 +306,7 @@ impl Raft {
             Input::LaterBootFound => self.stop(Some(StopReason::LostData), outputs),
             Input::Retire => self.stop(Some(StopReason::Retired), outputs),
             Input::Loaded { member, entries } => self.loaded(now, member, entries, outputs),
-            Input::Backlog(bytes) => self.proposals.backlog = bytes,
+            Input::AppendBlocked(is_blocked) => self.is_append_blocked = is_blocked,
             Input::Space { member, space } => self.set_space(member, space),
             Input::Stuck { member, is_stuck } => self.set_stuck(member, is_stuck),
             Input::Flush => self.send_commit_index(now, outputs),

@@ -44,8 +44,6 @@ pub(super) struct Proposals {
     pub(super) backoff: u32,
     /// For how many ticks the proposals have been waiting without any being sent or applied.
     idle: u32,
-    /// The size in bytes of the committed entries that are still queued to be applied.
-    pub(super) backlog: u64,
     /// The latest reading of the clock that measures deadlines. If it was never set, log time is used
     /// instead.
     clock: Option<DeadlineClock>,
@@ -75,7 +73,6 @@ impl Proposals {
             sent: 0,
             backoff: 0,
             idle: 0,
-            backlog: 0,
             clock: None,
             busy_ticks: 0,
             missed_deadline: None,
