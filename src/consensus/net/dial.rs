@@ -130,7 +130,6 @@ fn run_dialler(shared: &Arc<EndpointState>, peer: &Arc<Peer>, kind: ConnectionKi
 
                 if kind == ConnectionKind::BulkOut {
                     peer.drop_bulk_messages(shared);
-                    shared.notify_owner();
                 }
             }
         }

@@ -56,12 +56,6 @@ pub enum Event {
         /// The session that has ended.
         session: SessionId,
     },
-    /// Backpressure is over: a bulk message was refused because the queue was full, and now the queue has
-    /// space again.
-    BulkWritable {
-        /// The peer.
-        member: MemberId,
-    },
     /// A server that is not a member has sent a request.
     Join(JoinRequest),
 }

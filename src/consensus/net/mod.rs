@@ -22,7 +22,7 @@
 //!   owner ── set_peers, send ──► Endpoint ──► peer ─┬─ queue ─ writer ──►┐
 //!                                                   ├─ dialler           ├── one connection, both directions
 //!         ◄─ Connected, Messages, Disconnected ─────┴─ reader ◄──────────┘
-//!         ◄─ BulkWritable, Join                        bulk messages: a connection for each direction
+//!         ◄─ Join                                      bulk messages: a connection for each direction
 //!
 //!   connection │ handshake: hello, challenge, proof, verdict │ frame │ frame │ …   see `handshake`, `frame`
 //! ```

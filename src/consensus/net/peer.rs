@@ -392,24 +392,21 @@ impl Peer {
         }
     }
 
-    /// Removes the current session of a connection, drops its queued messages, and emits the resulting
-    /// events.
+    /// Removes the current session of a connection, drops its queued messages, and emits
+    /// [`Event::Disconnected`] unless it is a bulk connection.
     fn clear(&self, shared: &EndpointState, _event_lock: &MutexGuard<'_, ()>, kind: ConnectionKind) {
         let connection = self.connection(kind);
-        let (session, is_writable) = {
+        let session = {
             let mut state = connection.state.lock();
             shared.counters.messages_dropped.add(state.queue.clear());
             connection.write_wake.notify_all();
             connection.dial_wake.notify_all();
             state.writer = None;
-            (state.session.take(), state.queue.take_writable_again())
+            state.session.take()
         };
 
         if let (ConnectionKind::Messages, Some(session)) = (kind, session) {
             shared.emit(Event::Disconnected { member: self.member, session: session.id });
-        }
-        if is_writable && kind == ConnectionKind::BulkOut {
-            shared.emit(Event::BulkWritable { member: self.member });
         }
     }
 }

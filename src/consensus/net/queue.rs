@@ -91,14 +91,12 @@ pub(super) struct Queue {
     waiting: [PriorityLane; 3],
     bytes_max: usize,
     messages_max: usize,
-    /// Whether a message was refused since the queue was last half empty.
-    has_refused: bool,
 }
 
 impl Queue {
     /// Creates an empty queue. Both limits apply to each priority separately.
     pub(super) fn new(bytes_max: usize, messages_max: usize) -> Self {
-        Self { waiting: Default::default(), bytes_max, messages_max, has_refused: false }
+        Self { waiting: Default::default(), bytes_max, messages_max }
     }
 
     /// Queues a message behind the others of its priority.
@@ -107,7 +105,6 @@ impl Queue {
         let bytes = waiting.bytes + message.len() + MESSAGE_OVERHEAD;
         let is_alone = waiting.messages.is_empty();
         if waiting.messages.len() >= self.messages_max || (bytes > self.bytes_max && !is_alone) {
-            self.has_refused = true;
             return Err(SendError::Full);
         }
         waiting.bytes = bytes;
@@ -134,19 +131,6 @@ impl Queue {
     /// Size of the next message, or of its next part.
     pub(super) fn bytes_of_next(&self) -> Option<usize> {
         PRIORITIES.iter().find_map(|&priority| self.waiting[priority as usize].bytes_of_next(priority))
-    }
-
-    /// Returns true if the queue has refused a message, and has since drained to half of its limits. This
-    /// resets the flag, so that the sender is told only once that it can continue.
-    pub(super) fn take_writable_again(&mut self) -> bool {
-        let is_half_empty = |waiting: &PriorityLane| {
-            waiting.bytes <= self.bytes_max / 2 && waiting.messages.len() <= self.messages_max / 2
-        };
-        if self.has_refused && self.waiting.iter().all(is_half_empty) {
-            self.has_refused = false;
-            return true;
-        }
-        false
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -226,21 +210,17 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_refuses_the_newest_message_and_reports_once_that_it_has_space() {
+    fn a_full_queue_refuses_the_newest_message_until_it_has_space() {
         let mut queue = Queue::new(1000, 3);
         queue.push(Priority::Data, vec![0; 5000]).unwrap();
         assert_eq!(queue.push(Priority::Data, vec![1]), Err(SendError::Full), "by bytes");
         queue.push(Priority::Urgent, vec![1]).unwrap();
-        assert!(!queue.take_writable_again());
         assert_eq!(lengths(&mut queue, 1), [(Kind::Urgent, 1)]);
         assert_eq!(lengths(&mut queue, 1), [(Kind::Data, 5000)]);
-        assert!(queue.take_writable_again());
-        assert!(!queue.take_writable_again());
         for _ in 0..3 {
             queue.push(Priority::Data, vec![1]).unwrap();
         }
         assert_eq!(queue.push(Priority::Data, vec![1]), Err(SendError::Full), "by number");
         assert_eq!(queue.clear(), 3);
-        assert!(queue.take_writable_again());
     }
 }

@@ -237,8 +237,8 @@ struct WriterThread {
 
 /// Next step of the writer thread.
 enum WriterAction {
-    /// Write a batch. `is_writable` is true if a queue that was full now has room again.
-    Write { writer: FrameWriter, is_writable: bool },
+    /// Write a batch.
+    Write { writer: FrameWriter },
     /// Send a keepalive ping.
     Ping { writer: FrameWriter },
     /// Close the session and exit.
@@ -268,13 +268,7 @@ impl WriterThread {
         let mut batch = Vec::new();
         loop {
             match self.next_action(&mut batch) {
-                WriterAction::Write { writer, is_writable } => {
-                    self.write(writer, &batch)?;
-                    if is_writable && self.session.kind == ConnectionKind::BulkOut {
-                        self.shared.emit(Event::BulkWritable { member: self.peer.member });
-                        self.shared.notify_owner();
-                    }
-                }
+                WriterAction::Write { writer } => self.write(writer, &batch)?,
                 WriterAction::Ping { mut writer } => {
                     writer.ping(&self.session.connection)?;
                     self.put_back(writer);
@@ -301,7 +295,7 @@ impl WriterThread {
                 self.idle = Duration::ZERO;
                 // A limit of 0 takes bulk messages one at a time.
                 state.queue.pop_batch(if is_bulk { 0 } else { WRITE_BYTES }, batch);
-                return WriterAction::Write { writer, is_writable: state.queue.take_writable_again() };
+                return WriterAction::Write { writer };
             }
 
             let interval = self.shared.config.ping_interval;
