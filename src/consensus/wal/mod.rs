@@ -95,6 +95,7 @@ mod sync;
 mod tests;
 
 pub use disk::file::FileDisk;
+#[cfg(any(test, feature = "testing"))]
 pub use disk::simulated::SimulatedDisk;
 pub use disk::{Disk, Region, Sink, Source, SyncRegion};
 pub use error::WalError;

@@ -2,13 +2,14 @@
 //!
 //! Start with the [`Disk`] trait. It opens a file as a [`Source`] for reading, as a [`Sink`] for sequential
 //! writing, or as a [`Region`] for overwriting in place. [`FileDisk`] implements it with real files, and
-//! [`SimulatedDisk`] in memory, where tests can inject faults.
+//! `SimulatedDisk` (feature `testing`) in memory, where tests can inject faults.
 //!
 //! [`FileDisk`]: super::FileDisk
-//! [`SimulatedDisk`]: super::SimulatedDisk
 
 pub(super) mod file;
+#[cfg(any(test, feature = "testing"))]
 pub(super) mod simulated;
+#[cfg(any(test, feature = "testing"))]
 mod simulated_file;
 
 use std::borrow::Cow;
