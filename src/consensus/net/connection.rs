@@ -1,5 +1,5 @@
-//! Connection to another member: a TCP socket, with or without TLS. One thread reads from it while another one
-//! writes.
+//! Connection to another member: a TCP socket, with or without TLS. One thread reads from it while another
+//! thread writes.
 //!
 //! Either both members use TLS, or neither does. The first byte received shows whether the other side uses
 //! TLS, so both sides can report a mismatch clearly.
@@ -82,7 +82,7 @@ impl Connection {
 
     /// Waits for the next bytes of the TLS handshake.
     ///
-    /// Returns [`io::ErrorKind::UnexpectedEof`] at the end of the connection.
+    /// Returns [`io::ErrorKind::UnexpectedEof`] if the connection has closed.
     pub(super) fn continue_handshake(&self) -> io::Result<()> {
         match self.tls.as_ref().map_or(Ok(0), |tls| tls.receive(&self.socket))? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -111,9 +111,9 @@ impl Connection {
         self.tls.as_ref().and_then(TlsSession::peer_certificate)
     }
 
-    /// Ends the connection, which wakes the threads that read or write.
+    /// Closes the connection, which wakes the threads that read or write.
     pub(super) fn close(&self) {
-        // An error means that the connection has ended already.
+        // An error means that the connection is already closed.
         let _ = self.socket.shutdown(Shutdown::Both);
     }
 }

@@ -1,4 +1,4 @@
-//! Dials a peer, and dials it again when the connection has ended.
+//! Dials a peer, and dials it again when the connection has closed.
 //!
 //! Each listed peer gets a *dialler* thread. However, a cluster can contain many learners that are gone for
 //! good, and they should not occupy a thread each. So the dialler of a learner exits after a few failed

@@ -103,7 +103,7 @@ impl Endpoint {
     /// This replaces the previous list, and disconnects the members that are no longer in it. Up to
     /// [`NetConfig::unlisted_members_max`] members may connect without being listed, because the caller may
     /// not know yet that they were added to the cluster. If only the addresses of a peer change, its
-    /// connection stays open, and the new addresses are used for the next one.
+    /// connection stays open, and the new addresses are used for the next connection.
     pub fn set_peers(&self, peers: &SmallMap<MemberId, Vec<String>>) {
         self.set_members(peers, &BTreeSet::new());
     }
@@ -459,7 +459,7 @@ fn handle_connection(
             session::run(shared, &peer, kind, handshake, connection);
         }
         (Ok(handshake), None) => {
-            // This is a join request. It keeps its permit until it is answered.
+            // This is a join request. It keeps its permit until the response is sent.
             if let Err(failure) = join::serve(shared, &connection, handshake) {
                 count_rejected(shared, address, &failure);
             }

@@ -87,7 +87,7 @@ impl EndpointState {
     }
 
     /// Changes this member's identity, and closes all connections, because their handshakes may have used the
-    /// old one.
+    /// old identity.
     pub(super) fn set_local(&self, local: LocalIdentity) {
         *self.local.lock() = local;
         for connection in self.sockets.state.lock().open.values() {

@@ -150,7 +150,7 @@ impl JoinRequest {
 
     /// Sends the response. This never blocks, and does not tell whether the response arrives.
     pub fn respond(self, bytes: Vec<u8>) {
-        // An error means that the connection has ended.
+        // An error means that the connection has closed.
         let _ = self.response.try_send(bytes);
     }
 }

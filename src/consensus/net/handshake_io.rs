@@ -357,8 +357,8 @@ pub(super) fn accept(
     let challenge_bytes = challenge.encode();
     socket.write(&challenge_bytes)?;
 
-    // Check the dialler's proof before sending ours, so that a stranger receives nothing derived from the
-    // secret.
+    // Check the dialler's proof before sending ours, so that an unauthenticated dialler receives nothing
+    // derived from the secret.
     let proof = Proof::decode(&socket.read::<CLOSING_BYTES>()?)?;
     let binding = socket.connection.binding()?;
     let transcript =

@@ -26,7 +26,7 @@ pub const JOIN_BYTES_MAX: usize = 1 << 20;
 /// Size of the read buffer.
 const READ_BYTES: usize = 4 << 10;
 
-/// The member that answers a join request, as it identified itself in the handshake.
+/// The member that responds to a join request, as it identified itself in the handshake.
 #[derive(Clone, Copy, Debug)]
 pub struct Responder {
     /// The cluster that the responding member belongs to.
@@ -44,8 +44,8 @@ pub struct Responder {
 /// received the request, no further address is tried.
 ///
 /// This blocks for the connect and handshake timeouts of each address, and once for
-/// [`NetConfig::join_timeout`]. Resolving a host name may take longer than the connect timeout. Then this call
-/// fails, and a later one with the same [`Resolver`](super::Resolver) gets the result.
+/// [`NetConfig::join_timeout`]. Resolving a host name may take longer than the connect timeout. Then this
+/// call fails, and a later call with the same [`Resolver`](super::Resolver) gets the result.
 ///
 /// Returns [`NetError::Refused`] when the member has another secret or version, or too many connections;
 /// [`NetError::TooLarge`] when the request exceeds [`JOIN_BYTES_MAX`]; [`NetError::Io`] and
@@ -63,8 +63,8 @@ pub fn join(
     ask(address, &|_| request.to_vec(), secret, config).map(|(_, response)| response)
 }
 
-/// Like [`join`], but builds the request after the handshake: `request_for` is told which member has
-/// answered, and returns the bytes to send. Returns that member and its response.
+/// Like [`join`], but builds the request after the handshake: `request_for` is told which member has accepted
+/// the connection, and returns the bytes to send. Returns that member and its response.
 pub fn ask(
     address: &str,
     request_for: &dyn Fn(Responder) -> Vec<u8>,
@@ -73,7 +73,8 @@ pub fn ask(
 ) -> Result<(Responder, Vec<u8>), NetError> {
     config.check()?;
 
-    // The request is built only after a handshake. A server that falls silent before that has not received it.
+    // The request is built only after a handshake. A server that falls silent during the handshake has not
+    // received the request.
     let may_be_sent = Cell::new(false);
     let build_request = |responder| {
         may_be_sent.set(true);

@@ -1,4 +1,5 @@
-//! Limits the memory of received messages, which slows the senders down when this member cannot keep up.
+//! Limits the memory of received messages, which applies backpressure to the senders when this member cannot
+//! keep up.
 //!
 //! A reader thread acquires a permit for the messages that it has read before it delivers them. If the budget
 //! is used up, the thread waits, and reads nothing more from its connection. The TCP buffers then fill up,

@@ -47,13 +47,13 @@
 //!
 //! Usually the thread that calls `send` writes the message itself, and the writer thread only takes over when
 //! the socket would block (see `frame_writer`). A reader delivers all messages from one read as a single
-//! event, so that the owner can write them to disk with one sync. The owner may handle the event on the
+//! event, so that the owner can write them to disk with one fsync. The owner may handle the event on the
 //! reader's thread.
 //!
 //! # Invariants
 //!
 //! - The owner never waits for a peer. Queues are limited in size and number, and a full queue refuses the
-//!   newest message (backpressure: `queue`). When a connection ends, its queued messages are dropped.
+//!   newest message (backpressure: `queue`). When a connection closes, its queued messages are dropped.
 //! - Memory is limited, whatever peers send. A length is checked before it is used, received messages count
 //!   until the owner drops them (`memory_budget`), and the number of connections in their handshake is
 //!   limited (`endpoint`).

@@ -81,7 +81,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    /// Ends the connection, which wakes the threads that read or write.
+    /// Closes the connection, which wakes the threads that read or write.
     pub(super) fn close(&self) {
         self.connection.close();
     }

@@ -24,7 +24,7 @@ pub struct Resolver(Arc<NameCache>);
 #[derive(Default)]
 struct NameCache {
     lookups: Mutex<SmallMap<String, CachedName>>,
-    /// Notified when a lookup has ended.
+    /// Notified when a lookup has finished.
     ended: Condvar,
     /// In tests, a function that replaces the operating system's resolver.
     fixed: Option<Box<ResolveFn>>,
@@ -33,7 +33,7 @@ struct NameCache {
 type ResolveFn = dyn Fn(&str) -> Vec<SocketAddr> + Send + Sync;
 
 impl Resolver {
-    /// Resolver that calls `look_up`, and never asks the system.
+    /// Resolver that calls `look_up`, and never queries the system's resolver.
     #[cfg(feature = "testing")]
     pub(crate) fn fixed(look_up: impl Fn(&str) -> Vec<SocketAddr> + Send + Sync + 'static) -> Self {
         Self(Arc::new(NameCache { fixed: Some(Box::new(look_up)), ..NameCache::default() }))
@@ -110,8 +110,8 @@ impl Resolver {
     }
 }
 
-// The public `Builder` contains a resolver, and programs rely on `Builder` being unwind safe. These impls are
-// correct because a panic leaves the cache valid.
+// The public `Builder` contains a resolver, and applications rely on `Builder` being unwind safe. These impls
+// are correct because a panic leaves the cache valid.
 impl std::panic::UnwindSafe for Resolver {}
 impl std::panic::RefUnwindSafe for Resolver {}
 

@@ -24,7 +24,7 @@ const READ_BYTES: usize = 128 << 10;
 /// the data that an urgent message has to wait behind, which matters on a slow link.
 const WRITE_BYTES: usize = PART_BYTES;
 
-/// Begins a session on a connection after its handshake, and reads from it until it ends.
+/// Begins a session on a connection after its handshake, and reads from it until it closes.
 ///
 /// Returns true if the connection worked, meaning that the peer sent at least one valid frame. An outgoing
 /// bulk connection never receives frames, so it counts as working once its session has begun.
@@ -198,7 +198,7 @@ struct ReadBuffer {
 }
 
 impl ReadBuffer {
-    /// Removes and returns the first `taken` bytes, and makes room for the next frame, whose length is
+    /// Removes and returns the first `taken` bytes, and makes space for the next frame, whose length is
     /// `wanted`.
     ///
     /// The buffer at most doubles per call. Memory therefore grows with the bytes that actually arrive, and a
@@ -206,7 +206,7 @@ impl ReadBuffer {
     fn take(&mut self, taken: usize, wanted: usize) -> Vec<u8> {
         let rest = self.filled - taken;
         let bytes = if 2 * taken >= self.bytes.len() {
-            // At least half of the buffer is returned, so hand over the buffer itself and copy only the rest.
+            // At least half of the buffer is returned, so return the buffer itself and copy only the rest.
             let mut next = vec![0; READ_BYTES.max(rest)];
             next[..rest].copy_from_slice(&self.bytes[taken..self.filled]);
             let mut bytes = std::mem::replace(&mut self.bytes, next);

@@ -71,7 +71,7 @@ pub enum Rejection {
     /// The other side closed the connection during the handshake. This is typical of a health check, or of a
     /// member that is shutting down.
     Disconnected,
-    /// A connected member sent an invalid frame, which ended the connection, or a message that was ignored.
+    /// A connected member sent an invalid frame, which closed the connection, or a message that was ignored.
     Nonsense,
 }
 

@@ -5,34 +5,35 @@
 //! By voting again, it could help to elect a leader that lacks those entries.
 //!
 //! Such a member therefore starts with a *bootstrap check*, during which it does not vote, campaign or follow
-//! a leader. Its owner repeatedly asks all other initial members for their current term and last entry
+//! a leader. Its owner repeatedly polls all other initial members for their current term and last entry
 //! ([`LogPosition`]). The check ends in one of two ways:
 //!
-//! - **All others have replied.** The member continues in the newest term of the replies, as if it had voted
-//!   for itself there. The newest last entry of the replies becomes its [`HardState::min_log_position`]: it
-//!   votes for no candidate whose log is behind that, and does not campaign until its own log has reached it.
-//! - **The cluster is new.** In the last round, the members that replied are a majority together with this
-//!   one, and all others were unreachable. Neither this member nor any reply so far knows of an entry, or of
-//!   a term after the first. The member continues in term 1, as if it had voted for itself there, so after a
-//!   restart it knows that the cluster is not new. Without this rule, a cluster could start only when all its
-//!   initial members are up.
+//! - **All others have responded.** The member continues in the newest term of the responses, as if it had
+//!   voted for itself there. The newest last entry of the responses becomes its
+//!   [`HardState::min_log_position`]: it votes for no candidate whose log is behind that position, and does
+//!   not campaign until its own log has reached it.
+//! - **The cluster is new.** In the last round, the members that responded are a quorum together with this
+//!   one, and all others were unreachable. Neither this member nor any response so far knows of an entry, or
+//!   of a term after the first. The member continues in term 1, as if it had voted for itself there, so after
+//!   a restart it knows that the cluster is not new. Without this rule, a cluster could start only when all
+//!   its initial members are up.
 //!
-//! # Why all others must reply
+//! # Why all others must respond
 //!
 //! A vote or an acknowledgement that this member sent before it lost its disk matters only to the member that
 //! received it. That receiver had already begun the term, or stored the entry, when it sent its request. Its
-//! reply to the bootstrap check comes later, so the reply includes that term and that entry. (If the receiver
-//! has lost the entry since, the members whose copies were counted still store it.) The same holds for
-//! messages that are still in flight. Replies from a majority are not enough, because the receiver might not
-//! be part of that majority (Michael, Ports, Sharma, Szekeres, "Recovering Shared Objects Without Stable
+//! response to the bootstrap check comes later, so the response includes that term and that entry. (If the
+//! receiver has lost the entry since, the members whose copies were counted still store it.) The same holds
+//! for messages that are still in flight. Responses from a quorum are not enough, because the receiver might
+//! not be part of that quorum (Michael, Ports, Sharma, Szekeres, "Recovering Shared Objects Without Stable
 //! Storage", 2017).
 //!
 //! A member that was added later may also have received such a message, and it is not asked. So an initial
-//! member that knows of any change of the membership replies [`InitialMemberReply::MustRejoin`], and the
-//! asking member can only join as a new one. One such reply is enough. A majority of the initial members
+//! member that knows of any change of the membership responds with [`InitialMemberReply::MustRejoin`], and
+//! the requester can only join as a new member. One such response is enough. A quorum of the initial members
 //! commits the first change before an added member can vote, so a few that lag behind do no harm.
 //!
-//! A reply may report an entry that is not durable yet and is lost later. Then this member votes for no
+//! A response may report an entry that is not durable yet and is lost later. Then this member votes for no
 //! candidate until a leader that was elected without its vote has a newer log. A lower position would be
 //! unsafe, because the entry may be committed with the copy on the lost disk.
 //!
@@ -42,26 +43,25 @@
 //! following rules make a wrong conclusion unlikely:
 //!
 //! - Every term and entry that a member hears of during its check raises its minimum log position, which it
-//!   stores durably and includes in its own replies. The knowledge thus survives a restart, and also the loss
-//!   of the disk that it came from.
+//!   stores durably and includes in its own responses. The knowledge thus survives a restart, and also the
+//!   loss of the disk that it came from.
 //! - Any term after the first means that the cluster is not new, even if all known logs are empty. A member
 //!   may have voted for a leader whose entries it never received.
 //! - A member that is running but reports no position does not count as unreachable: it may be slow, or its
 //!   disk may have failed. The same goes for a member that was running a moment ago, and for one that was
 //!   running earlier and whose connections now time out instead of being refused.
-//! - A member that reported an empty log earlier, and is unreachable now, does not count towards the
-//!   majority, because it may have received entries since.
+//! - A member that reported an empty log earlier, and is unreachable now, does not count towards the quorum,
+//!   because it may have received entries since.
 //! - A member that was told to rejoin remembers across restarts that the cluster is not new.
 //! - A message from a member that was added later proves that the membership has changed.
 //! - The result of the check is durable before the member takes part. The voters of a later term therefore
-//!   never repeat the check, even after a loss of power, and do not wait for members that never started.
+//!   never repeat the check, even after a power loss, and do not wait for members that never started.
 //!
 //! One unsafe case remains. Suppose that some initial members have never received an entry, nor heard of an
-//! entry or of a later term. This member had entries or had voted, has lost its disk, and forms a majority
-//! with them. All other members that store entries are unreachable. The cluster may then elect a second
-//! leader in one term, and lose acknowledged entries. This can happen even while members that were added
-//! later are running, because they are not asked. They are noticed only if they send a message during the
-//! check.
+//! entry or of a later term. This member had entries or had voted, has lost its disk, and forms a quorum with
+//! them. All other members that store entries are unreachable. The cluster may then elect a second leader in
+//! one term, and lose acknowledged entries. This can happen even while members that were added later are
+//! running, because they are not asked. They are noticed only if they send a message during the check.
 //!
 //! `tests/raft/exhaustive` and the simulator test these rules by wiping disks in every state.
 
@@ -89,7 +89,7 @@ impl LogPosition {
     }
 }
 
-/// Result of asking an initial member for its log position.
+/// An initial member's response to a request for its log position, or the reason why there is none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum InitialMemberReply {
     /// The member has reported its position.
@@ -98,12 +98,12 @@ pub enum InitialMemberReply {
     NoPosition,
     /// No connection to the member can be made.
     Unreachable,
-    /// The membership has changed since bootstrap, so the asking member can only join as a new one.
+    /// The membership has changed since bootstrap, so the requester can only join as a new member.
     MustRejoin,
 }
 
-/// Collects the replies of the other initial members, while a member with an empty disk finds out whether it
-/// may take part.
+/// Collects the responses of the other initial members, while a member with an empty disk finds out whether
+/// it may take part.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct BootstrapCheck {
     /// The newest log position that each other initial member has reported, or `None` if it has reported none
@@ -123,7 +123,7 @@ impl BootstrapCheck {
         Self { positions, majority: membership.voters.len() / 2 + 1, end: None }
     }
 
-    /// Records the positions of one round of replies.
+    /// Records the positions of one round of responses.
     fn record(&mut self, replies: &SmallMap<MemberId, InitialMemberReply>) {
         for (member, newest) in self.positions.iter_mut() {
             if let Some(InitialMemberReply::Position(position)) = replies.get(member) {
@@ -132,10 +132,10 @@ impl BootstrapCheck {
         }
     }
 
-    /// Decides whether the check can end, which it can if all peers have replied or the cluster is new.
-    /// Returns the newest known term and entry to continue from, or `None` if the member has to keep asking.
+    /// Decides whether the check can end, which it can if all peers have responded or the cluster is new.
+    /// Returns the newest known term and entry to continue from, or `None` if the member has to keep polling.
     ///
-    /// `own` is the position of this member, and `replies` are those of the last round.
+    /// `own` is the position of this member, and `responses` come from the last round.
     fn decide(
         &self,
         own: LogPosition,
@@ -156,7 +156,7 @@ impl BootstrapCheck {
         if have_all_replied || is_new_cluster { Some(newest) } else { None }
     }
 
-    /// Returns the newest term and the newest entry of all replies so far.
+    /// Returns the newest term and the newest entry of all responses so far.
     fn newest(&self) -> LogPosition {
         self.positions.values().flatten().copied().fold(LogPosition::default(), LogPosition::later_of_each)
     }
@@ -174,8 +174,8 @@ impl Raft {
         self.bootstrap_check.is_some()
     }
 
-    /// Returns the initial members that the bootstrap check needs to ask for their log positions. Keep asking
-    /// them until the list is empty, which means that the check is decided.
+    /// Returns the initial members that the bootstrap check needs to poll for their log positions. Keep
+    /// polling them until the list is empty, which means that the check is decided.
     #[must_use]
     pub fn bootstrap_peers(&self) -> Vec<MemberId> {
         self.bootstrap_positions().map(|(member, _)| member).collect()
@@ -193,7 +193,7 @@ impl Raft {
         check.flat_map(|check| check.positions.iter()).map(|(member, position)| (*member, *position))
     }
 
-    /// Returns this member's reply to an initial member that runs its bootstrap check.
+    /// Returns this member's response to an initial member that runs its bootstrap check.
     #[must_use]
     pub fn bootstrap_reply(&self) -> InitialMemberReply {
         let (_, committed) = self.memberships.as_of(self.committed);
@@ -206,14 +206,14 @@ impl Raft {
     }
 
     /// Returns the current term and the last entry of this member. If it may have reached a later term or
-    /// entry before it lost its disk, that one is returned instead.
+    /// entry before it lost its disk, the later value is returned instead.
     #[must_use]
     pub fn log_position(&self) -> LogPosition {
         let HardState { term, min_log_position, .. } = self.hard_state;
         LogPosition { term, last: self.log.last() }.later_of_each(min_log_position)
     }
 
-    /// Handles one round of replies, and ends the bootstrap check if they decide it.
+    /// Handles one round of responses, and ends the bootstrap check if they decide it.
     pub(super) fn handle_initial_member_replies(
         &mut self,
         mut replies: SmallMap<MemberId, InitialMemberReply>,
@@ -320,7 +320,7 @@ mod tests {
         LogPosition { term: Term::new(term), last }
     }
 
-    /// Returns the decision of m1, whose own log is empty, after one round of these replies.
+    /// Returns the decision of m1, whose own log is empty, after one round of these responses.
     fn decide(others: &[Option<InitialMemberReply>]) -> Option<LogPosition> {
         decide_with(NOTHING, others)
     }

@@ -21,14 +21,14 @@ impl Raft {
             None => LogIndex::default(),
         });
 
-        // Entries of earlier terms are committed only along with one of this term. Until then, another leader
-        // may overwrite them even if a quorum has them (Raft's paper, figure 8).
+        // Entries of earlier terms are committed only along with an entry of this term. Until then, another
+        // leader may overwrite them even if a quorum has them (Raft paper, figure 8).
         if agreed <= self.committed || agreed < leader.first {
             return;
         }
 
         leader.ticks_without_commit = 0;
-        // This makes room for proposals that were refused.
+        // The commit frees capacity for proposals that were refused.
         self.proposals.backoff = 0;
         self.commit_to(agreed);
         self.continue_change(now, outputs);

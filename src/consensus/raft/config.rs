@@ -13,17 +13,17 @@ pub struct RaftConfig {
     /// Minimum election timeout. After hearing from a leader, a member also refuses to vote for another
     /// candidate for this long. Default: 30.
     pub election_ticks_min: u32,
-    /// Maximum election timeout. Each timeout is a random value from the minimum to this, so that members
-    /// rarely campaign at the same time. Default: 60.
+    /// Maximum election timeout. Each timeout is a random value from the minimum to this maximum, so that
+    /// members rarely campaign at the same time. Default: 60.
     pub election_ticks_max: u32,
     /// When the connection to the leader breaks, a follower campaigns after a random delay of at most this
     /// many ticks, instead of waiting for the full election timeout. Default: 5.
     pub failover_ticks_max: u32,
-    /// A disk *stalls* if it takes more than this many ticks to make the log durable. That can be two syncs, if
-    /// the log has moved to a new file. Default: 350.
+    /// A disk *stalls* if it takes more than this many ticks to make the log durable. Doing so takes two
+    /// fsyncs if the log has moved to a new segment. Default: 350.
     pub stall_ticks: u32,
-    /// A leader is stuck if it commits nothing for this many ticks, although entries are waiting. This should
-    /// be at least [`RaftConfig::store_ticks`]. Default: 525.
+    /// A leader is stalled if it commits nothing for this many ticks, although entries are waiting. The value
+    /// should be at least [`RaftConfig::store_ticks`]. Default: 525.
     pub commit_ticks: u32,
     /// Maximum size of the entries in one message, and in one record of the log. A larger entry is sent
     /// alone. Default: 1 MiB.
@@ -38,9 +38,9 @@ pub struct RaftConfig {
     /// Maximum size of the applied entries that stay in memory, for members that are a little behind.
     /// Default: 8 MiB.
     pub cache_bytes: u64,
-    /// If a member does not answer for this many ticks, the leader stops retaining old entries for it, and
+    /// If a member does not respond for this many ticks, the leader stops retaining old entries for it, and
     /// the member may need a snapshot to catch up. Default: `u32::MAX`, so entries are retained while the log
-    /// has room.
+    /// has space.
     pub retention_ticks: u32,
     /// Maximum number of linearizable reads that may be waiting at a time. Default: 65,536.
     pub reads: usize,
@@ -48,7 +48,7 @@ pub struct RaftConfig {
     pub chunk_bytes: u64,
     /// Enables leader leases, under the given assumptions about clocks. Whenever this member hears from a
     /// leader, it then promises not to vote for another candidate for a while, even if the connection breaks.
-    /// A leader that holds such promises from a quorum answers reads without a round of heartbeats. Default:
+    /// A leader that holds such promises from a quorum serves reads without a round of heartbeats. Default:
     /// `None`, no leases.
     pub lease: Option<Lease>,
     /// A command that does nothing. It replaces a proposal whose deadline has passed, because the sequence
@@ -106,8 +106,8 @@ impl fmt::Display for BadOption {
 impl std::error::Error for BadOption {}
 
 impl RaftConfig {
-    /// Returns how long a member whose disk does not stall may need to store a vote or an entry. It first has to
-    /// wait for the sync in progress.
+    /// Returns how long a member whose disk does not stall may need to store a vote or an entry. It first has
+    /// to wait for the fsync in progress.
     #[must_use]
     pub fn store_ticks(&self) -> u32 {
         self.stall_ticks.saturating_add(self.stall_ticks / 2)
@@ -115,7 +115,7 @@ impl RaftConfig {
 
     /// Checks that each option is in range, and that the options are consistent with each other.
     ///
-    /// Returns [`BadOption`] for the first invalid one.
+    /// Returns [`BadOption`] for the first invalid option.
     pub fn check(&self) -> Result<(), BadOption> {
         let bad = |option, reason| Err(BadOption { option, reason });
         if self.heartbeat_ticks == 0 {

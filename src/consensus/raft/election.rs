@@ -2,13 +2,14 @@
 //!
 //! A vote is granted in [`Raft::answer_vote`] and counted in [`Raft::count_vote`].
 //!
-//! A candidate first asks for pre-votes ([`Message::PreVote`]). A member that hears from a leader refuses
-//! them. So a member that was disconnected, or that has an old log, comes back without raising the term of
-//! the others.
+//! A candidate first requests pre-votes ([`Message::PreVote`]). A member that hears from a leader refuses
+//! them. So a member that was partitioned, or that has a stale log, rejoins without raising the term of the
+//! others.
 //!
-//! An election takes two syncs, the candidate's and then a voter's, which may be far longer than an election
-//! timeout. So nobody begins another election while it waits for a disk: neither a member whose own term or vote
-//! is being synced, nor a candidate whose backers have not answered yet ([`Raft::awaits_votes`]).
+//! An election takes two fsyncs, the candidate's and then a voter's, which may be far longer than an election
+//! timeout. So a member starts no new election while it waits for the fsync of its own term or vote. Nor does
+//! a candidate whose *supporters*, the voters that granted its pre-vote, have yet to respond
+//! ([`Raft::awaits_votes`]).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::base::model::entry::{EntryId, HardState};
 use crate::base::model::ids::{BootId, LogIndex, MemberId, Term, Timestamp};
 use crate::base::model::random::Random;
 
-/// The answers that a candidate has received in an election or a pre-vote. `true` means that the vote was
+/// The responses that a candidate has received in an election or a pre-vote. `true` means that the vote was
 /// granted.
 pub(super) type Votes = SmallMap<MemberId, bool>;
 
@@ -48,9 +49,9 @@ pub(super) struct ElectionTimer {
     /// Ticks since the last message from a leader that this member does not want to replace, or `u32::MAX` if
     /// there has been none.
     ticks_since_leader: u32,
-    /// True if a stuck leader was heard since the timer last expired.
+    /// True if a stalled leader was heard since the timer last expired.
     has_heard_stuck_leader: bool,
-    /// The answers to the pre-vote in progress. Empty if there is none.
+    /// The responses to the pre-vote in progress. Empty if there is none.
     pub(super) pre_votes: Votes,
     /// True if the connection to the leader has broken. The member then assumes that the leader is gone,
     /// without waiting for a full timeout.
@@ -61,7 +62,7 @@ pub(super) struct ElectionTimer {
     /// True if this member has restarted its timer to let another candidate win. Cleared when the timer
     /// expires or a leader is heard.
     has_backed_off: bool,
-    /// True if a candidate with an older log has asked for this member's vote, and no leader was heard since.
+    /// True if a candidate with an older log has requested this member's vote, and no leader was heard since.
     /// This member may then be the only one that can win, so it campaigns even if it is not a voter.
     is_needed: bool,
     /// Ticks since this member has led or heard any leader, or `u32::MAX` if it never has.
@@ -87,7 +88,7 @@ impl ElectionTimer {
         };
 
         // A lease that was granted before the restart may still be running. That is impossible in term 0,
-        // because a member answers a leader only after it has stored the leader's term.
+        // because a member responds to a leader only after it has stored the leader's term.
         if term > Term::default() {
             election.delay_votes(config);
         }
@@ -163,7 +164,7 @@ impl ElectionTimer {
         }
     }
 
-    /// Prepares the timer for the time after this member has led.
+    /// Resets the state that must not carry over to the time after this member's leadership.
     pub(super) fn become_leader(&mut self) {
         self.is_needed = false;
         self.ticks_leaderless = 0;
@@ -198,7 +199,7 @@ impl Raft {
         }
 
         if !self.writes.is_durable(self.hard_state_write) {
-            // The timeout begins when this member's request or answer has left.
+            // The timeout begins when this member's request or response has been sent.
             self.election.elapsed = 0;
         } else if let RoleState::Candidate(candidacy) = &mut self.state {
             candidacy.ticks_waited = candidacy.ticks_waited.saturating_add(1);
@@ -216,7 +217,7 @@ impl Raft {
         }
 
         if self.awaits_votes() {
-            // Ask again, in case a message was lost.
+            // Resend the requests, in case a message was lost.
             return self.request_votes(outputs);
         }
         if std::mem::take(&mut self.election.has_heard_stuck_leader)
@@ -244,8 +245,8 @@ impl Raft {
         }
     }
 
-    /// Whether this member is a candidate that will win when its backers have stored their votes. After a split
-    /// vote that is not the case, so the next election follows without delay.
+    /// Whether this member is a candidate that will win when its supporters have stored their votes. After a
+    /// split vote it cannot win, so the next election follows without delay.
     fn awaits_votes(&self) -> bool {
         let RoleState::Candidate(Candidacy { votes, backers, ticks_waited, .. }) = &self.state else {
             return false;
@@ -257,7 +258,8 @@ impl Raft {
         *ticks_waited <= self.config.store_ticks() && is_quorum(self.memberships.current(), is_expected)
     }
 
-    /// Whether this member waits for its own disk or for those of its backers, and wants no new election meanwhile.
+    /// Whether this member waits for its own disk or for its supporters' disks, and wants no new election
+    /// meanwhile.
     fn is_waiting_for_disk(&self) -> bool {
         !self.writes.is_durable(self.hard_state_write)
             || self.writes.is_stalled(self.config.stall_ticks)
@@ -266,7 +268,7 @@ impl Raft {
 
     /// Whether this member may campaign now (etcd's `promotable`). The membership must allow it, its log must
     /// have regained everything that it may have lost with a disk, and its disk must not be stalled, because
-    /// a candidate has to sync its own vote.
+    /// a candidate has to fsync its own vote.
     fn is_promotable(&self) -> bool {
         let is_log_complete =
             !self.is_bootstrapping() && self.log.last() >= self.hard_state.min_log_position.last;
@@ -274,8 +276,9 @@ impl Raft {
         !self.is_stopped && self.counts_as_voter() && is_log_complete && is_disk_responsive
     }
 
-    /// Whether this member lets others campaign first. Voters with space come first, then those with a full log, and
-    /// last those whose entries have blocked the log. None waits for ever, because deletes and reads need a leader.
+    /// Whether this member lets others campaign first. Voters with space come first, then those with a full
+    /// log, and last the former leaders whose entries have blocked the log. No voter defers forever, because
+    /// deletes and reads need a leader.
     fn defers_campaign(&self) -> bool {
         let ElectionTimer { ticks_leaderless, blocked_at, .. } = self.election;
         if blocked_at == Some(self.committed) {
@@ -304,8 +307,8 @@ impl Raft {
     ///
     /// - The newest membership, or the last committed one. Until a change is committed, a voter that the
     ///   change removes may be the only member whose log is new enough to win.
-    /// - The membership of a candidate with an older log that has asked for this member's vote. That
-    ///   candidate may be stuck in a membership that was undone: it needs the vote, but can never get it. The
+    /// - The membership of a candidate with an older log that has requested this member's vote. That
+    ///   candidate may still use a membership that was undone: it needs the vote, but can never get it. The
     ///   way out is for this member to become leader and repair the candidate's log.
     ///
     /// A leader need not be a voter of its own membership (Ongaro, "Consensus: Bridging Theory and
@@ -326,7 +329,7 @@ impl Raft {
     }
 
     /// Returns the time until which this member promises its leader not to vote for anyone else, or 0 if
-    /// leases are disabled or that leader is stuck.
+    /// leases are disabled or that leader is stalled.
     ///
     /// `sent` is the time on the leader's clock at which it sent its message. The lease is measured from
     /// then, so it expires for the leader before this member considers itself free to vote.
@@ -358,10 +361,11 @@ impl Raft {
         self.decide_pre_vote(outputs);
     }
 
-    /// A member that hears from no leader may have been removed without being told. To find out, it sends
-    /// its peers a pre-vote for term 0. Nobody grants that, but a peer that knows of the removal reports it.
+    /// A member that hears from no leader may have been removed without being told. To find out, it sends its
+    /// peers a pre-vote for term 0. Nobody grants such a pre-vote, but a peer that knows of the removal
+    /// reports it.
     ///
-    /// Learners are asked too, because they may have replaced all the voters. If this member `campaigns`,
+    /// Learners are probed too, because they may have replaced all the voters. If this member `campaigns`,
     /// the voters get a real pre-vote instead.
     fn probe_removal(&self, campaigns: bool, outputs: &mut Vec<Output>) {
         let membership = self.memberships.current();
@@ -373,7 +377,7 @@ impl Raft {
         }
     }
 
-    /// Tells a candidate whether this member would vote for it in `term`. The own term and vote do not
+    /// Tells a candidate whether this member would vote for it in `term`. This member's term and vote do not
     /// change.
     pub(super) fn answer_pre_vote(
         &mut self,
@@ -409,7 +413,7 @@ impl Raft {
             self.election.back_off(&self.config, &mut self.random);
         }
 
-        // Echo the proposed term, because the candidate counts only answers for the term that it wants to
+        // Echo the proposed term, because the candidate counts only responses for the term that it wants to
         // start.
         self.message_sender().send(from, Message::PreVoteAnswer { term, granted }, outputs);
     }
@@ -429,7 +433,7 @@ impl Raft {
             && term == self.hard_state.term
             && granted
         {
-            // The election has begun without this answer.
+            // The election has begun without this response.
             candidacy.backers.insert(from);
         }
     }
@@ -442,7 +446,7 @@ impl Raft {
                     votes.iter().filter(|(_, granted)| **granted).map(|(member, _)| *member).collect();
                 self.start_election(false, backers, outputs);
             }
-            // A follower of a stuck leader keeps that leader.
+            // A follower of a stalled leader keeps that leader.
             VoteResult::Lost => self.become_follower(self.hard_state.term, self.leader),
             VoteResult::Pending => {}
         }
@@ -455,8 +459,8 @@ impl Raft {
         }
     }
 
-    /// Starts an election: this member moves to the next term, votes for itself, and asks the others for
-    /// their votes.
+    /// Starts an election: this member moves to the next term, votes for itself, and requests the votes of
+    /// its peers.
     pub(super) fn start_election(
         &mut self,
         is_transfer: bool,

@@ -4,15 +4,16 @@ use super::{AppendOutcome, COUNTER_MAX, Message, Output, Raft, RoleState, StopRe
 use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 
-/// The fields of a follower's answer that confirm the leadership: the heartbeat round that it echoes, and the
-/// end of the lease that it grants.
+/// The fields of a follower's response that confirm the leadership: the heartbeat round that it echoes, and
+/// the end of the lease that it grants.
 #[derive(Clone, Copy, Default)]
 pub(super) struct HeartbeatReply {
     pub(super) round: u64,
     pub(super) lease_until: Timestamp,
 }
 
-/// Builds the answer that rejects an `Append`, because the follower's log lacks the leader's entry at `prev`.
+/// Builds the response that rejects an `Append`, because the follower's log lacks the leader's entry at
+/// `prev`.
 pub(super) fn missing(prev: LogIndex, hint: EntryId, heartbeat: HeartbeatReply, space: u64) -> Message {
     let HeartbeatReply { round, lease_until } = heartbeat;
     Message::AppendAnswer { outcome: AppendOutcome::Missing { prev, hint }, round, lease_until, space }
@@ -39,7 +40,7 @@ pub(super) fn check_entries(prev: EntryId, entries: &[Entry], term: Term) -> Res
 
 impl Raft {
     /// Accepts `leader` as the leader of the current term, and resets the election timer unless that leader
-    /// is stuck. Returns `false`, and reports a protocol violation, if the term already has another leader.
+    /// is stalled. Returns `false`, and reports a protocol violation, if the term already has another leader.
     pub(super) fn follow_leader(&mut self, leader: MemberId, outputs: &mut Vec<Output>) -> bool {
         let is_other = self.leader.is_some_and(|known| known != leader);
         if is_other || matches!(self.state, RoleState::Leader(_)) {
@@ -140,8 +141,8 @@ impl Raft {
         true
     }
 
-    /// Tells the leader that the local log matches its log up to `upto`. With `waits_for_sync`, the answer is
-    /// held back until those entries are durable. Otherwise it acknowledges only the part that is already
+    /// Tells the leader that the local log matches its log up to `upto`. With `waits_for_sync`, the response
+    /// is held back until those entries are durable. Otherwise it acknowledges only the part that is already
     /// durable.
     pub(super) fn answer_matched(
         &mut self,
@@ -159,8 +160,8 @@ impl Raft {
         self.answer(leader, answer, matched <= durable, outputs);
     }
 
-    /// Sends `answer` to the leader. `is_durable` says whether the entries that it acknowledges are already
-    /// synced. If not, the answer waits for the disk. It also waits while the current term is not durable,
+    /// Sends `response` to the leader. `is_durable` says whether the entries that it acknowledges are already
+    /// fsynced. If not, the response waits for the disk. It also waits while the current term is not durable,
     /// because it makes promises for this term that a crash must not undo.
     fn answer(&mut self, leader: MemberId, answer: Message, is_durable: bool, outputs: &mut Vec<Output>) {
         if is_durable && self.is_hard_state_durable() {
@@ -170,7 +171,7 @@ impl Raft {
         }
     }
 
-    /// Returns an answer that acknowledges no entry, confirms no read, and grants no lease.
+    /// Returns a response that acknowledges no entry, confirms no read, and grants no lease.
     pub(super) fn empty_answer(&self) -> Message {
         let HeartbeatReply { round, lease_until } = HeartbeatReply::default();
         let outcome = AppendOutcome::Matched(LogIndex::default());

@@ -5,7 +5,7 @@
 //!
 //! - The owner passes one input at a time, and executes the outputs in order. It may pass several inputs
 //!   before it executes their outputs, as long as it preserves the order.
-//! - [`Output::Persist`]: the owner writes log appends in order, and continues without waiting for the sync.
+//! - [`Output::Persist`]: the owner writes log appends in order, and continues without waiting for the fsync.
 //!   It later reports with [`Input::Persisted`] that an append, and thus every earlier one, is durable.
 //! - [`Output::Send`]: with `after: None` the message leaves at once. With `after: Some(sequence)` it waits
 //!   until that log append is durable, and is dropped if that never happens. Later messages may overtake it.
@@ -60,14 +60,14 @@ pub enum Input {
     ///
     /// Each proposal gets the next sequence number (see
     /// [`ProposalId`](crate::base::model::entry::ProposalId)) and is applied only once, even if the leader
-    /// changes. The owner answers the caller when it applies the entry with that number. In a cluster of one
-    /// member, proposals are not numbered, and their entries are simply applied in the order in which they
-    /// were proposed.
+    /// changes. The owner responds to the caller when it applies the entry with that number. In a cluster of
+    /// one member, proposals are not numbered, and their entries are simply applied in the order in which
+    /// they were proposed.
     ///
     /// Either all proposals are accepted, or the same step returns all of them in [`Output::Refuse`], for
     /// example because no leader is known.
     Propose(Vec<Proposal>),
-    /// Start a linearizable read, which sees every write that was answered before the read began.
+    /// Start a linearizable read, which sees every write that was acknowledged before the read began.
     Read {
         /// Identifies the read in the resulting [`Output::ReadReady`] or [`Output::ReadRefused`].
         token: u64,
@@ -83,9 +83,9 @@ pub enum Input {
     Persisted(u64),
     /// The disk has failed, so pending log appends may be lost. This member stops leading and voting.
     PersistFailed,
-    /// This member started with an empty disk, and has asked the other initial members for their log
-    /// positions (see [`Raft::bootstrap_peers`](super::Raft::bootstrap_peers)). These are the replies of one
-    /// round, in which all of them were asked together.
+    /// This member started with an empty disk, and has polled the other initial members for their log
+    /// positions (see [`Raft::bootstrap_peers`](super::Raft::bootstrap_peers)). These are the responses of
+    /// one round, in which all of them were polled together.
     BootstrapReplies(SmallMap<MemberId, InitialMemberReply>),
     /// The replicated log records a later start of this member than its own disk does. The disk must be an
     /// old copy, so the member stops.
@@ -106,18 +106,18 @@ pub enum Input {
     /// Reports whether this follower's log lacks the space for an entry that the leader has sent. While it
     /// does, the follower advertises no space, so that the leader does not resend the entry after each response.
     AppendBlocked(bool),
-    /// Reports how much room is left for the log of this member or of a peer.
+    /// Reports how much space is left for the log of this member or of a peer.
     Space {
         /// The member that the report is about.
         member: MemberId,
-        /// How much room is left for that member's log.
+        /// How much space is left for that member's log.
         space: LogSpace,
     },
-    /// Reports whether a peer says that its disk stalls or, if it leads, that it cannot commit new data.
+    /// Passes on a peer's report of whether its disk is stalled or, if it leads, it cannot commit new data.
     Stuck {
         /// The peer that the report is about.
         member: MemberId,
-        /// Whether it says so.
+        /// Whether the peer reports such a stall.
         is_stuck: bool,
     },
     /// This member has durably written a snapshot that covers the log up to and including the given entry.
@@ -154,14 +154,14 @@ pub enum Input {
     },
 }
 
-/// How much room a member has left for its log on disk.
+/// How much space a member has left for its log on disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LogSpace {
     /// The log accepts deletes at most. Such a member leads only if no other voter can.
     Full,
     /// The log will accept new data once space has been freed, for example by a snapshot.
     Soon,
-    /// The log has room for new data.
+    /// The log has space for new data.
     #[default]
     Enough,
 }
@@ -195,7 +195,7 @@ pub struct DeadlineClock {
 /// An action that the Raft state machine asks for. Outputs must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Output {
-    /// Append `write` to the log on disk and sync it. Appends are numbered consecutively.
+    /// Append `write` to the log on disk and fsync it. Appends are numbered consecutively.
     Persist {
         /// The sequence number to report in [`Input::Persisted`] once the append is durable.
         sequence: u64,
@@ -243,7 +243,7 @@ pub enum Output {
     Answer {
         /// Token of [`Input::Ask`].
         token: u64,
-        /// Answer of the leader, or an error.
+        /// Response of the leader, or an error.
         result: Result<LeaderResponse, LeaderError>,
     },
     /// Read entries from disk for a member that is behind, and return them in [`Input::Loaded`]. At most one
@@ -275,8 +275,8 @@ pub enum Output {
     /// Write a chunk of a snapshot that is being received. A chunk at offset 0 starts a new file, and
     /// replaces an unfinished snapshot.
     ///
-    /// The owner answers with [`Input::ChunkStored`], and after the last chunk with
-    /// [`Input::SnapshotStored`]. If the snapshot is damaged or does not fit on the disk, it answers
+    /// The owner responds with [`Input::ChunkStored`], and after the last chunk with
+    /// [`Input::SnapshotStored`]. If the snapshot is corrupt or does not fit on the disk, it responds with
     /// `ChunkStored` with offset 0. The transfer then restarts when the leader next offers the snapshot.
     StoreChunk {
         /// Last entry that the snapshot covers.
@@ -343,9 +343,9 @@ pub enum StopReason {
 pub enum Role {
     /// Follows a leader, or waits for one.
     Follower,
-    /// Asks for pre-votes.
+    /// Requests pre-votes.
     PreCandidate,
-    /// Asks for votes. Its own vote counts once it is durable.
+    /// Requests votes. Its own vote counts once it is durable.
     Candidate,
     /// Appends entries and replicates them.
     Leader,
@@ -370,7 +370,7 @@ pub struct InitialState {
     pub(super) before: EntryId,
     /// Terms of the entries in the log.
     pub(super) terms: Terms,
-    /// Memberships by log position.
+    /// Memberships by log index.
     pub(super) memberships: SmallMap<LogIndex, Membership>,
     /// Last entry.
     pub(super) last: EntryId,

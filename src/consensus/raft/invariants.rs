@@ -16,11 +16,11 @@
 //! | no entry is written before its term | [`StateBefore::check_write`] |
 //! | votes, requests for them, acknowledgements, leases and boot ids are durable before they are sent | [`Raft::check_message`] |
 //!
-//! Two more hold by construction: a leader counts only durable entries as its own acknowledgement (`commit`),
-//! and a membership is joint exactly if it has outgoing voters. A follower cannot check that there is only
-//! one uncommitted membership, because it learns the commit index late. Properties of several members are
-//! checked by the tests in `tests/raft`: one leader a term, matching logs,
-//! and committed entries on a quorum of disks.
+//! Two more invariants hold by construction: a leader counts only durable entries as its own acknowledgement
+//! (`commit`), and a membership is joint exactly if it has outgoing voters. A follower cannot check that
+//! there is only one uncommitted membership, because it learns the commit index late. Properties of several
+//! members are checked by the tests in `tests/raft`: at most one leader per term (Election Safety), Log
+//! Matching, and committed entries on a quorum of disks.
 
 use super::{AppendOutcome, Message, Output, Raft, RoleState};
 use crate::base::model::entry::{EntryId, HardState, LogAppend};
@@ -88,7 +88,7 @@ impl Raft {
     }
 
     /// Asserts that everything an outgoing message promises is durable, or will be once the log append
-    /// `after` is synced.
+    /// `after` is fsynced.
     fn check_message(&self, message: &Message, after: Option<u64>) {
         let hard_state = |what| {
             let is_kept =

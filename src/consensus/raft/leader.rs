@@ -27,7 +27,7 @@ pub(super) struct Leader {
     pub(super) transfer: Option<Transfer>,
     /// Ticks for which entries have been waiting without any being committed.
     pub(super) ticks_without_commit: u32,
-    /// Ticks for which this leader has not been fit, although a quorum of the others is.
+    /// Ticks for which this leader has been unhealthy while a quorum of its peers is healthy.
     pub(super) ticks_replaceable: u32,
     /// True once this leader has told another member to campaign. That member may win at any moment, so the
     /// leader must no longer rely on leases to serve reads in this term.
@@ -119,7 +119,7 @@ impl Raft {
             progress.tick(last, &self.config);
         }
 
-        // Give up on a removed member that does not answer. It will learn of its removal when it asks for
+        // Give up on a removed member that does not respond. It will learn of its removal when it requests
         // votes.
         leader
             .peers
@@ -151,13 +151,13 @@ impl Raft {
         }
     }
 
-    /// Whether a quorum, counting this member, has answered within an election timeout.
+    /// Whether a quorum, counting this member, has responded within an election timeout (etcd's CheckQuorum).
     fn has_active_quorum(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
         is_quorum(self.memberships.current(), |member| self.is_reached(leader, member))
     }
 
-    /// Whether this member leads and can reach a majority of `voters`. A member that has not answered since
+    /// Whether this member leads and can reach a majority of `voters`. A member that has not responded since
     /// its connection broke counts as unreachable, even if it was heard a moment ago.
     pub(super) fn has_reachable_majority(&self, voters: impl ExactSizeIterator<Item = MemberId>) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
@@ -169,8 +169,8 @@ impl Raft {
         reached.count() * 2 > count
     }
 
-    /// Steps down because no quorum answers or it is stuck, and truncates the entries of this term that no
-    /// other member is known to have.
+    /// Steps down because no quorum responds or this leader is stalled, and truncates the entries of this
+    /// term that no other member is known to have.
     ///
     /// Otherwise these entries would be committed as soon as the quorum is back, long after their callers
     /// were told that they had failed. Callers that still wait lose nothing, because their proposals go to

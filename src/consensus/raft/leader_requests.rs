@@ -1,24 +1,24 @@
 //! Requests that only the leader can execute: membership changes and leadership transfers. Any member accepts
 //! them, and forwards them to the leader.
 //!
-//! Each request is answered once. Unlike a proposal, it is never retried. If the leader does not answer, the
-//! caller has to look at the membership to learn whether the request was executed.
+//! Each request gets one response. Unlike a proposal, it is never retried. If the leader does not respond,
+//! the caller has to check the membership to learn whether the request was executed.
 
 use super::voter_check::WaitingChange;
 use super::{LeaderError, LeaderResponse, Message, Output, Raft, Request, RoleState};
 use crate::base::collections::SmallMap;
 use crate::base::model::ids::{MemberId, Term, Timestamp};
 
-/// Requests that are not answered yet.
+/// Requests that have no response yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct LeaderRequests {
     /// Requests that this member has forwarded to the leader, by token.
     forwarded: SmallMap<u64, PendingRequest>,
-    /// Changes that this member, as the leader, holds back until the new voters have answered.
+    /// Changes that this member, as the leader, holds back until the new voters have responded.
     pub(super) waiting_changes: Vec<WaitingChange>,
 }
 
-/// The member whose caller waits for an answer, and the token that identifies the request there.
+/// The member whose caller waits for a response, and the token that identifies the request there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Requester {
     member: MemberId,
@@ -32,7 +32,7 @@ struct PendingRequest {
     age: u32,
 }
 
-/// Maximum number of requests that wait for the leader's answer.
+/// Maximum number of requests that wait for the leader's response.
 const REQUESTS_MAX: usize = 1024;
 
 impl LeaderRequests {
@@ -85,7 +85,7 @@ impl Raft {
         }
     }
 
-    /// Handles the leader's answer to a forwarded request.
+    /// Handles the leader's response to a forwarded request.
     pub(super) fn handle_answer(
         &mut self,
         from: MemberId,
@@ -99,7 +99,8 @@ impl Raft {
         }
     }
 
-    /// Fails the forwarded requests whose leader has changed, or has not answered within an election timeout.
+    /// Fails the forwarded requests whose leader has changed, or has not responded within an election
+    /// timeout.
     pub(super) fn expire_requests(&mut self, outputs: &mut Vec<Output>) {
         if self.requests.forwarded.is_empty() {
             return;

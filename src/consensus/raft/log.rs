@@ -19,7 +19,7 @@ const ENTRY_BYTES: u64 = 64;
 
 /// Log of one member.
 ///
-/// Invariants: positions are consecutive from `before` to `last`. Terms never decrease. The entries in memory
+/// Invariants: indexes are consecutive from `before` to `last`. Terms never decrease. The entries in memory
 /// end at `last`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Log {

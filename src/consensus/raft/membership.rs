@@ -6,7 +6,7 @@
 //! ```
 //! A change of the voters always takes these two steps. Any other change takes one. The next change can start
 //! when the current one is complete. A new member starts as a learner, and can become a voter when it has
-//! caught up. It cannot replace a member of the same name or address that still answers the leader.
+//! caught up. It cannot replace a member of the same name or address that still responds to the leader.
 
 use std::collections::BTreeSet;
 
@@ -151,7 +151,7 @@ impl Raft {
         let RoleState::Leader(leader) = &self.state else { return Err(LeaderError::NoLeader) };
 
         // There is one change at a time, and none before this leader has committed an entry of its term.
-        // Otherwise two leaders could change the same membership in ways whose majorities do not overlap.
+        // Otherwise two leaders could change the same membership in ways whose quorums do not overlap.
         let is_changing =
             self.memberships.uncommitted(self.committed) > 0 || self.memberships.current().is_joint();
         if is_changing || !self.has_committed_in_term() || leader.transfer.is_some() {
@@ -204,7 +204,8 @@ impl Raft {
     }
 
     /// Takes the next step of a membership change once its entry is committed. After a joint membership, the
-    /// leader appends the final one. After the final one, it steps down if it is no longer a voter.
+    /// leader appends the final membership. After the final membership, it steps down if it is no longer a
+    /// voter.
     pub(super) fn continue_change(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         if self.memberships.index() > self.committed {
             return;
@@ -258,7 +259,7 @@ impl Raft {
         is_removed
     }
 
-    /// Stops this member, because another one reports its removal.
+    /// Stops this member, because a peer reports its removal.
     pub(super) fn handle_removal(&mut self, committed: LogIndex, outputs: &mut Vec<Output>) {
         // Ignore a sender whose membership dates from before this member was added, because it cannot know of
         // a removal.

@@ -5,7 +5,7 @@ use crate::base::collections::SmallMap;
 use crate::base::model::entry::Membership;
 use crate::base::model::ids::LogIndex;
 
-/// Newest committed membership and all later ones, in order, with their log positions. Never empty.
+/// Newest committed membership and all later ones, in order, with their log indexes. Never empty.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct MembershipHistory(Vec<(LogIndex, Membership)>);
 
@@ -29,13 +29,13 @@ impl MembershipHistory {
         &self.newest().1
     }
 
-    /// Returns the log position of the membership in effect. If that comes from a snapshot, this is the snapshot's
-    /// position, so it can differ between members.
+    /// Returns the log index of the membership in effect. If the membership comes from a snapshot, this is
+    /// the snapshot's index, so it can differ between members.
     pub(super) fn index(&self) -> LogIndex {
         self.newest().0
     }
 
-    /// Returns the number of memberships at positions up to `index`.
+    /// Returns the number of memberships at indexes up to `index`.
     fn count_upto(&self, index: LogIndex) -> usize {
         self.0.partition_point(|(at, _)| *at <= index)
     }

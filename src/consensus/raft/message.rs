@@ -3,14 +3,15 @@
 //! ```text
 //!   candidate ──► PreVote, Vote             ◄── PreVoteAnswer, VoteAnswer
 //!   leader    ──► Append (empty: heartbeat) ◄── AppendAnswer: matched, or an entry that both logs may share
-//!             ──► Committed                 no answer: the next Append repeats it
+//!             ──► Committed                 no response: the next Append repeats the commit index
 //!   leader    ──► SnapshotOffer             ◄── SnapshotRequest {offset}
-//!             ──► SnapshotChunk             ◄── SnapshotRequest {next offset}, at last AppendAnswer
+//!             ──► SnapshotChunk             ◄── SnapshotRequest {next offset}, finally AppendAnswer
 //!   leader    ──► TimeoutNow, Removed
-//!   member    ──► Forward, ReadIndex, Ask   ◄── ForwardAnswer, ReadIndexAnswer, Answer      to the leader
+//!   member    ──► Forward, ReadIndex        ◄── ForwardAnswer, ReadIndexAnswer, from the leader
+//!             ──► LeaderRequest             ◄── LeaderResponse
 //! ```
 //! Messages may be lost, duplicated, delayed or reordered. The protocol recovers with the next message of the
-//! same kind. Answers from an earlier term are ignored, with the exceptions noted in `receive`.
+//! same kind. Responses from an earlier term are ignored, with the exceptions noted in `receive`.
 
 use std::sync::Arc;
 
@@ -44,15 +45,16 @@ pub enum Message {
         /// Last entry of the sender's log.
         last: EntryId,
     },
-    /// Answers a [`Message::PreVote`]. The envelope carries the voter's current term, so that a candidate
+    /// Response to [`Message::PreVote`]. The envelope carries the voter's current term, so that a candidate
     /// with a stale term can catch up.
     PreVoteAnswer {
         /// The proposed term, copied from the request.
         term: Term,
-        /// Whether the answering member would vote for the candidate.
+        /// Whether the responding member would vote for the candidate.
         granted: bool,
     },
-    /// Asks for a vote in the sender's term. Sent when the sender's term, vote and log are durable.
+    /// Requests a vote in the sender's term (Raft's RequestVote). Sent when the sender's term, vote and log
+    /// are durable.
     Vote {
         /// Identifies the current run of the candidate's process, so that it can ignore votes that it
         /// requested before a restart.
@@ -63,11 +65,11 @@ pub enum Message {
         /// leader.
         is_transfer: bool,
     },
-    /// Answers a [`Message::Vote`]. A granted vote is sent only after it is durable.
+    /// Response to [`Message::Vote`]. A granted vote is sent only after it is durable.
     VoteAnswer {
         /// The candidate's boot id, copied from the request.
         boot: BootId,
-        /// Whether the answering member votes for the candidate.
+        /// Whether the responding member votes for the candidate.
         granted: bool,
     },
     /// Replicates entries to a follower (Raft's AppendEntries). Without entries, it is a heartbeat.
@@ -89,7 +91,7 @@ pub enum Message {
         /// this time. If the follower becomes leader, it continues the clock from here.
         clock: Timestamp,
     },
-    /// Answer to [`Message::Append`]. Sent when the reported entries are durable.
+    /// Response to [`Message::Append`]. Sent when the reported entries are durable.
     AppendAnswer {
         /// Whether the follower accepted the entries.
         outcome: AppendOutcome,
@@ -126,20 +128,20 @@ pub enum Message {
         /// nothing from it in this term: the follower then resends all proposals that it has not applied.
         next: Option<u64>,
     },
-    /// Asks for the commit index that a linearizable read needs.
+    /// Requests the commit index that a linearizable read needs.
     ReadIndex {
         /// Boot id of the sender.
         boot: BootId,
-        /// Identifies the request, so that the sender can match the answer to it.
+        /// Identifies the request, so that the sender can match the response to it.
         number: u64,
     },
-    /// Answer to [`Message::ReadIndex`]. Sent when a quorum has confirmed the leader.
+    /// Response to [`Message::ReadIndex`]. Sent when a quorum has confirmed the leader.
     ReadIndexAnswer {
         /// The follower's boot id, copied from the request.
         boot: BootId,
         /// Number of the request.
         number: u64,
-        /// Position that the member must have applied before the read runs.
+        /// Log index that the member must have applied before the read runs.
         index: LogIndex,
     },
     /// Offers a snapshot to a member whose log ends before the leader's begins.
@@ -154,7 +156,7 @@ pub enum Message {
         /// How many bytes of the snapshot the follower has stored so far.
         offset: u64,
     },
-    /// One chunk of a snapshot.
+    /// One chunk of a snapshot (Raft's InstallSnapshot).
     SnapshotChunk {
         /// Last entry that the snapshot covers.
         snapshot: EntryId,
@@ -174,21 +176,21 @@ pub enum Message {
     },
     /// Forwards a request that only the leader can execute.
     Ask {
-        /// Identifies the request. The leader copies it into its answer.
+        /// Identifies the request. The leader copies it into its response.
         token: u64,
         /// Request of a caller.
         request: Request,
     },
-    /// Answer to [`Message::Ask`].
+    /// Response to [`Message::Ask`].
     Answer {
-        /// The token of the request that is being answered.
+        /// The token, copied from the request.
         token: u64,
         /// Result of the request.
         result: Result<LeaderResponse, LeaderError>,
     },
     /// Tells the receiver that it was removed by a committed membership change.
     Removed {
-        /// Position of the newest committed membership that the sender knows.
+        /// Log index of the newest committed membership that the sender knows.
         committed: LogIndex,
     },
     /// Announces a new commit index to a follower that has already acknowledged the entries up to it.
@@ -235,7 +237,7 @@ pub enum Request {
         /// Changes to make in one step.
         changes: Vec<Change>,
         /// The log index up to which the sender knows all memberships. The leader refuses the changes if it
-        /// has a later one. `None` skips this check.
+        /// has a later membership. `None` skips this check.
         expected: Option<LogIndex>,
     },
     /// Transfers the leadership to the given member. With `None`, the leader chooses a reachable voter,
@@ -265,7 +267,7 @@ pub enum LeaderResponse {
 /// Reason why the leader has not executed a request, such as a membership change.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum LeaderError {
-    /// No leader is known, or the member that was asked does not lead. Nothing was done.
+    /// No leader is known, or the member that received the request does not lead. Nothing was done.
     NoLeader,
     /// Another change, or the first entry of a new leader, is not committed yet. Try again.
     NotNow,
@@ -281,7 +283,7 @@ pub enum LeaderError {
     WouldLoseQuorum,
     /// The change has no effect, or would leave no voter.
     Pointless,
-    /// The leader has changed or has not answered in time. It is unknown whether the request was executed.
+    /// The leader has changed or has not responded in time. It is unknown whether the request was executed.
     Unanswered,
 }
 

@@ -14,13 +14,12 @@
 //!                ▼                                                    │
 //!            Follower ── election timeout ──► PreCandidate ── quorum ──► Candidate ── quorum ──► Leader
 //!                ▲                                        of pre-votes             of votes        │
-//!                └──────── a newer term, no quorum answers, it is stuck, or the disk fails ───────┘
+//!                └──────── a newer term, no quorum responds, it stalls, or the disk fails ────────┘
 //! ```
-//! The protocol is Raft (Ongaro, "Consensus: Bridging Theory and Practice", 2014) with pre-votes, quorum
-//! checks by the leader, joint consensus, learners, leadership transfer and linearizable reads. Time is
-//! counted in ticks, random numbers come from a seed, and all maps are ordered. A [`Raft`] is therefore a
-//! plain, deterministic value: tests can clone, compare and hash it, repeat a run, and explore all of its
-//! states.
+//! The protocol is Raft (Ongaro, "Consensus: Bridging Theory and Practice", 2014) with PreVote, CheckQuorum,
+//! joint consensus, learners, leadership transfer and linearizable reads (ReadIndex). Time is counted in
+//! ticks, random numbers come from a seed, and all maps are ordered. A [`Raft`] is therefore a plain,
+//! deterministic value: tests can clone, compare and hash it, repeat a run, and explore all of its states.
 //!
 //! # Vocabulary
 //!
@@ -29,7 +28,7 @@
 //! - A *caller* is a user of the local store who waits for a read or a write. A *proposal* is a caller's
 //!   write on its way into the log. The *tree* is the key-value state to which entries are applied.
 //! - A *log append* is one write to the log on disk ([`Output::Persist`]). Appends have sequence numbers.
-//!   Data is *durable* once it is synced, so that it survives a loss of power.
+//!   Data is *durable* once it is fsynced, so that it survives a power loss.
 //! - The *hard state* is what a member stores besides its entries, above all its term and its vote.
 //! - A *boot id* identifies one run of a member's process. It grows with every restart.
 //! - *Log time* is the clock that timestamps entries. Each leader continues it from the previous leader, so
@@ -40,20 +39,20 @@
 //! - A *lease* is a follower's promise not to vote for another candidate for some time. It lets the leader
 //!   serve reads without a round trip, and is unrelated to the leases of keys and locks.
 //!
-//! # Where to find it
+//! # Index
 //!
-//! | question | open |
+//! | topic | module |
 //! | --- | --- |
 //! | When is a vote granted? | `election`: [`Raft::answer_vote`], and [`Raft::answer_pre_vote`] for pre-votes |
 //! | When does a member campaign? | `election`: [`Raft::tick`], [`Raft::request_pre_votes`], [`Raft::start_election`] |
 //! | When does the commit index advance? | `commit`: [`Raft::advance_commit_index`] |
-//! | May a member with an empty disk take part (bootstrap)? | `bootstrap`: [`BootstrapCheck`] |
+//! | May a member with an empty disk participate (bootstrap)? | `bootstrap`: [`BootstrapCheck`] |
 //! | What does a leader send, and what does it count? | `leader`, `replication`, `progress` |
 //! | When does a follower append or truncate entries? | `follower`: [`Raft::handle_append`] |
 //! | How is a linearizable read confirmed, by a quorum or a lease? | `reads` |
 //! | How does a proposal reach the leader, and why is it applied only once? | `proposals`, and `crate::base::model::dedup` |
 //! | How does the membership change (joint consensus, learners)? | `membership`, `membership_history`, `voter_check` |
-//! | How does another member take over the leadership? | `transfer` |
+//! | How is leadership transferred? | `transfer` |
 //! | When is a leader with a full or stalled disk replaced? | `stuck` |
 //! | When is a snapshot sent? | `snapshots` |
 //! | What reaches the diagnostic log? | `events` |
@@ -61,21 +60,22 @@
 //! | What are the messages, inputs, outputs and options? | `message`, `interface`, `config` |
 //!
 //! The remaining files are building blocks. `log` and `terms` hold the in-memory part of the log,
-//! `unsynced_appends` tracks which appends are durable, `quorum` counts majorities, and `leader_requests`
+//! `unsynced_appends` tracks which appends are durable, `quorum` computes quorums, and `leader_requests`
 //! forwards membership changes and transfers to the leader.
 //!
-//! # Rules
+//! # Safety invariants
 //!
-//! - **Durable first.** A member requests votes, grants a vote, acknowledges entries or answers a new leader
-//!   only after the term, vote and entries that the message relies on are durable (see `after` in
+//! - **Durable first.** A member requests votes, grants a vote, acknowledges entries or responds to a new
+//!   leader only after the term, vote and entries that the message relies on are durable (see `after` in
 //!   [`Output::Send`]). A leader counts its own copy of an entry only once that copy is durable.
 //! - **Quorums overlap.** Each decision requires a majority of the voters and, while the voters change, a
 //!   majority of the old voters too (`quorum`). A membership takes effect as soon as it is appended, and is
 //!   undone if its entry is truncated. At most one membership is uncommitted at a time.
 //! - **A leader commits entries of its own term.** Older entries are committed along with them.
-//! - **Followers truncate only on conflict**, and never truncate committed entries. A leader that cannot go
-//!   on steps down, and truncates the entries of its own term that no other member has acknowledged.
-//! - **Answers are valid only in their term.** A read is confirmed only by heartbeats sent after it arrived.
+//! - **Followers truncate only on conflict**, and never truncate committed entries. A leader that cannot make
+//!   progress steps down, and truncates the entries of its own term that no other member has acknowledged.
+//! - **Responses are valid only in their term.** A read is confirmed only by heartbeats sent after it
+//!   arrived.
 //!
 //! `invariants` lists what is asserted after each step.
 
@@ -180,7 +180,7 @@ pub struct Raft {
     spaces: SmallMap<MemberId, LogSpace>,
     /// True while the log lacks the space for the leader's next entry: see [`Input::AppendBlocked`].
     is_append_blocked: bool,
-    /// The peers that are reported as stuck.
+    /// The peers that are reported as stalled.
     stuck: BTreeSet<MemberId>,
     /// Set while an initial member that started with an empty disk asks its peers whether it may take part.
     bootstrap_check: Option<BootstrapCheck>,
@@ -195,7 +195,7 @@ pub struct Raft {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum RoleState {
     Follower,
-    /// Asks for pre-votes, and knows no leader.
+    /// Requests pre-votes, and knows no leader.
     PreCandidate,
     Candidate(election::Candidacy),
     Leader(Box<Leader>),
@@ -420,8 +420,8 @@ impl Raft {
         MessageSender { from: self.id, term: self.hard_state.term }
     }
 
-    /// Stops taking part: this member no longer leads, votes or answers. If `why` is given, it is reported in
-    /// an [`Output::Stopped`].
+    /// Stops taking part: this member no longer leads, votes or responds. If `why` is given, it is reported
+    /// in an [`Output::Stopped`].
     fn stop(&mut self, why: Option<StopReason>, outputs: &mut Vec<Output>) {
         if self.is_stopped {
             return;
@@ -440,7 +440,7 @@ impl Raft {
     }
 
     /// Whether the boot id, which identifies this run of the process, is durable. It is written by the first
-    /// log append, and must not be sent to other members before that append is synced.
+    /// log append, and must not be sent to other members before that append is durable.
     fn is_boot_id_durable(&self) -> bool {
         self.writes.is_durable(1)
     }
@@ -549,7 +549,7 @@ impl Raft {
         self.progress_of(member).map(|progress| progress.matched)
     }
 
-    /// Whether this member leads, and `member` has answered it within an election timeout.
+    /// Whether this member leads, and `member` has responded to it within an election timeout.
     #[must_use]
     pub fn is_answered_by(&self, member: MemberId) -> bool {
         self.progress_of(member).is_some_and(|progress| progress.is_active(&self.config))

@@ -1,9 +1,9 @@
 //! Replication progress of one follower, as its leader sees it.
 //!
 //! ```text
-//!             answer: matched                       answer: missing, disconnected
+//!             response: matched                     response: missing, disconnected
 //!   Probe ────────────────────► Replicate ────────────────────────────────────────► Probe
-//!     └──────── the log was cut before `next` ───────► Snapshot ── matched ─────────► Probe
+//!     └───── the log was compacted past `next` ──────► Snapshot ── matched ─────────► Probe
 //! ```
 
 use std::collections::VecDeque;
@@ -18,20 +18,20 @@ use crate::base::model::ids::{LogIndex, Timestamp};
 /// Invariants: `matched < next <= last + 1`. Messages are in flight only in [`SendMode::Replicate`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Progress {
-    /// Last entry up to which the member's log is durable and equal to the leader's.
+    /// Last entry up to which the member's log is durable and equal to the leader's (Raft's `matchIndex`).
     pub(super) matched: LogIndex,
-    /// Next entry to send.
+    /// Next entry to send (Raft's `nextIndex`).
     pub(super) next: LogIndex,
     pub(super) mode: SendMode,
     /// The unacknowledged messages that carry entries, each as the index of its last entry and its size in
     /// bytes.
     inflight: VecDeque<(LogIndex, u64)>,
     inflight_bytes: u64,
-    /// How many bytes of entries the member is ready to receive, according to its last answer.
+    /// How many bytes of entries the member is ready to receive, according to its last response.
     pub(super) space: u64,
     /// While entries are being read from disk for this member, the index of the first one.
     pub(super) loading: Option<LogIndex>,
-    /// Ticks since the member answered in this term, or since the term began.
+    /// Ticks since the member responded in this term, or since the term began.
     pub(super) ticks_since_reply: u32,
     /// Newest heartbeat round in which the member has confirmed this leader.
     pub(super) round: u64,
@@ -53,12 +53,12 @@ pub(super) enum SendMode {
         /// Whether a probe is in flight.
         is_waiting: bool,
     },
-    /// The logs match, so the leader streams entries without waiting for each answer.
+    /// The logs match, so the leader pipelines entries without waiting for each response.
     Replicate,
     /// The leader sends a snapshot, because it has already compacted entries that the member needs.
     Snapshot {
         snapshot: EntryId,
-        /// Ticks since the member asked for a chunk.
+        /// Ticks since the member requested a chunk.
         idle: u32,
     },
 }
@@ -70,12 +70,12 @@ pub(super) struct CatchUp {
     target: LogIndex,
     elapsed: u32,
     /// Whether the last round took no longer than an election timeout. As a voter, the learner would then
-    /// delay commits by no more than that.
+    /// delay commits by no more than an election timeout.
     is_done: bool,
 }
 
 impl Progress {
-    /// Creates the progress of a member that has not answered yet. The leader's log ends at `last`.
+    /// Creates the progress of a member that has not responded yet. The leader's log ends at `last`.
     pub(super) fn new(last: LogIndex) -> Self {
         Self {
             matched: LogIndex::default(),
@@ -158,8 +158,8 @@ impl Progress {
         }
 
         match self.mode {
-            // Only an answer to the current probe ends probing. If a stale answer did, all entries would be
-            // sent again, and every reordered answer would start another probe.
+            // Only a response to the current probe ends probing. If a stale response did, all entries would
+            // be sent again, and every reordered response would start another probe.
             SendMode::Probe { .. } if answers_probe => self.mode = SendMode::Replicate,
             SendMode::Probe { .. } => {}
             SendMode::Replicate => {}
@@ -207,7 +207,7 @@ impl Progress {
         }
     }
 
-    /// Whether the member has answered within an election timeout.
+    /// Whether the member has responded within an election timeout.
     pub(super) fn is_active(&self, config: &RaftConfig) -> bool {
         self.ticks_since_reply < config.election_ticks_min
     }

@@ -1,5 +1,6 @@
 //! Proposals are the commands that callers want to write. Every member forwards them to the leader, which
-//! appends them to its log. A leader forwards its own to itself. Each proposal is applied only once.
+//! appends them to its log. A leader forwards its own proposals to itself. Each proposal is applied only
+//! once.
 //!
 //! A member numbers its proposals, and keeps them until it has applied them. Whenever the leader changes, it
 //! sends all remaining proposals again. A leader accepts a member's proposals only in order: if one is lost,
@@ -47,11 +48,12 @@ pub(super) struct Proposals {
     /// The latest reading of the clock that measures deadlines. If it was never set, log time is used
     /// instead.
     clock: Option<DeadlineClock>,
-    /// For how many ticks some proposal has always been with the present leader.
+    /// Consecutive ticks for which at least one proposal has been outstanding at the current leader.
     busy_ticks: u32,
     /// The latest deadline that a waiting proposal has missed.
     missed_deadline: Option<Timestamp>,
-    /// For how many more ticks that counts. A success or another leader ends it at once.
+    /// Ticks until a missed deadline stops counting in [`Raft::are_writes_late`]. A successful write or a
+    /// leader change resets this to 0.
     pub(super) late_ticks: u32,
 }
 
@@ -133,8 +135,8 @@ impl Proposals {
         self.idle = if self.waiting.is_empty() { 0 } else { self.idle.saturating_add(1) };
     }
 
-    /// Notes if a proposal that the leader should have has missed its deadline since the last tick. That counts
-    /// until the caller's next attempt can have failed, too.
+    /// Records whether a proposal that was sent to the leader has missed its deadline since the last tick.
+    /// Writes then count as late for long enough that the caller's retry can fail, too.
     fn note_missed_deadline(&mut self, config: &RaftConfig) {
         self.busy_ticks = if self.sent == 0 { 0 } else { self.busy_ticks.saturating_add(1) };
         self.late_ticks = self.late_ticks.saturating_sub(1);
@@ -167,7 +169,7 @@ impl Proposals {
         (first, batch)
     }
 
-    /// Returns the sequence number of the newest proposal, unless that is applied.
+    /// Returns the sequence number of the newest proposal, or `None` if it is already applied.
     fn last_waiting(&self) -> Option<u64> {
         if self.waiting.is_empty() { None } else { Some(self.applied_sequence + self.waiting.len() as u64) }
     }
@@ -257,7 +259,7 @@ impl Raft {
     /// Sends the leader all proposals that are not sent yet.
     ///
     /// If everything has been sent, this sends an empty message as a check. It arrives after the earlier
-    /// proposals, and the leader answers if any of them is missing. Simply resending them would make a slow
+    /// proposals, and the leader responds if any of them is missing. Simply resending them would make a slow
     /// connection even slower.
     fn forward(
         &mut self,
@@ -386,8 +388,8 @@ impl Raft {
         self.config.uncommitted_bytes.saturating_sub(self.log.bytes_after(self.committed))
     }
 
-    /// Whether this member leads and has room for proposals. It accepts none during a leadership transfer,
-    /// because the successor might otherwise never catch up.
+    /// Whether this member leads and has capacity for proposals. It accepts none during a leadership
+    /// transfer, because the successor might otherwise never catch up.
     fn accepts_proposals(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
         let is_full = self.uncommitted_space() == 0;

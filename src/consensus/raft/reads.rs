@@ -1,21 +1,21 @@
 //! Linearizable reads without a log entry (ReadIndex), and reads by lease.
 //!
-//! A read must see all writes that were answered before it began. So the leader notes its commit index and
-//! confirms with a round of heartbeats that it still leads. The read is ready when its member has applied the
-//! log up to that index. One round serves all reads that came before it. Reads that arrive during a round
+//! A read must see all writes that were acknowledged before it began. So the leader notes its commit index
+//! and confirms with a round of heartbeats that it still leads. The read is ready when its member has applied
+//! the log up to that index. One round serves all reads that came before it. Reads that arrive during a round
 //! wait for the next.
 //!
 //! ```text
 //!   caller ─► unsent ─► requested {number} ── ReadIndex ──► leader: waiting ─► round {number, index}
-//!                                                                                   │ a quorum answers
-//!   ReadReady ◄─ applied ◄─ confirmed {index} ◄── ReadIndexAnswer ──────────────────┘
+//!                                                                                   │ a quorum responds
+//!   ReadReady ◄─ applied ◄─ confirmed {index} ◄── ReadIndexAnswer ────────────────┘
 //! ```
-//! The leader numbers the rounds, and each member numbers its requests. So a late answer never confirms a
-//! newer read. A request that is repeated because of a slow answer keeps its number, and either answer is
+//! The leader numbers the rounds, and each member numbers its requests. So a late response never confirms a
+//! newer read. A request that is retried because of a slow response keeps its number, and either response is
 //! valid.
 //!
-//! With [`RaftConfig::lease`](super::RaftConfig::lease) a leader answers without a round while a quorum has
-//! granted it a lease.
+//! With [`RaftConfig::lease`](super::RaftConfig::lease) a leader serves reads without a round while a quorum
+//! has granted it a lease.
 
 use std::collections::VecDeque;
 
@@ -32,7 +32,7 @@ const FOREVER: Timestamp = Timestamp::new(u64::MAX);
 pub(super) struct Reads {
     /// Reads that are not yet part of a request to a leader.
     unsent: Vec<u64>,
-    /// Request to the leader that has no answer yet.
+    /// Request to the leader that has no response yet.
     requested: Option<ReadIndexRequest>,
     /// Reads that the leader has confirmed, grouped by the log index that must be applied before they can
     /// run. Sorted by that index.
@@ -52,7 +52,7 @@ struct ReadIndexRequest {
     is_due: bool,
 }
 
-/// The rounds of heartbeats with which a leader confirms that it still leads, before it answers linearizable
+/// The rounds of heartbeats with which a leader confirms that it still leads, before it serves linearizable
 /// reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct ReadRounds {
@@ -71,7 +71,7 @@ struct ReadRound {
     readers: Vec<Reader>,
 }
 
-/// Someone who waits for the leader to confirm the log index for a linearizable read.
+/// A requester that waits for the leader to confirm the log index for a linearizable read.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Reader {
     /// The tokens of reads that were started on the leader itself.
@@ -140,7 +140,7 @@ impl Reads {
         self.applied(applied, outputs);
     }
 
-    /// Answers all reads that wait for an index up to `applied`.
+    /// Releases all reads that wait for an index up to `applied`.
     pub(super) fn applied(&mut self, applied: LogIndex, outputs: &mut Vec<Output>) {
         while self.confirmed.front().is_some_and(|(index, _)| *index <= applied)
             && let Some((_, tokens)) = self.confirmed.pop_front()
@@ -189,7 +189,8 @@ impl Raft {
         }
     }
 
-    /// Gets new reads confirmed: a follower asks the leader, and a leader starts a round of heartbeats.
+    /// Gets new reads confirmed: a follower sends the leader a `ReadIndex` request, and a leader starts a
+    /// round of heartbeats.
     pub(super) fn send_reads(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         let is_boot_id_durable = self.is_boot_id_durable();
         match (&mut self.state, self.leader) {
@@ -198,7 +199,7 @@ impl Raft {
                     leader.rounds.waiting.push(Reader::Local(std::mem::take(&mut self.reads.unsent)));
                 }
                 let has_readers = leader.rounds.round.is_some() || !leader.rounds.waiting.is_empty();
-                // Count the current round again even without a new answer, because it may have been waiting
+                // Count the current round again even without a new response, because it may have been waiting
                 // for members that are no longer voters.
                 if has_readers && !self.count_round(now, outputs) {
                     self.begin_round(now, outputs);
@@ -220,7 +221,7 @@ impl Raft {
         let RoleState::Leader(leader) = &self.state else { return };
         let is_needed = !leader.rounds.waiting.is_empty() && leader.rounds.round.is_none();
 
-        // The leader may not know all committed entries before it has committed one of its own term.
+        // The leader may not know all committed entries before it has committed an entry of its own term.
         if !is_needed || !self.has_committed_in_term() {
             return;
         }
@@ -243,15 +244,15 @@ impl Raft {
     }
 
     /// Sends heartbeats with a new round number, without waiting for the round in progress. The reads of that
-    /// round are then confirmed by the new one, which is safe because it also began after them.
+    /// round are then confirmed by the new round, which is safe because it also began after them.
     pub(super) fn send_extra_round(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         leader.rounds.newest += 1;
         self.confirm_leadership(now, outputs);
     }
 
-    /// If a quorum has answered the current round of heartbeats, confirms its reads, starts the next round if
-    /// needed, and returns `true`.
+    /// If a quorum has acknowledged the current round of heartbeats, confirms its reads, starts the next
+    /// round if needed, and returns `true`.
     pub(super) fn count_round(&mut self, now: Timestamp, outputs: &mut Vec<Output>) -> bool {
         let me = self.id;
         let membership = self.memberships.current();
@@ -286,7 +287,7 @@ impl Raft {
         }
     }
 
-    /// Handles the leader's answer to a read request.
+    /// Handles the leader's response to a read request.
     pub(super) fn handle_read_index_answer(
         &mut self,
         from: MemberId,

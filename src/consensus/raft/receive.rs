@@ -22,8 +22,8 @@ impl Raft {
             return self.note_term_while_bootstrapping(from, term, outputs);
         }
 
-        // Two messages are valid even from an older term: the answer to a pre-vote, because a voter that is
-        // behind answers in its own term, and the notice of a removal, because a removal is final.
+        // Two messages are valid even from an older term: the response to a pre-vote, because a voter that is
+        // behind responds in its own term, and the notice of a removal, because a removal is final.
         let is_valid_in_any_term = matches!(message, Message::PreVoteAnswer { .. } | Message::Removed { .. });
         if term < self.hard_state.term && !is_valid_in_any_term {
             return self.reject_stale_message(from, message, outputs);
@@ -129,7 +129,7 @@ impl Raft {
     /// `false` if the message must be ignored.
     fn follow_newer_term(&mut self, from: MemberId, term: Term, message: &Message) -> bool {
         let leader = match message {
-            // A pre-vote is only a question, so it never changes the receiver's term.
+            // A pre-vote only proposes a term, so it never changes the receiver's term.
             Message::PreVote { .. } => return true,
             // This member hears from a leader, or may have granted a lease before a restart. A candidate must
             // not disturb that leader.
@@ -150,7 +150,7 @@ impl Raft {
         true
     }
 
-    /// Answers a message from an older term, so that an old leader steps down and a candidate catches up.
+    /// Rejects a message from an older term, so that a stale leader steps down and a candidate catches up.
     fn reject_stale_message(&self, from: MemberId, message: Message, outputs: &mut Vec<Output>) {
         let answer = match message {
             Message::PreVote { term, .. } => Message::PreVoteAnswer { term, granted: false },

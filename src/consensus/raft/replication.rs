@@ -1,8 +1,8 @@
-//! Replication: the leader sends entries and heartbeats, and counts the answers.
+//! Replication: the leader sends entries and heartbeats, and counts the responses.
 //!
 //! Each message names the entry before its first one. A heartbeat has no entries and names the last entry
-//! that was sent. So a follower that has missed a message reports that at the next heartbeat at the latest,
-//! even if answers are lost.
+//! that was sent. So a follower that has missed a message reports the gap at the next heartbeat at the
+//! latest, even if responses are lost.
 //!
 //! A heartbeat that names an entry in flight has to queue behind that entry, which can take long. In that
 //! case the leader also sends an *urgent* heartbeat. It may bypass the queue, because it names the last entry
@@ -85,7 +85,7 @@ impl Raft {
         }
     }
 
-    /// Handles an answer to an append or a heartbeat.
+    /// Handles a response to an append or a heartbeat.
     pub(super) fn handle_append_answer(
         &mut self,
         now: Timestamp,
@@ -129,8 +129,8 @@ impl Raft {
             self.continue_transfer(from, outputs);
         }
 
-        // The answer may have made room for more entries. Look the member up again, because committing may
-        // have made this leader step down.
+        // The response may have freed capacity for more entries. Look the member up again, because committing
+        // may have made this leader step down.
         if let Some((leader, context)) = self.append_context(now)
             && let Some(progress) = leader.peers.get_mut(&from)
         {
@@ -167,7 +167,8 @@ impl Raft {
         context.replicate(member, progress, outputs);
     }
 
-    /// Handles a new connection to a peer. Requests that may have been lost on the old one are sent again.
+    /// Handles a new connection to a peer. Requests that may have been lost on the old connection are sent
+    /// again.
     pub(super) fn connected(&mut self, member: MemberId, outputs: &mut Vec<Output>) {
         // Tell a removed member of its removal right away, because it may not know any current member that it
         // could ask.
@@ -218,7 +219,7 @@ impl AppendContext<'_> {
             if self.log.term_at(progress.next.previous()).is_none() {
                 return self.offer_snapshot(peer, progress, outputs);
             }
-            // Leave the entries out when probing a member that does not answer. The probe is repeated at
+            // Leave the entries out when probing a member that does not respond. The probe is retried at
             // every heartbeat, and will probably be lost.
             let is_silent = progress.is_probing() && !progress.is_active(self.config);
             if progress.next >= self.log.first_in_memory() && !is_silent {
@@ -304,8 +305,8 @@ impl AppendContext<'_> {
         }
 
         if progress.is_removed {
-            // Use a heartbeat, because it gets an answer, and that answer lets the leader forget the removed
-            // member.
+            // Use a heartbeat, because it gets a response, and that response lets the leader forget the
+            // removed member.
             return self.send_heartbeat(peer, progress, outputs);
         }
 
@@ -335,9 +336,9 @@ impl AppendContext<'_> {
         self.sender.send(peer, Message::SnapshotOffer { snapshot: self.last_snapshot }, outputs);
     }
 
-    /// Runs before a heartbeat, to restart replication that is stuck. Offers the newest snapshot if a
-    /// transfer has stalled, or if the entries that the member needs were compacted. Also lets an unanswered
-    /// probe be repeated.
+    /// Runs before a heartbeat, to restart stalled replication. Offers the newest snapshot if a transfer has
+    /// stalled, or if the entries that the member needs were compacted. Also lets a probe without a response
+    /// be retried.
     fn retry_if_stalled(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
         match &mut progress.mode {
             SendMode::Snapshot { idle, .. } if *idle > 2 * self.config.election_ticks_max => {

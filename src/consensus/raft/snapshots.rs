@@ -60,7 +60,7 @@ impl Raft {
     /// them and no follower still needs them.
     ///
     /// If `is_full` is set, the log must not grow, so entries are no longer retained for followers that lag.
-    /// The exception is a follower that is receiving a snapshot and still answers, because it will need the
+    /// The exception is a follower that is receiving a snapshot and still responds, because it will need the
     /// entries after that snapshot.
     #[must_use]
     pub fn releasable(&self, is_full: bool) -> LogIndex {
@@ -193,7 +193,7 @@ impl Raft {
             Some(receiving) if receiving.snapshot == snapshot => {
                 receiving.offset = offset;
                 if offset == 0 {
-                    // The disk was full, or the snapshot was damaged. Wait for the leader's next offer,
+                    // The disk was full, or the snapshot was corrupt. Wait for the leader's next offer,
                     // because retrying at once would transfer the snapshot over and over at full speed.
                     receiving.stage = ReceiveStage::Requesting;
                 } else if receiving.stage != ReceiveStage::Checking {

@@ -1,13 +1,15 @@
-//! What happens when a leader is heard, but writes make no progress.
+//! Member health, and the replacement of a leader that still sends heartbeats while writes make no progress.
 //!
-//! A member is *fit* if its log has space and its disk finishes syncs. A leader is *stuck* if it is not fit, or if
-//! it cannot commit, for example because the followers that it reaches are not fit. There is one rule:
+//! A member is *healthy* if its log has space and its disk completes fsyncs. A leader is *stalled* if it is
+//! unhealthy, or if it cannot commit, for example because the followers that it reaches are unhealthy. There
+//! is one rule:
 //!
-//! **A stuck leader does not keep fit voters from electing another one.**
+//! **A stalled leader does not prevent healthy voters from electing a new leader.**
 //!
-//! They go on following it, but its messages no longer restart their election timers. So they ask each other for
-//! pre-votes, which the other members refuse. A new leader is therefore elected exactly if a majority of fit voters
-//! reach each other. If all disks are full or slow, the leader stays, and serves reads and deletes.
+//! Healthy voters keep following the stalled leader, but its messages no longer reset their election timers.
+//! So they request pre-votes, which healthy voters grant and the other members refuse. A new leader is
+//! therefore elected exactly if a quorum of healthy voters can reach each other. If all disks are full or
+//! slow, the leader stays, and serves reads and deletes.
 //!
 //! Members learn of each other's state from the owner, which attaches a report to each message.
 
@@ -40,26 +42,26 @@ impl Raft {
         self.spaces.get(&member).copied().unwrap_or_default()
     }
 
-    /// Whether the peer `member` was [reported as stuck](super::Input::Stuck).
+    /// Whether the peer `member` was [reported as stalled](super::Input::Stuck).
     #[must_use]
     pub fn is_reported_stuck(&self, member: MemberId) -> bool {
         self.stuck.contains(&member)
     }
 
-    /// Whether a sync of this member takes longer than [`stall_ticks`](super::RaftConfig::stall_ticks), or the
-    /// last one has just done so.
+    /// Whether the fsync in progress, or one that has just finished, has taken longer than
+    /// [`stall_ticks`](super::RaftConfig::stall_ticks).
     #[must_use]
     pub fn is_disk_stalled(&self) -> bool {
         self.writes.has_stalled_lately(self.config.stall_ticks)
     }
 
-    /// Whether this member's disk stalls, or is too slow for a write that has to wait for two syncs.
+    /// Whether this member's disk stalls, or is too slow for a write that has to wait for two fsyncs.
     #[must_use]
     pub fn is_disk_unfit(&self) -> bool {
         self.is_disk_stalled() || self.writes.has_queued_too_long(self.config.stall_ticks)
     }
 
-    /// Whether this member's syncs are slower than a healthy one's, although they may not stall.
+    /// Whether this member's fsyncs take more than half of the time at which the disk counts as stalled.
     #[must_use]
     pub fn is_disk_slow(&self) -> bool {
         self.writes.sync_ticks() > self.config.stall_ticks / 2
@@ -71,25 +73,26 @@ impl Raft {
         self.proposals.late_ticks > 0
     }
 
-    /// Whether `member` is fit, as far as this member knows. For a peer that leads, this also means that it can commit.
+    /// Whether `member` is healthy, as far as this member knows. For a peer that leads, this also means that
+    /// it can commit.
     pub(crate) fn is_fit(&self, member: MemberId) -> bool {
         let is_stalled =
             if member == self.id { self.is_disk_unfit() } else { self.is_reported_stuck(member) };
         !is_stalled && self.space_of(member) != LogSpace::Full
     }
 
-    /// Whether this member is sure of a leader that can commit. An unfit member is not, because it does not campaign, and
-    /// so does not notice that its leader is gone.
+    /// Whether this member knows that it has a leader that can commit. An unhealthy member cannot know,
+    /// because it does not campaign, and so does not notice that its leader is gone.
     pub(crate) fn has_fit_leader(&self) -> bool {
         self.is_fit(self.id)
             && self.leader.is_some_and(|leader| self.is_fit(leader))
             && !self.is_commit_overdue()
     }
 
-    /// Whether this member is a fit voter that follows a stuck leader.
+    /// Whether this member is a healthy voter that follows a stalled leader.
     ///
-    /// A member that receives a snapshot first finishes that. The leader may be waiting just for it, and each new
-    /// leader would start the transfer again.
+    /// A member that receives a snapshot first finishes the transfer. The leader may be waiting for this very
+    /// member, and each new leader would start the transfer again.
     #[must_use]
     pub fn seeks_better_leader(&self) -> bool {
         self.leader.is_some_and(|leader| !self.is_fit(leader))
@@ -105,8 +108,8 @@ impl Raft {
         matches!(&self.state, RoleState::Leader(leader) if leader.ticks_without_commit > self.config.commit_ticks)
     }
 
-    /// Whether this member leads, and the others that answer it include a quorum of fit voters. They would then
-    /// replace it if its log were full.
+    /// Whether this member leads, and the peers that respond to it include a quorum of healthy voters. They
+    /// would then replace it if its log were full.
     #[must_use]
     pub fn can_hand_over(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
@@ -130,12 +133,12 @@ impl Raft {
             && is_quorum(membership, is_reached)
     }
 
-    /// Whether `member` is this leader, or has answered it lately.
+    /// Whether `member` is this leader, or has responded to it within an election timeout.
     pub(super) fn is_reached(&self, leader: &Leader, member: MemberId) -> bool {
         member == self.id || leader.peers.get(&member).is_some_and(|peer| peer.is_active(&self.config))
     }
 
-    /// Counts for how long this leader has been stuck.
+    /// Counts for how long this leader has been stalled.
     pub(super) fn tick_stuck(&mut self) {
         let is_waiting = self.committed < self.log.last().index;
         let is_replaceable = !self.is_fit(self.id) && self.can_hand_over();
@@ -145,8 +148,8 @@ impl Raft {
         leader.ticks_replaceable = count(leader.ticks_replaceable, is_replaceable);
     }
 
-    /// Whether this unfit leader has to step down by itself. Voters before 0.6 wait for it to go, and so do fit
-    /// voters that reach only the leader.
+    /// Whether this unhealthy leader has to step down by itself. Voters older than version 0.6 do not replace
+    /// a leader that they still hear from, and healthy voters that reach only the leader cannot.
     pub(super) fn is_replacement_overdue(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
         leader.ticks_replaceable > 2 * self.config.election_ticks_max
@@ -159,12 +162,14 @@ impl Raft {
             return false;
         }
         if self.has_committed_in_term() {
-            // It can truncate them, unless a follower has one. Then it stays, because a successor could serve no reads.
+            // The leader can truncate the blocking entries, unless a follower has stored one. In that case
+            // the leader stays, because a successor could serve no reads.
             return leader.peers.values().all(|peer| peer.matched <= self.committed);
         }
 
-        // It must keep entries of earlier terms, but the followers that lack them can elect a leader that overwrites
-        // them. It tries that only once, because each election takes some of their last space.
+        // The leader must keep entries of earlier terms, but the followers that lack them can elect a leader
+        // that overwrites them. The leader steps down for this purpose only once, because each election takes
+        // some of the followers' remaining space.
         let inherited = leader.first.previous();
         let lacks_entry = |peer: &Progress| peer.is_active(&self.config) && peer.matched < inherited;
         let (_, membership) = self.memberships.as_of(self.committed);

@@ -126,7 +126,7 @@ fn one_vote_of_three_is_no_quorum() {
     assert_eq!(raft.role(), Role::Candidate);
 }
 
-/// Vote requests are sent as soon as the candidate's own vote is durable, so the answers may arrive before
+/// Vote requests are sent as soon as the candidate's own vote is durable, so the responses may arrive before
 /// the candidate receives `Input::Persisted`.
 #[test]
 fn votes_of_others_do_not_replace_its_own_durable_vote() {

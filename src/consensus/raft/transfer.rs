@@ -48,8 +48,8 @@ impl Raft {
         Ok(to)
     }
 
-    /// Chooses the next leader among the voters that have answered recently. A working disk matters most, and
-    /// the longest acknowledged log breaks ties.
+    /// Chooses the next leader among the voters that have responded recently. A working disk matters most,
+    /// and the longest acknowledged log breaks ties.
     fn best_successor(&self) -> Option<MemberId> {
         let RoleState::Leader(leader) = &self.state else { return None };
         let voters = &self.memberships.current().voters;

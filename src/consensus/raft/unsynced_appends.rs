@@ -1,7 +1,7 @@
-//! Tracks the log appends that are waiting for a sync, and from them how far the log is durable.
+//! Tracks the log appends that are waiting for an fsync, and from them how far the log is durable.
 //!
 //! Appends become durable in order, but a later append may overwrite the entries of an earlier one. Suppose
-//! that append 1 writes the entries 5 to 9, and append 2 replaces them from 6 on. When append 1 is synced,
+//! that append 1 writes the entries 5 to 9, and append 2 replaces them from 6 on. When append 1 is fsynced,
 //! the log is durable only up to 5. Comparing indexes is enough for this; terms are not needed.
 
 use std::collections::VecDeque;
@@ -17,23 +17,24 @@ pub(super) struct UnsyncedAppends {
     times: SyncTicks,
 }
 
-/// How quickly the disk finishes syncs.
+/// The disk's fsync latency, in ticks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct SyncTicks {
-    /// Duration of the sync in progress so far.
+    /// Duration of the fsync in progress so far.
     running: u32,
-    /// Duration of the last finished sync.
+    /// Duration of the last finished fsync.
     last: u32,
-    /// Whether appends were left waiting when it finished.
+    /// Whether appends were left waiting when the last fsync finished.
     is_back_to_back: bool,
-    /// The longest that one of its appends may have taken, including the wait for the sync before it.
+    /// The longest that an append covered by the last fsync may have taken, including its wait for the
+    /// previous fsync.
     last_wait: u32,
-    /// Ticks without a sync since then.
+    /// Idle ticks since the last fsync.
     idle: u32,
 }
 
 impl SyncTicks {
-    /// Returns the longest that an append may have been waiting for the sync in progress.
+    /// Returns the longest that an append may have been waiting for the fsync in progress.
     fn wait(&self) -> u32 {
         self.running.saturating_add(if self.is_back_to_back { self.last } else { 0 })
     }
@@ -42,7 +43,7 @@ impl SyncTicks {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct PendingSync {
     sequence: u64,
-    /// First position that the append overwrites.
+    /// First log index that the append overwrites.
     truncate_from: Option<LogIndex>,
     /// Last entry of the log after the append.
     last: LogIndex,
@@ -58,7 +59,7 @@ impl UnsyncedAppends {
         self.durable
     }
 
-    /// Registers an append that is waiting for its sync, and returns its sequence number. `last` is the end
+    /// Registers an append that is waiting for its fsync, and returns its sequence number. `last` is the end
     /// of the log after the append.
     pub(super) fn push(&mut self, truncate_from: Option<LogIndex>, last: LogIndex) -> u64 {
         let sequence = self.next_sequence;
@@ -70,7 +71,7 @@ impl UnsyncedAppends {
         sequence
     }
 
-    /// Registers an append that needs no sync, so that the log is durable up to `last` at once. No other
+    /// Registers an append that needs no fsync, so that the log is durable up to `last` at once. No other
     /// append may be pending.
     pub(super) fn push_durable(&mut self, last: LogIndex) {
         debug_assert!(self.pending.is_empty());
@@ -104,8 +105,8 @@ impl UnsyncedAppends {
         self.next_sequence
     }
 
-    /// Predicts how far the log will be durable once the append `sequence` is synced. For `None`, returns how
-    /// far it is durable now.
+    /// Predicts how far the log will be durable once the append `sequence` is fsynced. For `None`, returns
+    /// how far it is durable now.
     pub(super) fn durable_after(&self, sequence: Option<u64>) -> LogIndex {
         let is_reached = |write: &&PendingSync| Some(write.sequence) <= sequence;
         let Some(reached) = self.pending.iter().take_while(is_reached).last() else { return self.durable };
@@ -130,30 +131,32 @@ impl UnsyncedAppends {
         *ticks = ticks.saturating_add(1);
     }
 
-    /// Whether the sync in progress has taken more than `limit` ticks.
+    /// Whether the fsync in progress has taken more than `limit` ticks.
     pub(super) fn is_stalled(&self, limit: u32) -> bool {
         self.times.running > limit
     }
 
-    /// Whether the sync in progress or the last one has taken more than `limit` ticks. Otherwise a disk that is always
-    /// too slow would look quick after each sync. An idle disk may have recovered, so it is forgiven after `limit`.
+    /// Whether the fsync in progress or the last fsync has taken more than `limit` ticks. The last fsync
+    /// counts because a disk that is always too slow would otherwise look healthy after each fsync. It stops
+    /// counting after `limit` idle ticks, because the disk may have recovered.
     pub(super) fn has_stalled_lately(&self, limit: u32) -> bool {
         self.is_stalled(limit) || (self.times.last > limit && self.times.idle < limit)
     }
 
-    /// Like [`Self::has_stalled_lately`], but for two syncs in a row. They may take a little longer than `limit`: 5 s
-    /// instead of 3.5 s by default, which is when a write times out that has to wait for both.
+    /// Like [`Self::has_stalled_lately`], but for two consecutive fsyncs. Together they may take a little
+    /// longer than `limit`: 5 s instead of 3.5 s by default, which is when a write times out that has to wait
+    /// for both.
     pub(super) fn has_queued_too_long(&self, limit: u32) -> bool {
         let wait_limit = limit.saturating_add(limit / 7 * 3);
         self.times.wait() > wait_limit || (self.times.last_wait > wait_limit && self.times.idle < limit)
     }
 
-    /// Returns the duration of the last sync, or of the one in progress if that is longer.
+    /// Returns the duration of the last fsync, or of the fsync in progress if that is longer.
     pub(super) fn sync_ticks(&self) -> u32 {
         self.times.running.max(self.times.last)
     }
 
-    /// Forgets how long syncs have taken.
+    /// Forgets how long fsyncs have taken.
     pub(super) fn reset_times(&mut self) {
         self.times = SyncTicks::default();
     }

@@ -1,11 +1,12 @@
-//! Before the leader changes the voters, it checks that a majority of the new voters works right now.
+//! Before the leader changes the voters, it checks that a quorum of the new voters is responsive right now.
 //!
 //! A membership takes effect as soon as it is appended. Suppose that one of three voters has just frozen, and
-//! an operator removes another one. The frozen voter is then needed for every commit and election, including
-//! those that could take the change back. Its last answer proves nothing, however recent it is.
+//! an operator removes another voter. The frozen voter is then needed for every commit and election,
+//! including those that could revert the change. A voter's last response proves nothing, however recent it
+//! is.
 //!
-//! So the leader holds the request back and sends a round of heartbeats. It appends the change when a
-//! majority of the new voters has answered that round, and refuses the change if that takes longer than an
+//! So the leader holds the request back and sends a round of heartbeats. It appends the change when a quorum
+//! of the new voters has acknowledged that round, and refuses the change if that takes longer than an
 //! election timeout.
 
 use std::collections::BTreeSet;
@@ -27,7 +28,7 @@ pub(super) struct WaitingChange {
     /// First round of heartbeats that was sent after the request arrived.
     round: u64,
     /// Commit index when the request arrived. A voter must have stored the log up to here, because a member
-    /// with a stalled disk still answers heartbeats.
+    /// with a stalled disk still responds to heartbeats.
     committed: LogIndex,
     ticks: u32,
 }
@@ -39,14 +40,14 @@ impl WaitingChange {
 }
 
 impl Raft {
-    /// Whether this leader holds back a change until the new voters have answered.
+    /// Whether this leader holds back a change until the new voters have responded.
     #[must_use]
     pub fn is_checking_voters(&self) -> bool {
         !self.requests.waiting_changes.is_empty()
     }
 
     /// Handles a request for a membership change on the leader. Returns `None` if the change has to wait for
-    /// the new voters to respond, in which case a later step answers the request.
+    /// the new voters to respond, in which case a later step responds to the request.
     pub(super) fn request_change(
         &mut self,
         now: Timestamp,
@@ -114,7 +115,7 @@ impl Raft {
         None
     }
 
-    /// Whether a majority of `voters` has answered since `change` was requested.
+    /// Whether a majority of `voters` has responded since `change` was requested.
     fn has_majority_answered(&self, voters: &BTreeSet<MemberId>, change: &WaitingChange) -> bool {
         let has_answered = |voter: &&MemberId| match self.progress_of(**voter) {
             Some(progress) => progress.round >= change.round && progress.matched >= change.committed,

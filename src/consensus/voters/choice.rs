@@ -5,15 +5,15 @@
 //! | there are too many voters | demote the least useful voter |
 //! | a voter is absent or wants no vote, and a standby is ready | swap their roles in one change |
 //! | there are too few voters, and a standby is ready | promote the standby |
-//! | a voter is leaving for good, and no standby is catching up | demote it, and absent voters too if they would prevent a majority |
+//! | a voter is leaving for good, and no standby is catching up | demote it, and absent voters too if they would prevent a quorum |
 //! | the number of voters is even, and one has been absent for too long | demote that voter |
 //! | a standby has been absent for too long, or too many are absent | remove the standby that has been absent longest |
 //!
 //! In all other cases, a voter that is absent or shutting down keeps its vote until a standby can replace it,
 //! however long that takes. Demoting it would make the cluster more fragile. If three voters became two, both
-//! would be required for a majority, and when one of them failed, the third member could not help by
-//! returning. Going from four voters to three is harmless, because any majority of the four contains a
-//! majority of the three.
+//! would be required for a quorum, and when one of them failed, the third member could not help by returning.
+//! Going from four voters to three is harmless, because any majority of the four contains a majority of the
+//! three.
 
 use std::cmp::Reverse;
 use std::ops::RangeInclusive;
@@ -133,7 +133,7 @@ impl VoterChoice<'_> {
             return None;
         }
 
-        // If the voters that respond would no longer be a majority, demote the absent voters too.
+        // If the voters that respond would no longer be a quorum, demote the absent voters too.
         let mut changes = Vec::new();
         if present.len() <= absent.len() {
             changes.extend(absent.iter().map(|voter| Change::Demote(voter.id)));
@@ -299,8 +299,8 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(2048))]
 
         /// Starts from a random cluster with a leader, and applies the leader's choices until it has none
-        /// left. A majority of the voters must be present after each change, and the cluster must end with
-        /// the wanted number of voters if it has enough standbys. Unless a voter leaves, the cluster must
+        /// left. A quorum of the voters must be present after each change, and the cluster must end with the
+        /// wanted number of voters if it has enough standbys. Unless a voter leaves, the cluster must
         /// tolerate as many failures as before, up to what `count` allows.
         #[test]
         #[ignore = "long"]

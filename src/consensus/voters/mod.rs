@@ -16,8 +16,8 @@
 //!
 //! - Every member counts how long the others have been absent, and a new member adopts the counts of its peers.
 //!   So the counts survive a change of leader, and even the replacement of all servers one by one.
-//! - A member counts absence only while it knows a leader. So an outage of the whole cluster, or the time that
-//!   this member spent cut off from it, does not cause others to be forgotten.
+//! - A member counts absence only while it knows a leader. So an outage of the whole cluster, or the time
+//!   that this member spent partitioned from it, does not cause others to be forgotten.
 //! - A learner is promoted only after it has reported that it wants a vote.
 //! - Members remember who was removed on request, and tell those members. A running member that was forgotten
 //!   joins again by itself, but one that was removed on request stays out.
@@ -99,7 +99,7 @@ struct Absence {
     /// True once we have seen the member present ourselves. Until then, we adopt the absence counts that
     /// peers report, because they may have been counting for longer.
     was_seen: bool,
-    /// True if the member had announced that it wants no vote when its last connection ended, as in a clean
+    /// True if the member had announced that it wants no vote when its last connection closed, as in a clean
     /// shutdown. A standby can then replace it at once, without waiting for it to return.
     has_closed: bool,
 }
@@ -125,7 +125,7 @@ impl Voters {
         }
     }
 
-    /// Records that the connection to `peer` has ended.
+    /// Records that the connection to `peer` has closed.
     pub fn disconnected(&mut self, peer: MemberId) {
         if let Some(Some(report)) = self.peers.remove(&peer) {
             self.absences.get_or_default(peer).has_closed = report.intent != Intent::Vote;
@@ -192,7 +192,7 @@ impl Voters {
         self.removals.forgetting = None;
         self.removals.drop_overwritten(raft);
 
-        // Without a leader, do not count absence: this member may be the one that is cut off.
+        // Without a leader, do not count absence: this member may be the one that is partitioned.
         raft.leader()?;
         self.count_absences(raft, elapsed.max(1));
         if raft.role() != Role::Leader || is_changing(raft) {
@@ -246,7 +246,7 @@ impl Voters {
 
         for &member in members.keys().filter(|member| **member != raft.id()) {
             // A frozen process keeps its connections open for a while. Only the leader can detect that,
-            // because its messages go unanswered.
+            // because it gets no responses.
             let is_present = self.peers.contains_key(&member)
                 && (raft.role() != Role::Leader || raft.is_answered_by(member));
             let absence = self.absences.get_or_default(member);

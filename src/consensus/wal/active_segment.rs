@@ -27,7 +27,7 @@ pub(super) struct ActiveSegment {
     pub(super) bytes: u32,
     pub(super) format: RecordFormat,
     pub(super) region: Box<dyn Region>,
-    /// Handle that syncs the segment.
+    /// Handle that fsyncs the segment.
     pub(super) unsynced: UnsyncedSegment,
     /// End of the log: offset of the next record.
     pub(super) end: u32,
@@ -58,7 +58,7 @@ impl ActiveSegment {
         Position { sequence: self.sequence, offset: self.end }
     }
 
-    /// Whether a record with `payload_bytes` of payload fits into the segment, and still leaves room for the
+    /// Whether a record with `payload_bytes` of payload fits into the segment, and still leaves space for the
     /// end marker that closing the log appends.
     pub(super) fn fits(&self, payload_bytes: usize) -> bool {
         self.free() >= record::size_of(payload_bytes) + END_MARKER_BYTES

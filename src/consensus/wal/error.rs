@@ -35,7 +35,7 @@ pub enum WalError {
         /// Error of the operating system.
         source: io::Error,
     },
-    /// Another process or store has the directory open. Within one program, open it once, and clone the
+    /// Another process or store has the directory open. Within one process, open it once, and clone the
     /// [`Store`](crate::Store).
     InUse {
         /// The directory.
@@ -69,13 +69,13 @@ pub enum WalError {
         /// The file.
         path: PathBuf,
     },
-    /// The file's format has a version that this program cannot read.
+    /// The file's format has a version that this version of Spinney cannot read.
     UnknownVersion {
         /// The file.
         path: PathBuf,
         /// Version of the file.
         found: u32,
-        /// Version that this program reads.
+        /// Version that this version of Spinney reads.
         known: u32,
     },
     /// A file of the log belongs to a different cluster or member than the log's earlier files.
@@ -96,13 +96,13 @@ pub enum WalError {
         /// Original length in bytes.
         expected: u64,
     },
-    /// Data that was already synced to disk is corrupt. The file was left as it is.
+    /// Data that was already fsynced is corrupt. The file was left as it is.
     Damaged {
         /// The file.
         path: PathBuf,
         /// Offset of the first bad record, header or chunk.
         offset: u64,
-        /// Kind of damage.
+        /// Kind of corruption.
         what: &'static str,
     },
     /// There is no space for this write, usually because the disk is full. Nothing was written. Deleting keys
@@ -120,7 +120,7 @@ pub enum WalError {
         /// Maximum size in bytes.
         limit: usize,
     },
-    /// An earlier sync failed, so it is unknown which data is on the disk. Reopen the store to recover.
+    /// An earlier fsync failed, so it is unknown which data is on the disk. Reopen the store to recover.
     Poisoned,
 }
 
@@ -138,7 +138,7 @@ impl WalError {
     /// Whether the error means that stored data is missing or corrupt. The data can then be recovered only
     /// from another copy, such as a backup or another member.
     ///
-    /// False for a directory that does not exist, and for one that a newer version of the program has written.
+    /// False for a directory that does not exist, and for one that a newer version of Spinney has written.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         match self {

@@ -54,14 +54,15 @@ pub(super) struct SealedSegment {
 
 /// The log of one member, open for writing.
 ///
-/// Dropping it has the same effect as a crash of the process: nothing that was appended is lost. Prefer
-/// [`Wal::close`], which also syncs, and lets recovery detect later damage to the last records.
+/// Dropping it has the same effect as a process crash: nothing that was appended is lost. Prefer
+/// [`Wal::close`], which also fsyncs, and lets recovery detect later corruption of the last records.
 pub struct Wal {
     files: Files,
     state: LogState,
     /// Sealed segments, oldest first.
     sealed: VecDeque<SealedSegment>,
-    /// Their total size. Each write asks for it, and the log of a large tree has hundreds of segments.
+    /// Total size of the sealed segments. It is cached because each write needs it, and the log of a large
+    /// tree has hundreds of segments.
     sealed_bytes: u64,
     pub(super) active: ActiveSegment,
     /// Sealed segments that may not be durable yet, oldest first.
@@ -73,8 +74,8 @@ pub struct Wal {
     pub(super) needs_full_size: bool,
     /// The latest request to discard old entries, made by [`Wal::release`].
     release_request: ReleaseRequest,
-    /// True if the last record is an end marker: an empty record which proves that all earlier ones were
-    /// synced.
+    /// True if the last record is an end marker: an empty record which proves that all earlier records were
+    /// durable.
     has_end_marker: bool,
     /// The record that is being encoded.
     buffer: Vec<u8>,
@@ -197,11 +198,12 @@ impl Wal {
         }
     }
 
-    /// Appends `data` as one record. When this returns, the record survives a crash of the process. It
-    /// survives a power loss only after [`Wal::sync`].
+    /// Appends `data` as one record. When this returns, the record survives a process crash. It survives a
+    /// power loss only after [`Wal::sync`].
     ///
     /// Fails with [`WalError::TooLarge`], [`WalError::NoSpace`] or a disk error. In these cases nothing was
-    /// appended, and the log remains usable. Fails with [`WalError::Poisoned`] if an earlier sync has failed.
+    /// appended, and the log remains usable. Fails with [`WalError::Poisoned`] if an earlier fsync has
+    /// failed.
     ///
     /// # Panics
     ///
@@ -235,7 +237,7 @@ impl Wal {
     }
 
     /// Appends a record that contains only the commit index. The record is a hint that may safely be lost, so
-    /// the caller does not start a sync for it.
+    /// the caller does not start an fsync for it.
     pub fn append_commit_hint(&mut self, committed: LogIndex) -> Result<(), WalError> {
         let hints_from = self.hints_from.unwrap_or(self.active.position());
         self.append(&LogAppend { committed, ..LogAppend::default() })?;
@@ -251,7 +253,7 @@ impl Wal {
 
     /// Makes everything that was appended durable.
     ///
-    /// A disk error poisons the log, so that all later appends and syncs fail. Reopen the log to find out
+    /// A disk error poisons the log, so that all later appends and fsyncs fail. Reopen the log to find out
     /// which records have reached the disk.
     pub fn sync(&mut self) -> Result<(), WalError> {
         let end = self.active.position();
@@ -286,7 +288,7 @@ impl Wal {
     /// segment, or recycles or removes a segment that is no longer needed. The call is cheap if there is no
     /// work.
     ///
-    /// After a job has failed, the next call returns a retry at once, so the caller has to pause between
+    /// After a job has failed, the next call returns a retry at once, so the caller has to back off between
     /// attempts.
     pub fn next_spare_job(&mut self) -> Option<SpareJob> {
         self.release_segments();
@@ -305,8 +307,8 @@ impl Wal {
         let upto = upto.min(self.state.covered().index);
         self.release_request = ReleaseRequest { upto, marked_before };
 
-        // Entries that were truncated must not keep their segment, and with it all later ones. The truncation lies
-        // before `marked_before`, so it is durable by the time that the segment goes.
+        // Entries that were truncated must not pin their segment, and with it all later segments. The
+        // truncation lies before `marked_before`, so it is durable by the time that the segment is released.
         let mut last = self.state.last().index;
         for segment in self.sealed.iter_mut().rev() {
             last = last.min(segment.last);
@@ -331,7 +333,7 @@ impl Wal {
 
         while let Some(oldest) = self.sealed.front() {
             // The opening record of the next segment summarizes the state that this segment stores, so that
-            // record must be durable before this segment goes away.
+            // record must be durable before this segment is released.
             let opening = Position::start_of(oldest.sequence + 1);
             if oldest.last > upto || watermark <= opening {
                 return;
@@ -364,7 +366,7 @@ impl Wal {
         after.map(|segment| u64::from(segment.bytes)).sum()
     }
 
-    /// Whether someone has deleted the file of the active segment. If so, the next sync fails.
+    /// Whether someone has deleted the file of the active segment. If so, the next fsync fails.
     pub fn is_removed(&self) -> bool {
         self.active.region.is_removed()
     }
@@ -381,7 +383,7 @@ impl Wal {
         Err(self.files.io_error("write", &name_of(self.active.sequence))(why))
     }
 
-    /// Whether a sync has failed. If so, the log refuses all appends until it is reopened.
+    /// Whether an fsync has failed. If so, the log refuses all appends until it is reopened.
     pub fn is_poisoned(&self) -> bool {
         self.durable.watermark().is_err()
     }
@@ -425,9 +427,9 @@ impl Wal {
         &self.files.0
     }
 
-    /// Syncs the log and appends an end marker, a record which proves that all earlier records were durable.
-    /// If the last records are damaged later, recovery then reports an error instead of discarding them as an
-    /// incomplete write.
+    /// Fsyncs the log and appends an end marker, a record which proves that all earlier records were durable.
+    /// If the last records are corrupted later, recovery then reports an error instead of discarding them as
+    /// a torn write.
     ///
     /// This also removes the segments that were released, because the next start would otherwise read them all.
     pub fn close(mut self) -> Result<(), WalError> {
@@ -443,12 +445,12 @@ impl Wal {
 
     /// Deletes a spare that is only there because an old segment was recycled. Call this just before [`Wal::close`].
     pub(crate) fn remove_surplus_spare(&mut self) {
-        // A spare that stays only takes space.
+        // Ignore a failure, because a leftover spare only takes space.
         let _ = self.pool.remove_surplus();
     }
 
-    /// Appends and syncs an end marker, an empty record which proves that all earlier records were durable.
-    /// The caller must have synced those records. Does nothing if the log already ends with a marker, or if
+    /// Appends and fsyncs an end marker, an empty record which proves that all earlier records were durable.
+    /// The caller must have fsynced those records. Does nothing if the log already ends with a marker, or if
     /// there is no space for one.
     pub(super) fn add_end_marker(&mut self) -> Result<(), WalError> {
         let watermark = self.durable.watermark()?;

@@ -1,18 +1,19 @@
 //! The write-ahead log (WAL), which stores one member's Raft log and snapshots on disk, so that they survive a
 //! crash or a power loss.
 //!
-//! Start reading at [`Wal`] in `log.rs`, which appends and syncs. Continue with [`Recovery`] in `recovery.rs`,
-//! which reads the log back after a restart. All file access goes through the [`Disk`] trait, so that tests
-//! can simulate faults.
+//! Start reading at [`Wal`] in `log.rs`, which appends and fsyncs. Continue with [`Recovery`] in
+//! `recovery.rs`, which reads the log back after a restart. All file access goes through the [`Disk`] trait,
+//! so that tests can simulate faults.
 //!
 //! # Terms
 //!
 //! - A *record* is the checksummed unit in which the log is written. It normally contains one
 //!   [`LogAppend`](crate::base::model::entry::LogAppend): a batch of Raft entries and other changes.
 //! - A *segment* is a preallocated file that contains records. Its name is its *sequence number*. New records
-//!   go to the *active* segment. When that is full, it is *sealed*, and the log continues in a *spare*: an
-//!   empty segment that was prepared in advance. A sealed segment is *released* when a snapshot has made it
-//!   unnecessary. The segments of a standalone store start small, and grow to their configured size.
+//!   go to the *active* segment. When that segment is full, it is *sealed*, and the log continues in a
+//!   *spare*: an empty segment that was prepared in advance. A sealed segment is *released* when a snapshot
+//!   has made it unnecessary. The segments of a standalone store start small, and grow to their configured
+//!   size.
 //! - The *hard state* is what Raft must remember besides the entries, such as its term and vote.
 //! - A *snapshot mark* is a note in a record that a snapshot covers the log up to a certain entry.
 //! - The *opening record* is the first record of a segment. It repeats the state that would otherwise be lost
@@ -23,13 +24,14 @@
 //! - An *end marker* is an empty record whose watermark is its own position. It proves that all records before
 //!   it were durable.
 //! - A *torn write* is an unsynced write that reached the disk only in part. It was never acknowledged, so
-//!   recovery discards it. *Damage* is a change to data that was already durable, and makes recovery fail.
+//!   recovery discards it. *Corruption* is a change to data that was already durable, and makes recovery
+//!   fail.
 //!
 //! # Overview
 //!
 //! ```text
 //!   Recovery::scan ──► into_wal ──► Wal ── append ──► sync ──►         appended: survives the process
-//!        (reads)      (cuts)         │  └─ Syncer, on another thread   synced:   survives a loss of power
+//!        (reads)      (cuts)         │  └─ Syncer, on another thread   fsynced:  survives a power loss
 //!                                    └──── SpareJob, on another thread
 //!
 //!   0…01.wal   0…02.wal   0…03.wal          0…04.wal             0…05.wal
@@ -44,31 +46,31 @@
 //!
 //! # Assumptions
 //!
-//! Data is durable once `sync` has returned. A power loss affects only the bytes that were written since the
-//! last sync. Afterwards, each of those bytes may hold its old or its new value, regardless of the order in
+//! Data is durable once fsync has returned. A power loss affects only the bytes that were written since the
+//! last fsync. Afterwards, each of those bytes may hold its old or its new value, regardless of the order in
 //! which they were written.
 //!
 //! # Invariants
 //!
 //! - A file gets a segment's name only after its header and full length are durable, and sequence numbers
-//!   have no gaps. So a bad header, a wrong length or a missing segment is damage, never a torn write.
+//!   have no gaps. So a bad header, a wrong length or a missing segment is corruption, never a torn write.
 //! - When a log is opened, everything after its end is zeroed, and spares that are not blank are removed.
 //!   Otherwise a stale record could reappear after a new one. A segment that is recycled later keeps its old
 //!   bytes, but it gets a new salt for its checksums, which makes the old records invalid.
 //! - The log ends at the first position without a valid record. If the watermark of a later record shows that
-//!   this position was durable, the log is damaged: recovery reports an error and changes no file. Otherwise
+//!   this position was durable, the log is corrupt: recovery reports an error and changes no file. Otherwise
 //!   whatever follows the end is a torn write.
 //! - Closing a log, or reopening it for writing, leaves an end marker as its last record.
 //! - A segment is released only when a snapshot covers all its entries, and the opening record of the next
 //!   segment is durable.
 //! - All segments belong to the same cluster and member, except for the leftovers of a log that was replaced
-//!   (see `replace_log.rs`).
+//!   (see [`Recovery::replace_log`]).
 //!
 //! # Known limit
 //!
-//! Only a later record can prove that a record was durable. So if the bytes of the very last sync are
-//! corrupted before another record is written, recovery mistakes the damage for a torn write. The end marker
-//! closes this gap when the log is closed, or reopened after a crash.
+//! Only a later record can prove that a record was durable. So if the bytes of the very last fsync are
+//! corrupted before another record is written, recovery mistakes the corruption for a torn write. The end
+//! marker closes this gap when the log is closed, or reopened after a crash.
 
 mod access;
 mod active_segment;

@@ -52,7 +52,7 @@ impl Wal {
 
         match damage {
             // The log should contain `first`, but it was not found. So the records of its segment ended too
-            // early, which means that the segment is damaged.
+            // early, which means that the segment is corrupt.
             Some(damage) if reader.found.is_empty() => Err(damage),
             _ => Ok(reader.found),
         }

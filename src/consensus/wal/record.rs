@@ -123,7 +123,7 @@ impl RecordFormat {
 
     /// Searches `range` for offsets at which a record of this segment starts, and yields one item for each.
     /// For a valid record, the item is its watermark: the position up to which the log was durable when it
-    /// was written. For an incomplete or damaged record, it is `None`.
+    /// was written. For an incomplete or corrupt record, it is `None`.
     pub(super) fn record_starts(
         self,
         segment: &[u8],

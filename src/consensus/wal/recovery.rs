@@ -87,9 +87,9 @@ impl<E: std::error::Error + 'static> std::error::Error for ReplayError<E> {
 impl Recovery {
     /// Reads the log on `disk`.
     ///
-    /// An incomplete write at the end of the log is expected after a crash, and is not an error. Neither is a
-    /// disk without a log. Fails on disk errors, and if a file is damaged, missing, or part of another log.
-    /// The error names the file and the offset.
+    /// A torn write at the end of the log is expected after a crash, and is not an error. Neither is a disk
+    /// without a log. Fails on disk errors, and if a file is corrupt, missing, or part of another log. The
+    /// error names the file and the offset.
     pub fn scan(disk: Arc<dyn Disk>) -> Result<Self, WalError> {
         Self::scan_files(Files(disk))
     }
@@ -215,8 +215,7 @@ impl Recovery {
         Ok(())
     }
 
-    /// Erases any incomplete write at the end, makes the recovered records durable, and opens the log for
-    /// writing.
+    /// Erases any torn write at the end, makes the recovered records durable, and opens the log for writing.
     ///
     /// If this is interrupted at any point, the next recovery has the same result.
     ///
@@ -227,7 +226,7 @@ impl Recovery {
         };
         let allocator = SegmentAllocator::new(self.files.clone(), found.active.identity, config);
 
-        // The previous process may have crashed between renaming a file and syncing the directory.
+        // The previous process may have crashed between renaming a file and fsyncing the directory.
         self.files.sync_directory()?;
         self.remove_unfinished()?;
         self.remove_replaced()?;
@@ -280,7 +279,7 @@ impl Recovery {
         Ok(kept)
     }
 
-    /// Rewrites each damaged copy of a segment header from the intact copy. If the disk is full, the repair
+    /// Rewrites each corrupt copy of a segment header from the intact copy. If the disk is full, the repair
     /// is skipped, because one intact copy is enough.
     fn repair_headers(&self) -> Result<(), WalError> {
         for (header, copy) in &self.segments.bad_copies {
@@ -298,9 +297,9 @@ impl Recovery {
     /// Makes the last records of the log durable, and zeroes everything after them. Returns the repairs that
     /// have to be postponed because the disk is full.
     ///
-    /// Records that are not known to be synced may exist only in the page cache. If a sync failed before the
-    /// restart, the operating system may consider their pages clean, so that another sync would skip them.
-    /// They are therefore written again first.
+    /// Records that are not known to be durable may exist only in the page cache. If an fsync failed before
+    /// the restart, the operating system may consider their pages clean, so that another fsync would skip
+    /// them. They are therefore written again first.
     fn cut_and_sync(&self, found: &ScannedLog, owns_blocks: bool) -> Result<Vec<Repair>, WalError> {
         let unsynced_from = |sequence| found.watermark.max(Position::start_of(sequence)).offset;
         let mut repairs = Vec::new();

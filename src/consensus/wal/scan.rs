@@ -1,8 +1,8 @@
 //! Reads and validates a log from start to end.
 //!
 //! The log ends at the first position without a valid record. That is harmless if a crash interrupted a write
-//! that was never synced (a torn write), but it is an error if synced data was damaged. To tell the two
-//! apart, [`scan_tail`] looks for a later record which proves that the position had been synced.
+//! that was never fsynced (a torn write), but it is an error if durable data was corrupted. To tell the two
+//! apart, [`scan_tail`] looks for a later record which proves that the position had been durable.
 
 use std::collections::VecDeque;
 
@@ -35,8 +35,8 @@ pub(super) struct ScannedLog {
     pub(super) end: Position,
     /// The position up to which the log was durable when its last record was written.
     pub(super) watermark: Position,
-    /// True if the last record is an end marker: an empty record which proves that all earlier ones were
-    /// synced.
+    /// True if the last record is an end marker: an empty record which proves that all earlier records were
+    /// durable.
     pub(super) has_end_marker: bool,
     /// True if the last record says that the log goes on in the next segment.
     has_continuation: bool,
@@ -58,7 +58,7 @@ pub(super) struct SegmentListing {
     /// The headers of the current log's segments, oldest first. Their sequence numbers are consecutive, and
     /// they all belong to the same cluster and member.
     pub(super) headers: Vec<SegmentHeader>,
-    /// The segments in which one of the two header copies is damaged: the intact header, and the copy to
+    /// The segments in which one of the two header copies is corrupt: the intact header, and the copy to
     /// repair.
     pub(super) bad_copies: Vec<(SegmentHeader, HeaderCopy)>,
     /// Segments of a log that this one replaced, in order. They are no longer needed.
@@ -119,8 +119,8 @@ impl SegmentListing {
         let was_spare = found.is_some_and(|found| {
             let free = found.active.bytes - found.end.offset;
 
-            // Before the log leaves a segment that has an end marker or is nearly empty, it adds a continuation,
-            // provided that there is room to do so.
+            // Before the log leaves a segment that has an end marker or is nearly empty, it adds a
+            // continuation, provided that there is space to do so.
             let is_closed = found.has_end_marker && free as usize >= END_MARKER_BYTES;
             let is_nearly_empty =
                 is_nearly_empty(found.active.bytes, found.end.offset) && !found.has_continuation;
@@ -142,8 +142,8 @@ fn replaces_log(files: &Files, header: SegmentHeader, before: Identity) -> Resul
         return Ok(false);
     }
     let segment = Segment::load_beginning(files, header)?;
-    // A replacement log syncs its opening record before the segment gets its name. So an invalid record here
-    // is damage, and cannot be an interrupted write.
+    // A replacement log fsyncs its opening record before the segment gets its name. So an invalid record here
+    // is corruption, and cannot be a torn write.
     let Some((_, opening)) = segment.opening(files)? else {
         return Err(segment.damaged(files, RECORDS_START, OPENING_CHECKSUM));
     };
@@ -181,8 +181,8 @@ pub(super) fn scan(files: &Files, headers: &[SegmentHeader]) -> Result<Option<Sc
 }
 
 /// Handles an oldest `segment` whose first record is invalid. Succeeds if creating the log was merely
-/// interrupted. Reports damage if the log was in use: the segment is not number 1, or a later record proves
-/// that data was synced.
+/// interrupted. Reports corruption if the log was in use: the segment is not number 1, or a later record
+/// proves that data was durable.
 fn check_never_begun(files: &Files, segment: Segment<'_>, later: &[SegmentHeader]) -> Result<(), WalError> {
     let start = Position::start_of(segment.header.sequence);
     if start.sequence > 1 {
@@ -318,8 +318,8 @@ pub(super) struct LogTail {
 
 /// Searches for records after the `end` of the log, which lies in `segment`.
 ///
-/// Each record stores how far the log was durable when it was written. If one shows that the log was durable
-/// beyond `end`, synced data is lost, and this fails with [`WalError::Damaged`].
+/// Each record stores how far the log was durable when it was written. If a record shows that the log was
+/// durable beyond `end`, fsynced data is lost, and this fails with [`WalError::Damaged`].
 fn scan_tail(
     files: &Files,
     segment: Segment<'_>,

@@ -8,8 +8,8 @@
 //!   │ magic 8 │ version u32 │ crc32 u32 │ cluster u128 │ member u64 │ salt u64 │ sequence u64 │ length u64 │
 //! ```
 //! The checksum covers the fields after it. The header is stored twice, in separate disk sectors, and one
-//! intact copy is enough to read the segment. The header is synced before the file gets its final name, and
-//! is rewritten only to repair a damaged copy.
+//! intact copy is enough to read the segment. The header is fsynced before the file gets its final name, and
+//! is rewritten only to repair a corrupt copy.
 
 use std::fmt;
 use std::io;
@@ -144,7 +144,7 @@ impl SegmentHeader {
 
     /// Reads and validates the header of the segment file `name`.
     ///
-    /// The file stores two copies of the header. If one is damaged, the second value says which, so that the
+    /// The file stores two copies of the header. If one is corrupt, the second value says which, so that the
     /// caller can repair it.
     pub(super) fn read(files: &Files, name: &str) -> Result<(Self, Option<HeaderCopy>), WalError> {
         let found = files.length(name)?;
@@ -186,7 +186,7 @@ impl SegmentHeader {
         }
     }
 
-    /// Overwrites the damaged `copy` of the header in the segment file `region`. Does not sync.
+    /// Overwrites the corrupt `copy` of the header in the segment file `region`. Does not fsync.
     pub(super) fn repair(&self, region: &mut dyn Region, copy: HeaderCopy) -> io::Result<()> {
         region.write(copy.offset(), &self.encode())
     }

@@ -17,7 +17,7 @@ use super::record::{self, RecordFormat};
 use super::segment::{EmptySegment, Identity, Position, SegmentHeader, name_of};
 
 /// Zeros are written one page at a time. Larger writes make Linux cache the file in groups of pages (large
-/// folios), and each sync of a small record would then write a whole group.
+/// folios), and each fsync of a small record would then write a whole group.
 pub(super) const ZEROS: [u8; 4096] = [0; 4096];
 
 /// Writes zeros from `start` to `end`.
@@ -80,7 +80,7 @@ impl SegmentAllocator {
     /// Creates a file of `bytes` bytes and fills it with zeros.
     ///
     /// Every byte is really written. In a sparse file, writing a record could fail on a full disk. With
-    /// blocks that are allocated but unwritten, each sync would also have to commit the file system's
+    /// blocks that are allocated but unwritten, each fsync would also have to commit the file system's
     /// journal.
     fn fill(&self, name: &str, bytes: u32) -> Result<(), WalError> {
         let mut file = self.files.create(name)?;
@@ -107,7 +107,7 @@ impl SegmentAllocator {
         self.finish_with(unfinished, sequence, |_, _| Ok(()))
     }
 
-    /// Like [`Self::finish`], but calls `write` to add more data before the file is synced and renamed.
+    /// Like [`Self::finish`], but calls `write` to add more data before the file is fsynced and renamed.
     fn finish_with(
         &self,
         unfinished: &str,

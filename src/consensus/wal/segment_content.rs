@@ -14,7 +14,7 @@ use crate::base::model::codec;
 use crate::base::model::entry::LogAppend;
 use crate::base::model::ids::LogIndex;
 
-/// Segments are read in blocks of this size, which is small enough to fit into the processor's cache.
+/// Segments are read in blocks of this size, which is small enough to fit into the CPU cache.
 const READ_BYTES: usize = 64 << 10;
 
 /// A buffer for the content of a segment, which is reused when several segments are loaded in turn.

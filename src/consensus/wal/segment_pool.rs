@@ -2,10 +2,10 @@
 //! spare is either a new file, or is recycled from a segment that the log has released because it no longer
 //! needs it.
 //!
-//! Without a cluster, each new file is twice as large as the one before, up to the configured size. So a small store
-//! takes little space, and its reserve for deletes grows with the data that there is to delete. If a record is too
-//! large for the spares, a larger one is added, and the log passes through the others. They are never removed first,
-//! because on a full disk they could not be replaced.
+//! Without a cluster, each new file is twice as large as the one before, up to the configured size. So a
+//! small store takes little space, and its reserve for deletes grows with the data that there is to delete.
+//! If a record is too large for the spares, a larger spare is added, and the log passes through the smaller
+//! spares. These spares are never removed first, because on a full disk they could not be replaced.
 //!
 //! Sequence numbers never have gaps, because old segments are removed from the front and new ones are added at the
 //! end.
@@ -25,7 +25,7 @@ use super::segment_allocator::{SegmentAllocator, write_zeros};
 /// deleted.
 const SPARES_MAX: usize = 2;
 
-/// After a spare segment was deleted to make room on a full disk, this many calls of [`SegmentPool::job`]
+/// After a spare segment was deleted to free space on a full disk, this many calls of [`SegmentPool::job`]
 /// skip creating a new one, which would take the freed space again.
 const REQUESTS_TO_SKIP: u32 = 16;
 
@@ -131,7 +131,8 @@ pub(super) struct SegmentPool {
     current_job: Option<(SpareTask, Arc<Mutex<SpareJobState>>)>,
     /// Reason why the last attempt to create a spare failed, if it did.
     failed: Option<String>,
-    /// The same for a larger spare that was to follow one that is ready. Small records are not affected by that.
+    /// Reason why the last attempt to create a larger spare, to follow a spare that is ready, failed. Such a
+    /// failure does not affect small records.
     failed_to_grow: Option<String>,
     /// Number of further calls of [`SegmentPool::job`] that skip creating a spare segment, because one was
     /// just deleted to free disk space.
@@ -165,8 +166,8 @@ impl SegmentPool {
         self.spares.len()
     }
 
-    /// Returns how many spares the log uses up on its way to one of at least `bytes` bytes. If none is that large, this
-    /// includes one that has yet to be created.
+    /// Returns how many spares the log consumes up to and including the first spare of at least `bytes`
+    /// bytes. If no spare is that large, the count includes a spare that has yet to be created.
     pub(super) fn spares_until(&self, bytes: u32) -> usize {
         1 + self.spares.iter().take_while(|spare| spare.header.bytes < bytes).count()
     }
@@ -252,7 +253,7 @@ impl SegmentPool {
         let wait = if self.can_expect(bytes) { WaitMode::Blocking } else { WaitMode::WhileRunning };
         self.collect_job(wait);
 
-        // This may take several rounds, because a task that removes a file produces no spare.
+        // This may take several iterations, because a task that removes a file produces no spare.
         while !self.has_spare_of(bytes) {
             if !self.can_expect(bytes) {
                 return Err(self.no_space());
@@ -269,7 +270,8 @@ impl SegmentPool {
         Ok(())
     }
 
-    /// Reserves disk space up to the offset `end` in the first spare that is so large, and in the spares before it.
+    /// Reserves disk space up to the offset `end` in the first spare that is large enough, and in the spares
+    /// before it.
     pub(super) fn reserve_in_spares(&mut self, end: u32) -> Result<(), WalError> {
         self.ensure_spare(end)?;
 
@@ -289,7 +291,7 @@ impl SegmentPool {
         self.spares.push_front(EmptySegment { header, region });
     }
 
-    /// Deletes the newest spare segment to make room on a full disk. Later [`WalError::NoSpace`] errors give
+    /// Deletes the newest spare segment to free space on a full disk. Later [`WalError::NoSpace`] errors give
     /// `why` as their reason.
     pub(super) fn remove_last(&mut self, why: String) -> Result<(), WalError> {
         self.collect_job(WaitMode::Blocking);
@@ -355,8 +357,9 @@ impl SegmentPool {
         }
     }
 
-    /// A file from the time when the log was small is normally removed. It is kept if the log has no other spare or the
-    /// disk is full, because the space that it frees may not be enough for a new file.
+    /// Whether to recycle `released` instead of removing it. A file from the time when the log was small is
+    /// normally removed. It is kept if the log has no other spare or the disk is full, because the space that
+    /// it frees may not be enough for a new file.
     fn should_recycle(&self, released: &ReleasedSegment) -> bool {
         if released.is_unusable || released.bytes > self.full_bytes() || self.spares.len() >= SPARES_MAX {
             return false;

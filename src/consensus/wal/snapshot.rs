@@ -38,8 +38,9 @@ pub enum SnapshotFormat {
     Plain = 3,
     /// Keys also store their revisions for etcd's v3 API. Spinney 0.2 would mistake this data for corruption.
     WithV3 = 4,
-    /// Also stores data that Spinney 0.3 would drop, although members must agree on it: the stamp that tells
-    /// apart clusters with the same id, or the state of grace periods. Keys may store v3 revisions, too.
+    /// Also stores data that Spinney 0.3 would drop, although members must agree on it: the incarnation id
+    /// that tells apart clusters with the same id, or the state of grace periods. Keys may store v3
+    /// revisions, too.
     WithRequiredBlocks = 5,
 }
 
@@ -122,7 +123,7 @@ struct EncodedHeader {
 /// readers detect that.
 pub struct SnapshotWriter<W: Write> {
     writer: W,
-    /// The chunk that is being filled: room for its length and checksum, followed by its payload so far.
+    /// The chunk that is being filled: space for its length and checksum, followed by its payload so far.
     chunk: Vec<u8>,
     chunks: u64,
     bytes: u64,
@@ -234,7 +235,7 @@ pub struct SnapshotReader<R: Read> {
     bytes: u64,
     crc: crc32fast::Hasher,
     ended: bool,
-    /// The first error. All later reads repeat it, so that a caller who reads on cannot miss the damage.
+    /// The first error. All later reads repeat it, so that a caller who reads on cannot miss the corruption.
     failure: Option<WalError>,
 }
 
@@ -242,7 +243,7 @@ impl<R: Read> SnapshotReader<R> {
     /// Creates a reader and reads the snapshot's header. `path` is used only in error messages.
     ///
     /// Returns [`WalError`] if the stream does not start with the header of a snapshot, or if the header is
-    /// damaged.
+    /// corrupt.
     pub fn new(mut reader: R, path: impl Into<PathBuf>) -> Result<Self, WalError> {
         let path = path.into();
         let mut input = SnapshotInput { reader: &mut reader, path: &path, offset: 0 };
@@ -270,7 +271,7 @@ impl<R: Read> SnapshotReader<R> {
 
     /// Reads the rest of the snapshot to check it.
     ///
-    /// Returns [`WalError`] if the snapshot is damaged or cannot be read.
+    /// Returns [`WalError`] if the snapshot is corrupt or cannot be read.
     pub fn verify(mut self) -> Result<(), WalError> {
         while self.next_chunk()? {}
         Ok(())
@@ -368,7 +369,7 @@ impl<R: Read> Read for SnapshotReader<R> {
     }
 }
 
-/// Reads from a snapshot's stream and tracks the offset, so that errors can say where the file is damaged.
+/// Reads from a snapshot's stream and tracks the offset, so that errors can say where the file is corrupt.
 struct SnapshotInput<'a, R: Read> {
     reader: &'a mut R,
     path: &'a PathBuf,

@@ -1,7 +1,7 @@
 //! Receives a snapshot from a peer in parts, and reads parts of a snapshot to send.
 //!
 //! ```text
-//!   0…7.snap.received.tmp ── write, write, … ── finish: synced, checked ── install: renamed ──► 0…7.snap
+//!   0…7.snap.received.tmp ── write, write, … ── finish: fsynced, checked ── install: renamed ──► 0…7.snap
 //! ```
 //! If the member crashes during the transfer, the file still has a temporary name, and is removed at the next
 //! start. A file that was already renamed is removed, too, unless the log contains the record that announces
@@ -59,7 +59,7 @@ impl SnapshotReceiver {
     }
 }
 
-/// Gives the received snapshot that covers the log up to `index` its final file name, and syncs the
+/// Gives the received snapshot that covers the log up to `index` its final file name, and fsyncs the
 /// directory.
 pub fn install_snapshot(disk: &Arc<dyn Disk>, index: LogIndex) -> Result<(), WalError> {
     Files(Arc::clone(disk)).rename(&received_name(index), &name_of(index))

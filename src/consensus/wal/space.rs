@@ -11,8 +11,8 @@ use super::segment_pool::WaitMode;
 /// one write could fill a small segment, including the half that is in reserve.
 const SEGMENT_PER_RECORD_MIN: usize = 4;
 
-/// A spare is no reserve if the active segment is more than this many times as large. A ratio of two must do, so that
-/// a log that cannot grow goes on in its own files.
+/// A spare does not count as a reserve if the active segment is more than this many times as large. A ratio
+/// of two must be allowed, so that a log that cannot grow can continue by recycling its own files.
 const ACTIVE_PER_SPARE_MAX: u32 = 4;
 
 /// Says whether a write may use the space that the log holds in reserve for when the disk is full.
@@ -26,8 +26,9 @@ pub enum WriteClass {
 }
 
 impl Wal {
-    /// From now on, accepts ordinary writes only while the log has a segment of the full size. Room for a small
-    /// write is then room for any, so a leader can tell from a follower's report what that follower can store.
+    /// From now on, accepts ordinary writes only while the log has a segment of the full size. Space for a
+    /// small write then implies space for any write, so a leader can tell from a follower's report what that
+    /// follower can store.
     pub(crate) fn require_full_size(&mut self) {
         self.needs_full_size = true;
         self.pool.skip_small_sizes();
@@ -53,7 +54,7 @@ impl Wal {
             let _ = self.pool.ensure_spare(self.spare_bytes_for(payload_bytes, reserve));
             if !self.has_spares_for(payload_bytes, reserve) {
                 // If the log's files were deleted, "no space" would be the wrong error. Accept the write, so
-                // that the next sync reports the deletion.
+                // that the next fsync reports the deletion.
                 return if self.is_removed() { Ok(()) } else { Err(self.pool.no_space()) };
             }
         }
@@ -97,8 +98,8 @@ impl Wal {
     }
 
     /// Reserves disk space for a record with `payload_bytes` of payload, in the active segment or the next
-    /// one. If the disk is full and `reserve` is [`WriteClass::Freeing`], spare segments are deleted to make
-    /// room.
+    /// one. If the disk is full and `class` is [`WriteClass::Freeing`], spare segments are deleted to free
+    /// space.
     pub(super) fn reserve_space(
         &mut self,
         payload_bytes: usize,
@@ -118,7 +119,7 @@ impl Wal {
         }
     }
 
-    /// Makes one attempt to reserve disk space for a record, without deleting anything to make room.
+    /// Makes one attempt to reserve disk space for a record, without deleting anything to free space.
     fn try_reserve(&mut self, payload_bytes: usize) -> Result<(), WalError> {
         self.repair()?;
         if !self.active.fits(payload_bytes) {
@@ -141,9 +142,10 @@ impl Wal {
 
     /// Whether enough spare segments are ready to accept a record with `payload_bytes` of payload.
     ///
-    /// A write that frees space only has to fit. An ordinary write must also leave room for such writes, so
-    /// it may use the second half of the active segment only if a large enough spare is ready. After creating a spare has
-    /// failed, an ordinary write must leave a whole spare unused, and is refused if there is none.
+    /// A write that frees space only has to fit. An ordinary write must also leave space for such writes, so
+    /// it may use the second half of the active segment only if a large enough spare is ready. After creating
+    /// a spare has failed, an ordinary write must leave a whole spare unused, and is refused if there is
+    /// none.
     fn has_spares_for(&self, payload_bytes: usize, reserve: WriteClass) -> bool {
         let used = self.spares_used_by(payload_bytes);
         let needed = used + usize::from(reserve == WriteClass::Ordinary && self.pool.has_failed());
@@ -160,15 +162,15 @@ impl Wal {
         }
     }
 
-    /// Returns the least size of a spare that must be ready before this record is accepted, or 0 if the active segment
-    /// is enough for it.
+    /// Returns the minimum size of a spare that must be ready before this record is accepted, or 0 if the
+    /// active segment is enough for it.
     fn spare_bytes_for(&self, payload_bytes: usize, reserve: WriteClass) -> u32 {
         let to_fit = if self.active.fits(payload_bytes) { 0 } else { segment_bytes_for(payload_bytes) };
         if reserve == WriteClass::Freeing {
             return to_fit;
         }
 
-        // A small spare, from the time when the log was growing, is no reserve.
+        // A small spare, from the time when the log was growing, does not count as a reserve.
         let full_bytes = self.pool.full_bytes();
         let passes_half = self.active.end as usize + payload_bytes > self.active.bytes as usize / 2;
         if self.needs_full_size {

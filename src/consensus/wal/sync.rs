@@ -1,4 +1,4 @@
-//! Syncs the log, and tracks up to which position it is durable.
+//! Fsyncs the log, and tracks up to which position it is durable.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ pub(super) struct DurablePosition(Mutex<SyncProgress>);
 #[derive(Debug)]
 struct SyncProgress {
     upto: Position,
-    /// True once a sync has failed. No later sync can be trusted, because the operating system may drop the
-    /// data that it could not write, and then report success for the next sync.
+    /// True once an fsync has failed. No later fsync can be trusted, because the operating system may drop
+    /// the data that it could not write, and then report success for the next fsync.
     poisoned: bool,
 }
 
@@ -25,7 +25,7 @@ impl DurablePosition {
         Self(Mutex::new(SyncProgress { upto, poisoned: false }))
     }
 
-    /// Returns the position up to which the log is durable, or [`WalError::Poisoned`] if a sync has failed.
+    /// Returns the position up to which the log is durable, or [`WalError::Poisoned`] if an fsync has failed.
     pub(super) fn watermark(&self) -> Result<Position, WalError> {
         let progress = self.0.lock();
         if progress.poisoned { Err(WalError::Poisoned) } else { Ok(progress.upto) }
@@ -45,18 +45,18 @@ impl DurablePosition {
     }
 }
 
-/// A handle for syncing a segment that may contain records that are not durable yet.
+/// A handle for fsyncing a segment that may contain records that are not durable yet.
 #[derive(Clone)]
 pub(super) struct UnsyncedSegment {
     pub(super) sequence: u64,
     pub(super) region: Arc<dyn SyncRegion>,
 }
 
-/// A pending sync of the log that can run on any thread. It makes all records durable that were appended
+/// A pending fsync of the log that can run on any thread. It makes all records durable that were appended
 /// before the `Syncer` was created.
 pub struct Syncer {
     pub(super) files: Files,
-    /// Segments to sync, in the order of the log.
+    /// Segments to fsync, in the order of the log.
     pub(super) segments: Vec<UnsyncedSegment>,
     /// End of the log when this value was created.
     pub(super) upto: Position,
@@ -64,7 +64,7 @@ pub struct Syncer {
 }
 
 impl Syncer {
-    /// Syncs `region`, the file `name` on which the new records depend. A failure poisons the log, too.
+    /// Fsyncs `region`, the file `name` on which the new records depend. A failure poisons the log, too.
     pub(crate) fn sync_first(&self, name: &str, region: &dyn SyncRegion) -> Result<(), WalError> {
         region.sync().map_err(|source| {
             self.durable.poison();
@@ -72,17 +72,17 @@ impl Syncer {
         })
     }
 
-    /// Syncs the segments, and then advances the position up to which the log is known to be durable.
+    /// Fsyncs the segments, and then advances the position up to which the log is known to be durable.
     ///
-    /// A disk error poisons the log: all later appends and syncs fail with [`WalError::Poisoned`].
+    /// A disk error poisons the log: all later appends and fsyncs fail with [`WalError::Poisoned`].
     pub fn run(self) -> Result<(), WalError> {
-        // Fail at once if an earlier sync has poisoned the log.
+        // Fail at once if an earlier fsync has poisoned the log.
         self.durable.watermark()?;
         sync_all(&self.files, self.segments.iter(), self.upto, &self.durable)
     }
 }
 
-/// Syncs `segments`, and records in `durable` that the log is durable up to `upto`. The caller must pass
+/// Fsyncs `segments`, and records in `durable` that the log is durable up to `upto`. The caller must pass
 /// every segment that contains unsynced data before `upto`.
 pub(super) fn sync_all<'a>(
     files: &Files,

@@ -69,8 +69,8 @@ impl Drop for FileDisk {
 impl FileDisk {
     /// Opens `directory` for writing. With `create`, a missing directory is created.
     ///
-    /// The disk keeps using the same directory even if that is renamed, or if the process changes its working
-    /// directory or root. The permissions of the store's files are restricted to their owner.
+    /// The disk keeps using the same directory even if the directory is renamed, or if the process changes
+    /// its working directory or root. The permissions of the store's files are restricted to their owner.
     ///
     /// Fails with [`WalError::InUse`] if another process or store has the directory open. Fails with
     /// [`WalError::NotOurs`], without writing anything, if the directory contains unrelated files and no log.
@@ -226,8 +226,8 @@ impl Region for MappedFile {
 impl SyncRegion for File {
     fn sync(&self) -> io::Result<()> {
         self.sync_data()?;
-        // Syncing a deleted file succeeds, but its data is lost when the process exits. Report an error, so
-        // that the write is not acknowledged.
+        // An fsync of a deleted file succeeds, but its data is lost when the process exits. Report an error,
+        // so that the write is not acknowledged.
         if is_unlinked(self)? {
             return Err(io::Error::new(io::ErrorKind::NotFound, REMOVED));
         }
@@ -283,7 +283,7 @@ fn check_lock(attempt: Result<(), TryLockError>, directory: &Path, path: PathBuf
     }
 }
 
-/// Creates `directory` and its missing parents. The parent of each new directory is synced, so that they all
+/// Creates `directory` and its missing parents. The parent of each new directory is fsynced, so that they all
 /// survive a power loss.
 fn create_durably(directory: &Path) -> Result<(), WalError> {
     if directory.as_os_str().is_empty() || directory.is_dir() {

@@ -22,7 +22,7 @@ use super::error::WalError;
 
 /// Directory that only the log writes to.
 ///
-/// The content of a file is durable after a sync of the file. Its name, or the removal of its name, is
+/// The content of a file is durable after an fsync of the file. Its name, or the removal of its name, is
 /// durable after [`Disk::sync_directory`].
 pub trait Disk: fmt::Debug + Send + Sync {
     /// Returns the full path of a file, for messages. An empty `name` stands for the directory.
@@ -46,7 +46,7 @@ pub trait Disk: fmt::Debug + Send + Sync {
     /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
 
-    /// Syncs the directory, so that all creations, renames and removals of files so far are durable.
+    /// Fsyncs the directory, so that all creations, renames and removals of files so far are durable.
     fn sync_directory(&self) -> io::Result<()>;
 
     /// Returns a problem that an administrator should fix, although the disk can be used.
@@ -84,8 +84,8 @@ pub trait Region: Send {
     /// If the region is shorter.
     fn read(&self, bytes: usize) -> io::Result<Cow<'_, [u8]>>;
 
-    /// Writes `bytes` at `offset`. When this returns, they survive a crash of the process. They survive a
-    /// power loss only after a sync.
+    /// Writes `bytes` at `offset`. When this returns, they survive a process crash. They survive a power loss
+    /// only after an fsync.
     ///
     /// If the write fails, for example on a full disk, any part of `bytes` may have been written.
     ///
@@ -106,16 +106,16 @@ pub trait Region: Send {
         false
     }
 
-    /// Whether the file was deleted while it was open. If so, all syncs fail.
+    /// Whether the file was deleted while it was open. If so, all fsyncs fail.
     fn is_removed(&self) -> bool {
         false
     }
 
-    /// Returns a handle that syncs the region from any thread.
+    /// Returns a handle that fsyncs the region from any thread.
     fn syncer(&self) -> Arc<dyn SyncRegion>;
 }
 
-/// A handle with which another thread can sync a [`Region`].
+/// A handle with which another thread can fsync a [`Region`].
 pub trait SyncRegion: Send + Sync {
     /// Makes everything durable that was written before this call.
     fn sync(&self) -> io::Result<()>;

@@ -5,8 +5,8 @@
 //!   file        durable content ── every unsynced version of each sector ───────────────► current content
 //!   directory   durable names   ── unsynced links, renames and removals, in order ──────► current names
 //! ```
-//! A sync of a file makes its current content durable; a sync of the directory does the same for names. A
-//! process sees the current state. [`SimulatedDisk::power_loss`] returns a random state that a loss of power
+//! An fsync of a file makes its current content durable; an fsync of the directory does the same for names. A
+//! process sees the current state. [`SimulatedDisk::power_loss`] returns a random state that a power loss
 //! could leave.
 
 use std::borrow::Cow;
@@ -37,11 +37,11 @@ struct SimulatedDiskState {
     unsynced_names: Vec<NameChange>,
     next_id: u64,
     faults: DiskFaults,
-    /// Number of successful syncs of files and the directory.
+    /// Number of successful fsyncs of files and the directory.
     syncs: u64,
     /// Number of writes so far.
     writes: u64,
-    /// Value of `writes` when the current sync started. Set only while [`SimulatedDisk::end_sync`] runs.
+    /// Value of `writes` when the current fsync started. Set only while [`SimulatedDisk::end_sync`] runs.
     sync_began: Option<u64>,
 }
 
@@ -58,14 +58,14 @@ enum NameChange {
 /// The faults that a test has asked the disk to simulate.
 #[derive(Clone, Copy, Debug, Default)]
 struct DiskFaults {
-    /// Number of syncs that succeed before one fails.
+    /// Number of fsyncs that succeed before one fails.
     failing_sync: Option<u64>,
     /// Number of operations that succeed before all fail.
     stop_after: Option<u64>,
     stopped: bool,
     /// Maximum size of all files together in bytes.
     capacity: Option<u64>,
-    /// If true, the disk is copy-on-write: each overwritten page takes extra space until it is synced.
+    /// If true, the disk is copy-on-write: each overwritten page takes extra space until it is fsynced.
     copies_on_write: bool,
     /// Number of overwrites that succeed before one fails halfway through, as if the disk were full.
     failing_write: Option<u64>,
@@ -85,10 +85,10 @@ impl SimulatedDisk {
         Self::default()
     }
 
-    /// Returns a copy of the disk as a loss of power could leave it now. `seed` selects the result.
+    /// Returns a copy of the disk as a power loss could leave it now. `seed` selects the result.
     ///
-    /// Each sector that was written since the last sync of its file ends up with its synced content or any
-    /// later one. In one sector of each file, old and new bytes may be mixed. Of the unsynced creations,
+    /// Each sector that was written since the last fsync of its file ends up with its durable content or any
+    /// later version. In one sector of each file, old and new bytes may be mixed. Of the unsynced creations,
     /// renames and removals of files, either a random prefix or a random subset survives.
     pub fn power_loss(&self, seed: u64) -> Self {
         let mut random = Random(seed);
@@ -97,19 +97,19 @@ impl SimulatedDisk {
         state.new_disk(names, |file| file.after_power_loss(&mut random))
     }
 
-    /// Returns a copy of the disk after a loss of power in which all unsynced data is lost.
+    /// Returns a copy of the disk after a power loss in which all unsynced data is lost.
     pub fn durable(&self) -> Self {
         let state = self.0.lock();
         state.new_disk(state.durable_names.clone(), |file| file.durable.clone())
     }
 
-    /// Number of writes so far. To simulate a slow sync, read this when the sync starts, and pass it to
-    /// [`SimulatedDisk::end_sync`] when the sync completes.
+    /// Number of writes so far. To simulate a slow fsync, read this when the fsync starts, and pass it to
+    /// [`SimulatedDisk::end_sync`] when the fsync completes.
     pub fn writes(&self) -> u64 {
         self.0.lock().writes
     }
 
-    /// Completes a slow sync that started when [`SimulatedDisk::writes`] returned `began`. File syncs that
+    /// Completes a slow fsync that started when [`SimulatedDisk::writes`] returned `began`. File fsyncs that
     /// the closure `sync` performs make only the writes up to that point durable.
     pub fn end_sync<T>(&self, began: u64, sync: impl FnOnce() -> T) -> T {
         self.0.lock().sync_began = Some(began);
@@ -118,13 +118,13 @@ impl SimulatedDisk {
         ended
     }
 
-    /// Lets `after` more syncs succeed, and makes the next one fail. The data of the failed sync can still be
-    /// read, but later syncs do not make it durable unless it is written again.
+    /// Lets `after` more fsyncs succeed, and makes the next one fail. The data of the failed fsync can still
+    /// be read, but later fsyncs do not make it durable unless it is written again.
     pub fn fail_sync(&self, after: u64) {
         self.0.lock().faults.failing_sync = Some(after);
     }
 
-    /// Lets `operations` more changes or syncs succeed and makes all later ones fail, as if the process were
+    /// Lets `operations` more changes or fsyncs succeed and makes all later ones fail, as if the process were
     /// killed at that point.
     pub fn stop_after(&self, operations: u64) {
         self.0.lock().faults.stop_after = Some(operations);
@@ -156,7 +156,7 @@ impl SimulatedDisk {
         self.0.lock().faults.capacity = bytes;
     }
 
-    /// Sets whether an overwritten page needs new space until it is synced, as on btrfs and after a reflink.
+    /// Sets whether an overwritten page needs new space until it is fsynced, as on btrfs and after a reflink.
     pub fn set_copies_on_write(&self, copies: bool) {
         self.0.lock().faults.copies_on_write = copies;
     }
@@ -167,12 +167,12 @@ impl SimulatedDisk {
         self.0.lock().faults.failing_write = Some(after);
     }
 
-    /// Number of successful syncs so far.
+    /// Number of successful fsyncs so far.
     pub fn syncs(&self) -> u64 {
         self.0.lock().syncs
     }
 
-    /// Flips one bit of a file, to simulate damage.
+    /// Flips one bit of a file, to simulate corruption.
     ///
     /// # Panics
     ///
@@ -181,7 +181,7 @@ impl SimulatedDisk {
         self.corrupt(name, |content| content[bit / 8] ^= 1 << (bit % 8));
     }
 
-    /// Replaces bytes of a file, to simulate damage.
+    /// Replaces bytes of a file, to simulate corruption.
     ///
     /// # Panics
     ///
@@ -296,8 +296,8 @@ impl SimulatedDiskState {
         if let Some(file) = self.files.get_mut(&id) {
             match begun {
                 Ok(()) => file.sync(upto),
-                // After a failed sync, a real operating system may treat the data as written, so that the
-                // next sync skips it. Do the same here.
+                // After a failed fsync, a real operating system may treat the data as written, so that the
+                // next fsync skips it. Do the same here.
                 Err(_) => file.unsynced.clear(),
             }
         }
@@ -361,7 +361,7 @@ impl SimulatedDiskState {
     }
 
     /// Used space in bytes. On a copy-on-write disk, this includes the old versions of pages that were
-    /// overwritten since the last sync.
+    /// overwritten since the last fsync.
     fn used(&self) -> u64 {
         let files = self.names.values().map(|id| &self.files[id]);
         files.map(|file| (file.current.len() + file.copied.len() * PAGE_BYTES) as u64).sum()

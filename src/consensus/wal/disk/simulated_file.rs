@@ -10,13 +10,13 @@ const SECTOR_BYTES: usize = 512;
 
 #[derive(Clone, Default)]
 pub(super) struct FileState {
-    /// The content that was synced.
+    /// The content that was fsynced.
     pub(super) durable: Vec<u8>,
     /// The content that a reader sees, including unsynced writes.
     pub(super) current: Vec<u8>,
-    /// For each sector that was written since the last sync, its content after each write, oldest first.
+    /// For each sector that was written since the last fsync, its content after each write, oldest first.
     pub(super) unsynced: BTreeMap<usize, Vec<SectorVersion>>,
-    /// On a copy-on-write disk, the pages that were overwritten since the last sync. Each takes extra space.
+    /// On a copy-on-write disk, the pages that were overwritten since the last fsync. Each takes extra space.
     pub(super) copied: BTreeSet<usize>,
 }
 
@@ -60,7 +60,7 @@ impl FileState {
     pub(super) fn after_power_loss(&self, random: &mut Random) -> Vec<u8> {
         let mut content = self.durable.clone();
 
-        // If the file has grown since the last sync, any part of the new length may survive.
+        // If the file has grown since the last fsync, any part of the new length may survive.
         if self.current.len() > content.len() {
             let grown = random.below(self.current.len() - content.len() + 1);
             content.resize(content.len() + grown, 0);

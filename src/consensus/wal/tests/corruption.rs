@@ -9,7 +9,7 @@ struct CorruptionCase {
     disk: SimulatedDisk,
     models: Vec<Model>,
     acknowledged: usize,
-    /// Offset in the last segment up to which the records are synced.
+    /// Offset in the last segment up to which the records are fsynced.
     synced_end: usize,
 }
 
@@ -20,7 +20,7 @@ fn end_of(content: &[u8]) -> usize {
     (last + 2).next_multiple_of(8)
 }
 
-/// Builds a log whose last `unsynced` appends are not synced.
+/// Builds a log whose last `unsynced` appends are not fsynced.
 fn build(records: usize, unsynced: usize) -> (CorruptionCase, Wal) {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
@@ -52,8 +52,8 @@ fn build(records: usize, unsynced: usize) -> (CorruptionCase, Wal) {
 }
 
 impl CorruptionCase {
-    /// Recovers the log from `disk`. Returns true if recovery reports damage. Otherwise asserts that at least
-    /// the first `sure` appends were recovered, and returns false.
+    /// Recovers the log from `disk`. Returns true if recovery reports corruption. Otherwise asserts that at
+    /// least the first `sure` appends were recovered, and returns false.
     fn check(&self, disk: &SimulatedDisk, sure: usize, what: &str) -> bool {
         match scan(disk) {
             Ok(recovery) => {
@@ -153,7 +153,7 @@ fn a_hole_before_durable_records_is_damage() {
             if last {
                 continue;
             }
-            // A log that ends at the hole is damaged, too.
+            // A log that ends at the hole is corrupt, too.
             disk.overwrite(&name, hole, &vec![0; content.len() - hole]);
             assert!(case.check(&disk, case.acknowledged, &format!("cut at {hole}")), "{name}: cut at {hole}");
         }

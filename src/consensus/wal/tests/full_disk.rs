@@ -116,7 +116,7 @@ fn a_refused_write_does_not_cancel_the_next_attempt_to_create_a_spare() {
         assert!(matches!(wal.ensure_space(600, WriteClass::Ordinary), Err(WalError::NoSpace { .. })));
         job.run()
     };
-    // The job must really run and return its error, because the caller pauses between jobs only after an
+    // The job must really run and return its error, because the caller backs off between jobs only after an
     // error.
     assert!(matches!(attempt_after_refusal(&mut wal), Err(WalError::NoSpace { .. })));
     disk.set_capacity(None);

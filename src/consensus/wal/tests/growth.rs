@@ -98,7 +98,7 @@ fn the_largest_record_fits_into_a_new_log() {
     let mut wal = create_growing(&disk);
     let bytes = wal.payload_bytes_max() - 100;
 
-    // A member of a cluster leaves the work to the background, and asks again.
+    // A member of a cluster leaves the work to the background, and retries.
     assert!(!wal.try_ensure_space(bytes + 100, WriteClass::Ordinary).unwrap());
     run_jobs(&mut wal);
     assert!(wal.try_ensure_space(bytes + 100, WriteClass::Ordinary).unwrap());
@@ -114,14 +114,16 @@ fn the_largest_record_fits_into_a_new_log() {
 
 #[test]
 fn a_large_write_on_a_full_disk_costs_neither_the_reserve_nor_the_small_writes() {
-    // The first would fit into the active segment, the second into the spare, and the third into neither.
+    // The first size would fit into the active segment, the second into the spare, and the third into
+    // neither.
     for kib in [240, 500, 600] {
         let disk = SimulatedDisk::new();
         let mut wal = create_growing(&disk);
         disk.set_capacity(Some(disk.bytes()));
         assert!(matches!(write(&mut wal, kib * KIB, WriteClass::Ordinary), Err(WalError::NoSpace { .. })));
 
-        // Small writes go on until the log has taken its spare, and the rest of that is left for deletes.
+        // Small writes go on until the log has taken its spare, and the rest of that segment is left for
+        // deletes.
         let mut fill = |class| (0..100).take_while(|_| write(&mut wal, 10 * KIB, class).is_ok()).count();
         assert_eq!(fill(WriteClass::Ordinary), 26);
         assert_eq!(fill(WriteClass::Freeing), 49);

@@ -265,7 +265,8 @@ fn the_first_segment_may_overwrite_released_entries() {
     assert!(first_indexes.contains(&from), "the third segment was the first one at some point");
 }
 
-/// A leader that was cut off has appended many small entries, and its successor replaces them with a few large ones.
+/// A partitioned leader has appended many small entries, and its successor replaces them with a few large
+/// ones.
 #[test]
 fn truncated_entries_keep_no_segment() {
     let disk = SimulatedDisk::new();

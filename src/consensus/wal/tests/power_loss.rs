@@ -1,4 +1,4 @@
-//! Random losses of power on a simulated disk that may lose any unsynced data.
+//! Random power losses on a simulated disk that may lose any unsynced data.
 
 use super::*;
 use crate::test_sizes::quick_and_long;
@@ -13,7 +13,7 @@ struct PowerLossRun {
     disk: SimulatedDisk,
     /// The state of the log when it was last opened, all of which is durable.
     base: Model,
-    /// The appends since the log was last opened, whether or not a sync has acknowledged them.
+    /// The appends since the log was last opened, whether or not an fsync has acknowledged them.
     pending: Vec<LogAppend>,
     /// Number of pending appends that were acknowledged.
     acknowledged: usize,
@@ -93,7 +93,7 @@ impl PowerLossRun {
         }
     }
 
-    /// Recovers and opens the log. Some recoveries are interrupted and repeated.
+    /// Recovers and opens the log. Some recoveries are interrupted and retried.
     fn open(&mut self) -> Wal {
         self.disk.restart();
         self.stopping = false;

@@ -143,7 +143,7 @@ fn segments_of_other_members_are_refused() {
     assert_eq!(scan(&put(&replacement)).unwrap().identity(), Some(REPLACEMENT));
 
     // The first segment of a replacement log gets its name only after its opening record is durable. So an
-    // invalid opening record must be reported as damage.
+    // invalid opening record must be reported as corruption.
     let disk = put(&replacement);
     disk.flip_bit(&name, 4100 * 8);
     assert!(matches!(scan(&disk), Err(WalError::Damaged { offset: 4096, .. })));

@@ -1,4 +1,4 @@
-//! Tests that a snapshot is either read back unchanged, or fails with an error that locates the damage.
+//! Tests that a snapshot is either read back unchanged, or fails with an error that locates the corruption.
 
 use std::io::{Read, Write};
 
