@@ -586,12 +586,3 @@ impl Raft {
         membership.members().filter(|&member| member != self.id && membership.is_voter(member)).collect()
     }
 }
-
-impl Lease {
-    /// Returns how many milliseconds a leader may rely on a lease, after allowing for clock drift.
-    fn duration_ms(self, config: &RaftConfig) -> u64 {
-        // The follower's first tick may come right after it grants the lease, so that tick does not count.
-        let ticks = u64::from(config.election_ticks_min - 1);
-        ticks * u64::from(self.tick_ms) * u64::from(100 - self.drift_percent) / 100
-    }
-}

@@ -3,10 +3,10 @@
 use std::io;
 
 use super::disk::Region;
-use super::opening::OPENING_BYTES_MAX;
 use super::record::{self, RecordFormat};
 use super::segment::{EmptySegment, Position, RECORDS_START, SegmentHeader};
 use super::segment_allocator::write_zeros;
+use super::state::OPENING_BYTES_MAX;
 use super::sync::UnsyncedSegment;
 
 /// Size of an end marker, the empty record that is appended when the log is closed. Every segment keeps this

@@ -72,16 +72,13 @@
 //! corrupted before another record is written, recovery mistakes the corruption for a torn write. The end
 //! marker closes this gap when the log is closed, or reopened after a crash.
 
-mod access;
 mod active_segment;
 mod disk;
 mod error;
 mod log;
-mod opening;
 mod read;
 mod record;
 mod recovery;
-mod replace_log;
 mod scan;
 mod segment;
 mod segment_allocator;
@@ -89,7 +86,6 @@ mod segment_content;
 mod segment_pool;
 mod snapshot;
 mod snapshot_receiver;
-mod space;
 mod state;
 mod sync;
 
@@ -101,7 +97,7 @@ pub use disk::file::FileDisk;
 pub use disk::simulated::SimulatedDisk;
 pub use disk::{Disk, Region, Sink, Source, SyncRegion};
 pub use error::WalError;
-pub use log::{Wal, WalConfig};
+pub use log::{Wal, WalConfig, WriteClass};
 pub use recovery::{Recovery, ReplayError};
 pub use segment::Identity;
 pub use segment_pool::SpareJob;
@@ -110,7 +106,6 @@ pub use snapshot::{
     remove_snapshot, snapshot_path, snapshots, write_snapshot,
 };
 pub use snapshot_receiver::{SnapshotReceiver, install_snapshot, read_snapshot_part};
-pub use space::WriteClass;
 pub use sync::Syncer;
 
 /// Name of the file in the data directory that records why the member has stopped permanently.

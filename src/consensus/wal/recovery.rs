@@ -1,5 +1,6 @@
 //! Opens an existing log after a restart. [`Recovery`] validates the files, lets the caller replay the
-//! entries, and then cleans up after a possible crash and opens the log for writing.
+//! entries, and then cleans up after a possible crash and opens the log for writing, or replaces it with a
+//! new log.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -15,6 +16,7 @@ use super::scan::{ScannedLog, SegmentListing, scan};
 use super::segment::{EmptySegment, Identity, Position, RECORDS_START, SegmentHeader, name_of};
 use super::segment_allocator::{SegmentAllocator, write_zeros};
 use super::segment_content::{Segment, SegmentMemory};
+use super::state::{LogState, OpeningRecord};
 use crate::base::model::entry::{Entry, EntryId, HardState};
 use crate::base::model::ids::{LogIndex, Term};
 
@@ -22,66 +24,10 @@ use crate::base::model::ids::{LogIndex, Term};
 /// [`Recovery::into_wal`] opens the log for writing.
 #[derive(Debug)]
 pub struct Recovery {
-    pub(super) files: Files,
-    pub(super) segments: SegmentListing,
+    files: Files,
+    segments: SegmentListing,
     /// What the scan found, or `None` if the directory contains no log.
-    pub(super) found: Option<ScannedLog>,
-}
-
-/// The clean-up of one segment after a crash. The bytes `from..end` are written again to make sure that they
-/// are durable, and the bytes `end..zeros_to` are zeroed to erase incomplete records.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Repair {
-    sequence: u64,
-    from: u32,
-    end: u32,
-    zeros_to: u32,
-}
-
-impl Repair {
-    pub(super) fn run(&self, files: &Files) -> Result<(), WalError> {
-        let name = name_of(self.sequence);
-        let mut bytes = vec![0; (self.end - self.from) as usize];
-        files.read(&name, u64::from(self.from), &mut bytes)?;
-        let mut region = files.map(&name)?;
-        let written = region.write(self.from as usize, &bytes);
-        let written = written.and_then(|()| write_zeros(&mut *region, self.end, self.zeros_to));
-        written.map_err(files.io_error("write", &name))?;
-        region.syncer().sync().map_err(files.io_error("sync", &name))
-    }
-}
-
-/// Error of [`Recovery::replay`].
-#[derive(Debug)]
-pub enum ReplayError<E> {
-    /// The log could not be read.
-    Log(WalError),
-    /// The callback that receives the entries returned this error.
-    Receiver(E),
-}
-
-impl<E> From<WalError> for ReplayError<E> {
-    fn from(error: WalError) -> Self {
-        Self::Log(error)
-    }
-}
-
-impl<E: fmt::Display> fmt::Display for ReplayError<E> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Log(error) => error.fmt(f),
-            Self::Receiver(error) => error.fmt(f),
-        }
-    }
-}
-
-impl<E: std::error::Error + 'static> std::error::Error for ReplayError<E> {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Log(error) => error.source(),
-            Self::Receiver(error) => error.source(),
-        }
-    }
+    found: Option<ScannedLog>,
 }
 
 impl Recovery {
@@ -373,5 +319,150 @@ impl Recovery {
             self.files.remove(&name_of(sequence))?;
         }
         Ok(())
+    }
+
+    /// Replaces this log by an empty log with the given `identity` and `hard_state`. The new log continues
+    /// after `snapshot`, the last entry of a snapshot that must already be durable. Its first segment is as large
+    /// as the old log's last segment.
+    ///
+    /// [`ClusterRecovery`](crate::ClusterRecovery) and a removed member that joins again use this to change
+    /// the cluster id or the member id within the same directory.
+    ///
+    /// ```text
+    ///   old log                          new log
+    ///   0…03.wal   0…04.wal              0…05.wal
+    ///   │ sealed │ │ active ┊ free │     │ header with the new ids │ opening record that starts a log │
+    /// ```
+    /// The replacement is atomic. The first segment of the new log is complete and durable before one rename
+    /// gives it a segment's name, so after a crash either the old log or the new log is valid. The next start
+    /// removes old segments that are left over.
+    ///
+    /// Fails with [`WalError::NoLog`] if there is no log to replace, and on disk errors.
+    ///
+    /// # Panics
+    ///
+    /// If the cluster id stays the same and the member id does not increase. If the cluster id changes, and
+    /// either the member id changes too or `snapshot` is not beyond the last entry of the old log.
+    pub fn replace_log(
+        self,
+        config: WalConfig,
+        identity: Identity,
+        hard_state: HardState,
+        snapshot: EntryId,
+    ) -> Result<Wal, WalError> {
+        let Some(found) = &self.found else {
+            return Err(WalError::NoLog { path: self.files.path("") });
+        };
+        let before = found.active.identity;
+        assert!(identity.may_replace(before), "the log belongs to another member of another cluster");
+        // Dropping entries is safe only if the member stays in its cluster, where the other members store
+        // them.
+        assert!(identity.cluster == before.cluster || snapshot > found.state.last(), "entries would be lost");
+
+        // Remove the old log's spares, because the new log needs the next sequence number.
+        self.files.sync_directory()?;
+        self.remove_later(found)?;
+
+        // Create the first segment of the new log. As soon as it gets its name, the old log is replaced.
+        let allocator = SegmentAllocator::new(self.files.clone(), identity, config);
+        let mark = if snapshot == EntryId::default() { None } else { Some(snapshot) };
+        let state = LogState::after(snapshot, Some(hard_state), mark);
+        let sequence = found.end.sequence + 1;
+        let (active, end) =
+            allocator.create_first(sequence, found.active.bytes, &OpeningRecord::new(0, &state))?;
+
+        // Remove the old segments, oldest first, so that a crash leaves no gap in the sequence numbers.
+        self.remove_replaced()?;
+        let sealed = found.sealed.iter().map(|(sealed, _)| sealed.sequence);
+        for old in sealed.chain([found.end.sequence]) {
+            self.files.remove(&name_of(old))?;
+        }
+
+        let mut wal = Wal::new(WalParts {
+            allocator,
+            state,
+            sealed: VecDeque::new(),
+            active,
+            end,
+            spares: VecDeque::new(),
+            has_end_marker: false,
+            pending_repairs: Vec::new(),
+        });
+        wal.add_end_marker()?;
+        Ok(wal)
+    }
+
+    /// Removes all segments after the active one, newest first, so that a crash leaves no gap in the sequence
+    /// numbers.
+    fn remove_later(&self, found: &ScannedLog) -> Result<(), WalError> {
+        let later = found.spares.iter().chain(&found.unusable).map(|header| header.sequence);
+        for sequence in later.chain(self.segments.truncated.iter().copied()).rev() {
+            self.files.remove(&name_of(sequence))?;
+        }
+        Ok(())
+    }
+
+    /// Removes what is left of a log that this one replaced, oldest segment first.
+    fn remove_replaced(&self) -> Result<(), WalError> {
+        for header in &self.segments.replaced {
+            self.files.remove(&name_of(header.sequence))?;
+        }
+        Ok(())
+    }
+}
+
+/// The clean-up of one segment after a crash. The bytes `from..end` are written again to make sure that they
+/// are durable, and the bytes `end..zeros_to` are zeroed to erase incomplete records.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Repair {
+    sequence: u64,
+    from: u32,
+    end: u32,
+    zeros_to: u32,
+}
+
+impl Repair {
+    pub(super) fn run(&self, files: &Files) -> Result<(), WalError> {
+        let name = name_of(self.sequence);
+        let mut bytes = vec![0; (self.end - self.from) as usize];
+        files.read(&name, u64::from(self.from), &mut bytes)?;
+        let mut region = files.map(&name)?;
+        let written = region.write(self.from as usize, &bytes);
+        let written = written.and_then(|()| write_zeros(&mut *region, self.end, self.zeros_to));
+        written.map_err(files.io_error("write", &name))?;
+        region.syncer().sync().map_err(files.io_error("sync", &name))
+    }
+}
+
+/// Error of [`Recovery::replay`].
+#[derive(Debug)]
+pub enum ReplayError<E> {
+    /// The log could not be read.
+    Log(WalError),
+    /// The callback that receives the entries returned this error.
+    Receiver(E),
+}
+
+impl<E> From<WalError> for ReplayError<E> {
+    fn from(error: WalError) -> Self {
+        Self::Log(error)
+    }
+}
+
+impl<E: fmt::Display> fmt::Display for ReplayError<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Log(error) => error.fmt(f),
+            Self::Receiver(error) => error.fmt(f),
+        }
+    }
+}
+
+impl<E: std::error::Error + 'static> std::error::Error for ReplayError<E> {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Log(error) => error.source(),
+            Self::Receiver(error) => error.source(),
+        }
     }
 }

@@ -10,13 +10,12 @@ use super::active_segment::END_MARKER_BYTES;
 use super::disk::Files;
 use super::error::WalError;
 use super::log::SealedSegment;
-use super::opening::OpeningRecord;
 use super::record::Record;
 use super::segment::{
     HeaderCopy, Identity, Position, RECORDS_START, SegmentHeader, is_nearly_empty, name_of, sequence_of,
 };
 use super::segment_content::{Segment, SegmentMemory};
-use super::state::LogState;
+use super::state::{LogState, OpeningRecord};
 use crate::base::model::entry::LogAppend;
 use crate::base::model::ids::LogIndex;
 

@@ -48,6 +48,18 @@ pub struct Identity {
     pub member: MemberId,
 }
 
+impl Identity {
+    /// Whether a log with this identity may replace a log with the identity `before`. That is allowed for the
+    /// same member in a different cluster, and for a member with a higher id in the same cluster.
+    pub(super) fn may_replace(self, before: Self) -> bool {
+        if self.cluster == before.cluster {
+            self.member > before.member
+        } else {
+            self.member == before.member
+        }
+    }
+}
+
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "member {} of cluster {}", self.member, self.cluster)

@@ -12,9 +12,10 @@ use std::io;
 use super::UNFINISHED_SUFFIX;
 use super::disk::{Files, Region};
 use super::error::WalError;
-use super::opening::OpeningRecord;
+use super::log::WalConfig;
 use super::record::{self, RecordFormat};
-use super::segment::{EmptySegment, Identity, Position, SegmentHeader, name_of};
+use super::segment::{EmptySegment, Identity, Position, SegmentHeader, name_of, rounded};
+use super::state::OpeningRecord;
 
 /// Zeros are written one page at a time. Larger writes make Linux cache the file in groups of pages (large
 /// folios), and each fsync of a small record would then write a whole group.
@@ -33,13 +34,18 @@ pub(super) fn write_zeros(region: &mut dyn Region, start: u32, end: u32) -> io::
 #[derive(Clone, Debug)]
 pub(super) struct SegmentAllocator {
     pub(super) files: Files,
-    pub(super) identity: Identity,
+    identity: Identity,
     /// Size of the segments of a log that has stopped growing.
     pub(super) segment_bytes: u32,
-    pub(super) salt_seed: u64,
+    salt_seed: u64,
 }
 
 impl SegmentAllocator {
+    pub(super) fn new(files: Files, identity: Identity, config: WalConfig) -> Self {
+        let segment_bytes = rounded(config.segment_bytes);
+        Self { files, identity, segment_bytes, salt_seed: config.salt_seed }
+    }
+
     /// Creates a segment of `bytes` bytes in a new file.
     pub(super) fn create(&self, sequence: u64, bytes: u32) -> Result<EmptySegment, WalError> {
         let unfinished = name_of(sequence) + UNFINISHED_SUFFIX;

@@ -6,10 +6,10 @@ use std::ops::Range;
 
 use super::disk::{Files, Region};
 use super::error::WalError;
-use super::opening::OpeningRecord;
 use super::record::{Record, RecordFormat};
 use super::segment::{Position, RECORDS_START, SegmentHeader, name_of};
 use super::segment_allocator::ZEROS;
+use super::state::OpeningRecord;
 use crate::base::model::codec;
 use crate::base::model::entry::LogAppend;
 use crate::base::model::ids::LogIndex;

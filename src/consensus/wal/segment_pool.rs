@@ -29,23 +29,6 @@ const SPARES_MAX: usize = 2;
 /// skip creating a new one, which would take the freed space again.
 const REQUESTS_TO_SKIP: u32 = 16;
 
-impl SegmentAllocator {
-    /// Carries out `task`. Returns the new spare segment, or `None` if the task only removes a file.
-    fn run(&self, task: SpareTask) -> Result<Option<EmptySegment>, WalError> {
-        match task {
-            SpareTask::Create { sequence, bytes } => self.create(sequence, bytes).map(Some),
-            SpareTask::Recycle { released, sequence } => self.recycle(released, sequence).map(Some),
-            // The file may be gone already, because a failed attempt to recycle it may have renamed it.
-            SpareTask::Remove { released } => {
-                if self.files.names()?.contains(&name_of(released)) {
-                    self.files.remove(&name_of(released))?;
-                }
-                self.files.sync_directory().map(|()| None)
-            }
-        }
-    }
-}
-
 /// A file operation that prepares a spare segment, or disposes of a segment that the log no longer needs.
 #[derive(Clone, Copy, Debug)]
 enum SpareTask {
@@ -56,6 +39,23 @@ enum SpareTask {
     Recycle { released: u64, sequence: u64 },
     /// Delete `released`, the oldest segment that is no longer needed.
     Remove { released: u64 },
+}
+
+impl SpareTask {
+    /// Carries out the task. Returns the new spare segment, or `None` if the task only removes a file.
+    fn run(self, allocator: &SegmentAllocator) -> Result<Option<EmptySegment>, WalError> {
+        match self {
+            Self::Create { sequence, bytes } => allocator.create(sequence, bytes).map(Some),
+            Self::Recycle { released, sequence } => allocator.recycle(released, sequence).map(Some),
+            // The file may be gone already, because a failed attempt to recycle it may have renamed it.
+            Self::Remove { released } => {
+                if allocator.files.names()?.contains(&name_of(released)) {
+                    allocator.files.remove(&name_of(released))?;
+                }
+                allocator.files.sync_directory().map(|()| None)
+            }
+        }
+    }
 }
 
 /// Slow file work that is meant to run on another thread: it prepares an empty (spare) segment, or removes an
@@ -81,7 +81,7 @@ impl SpareJob {
         if !matches!(*state, SpareJobState::Pending) {
             return Ok(());
         }
-        match self.allocator.run(self.task) {
+        match self.task.run(&self.allocator) {
             Ok(made) => {
                 *state = SpareJobState::Done(made);
                 Ok(())
@@ -259,7 +259,7 @@ impl SegmentPool {
                 return Err(self.no_space());
             }
             let Some(task) = self.task() else { break };
-            match self.allocator.run(task) {
+            match task.run(&self.allocator) {
                 Ok(made) => self.on_success(task, made),
                 Err(error) => {
                     self.on_failure(task, error.reason());
@@ -328,7 +328,7 @@ impl SegmentPool {
         while self.released.len() > kept
             && let Some(oldest) = self.released.front()
         {
-            self.allocator.run(SpareTask::Remove { released: oldest.sequence })?;
+            SpareTask::Remove { released: oldest.sequence }.run(&self.allocator)?;
             self.released.pop_front();
         }
         Ok(())

@@ -6,12 +6,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Disk, Region, Sink, Source, SyncRegion};
+use super::{Disk, Region, Sink, Source, SyncRegion, permissions};
 use crate::base::os::calls::{Access, Folder, MappedFile, Process, is_unlinked};
 use crate::consensus::wal::error::WalError;
 use crate::consensus::wal::log::REMOVED;
 use crate::consensus::wal::{
-    DEMOTED_FILE, FORCED_FILE, LAG_FILE, RECEIVED_SUFFIX, REFUSED_FILE, STOP_FILE, UNFINISHED_SUFFIX, access,
+    DEMOTED_FILE, FORCED_FILE, LAG_FILE, RECEIVED_SUFFIX, REFUSED_FILE, STOP_FILE, UNFINISHED_SUFFIX,
     segment, snapshot,
 };
 
@@ -93,7 +93,7 @@ impl FileDisk {
 
         let files = names.iter().filter(|name| is_store_file(name)).map(String::as_str).chain([LOCK]);
         let is_shared = names.iter().any(|name| !is_store_file(name) && !is_tool_file(name));
-        let warning = access::restrict(&path, &folder, files, is_shared);
+        let warning = permissions::restrict(&path, &folder, files, is_shared);
         Ok(Self { path, folder, writable: true, lock: Some(lock), process: Process::current(), warning })
     }
 
@@ -295,7 +295,7 @@ fn create_durably(directory: &Path) -> Result<(), WalError> {
     };
     create_durably(parent)?;
 
-    match access::create_directory(directory, parent) {
+    match permissions::create_directory(directory, parent) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
             Err(WalError::io("create", directory.to_path_buf(), error))
         }

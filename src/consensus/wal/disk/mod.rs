@@ -7,10 +7,9 @@
 //! [`FileDisk`]: super::FileDisk
 
 pub(super) mod file;
+mod permissions;
 #[cfg(any(test, feature = "testing"))]
 pub(super) mod simulated;
-#[cfg(any(test, feature = "testing"))]
-mod simulated_file;
 
 use std::borrow::Cow;
 use std::fmt;
