@@ -237,7 +237,7 @@ pub(super) fn field<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
 }
 
 /// Hashes `number` (finalizer of SplitMix64).
-pub(super) const fn mix(number: u64) -> u64 {
+const fn mix(number: u64) -> u64 {
     let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

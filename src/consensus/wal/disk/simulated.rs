@@ -20,8 +20,8 @@ use parking_lot::Mutex;
 
 use super::{Disk, Region, Sink, Source, SyncRegion};
 use crate::base::collections::SmallMap;
+use crate::base::model::random::Random;
 use crate::consensus::wal::UNFINISHED_SUFFIX;
-use crate::consensus::wal::segment::mix;
 
 /// Size of a sector: a disk writes it atomically, unless the power fails.
 const SECTOR_BYTES: usize = 512;
@@ -95,7 +95,10 @@ impl SimulatedDisk {
     /// later version. In one sector of each file, old and new bytes may be mixed. Of the unsynced creations,
     /// renames and removals of files, either a random prefix or a random subset survives.
     pub fn power_loss(&self, seed: u64) -> Self {
-        let mut random = Random(seed);
+        // Scripts and fuzz corpora record seeds whose outcome depends on skipping the first number.
+        let mut random = Random::new(seed);
+        random.next_u64();
+
         let state = self.0.lock();
         let names = state.names_after_power_loss(&mut random);
         state.new_disk(names, |file| file.after_power_loss(&mut random))
@@ -249,10 +252,10 @@ impl SimulatedDiskState {
 
     fn names_after_power_loss(&self, random: &mut Random) -> SmallMap<String, FileId> {
         let mut names = self.durable_names.clone();
-        let journaled = random.below(self.unsynced_names.len() + 1);
-        let in_order = random.below(2) == 0;
+        let journaled = random.index(self.unsynced_names.len() + 1);
+        let in_order = random.one_in(2);
         for (number, change) in self.unsynced_names.iter().enumerate() {
-            let survives = if in_order { number < journaled } else { random.below(2) == 0 };
+            let survives = if in_order { number < journaled } else { random.one_in(2) };
             if survives {
                 change.apply(&mut names);
             }
@@ -562,16 +565,16 @@ impl FileState {
 
         // If the file has grown since the last fsync, any part of the new length may survive.
         if self.current.len() > content.len() {
-            let grown = random.below(self.current.len() - content.len() + 1);
+            let grown = random.index(self.current.len() - content.len() + 1);
             content.resize(content.len() + grown, 0);
         }
 
         // Choose the sector that is written only in part. Half of the time the number is out of range, and no
         // sector is torn.
-        let torn = random.below(self.unsynced.len().max(1) * 2);
+        let torn = random.index(self.unsynced.len().max(1) * 2);
         for (number, (sector, versions)) in self.unsynced.iter().enumerate() {
             // Keep one of the unsynced versions, or the durable one.
-            let kept = random.below(versions.len() + 1);
+            let kept = random.index(versions.len() + 1);
             if kept == 0 {
                 continue;
             }
@@ -589,10 +592,10 @@ impl FileState {
 /// Copies `new` over `old`. If `torn` is set, simulates an interrupted write: it copies only a random prefix,
 /// and sometimes random bytes after it.
 fn tear(old: &mut [u8], new: &[u8], torn: bool, random: &mut Random) {
-    let prefix = if torn { random.below(old.len() + 1) } else { old.len() };
-    let mixed = torn && random.below(2) == 0;
+    let prefix = if torn { random.index(old.len() + 1) } else { old.len() };
+    let mixed = torn && random.one_in(2);
     for (at, (old, new)) in old.iter_mut().zip(new).enumerate() {
-        if at < prefix || (mixed && random.below(2) == 0) {
+        if at < prefix || (mixed && random.one_in(2)) {
             *old = *new;
         }
     }
@@ -601,16 +604,6 @@ fn tear(old: &mut [u8], new: &[u8], torn: bool, random: &mut Random) {
 fn sector_of(content: &[u8], sector: usize) -> &[u8] {
     let start = sector * SECTOR_BYTES;
     &content[start..content.len().min(start + SECTOR_BYTES)]
-}
-
-/// A small random number generator. It is implemented here so that a seed always produces the same numbers.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        (mix(self.0) % bound as u64) as usize
-    }
 }
 
 /// Writes `bytes` at `offset`, and extends `content` as needed. Any gap before `offset` is filled with zeros.

@@ -25,7 +25,7 @@ fn build(records: usize, unsynced: usize) -> (CorruptionCase, Wal) {
     let disk = SimulatedDisk::new();
     let mut wal = create(&disk);
     let mut models = vec![Model::default()];
-    let mut random = Random(7);
+    let mut random = Random::new(7);
     let mut synced_end = 0;
     for number in 1..=records {
         let last = wal.last().index.get();

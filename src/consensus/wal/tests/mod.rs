@@ -18,6 +18,7 @@ use std::sync::Arc;
 use super::*;
 use crate::base::model::entry::{Entry, EntryId, HardState, LogAppend, LogPosition, Payload};
 use crate::base::model::ids::{ClusterId, LogIndex, MemberId, Term, Timestamp};
+use crate::base::model::random::Random;
 
 const IDENTITY: Identity = Identity { cluster: ClusterId::new(0xc1), member: MemberId::new(0xa) };
 
@@ -133,24 +134,5 @@ impl Model {
         (found.hard_state, found.snapshot, found.last) == (self.hard_state, self.snapshot, self.last)
             && (first <= released.next() || kept.len() == self.entries.len())
             && kept == found.entries.iter().collect::<Vec<_>>()
-    }
-}
-
-/// Random number generator. A seed always gives the same numbers.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let mixed = (self.0 ^ (self.0 >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
-        mixed ^ (mixed >> 33)
-    }
-
-    fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-
-    fn one_in(&mut self, chances: u64) -> bool {
-        self.below(chances) == 0
     }
 }

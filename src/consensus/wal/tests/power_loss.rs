@@ -30,7 +30,7 @@ impl PowerLossRun {
         Self {
             seed,
             scale,
-            random: Random(seed),
+            random: Random::new(seed),
             disk: SimulatedDisk::new(),
             base: Model::default(),
             pending: Vec::new(),
@@ -84,7 +84,7 @@ impl PowerLossRun {
                     }
                 }
                 _ => {
-                    let image = self.disk.power_loss(self.random.next());
+                    let image = self.disk.power_loss(self.random.next_u64());
                     drop(opened);
                     self.disk = image;
                     self.crashes += 1;
@@ -105,7 +105,7 @@ impl PowerLossRun {
             if let Ok(recovery) = scan(&self.disk) {
                 let _ = recovery.into_wal(config);
             }
-            let interrupted = self.disk.power_loss(self.random.next());
+            let interrupted = self.disk.power_loss(self.random.next_u64());
             self.disk = interrupted;
         }
 
