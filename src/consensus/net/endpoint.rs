@@ -32,7 +32,7 @@ const EVENTS_MAX: usize = 1024;
 
 /// How long to wait before retrying a failed `accept`, for example when the process is out of file
 /// descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(20);
 
 /// How long [`Endpoint::stop`] waits for the threads to exit, in addition to the connect timeout. They exit
 /// immediately unless the machine is overloaded.
@@ -384,7 +384,7 @@ fn run_acceptor(shared: &Arc<EndpointState>, listener: &TcpListener) {
             }
             Err(error) => {
                 shared.counters.note_error(format!("accepting a connection: {error}"));
-                shared.stop.wait(ACCEPT_PAUSE);
+                shared.stop.wait(ACCEPT_BACKOFF);
             }
         }
     }

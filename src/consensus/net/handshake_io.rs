@@ -12,7 +12,7 @@ use super::handshake::{
     VERSION_MAX, VERSION_MIN, Verdict,
 };
 use super::peer::SessionOrder;
-use super::secret::{FrameMac, Secret, Side, Transcript};
+use super::secret::{FrameMac, HandshakeSide, Secret, Transcript};
 use crate::base::model::ids::{BootId, ClusterId, MemberId};
 use crate::base::os::sockets::unless_reset;
 
@@ -154,12 +154,12 @@ impl<'a> DeadlineStream<'a> {
 
     /// Runs the TLS handshake if this member uses TLS. If the other side does not use TLS, both sides fail
     /// with [`Refusal::TlsMissing`], which is sent unencrypted.
-    fn start_tls(&mut self, side: Side) -> Result<(), HandshakeError> {
+    fn start_tls(&mut self, side: HandshakeSide) -> Result<(), HandshakeError> {
         if !self.connection.is_handshaking() {
             return Ok(());
         }
 
-        if side == Side::Dialler {
+        if side == HandshakeSide::Dialler {
             // An empty write flushes the pending TLS messages, in this case the client's first one.
             self.write(&[])?;
         }
@@ -178,7 +178,7 @@ impl<'a> DeadlineStream<'a> {
 
     /// Ends the handshake when this member uses TLS but the other side does not. Returns `Ok` with the
     /// refusal to report, or `Err` if the other side's unencrypted message cannot be read or decoded.
-    fn refuse_without_tls(&self, side: Side) -> Result<HandshakeError, HandshakeError> {
+    fn refuse_without_tls(&self, side: HandshakeSide) -> Result<HandshakeError, HandshakeError> {
         let mut bytes = [0; GREETING_BYTES];
         let mut filled = 0;
         while filled < bytes.len() {
@@ -189,7 +189,7 @@ impl<'a> DeadlineStream<'a> {
                 };
         }
 
-        if side == Side::Acceptor {
+        if side == HandshakeSide::Acceptor {
             Hello::decode(&bytes)?;
             refuse_now(self.connection.socket(), Refusal::TlsMissing);
             return Ok(HandshakeError::RefusedLocally(Refusal::TlsMissing));
@@ -266,7 +266,7 @@ pub(super) fn dial(
         nonce: nonce()?,
     };
     let hello_bytes = hello.encode();
-    socket.start_tls(Side::Dialler)?;
+    socket.start_tls(HandshakeSide::Dialler)?;
     socket.write(&hello_bytes)?;
 
     let challenge_bytes = socket.read::<GREETING_BYTES>()?;
@@ -280,15 +280,15 @@ pub(super) fn dial(
     let binding = socket.connection.binding()?;
     let transcript =
         Transcript { secret, hello: &hello_bytes, challenge: &challenge_bytes, binding: &binding };
-    socket.write(&Proof { proof: transcript.proof(Side::Dialler) }.encode())?;
+    socket.write(&Proof { proof: transcript.proof(HandshakeSide::Dialler) }.encode())?;
     let verdict = Verdict::decode(&socket.read::<CLOSING_BYTES>()?)?;
     if let Some(refusal) = verdict.refusal {
         return Err(HandshakeError::RefusedByPeer(refusal));
     }
-    if !transcript.is_proof(Side::Acceptor, verdict.proof) {
+    if !transcript.is_proof(HandshakeSide::Acceptor, verdict.proof) {
         return Err(HandshakeError::RefusedLocally(Refusal::SecretDiffers));
     }
-    Ok(result_of(&transcript, Side::Dialler, &hello, &challenge))
+    Ok(result_of(&transcript, HandshakeSide::Dialler, &hello, &challenge))
 }
 
 /// Checks that the challenge comes from the member that was dialled, and that both sides agree on the
@@ -325,7 +325,7 @@ pub(super) fn accept(
     number: u64,
     admit: impl FnOnce(&HandshakeResult) -> Result<(), Refusal>,
 ) -> Result<HandshakeResult, HandshakeError> {
-    socket.start_tls(Side::Acceptor)?;
+    socket.start_tls(HandshakeSide::Acceptor)?;
     let hello_bytes = socket.read::<GREETING_BYTES>()?;
     if hello_bytes[0] == TLS_HANDSHAKE {
         // The dialler uses TLS, but this member does not.
@@ -365,12 +365,14 @@ pub(super) fn accept(
         Transcript { secret, hello: &hello_bytes, challenge: &challenge_bytes, binding: &binding };
     let proved = transcript.with_proved_secret(proof.proof).ok_or(Refusal::SecretDiffers);
     let verdict = proved.and_then(|transcript| {
-        let handshake = result_of(&transcript, Side::Acceptor, &hello, &challenge);
+        let handshake = result_of(&transcript, HandshakeSide::Acceptor, &hello, &challenge);
         admit(&handshake).map(|()| (handshake, transcript))
     });
     match verdict {
         Ok((handshake, transcript)) => {
-            socket.write(&Verdict { proof: transcript.proof(Side::Acceptor), refusal: None }.encode())?;
+            socket.write(
+                &Verdict { proof: transcript.proof(HandshakeSide::Acceptor), refusal: None }.encode(),
+            )?;
             Ok(handshake)
         }
         Err(refusal) => {
@@ -420,14 +422,14 @@ fn numbered_by_acceptor(hello: &Hello, acceptor: MemberId) -> bool {
 /// Builds the result of a successful handshake from the point of view of `side`.
 fn result_of(
     transcript: &Transcript<'_>,
-    side: Side,
+    side: HandshakeSide,
     hello: &Hello,
     challenge: &Challenge,
 ) -> HandshakeResult {
     let by_acceptor = numbered_by_acceptor(hello, challenge.from);
     let (cluster, member, boot) = match side {
-        Side::Dialler => (challenge.cluster, challenge.from, challenge.boot),
-        Side::Acceptor => (hello.cluster, hello.from, hello.boot),
+        HandshakeSide::Dialler => (challenge.cluster, challenge.from, challenge.boot),
+        HandshakeSide::Acceptor => (hello.cluster, hello.from, hello.boot),
     };
     HandshakeResult {
         cluster,

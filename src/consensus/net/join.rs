@@ -109,7 +109,7 @@ pub(crate) fn ask_at(
         let socket = TcpStream::connect_timeout(&candidate, config.connect_timeout)
             .and_then(|socket| Connection::dialled(socket, address, config.tls.as_ref()))
             .map_err(|source| NetError::Io { action: "connect to the member", source })?;
-        ask_on(&socket, request_for, secret, config)
+        send_request_on(&socket, request_for, secret, config)
     })
 }
 
@@ -145,7 +145,7 @@ pub fn is_family_unsupported(error: &io::Error) -> bool {
 }
 
 /// Runs the handshake on an open connection, sends the request, and waits for the response.
-fn ask_on(
+fn send_request_on(
     connection: &Connection,
     request_for: &dyn Fn(Responder) -> Vec<u8>,
     secret: Option<&Secret>,

@@ -71,9 +71,9 @@ impl PriorityLane {
         let message = self.messages.front()?;
         let end = self.sent + bytes;
         if end < message.len() {
-            let piece = message[self.sent..end].to_vec();
+            let part = message[self.sent..end].to_vec();
             self.sent = end;
-            return Some((Kind::Part, piece));
+            return Some((Kind::Part, part));
         }
 
         // The rest of the message fits into one frame.

@@ -100,14 +100,14 @@ impl fmt::Debug for Secret {
 
 /// Side of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Side {
+pub(super) enum HandshakeSide {
     /// The member that opened the connection.
     Dialler,
     /// The member that accepted the connection.
     Acceptor,
 }
 
-impl Side {
+impl HandshakeSide {
     /// The other side.
     pub(super) fn other(self) -> Self {
         match self {
@@ -132,12 +132,12 @@ impl Transcript<'_> {
     /// Checks the dialler's `proof` against the current secret and then against the previous ones. Returns a
     /// transcript that uses the matching secret, or `None` if none matches.
     pub(super) fn with_proved_secret(self, proof: [u8; PROOF_BYTES]) -> Option<Self> {
-        if self.is_proof(Side::Dialler, proof) {
+        if self.is_proof(HandshakeSide::Dialler, proof) {
             return Some(self);
         }
         for previous in &self.secret?.previous {
             let transcript = Transcript { secret: Some(previous), ..self };
-            if transcript.is_proof(Side::Dialler, proof) {
+            if transcript.is_proof(HandshakeSide::Dialler, proof) {
                 return Some(transcript);
             }
         }
@@ -146,12 +146,12 @@ impl Transcript<'_> {
 
     /// Returns the hash with which `side` proves that it knows the secret. All zeros if no secret is
     /// configured.
-    pub(super) fn proof(&self, side: Side) -> [u8; PROOF_BYTES] {
+    pub(super) fn proof(&self, side: HandshakeSide) -> [u8; PROOF_BYTES] {
         self.expected_proof(side).map_or([0; PROOF_BYTES], |hash| *hash.as_bytes())
     }
 
     /// Returns whether `proof` shows that `side` knows the secret. The comparison takes constant time.
-    pub(super) fn is_proof(&self, side: Side, proof: [u8; PROOF_BYTES]) -> bool {
+    pub(super) fn is_proof(&self, side: HandshakeSide, proof: [u8; PROOF_BYTES]) -> bool {
         match self.expected_proof(side) {
             Some(expected) => expected == blake3::Hash::from_bytes(proof),
             None => proof == [0; PROOF_BYTES],
@@ -159,10 +159,10 @@ impl Transcript<'_> {
     }
 
     /// MAC of the frames that `side` sends.
-    pub(super) fn frame_mac(&self, side: Side) -> FrameMac {
+    pub(super) fn frame_mac(&self, side: HandshakeSide) -> FrameMac {
         let label = match side {
-            Side::Dialler => b"frames: dialler ",
-            Side::Acceptor => b"frames: acceptor",
+            HandshakeSide::Dialler => b"frames: dialler ",
+            HandshakeSide::Acceptor => b"frames: acceptor",
         };
         match self.secret {
             Some(secret) => FrameMac::Keyed(secret.bind(label, self).into()),
@@ -170,10 +170,10 @@ impl Transcript<'_> {
         }
     }
 
-    fn expected_proof(&self, side: Side) -> Option<blake3::Hash> {
+    fn expected_proof(&self, side: HandshakeSide) -> Option<blake3::Hash> {
         let label = match side {
-            Side::Dialler => b"proof: dialler  ",
-            Side::Acceptor => b"proof: acceptor ",
+            HandshakeSide::Dialler => b"proof: dialler  ",
+            HandshakeSide::Acceptor => b"proof: acceptor ",
         };
         self.secret.map(|secret| secret.bind(label, self))
     }

@@ -8,7 +8,7 @@ use super::frame::{Decoder, Encoder, FrameError, HEADER_BYTES, Kind, Span, heade
 use super::handshake::{
     Challenge, Hello, InvalidHandshake, Proof, Purpose, VERSION_MAX, VERSION_MIN, Verdict,
 };
-use super::secret::{FrameMac, Secret, Side, Transcript};
+use super::secret::{FrameMac, HandshakeSide, Secret, Transcript};
 use crate::base::model::ids::{BootId, ClusterId, MemberId};
 
 const ALL_KINDS: &[Kind] =
@@ -82,13 +82,14 @@ fn handshake_golden_bytes() {
     assert_eq!(refusal.encode()[8..16], [VERSION_MIN as u8, 0, VERSION_MAX as u8, 0, 0, 0, 2, 0]);
     assert_eq!(Challenge::decode(&refusal.encode()), Ok(refusal));
 
-    let proof = Proof { proof: transcript(|transcript| transcript.proof(Side::Dialler)) };
+    let proof = Proof { proof: transcript(|transcript| transcript.proof(HandshakeSide::Dialler)) };
     let pinned =
         "5350494e50454552 c8d2ae751bbad2385365a8cbe0f6faffcce77bc69ad7b188712cdb385bd8231f 00000000 e20bd265";
     assert_eq!(hex(&proof.encode()), without_whitespace(pinned));
     assert_eq!(Proof::decode(&proof.encode()), Ok(proof));
 
-    let verdict = Verdict { proof: transcript(|transcript| transcript.proof(Side::Acceptor)), refusal: None };
+    let verdict =
+        Verdict { proof: transcript(|transcript| transcript.proof(HandshakeSide::Acceptor)), refusal: None };
     let pinned =
         "5350494e50454552 07c688273f41c8eab54a11d7d27dd5873b7955f2bdd92b272fe587d70c5a0e32 00000000 ae0dc1d4";
     assert_eq!(hex(&verdict.encode()), without_whitespace(pinned));
@@ -112,7 +113,7 @@ fn frame_golden_bytes() {
     assert_eq!(hex(&bytes), without_whitespace(pinned));
 
     let mut bytes = Vec::new();
-    let mut encoder = Encoder::new(transcript(|transcript| transcript.frame_mac(Side::Dialler)));
+    let mut encoder = Encoder::new(transcript(|transcript| transcript.frame_mac(HandshakeSide::Dialler)));
     encoder.encode(Kind::Data, b"ab", &mut bytes);
     encoder.encode(Kind::Bulk, b"", &mut bytes);
     let pinned = "02000000 02 ce74ba 6162 5ae1464581b822db5bb5368c76b5f4a5   00000000 03 bdceeb 74fb43cd7f8317cf1b9743b2606e944e";
@@ -170,7 +171,7 @@ fn proofs_and_keys_differ_by_secret_connection_and_direction() {
         for binding in [&[][..], &[5; 32], &[6; 32]] {
             let transcript =
                 Transcript { secret: Some(secret), hello: &hello, challenge: &challenge, binding };
-            for side in [Side::Dialler, Side::Acceptor] {
+            for side in [HandshakeSide::Dialler, HandshakeSide::Acceptor] {
                 let proof = transcript.proof(side);
                 assert!(transcript.is_proof(side, proof));
                 assert!(!transcript.is_proof(side.other(), proof) && !transcript.is_proof(side, [0; 32]));
@@ -186,7 +187,7 @@ fn proofs_and_keys_differ_by_secret_connection_and_direction() {
 }
 
 fn macs() -> [FrameMac; 2] {
-    [FrameMac::Crc, transcript(|transcript| transcript.frame_mac(Side::Dialler))]
+    [FrameMac::Crc, transcript(|transcript| transcript.frame_mac(HandshakeSide::Dialler))]
 }
 
 /// Encodes three frames. Returns the bytes, and the offset of each frame followed by the total length.
@@ -211,12 +212,12 @@ fn decode(mac: &FrameMac, bytes: &[u8]) -> Result<Vec<Span>, FrameError> {
 fn frames_are_decoded_from_parts_of_any_size() {
     for mac in macs() {
         let (bytes, _) = three_frames(&mac);
-        for piece in 1..=bytes.len() {
+        for chunk in 1..=bytes.len() {
             let mut decoder = Decoder::new(mac.clone(), ALL_KINDS, 100);
             let mut waiting = Vec::new();
             let mut payloads = Vec::new();
-            for piece in bytes.chunks(piece) {
-                waiting.extend_from_slice(piece);
+            for chunk in bytes.chunks(chunk) {
+                waiting.extend_from_slice(chunk);
                 let mut spans = Vec::new();
                 let decoded = decoder.decode(&waiting, &mut spans).unwrap();
                 assert!(waiting.len() - decoded.taken < decoded.wanted);
@@ -271,8 +272,9 @@ fn lost_repeated_moved_and_foreign_frames_are_refused() {
             assert_eq!(decode(&mac, &moved), Err(FrameError::Mac), "{order:?}");
         }
     }
-    let (theirs, ours) =
-        transcript(|transcript| (transcript.frame_mac(Side::Acceptor), transcript.frame_mac(Side::Dialler)));
+    let (theirs, ours) = transcript(|transcript| {
+        (transcript.frame_mac(HandshakeSide::Acceptor), transcript.frame_mac(HandshakeSide::Dialler))
+    });
     assert_eq!(decode(&ours, &three_frames(&theirs).0), Err(FrameError::Mac), "sent back to its sender");
     assert!(decode(&ours, &three_frames(&FrameMac::Crc).0).is_err(), "without a secret");
 }

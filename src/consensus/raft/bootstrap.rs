@@ -109,7 +109,7 @@ pub(super) struct BootstrapCheck {
     /// The newest log position that each other initial member has reported, or `None` if it has reported none
     /// yet.
     positions: SmallMap<MemberId, Option<LogPosition>>,
-    majority: usize,
+    quorum_size: usize,
     /// Once the check is decided, the sequence number of the log append that stores the result. The member
     /// takes part when that append is durable.
     end: Option<u64>,
@@ -120,13 +120,13 @@ impl BootstrapCheck {
     pub(super) fn new(membership: &Membership, member: MemberId) -> Self {
         let others = membership.voters.iter().filter(|&&other| other != member);
         let positions = others.map(|&other| (other, None)).collect();
-        Self { positions, majority: membership.voters.len() / 2 + 1, end: None }
+        Self { positions, quorum_size: membership.voters.len() / 2 + 1, end: None }
     }
 
     /// Records the positions of one round of responses.
-    fn record(&mut self, replies: &SmallMap<MemberId, InitialMemberReply>) {
+    fn record(&mut self, responses: &SmallMap<MemberId, InitialMemberReply>) {
         for (member, newest) in self.positions.iter_mut() {
-            if let Some(InitialMemberReply::Position(position)) = replies.get(member) {
+            if let Some(InitialMemberReply::Position(position)) = responses.get(member) {
                 *newest = Some(newest.unwrap_or_default().later_of_each(*position));
             }
         }
@@ -139,21 +139,23 @@ impl BootstrapCheck {
     fn decide(
         &self,
         own: LogPosition,
-        replies: &SmallMap<MemberId, InitialMemberReply>,
+        responses: &SmallMap<MemberId, InitialMemberReply>,
     ) -> Option<LogPosition> {
-        let have_all_replied = self.positions.values().all(Option::is_some);
+        let have_all_responded = self.positions.values().all(Option::is_some);
         let newest = self.newest().later_of_each(own);
 
         // Only the last round can show that the cluster is new: a peer that was empty or unreachable earlier
         // may have received entries since.
-        let replies = || self.positions.keys().filter_map(|member| replies.get(member));
-        let replied = replies().filter(|reply| matches!(reply, InitialMemberReply::Position(_))).count();
-        let unreachable = replies().filter(|reply| **reply == InitialMemberReply::Unreachable).count();
-        let is_new_cluster = replied + 1 >= self.majority
-            && replied + unreachable == self.positions.len()
+        let responses = || self.positions.keys().filter_map(|member| responses.get(member));
+        let responded =
+            responses().filter(|response| matches!(response, InitialMemberReply::Position(_))).count();
+        let unreachable =
+            responses().filter(|response| **response == InitialMemberReply::Unreachable).count();
+        let is_new_cluster = responded + 1 >= self.quorum_size
+            && responded + unreachable == self.positions.len()
             && newest.is_initial();
 
-        if have_all_replied || is_new_cluster { Some(newest) } else { None }
+        if have_all_responded || is_new_cluster { Some(newest) } else { None }
     }
 
     /// Returns the newest term and the newest entry of all responses so far.
@@ -214,27 +216,27 @@ impl Raft {
     }
 
     /// Handles one round of responses, and ends the bootstrap check if they decide it.
-    pub(super) fn handle_initial_member_replies(
+    pub(super) fn handle_bootstrap_responses(
         &mut self,
-        mut replies: SmallMap<MemberId, InitialMemberReply>,
+        mut responses: SmallMap<MemberId, InitialMemberReply>,
         outputs: &mut Vec<Output>,
     ) {
         let Some(check) = self.bootstrap_check.as_mut().filter(|check| !check.has_ended()) else { return };
-        for reply in replies.values_mut() {
-            if matches!(reply, InitialMemberReply::Position(position) if !position.is_valid()) {
-                *reply = InitialMemberReply::NoPosition;
+        for response in responses.values_mut() {
+            if matches!(response, InitialMemberReply::Position(position) if !position.is_valid()) {
+                *response = InitialMemberReply::NoPosition;
             }
         }
 
-        check.record(&replies);
+        check.record(&responses);
         let newest = check.newest();
         self.raise_min_log_position(newest);
-        if replies.values().any(|reply| *reply == InitialMemberReply::MustRejoin) {
+        if responses.values().any(|response| *response == InitialMemberReply::MustRejoin) {
             return self.abort_bootstrap(outputs);
         }
 
         let check = self.bootstrap_check.as_ref();
-        if let Some(position) = check.and_then(|check| check.decide(self.log_position(), &replies)) {
+        if let Some(position) = check.and_then(|check| check.decide(self.log_position(), &responses)) {
             self.resume_from(position, outputs);
         }
     }
@@ -341,18 +343,18 @@ mod tests {
         own: LogPosition,
         others: &[Option<InitialMemberReply>],
     ) -> Option<LogPosition> {
-        let replies =
-            (2..).zip(others).filter_map(|(member, reply)| Some((MemberId::new(member), (*reply)?)));
-        let replies = replies.collect();
-        check.record(&replies);
-        check.decide(own, &replies)
+        let responses =
+            (2..).zip(others).filter_map(|(member, response)| Some((MemberId::new(member), (*response)?)));
+        let responses = responses.collect();
+        check.record(&responses);
+        check.decide(own, &responses)
     }
 
     #[test]
-    fn an_existing_cluster_needs_replies_of_all_others() {
-        let replies =
+    fn an_existing_cluster_needs_responses_from_all_others() {
+        let responses =
             [position(4, (3, 9)), position(7, (2, 30)), NOTHING].map(|position| Some(Position(position)));
-        let [first, second, third] = replies;
+        let [first, second, third] = responses;
         assert_eq!(decide(&[first, GONE, GONE, GONE]), None);
         assert_eq!(decide(&[first, second, GONE, GONE]), None);
         assert_eq!(decide(&[first, second, third, GONE]), None);
@@ -361,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_cluster_needs_a_majority_and_the_others_unreachable() {
+    fn a_new_cluster_needs_a_quorum_and_the_others_unreachable() {
         let began = Some(Position(position(1, (0, 0))));
         assert_eq!(decide(&[began, None]), None, "m3 may have entries");
         assert_eq!(decide(&[began, GONE]), Some(position(1, (0, 0))));
@@ -381,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_cluster_is_recognized_by_the_replies_of_one_round() {
+    fn a_new_cluster_is_recognized_by_the_responses_of_one_round() {
         let mut check = check(2);
         let mut next_round = |others| next_round(&mut check, NOTHING, others);
         assert_eq!(next_round(&[GONE, GONE]), None);

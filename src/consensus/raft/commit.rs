@@ -15,22 +15,23 @@ impl Raft {
     pub(super) fn advance_commit_index(&mut self, now: Timestamp, outputs: &mut Vec<Output>) {
         let RoleState::Leader(leader) = &mut self.state else { return };
         let durable = self.writes.durable();
-        let agreed = quorum_value(self.memberships.current(), |member| match leader.peers.get(&member) {
-            _ if member == self.id => durable,
-            Some(progress) => progress.matched,
-            None => LogIndex::default(),
-        });
+        let quorum_index =
+            quorum_value(self.memberships.current(), |member| match leader.peers.get(&member) {
+                _ if member == self.id => durable,
+                Some(progress) => progress.matched,
+                None => LogIndex::default(),
+            });
 
         // Entries of earlier terms are committed only along with an entry of this term. Until then, another
         // leader may overwrite them even if a quorum has them (Raft paper, figure 8).
-        if agreed <= self.committed || agreed < leader.first {
+        if quorum_index <= self.committed || quorum_index < leader.first {
             return;
         }
 
         leader.ticks_without_commit = 0;
         // The commit frees capacity for proposals that were refused.
         self.proposals.backoff = 0;
-        self.commit_to(agreed);
+        self.commit_to(quorum_index);
         self.continue_change(now, outputs);
     }
 

@@ -1,6 +1,6 @@
 //! Elections: pre-vote, vote, and the timer that starts them.
 //!
-//! A vote is granted in [`Raft::answer_vote`] and counted in [`Raft::count_vote`].
+//! A vote is granted in [`Raft::handle_vote_request`] and counted in [`Raft::handle_vote_response`].
 //!
 //! A candidate first requests pre-votes ([`Message::PreVote`]). A member that hears from a leader refuses
 //! them. So a member that was partitioned, or that has a stale log, rejoins without raising the term of the
@@ -34,7 +34,7 @@ pub(super) struct Candidacy {
     write: u64,
     is_transfer: bool,
     /// The voters that are expected to vote for this member, because they have granted their pre-vote.
-    pub(super) backers: BTreeSet<MemberId>,
+    pub(super) supporters: BTreeSet<MemberId>,
     /// Ticks since the votes were requested.
     ticks_waited: u32,
 }
@@ -50,7 +50,7 @@ pub(super) struct ElectionTimer {
     /// there has been none.
     ticks_since_leader: u32,
     /// True if a stalled leader was heard since the timer last expired.
-    has_heard_stuck_leader: bool,
+    has_heard_stalled_leader: bool,
     /// The responses to the pre-vote in progress. Empty if there is none.
     pub(super) pre_votes: Votes,
     /// True if the connection to the leader has broken. The member then assumes that the leader is gone,
@@ -64,7 +64,7 @@ pub(super) struct ElectionTimer {
     has_backed_off: bool,
     /// True if a candidate with an older log has requested this member's vote, and no leader was heard since.
     /// This member may then be the only one that can win, so it campaigns even if it is not a voter.
-    is_needed: bool,
+    has_seen_stale_candidate: bool,
     /// Ticks since this member has led or heard any leader, or `u32::MAX` if it never has.
     ticks_leaderless: u32,
     /// The commit index at which this member last stepped down so that others overwrite its entries.
@@ -77,12 +77,12 @@ impl ElectionTimer {
             elapsed: 0,
             timeout: 0,
             ticks_since_leader: u32::MAX,
-            has_heard_stuck_leader: false,
+            has_heard_stalled_leader: false,
             pre_votes: Votes::new(),
             is_disconnected: false,
             vote_delay: 0,
             has_backed_off: false,
-            is_needed: false,
+            has_seen_stale_candidate: false,
             ticks_leaderless: u32::MAX,
             blocked_at: None,
         };
@@ -119,7 +119,7 @@ impl ElectionTimer {
     /// Restarts the timer with a very short timeout.
     fn shorten_timeout(&mut self, config: &RaftConfig, random: &mut Random) {
         self.is_disconnected = true;
-        self.has_heard_stuck_leader = false;
+        self.has_heard_stalled_leader = false;
         self.elapsed = 0;
         self.timeout = random.between(0, config.failover_ticks_max);
     }
@@ -144,19 +144,19 @@ impl ElectionTimer {
         self.ticks_since_leader = 0;
         self.elapsed = 0;
         self.has_backed_off = false;
-        self.has_heard_stuck_leader = false;
+        self.has_heard_stalled_leader = false;
         self.pre_votes.clear();
         self.note_any_leader(config, random);
     }
 
     /// Notes a message from a leader that this member wants to replace. The timer keeps running.
-    pub(super) fn note_stuck_leader(&mut self, config: &RaftConfig, random: &mut Random) {
-        self.has_heard_stuck_leader = true;
+    pub(super) fn note_stalled_leader(&mut self, config: &RaftConfig, random: &mut Random) {
+        self.has_heard_stalled_leader = true;
         self.note_any_leader(config, random);
     }
 
     fn note_any_leader(&mut self, config: &RaftConfig, random: &mut Random) {
-        self.is_needed = false;
+        self.has_seen_stale_candidate = false;
         self.ticks_leaderless = 0;
         if self.is_disconnected {
             self.is_disconnected = false;
@@ -166,7 +166,7 @@ impl ElectionTimer {
 
     /// Resets the state that must not carry over to the time after this member's leadership.
     pub(super) fn become_leader(&mut self) {
-        self.is_needed = false;
+        self.has_seen_stale_candidate = false;
         self.ticks_leaderless = 0;
     }
 
@@ -220,7 +220,7 @@ impl Raft {
             // Resend the requests, in case a message was lost.
             return self.request_votes(outputs);
         }
-        if std::mem::take(&mut self.election.has_heard_stuck_leader)
+        if std::mem::take(&mut self.election.has_heard_stalled_leader)
             && let Some(leader) = self.leader
         {
             if self.seeks_better_leader() && self.is_promotable() {
@@ -248,12 +248,12 @@ impl Raft {
     /// Whether this member is a candidate that will win when its supporters have stored their votes. After a
     /// split vote it cannot win, so the next election follows without delay.
     fn awaits_votes(&self) -> bool {
-        let RoleState::Candidate(Candidacy { votes, backers, ticks_waited, .. }) = &self.state else {
+        let RoleState::Candidate(Candidacy { votes, supporters, ticks_waited, .. }) = &self.state else {
             return false;
         };
         let is_expected = |member| match votes.get(&member) {
             Some(granted) => *granted,
-            None => member == self.id || backers.contains(&member),
+            None => member == self.id || supporters.contains(&member),
         };
         *ticks_waited <= self.config.store_ticks() && is_quorum(self.memberships.current(), is_expected)
     }
@@ -298,7 +298,7 @@ impl Raft {
     /// itself.
     fn accepts_log(&mut self, last: EntryId) -> bool {
         if last < self.log.last() && !matches!(self.state, RoleState::Leader(_)) {
-            self.election.is_needed = true;
+            self.election.has_seen_stale_candidate = true;
         }
         last >= self.log.last().max(self.hard_state.min_log_position.last)
     }
@@ -315,7 +315,9 @@ impl Raft {
     /// Practice", 2014, 4.2.2).
     fn counts_as_voter(&self) -> bool {
         let (_, committed) = self.memberships.as_of(self.committed);
-        self.memberships.current().is_voter(self.id) || committed.is_voter(self.id) || self.election.is_needed
+        self.memberships.current().is_voter(self.id)
+            || committed.is_voter(self.id)
+            || self.election.has_seen_stale_candidate
     }
 
     /// Whether this member must assume that a leader exists, and therefore refuses to vote. That is the case
@@ -371,15 +373,15 @@ impl Raft {
         let membership = self.memberships.current();
         for peer in membership.members().filter(|&member| member != self.id) {
             if !(campaigns && membership.is_voter(peer)) {
-                let question = Message::PreVote { term: Term::default(), last: EntryId::default() };
-                self.message_sender().send(peer, question, outputs);
+                let probe = Message::PreVote { term: Term::default(), last: EntryId::default() };
+                self.message_sender().send(peer, probe, outputs);
             }
         }
     }
 
     /// Tells a candidate whether this member would vote for it in `term`. This member's term and vote do not
     /// change.
-    pub(super) fn answer_pre_vote(
+    pub(super) fn handle_pre_vote_request(
         &mut self,
         from: MemberId,
         term: Term,
@@ -418,7 +420,7 @@ impl Raft {
         self.message_sender().send(from, Message::PreVoteAnswer { term, granted }, outputs);
     }
 
-    pub(super) fn count_pre_vote(
+    pub(super) fn handle_pre_vote_response(
         &mut self,
         from: MemberId,
         term: Term,
@@ -434,7 +436,7 @@ impl Raft {
             && granted
         {
             // The election has begun without this response.
-            candidacy.backers.insert(from);
+            candidacy.supporters.insert(from);
         }
     }
 
@@ -442,9 +444,9 @@ impl Raft {
         let votes = &self.election.pre_votes;
         match tally(self.memberships.current(), |member| votes.get(&member).copied()) {
             VoteResult::Won => {
-                let backers =
+                let supporters =
                     votes.iter().filter(|(_, granted)| **granted).map(|(member, _)| *member).collect();
-                self.start_election(false, backers, outputs);
+                self.start_election(false, supporters, outputs);
             }
             // A follower of a stalled leader keeps that leader.
             VoteResult::Lost => self.become_follower(self.hard_state.term, self.leader),
@@ -464,7 +466,7 @@ impl Raft {
     pub(super) fn start_election(
         &mut self,
         is_transfer: bool,
-        backers: BTreeSet<MemberId>,
+        supporters: BTreeSet<MemberId>,
         outputs: &mut Vec<Output>,
     ) {
         self.become_follower(self.hard_state.term.next(), None);
@@ -475,7 +477,7 @@ impl Raft {
             votes: Votes::new(),
             write,
             is_transfer,
-            backers,
+            supporters,
             ticks_waited: 0,
         });
         self.election.wait_for_votes(&self.config, &mut self.random);
@@ -494,7 +496,7 @@ impl Raft {
     }
 
     /// Grants or refuses a vote in the current term. A granted vote is made durable before it is sent.
-    pub(super) fn answer_vote(
+    pub(super) fn handle_vote_request(
         &mut self,
         from: MemberId,
         boot: BootId,
@@ -510,9 +512,9 @@ impl Raft {
 
         // This member votes even if its own log says that it is not a voter, because the candidate may know a
         // newer membership.
-        let is_free = vote == Some(from) || (vote.is_none() && self.leader.is_none());
+        let can_vote = vote == Some(from) || (vote.is_none() && self.leader.is_none());
         let is_bound = self.has_active_leader() && !is_transfer;
-        let decision = if !is_free {
+        let decision = if !can_vote {
             Err(VoteRefusal::AlreadyDecided)
         } else if is_bound {
             Err(VoteRefusal::ActiveLeader)
@@ -540,7 +542,7 @@ impl Raft {
         self.send_when_durable(from, Message::VoteAnswer { boot, granted: true }, outputs);
     }
 
-    pub(super) fn count_vote(
+    pub(super) fn handle_vote_response(
         &mut self,
         now: Timestamp,
         from: MemberId,

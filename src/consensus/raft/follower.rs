@@ -7,15 +7,20 @@ use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 /// The fields of a follower's response that confirm the leadership: the heartbeat round that it echoes, and
 /// the end of the lease that it grants.
 #[derive(Clone, Copy, Default)]
-pub(super) struct HeartbeatReply {
+pub(super) struct HeartbeatAck {
     pub(super) round: u64,
     pub(super) lease_until: Timestamp,
 }
 
 /// Builds the response that rejects an `Append`, because the follower's log lacks the leader's entry at
 /// `prev`.
-pub(super) fn missing(prev: LogIndex, hint: EntryId, heartbeat: HeartbeatReply, space: u64) -> Message {
-    let HeartbeatReply { round, lease_until } = heartbeat;
+pub(super) fn append_rejection(
+    prev: LogIndex,
+    hint: EntryId,
+    heartbeat: HeartbeatAck,
+    space: u64,
+) -> Message {
+    let HeartbeatAck { round, lease_until } = heartbeat;
     Message::AppendAnswer { outcome: AppendOutcome::Missing { prev, hint }, round, lease_until, space }
 }
 
@@ -51,7 +56,7 @@ impl Raft {
             self.become_follower(self.hard_state.term, Some(leader));
         }
         if self.seeks_better_leader() {
-            self.election.note_stuck_leader(&self.config, &mut self.random);
+            self.election.note_stalled_leader(&self.config, &mut self.random);
         } else {
             self.election.note_leader(&self.config, &mut self.random);
         }
@@ -68,7 +73,7 @@ impl Raft {
         mut entries: Vec<Entry>,
         committed: LogIndex,
         matched: LogIndex,
-        heartbeat: HeartbeatReply,
+        heartbeat: HeartbeatAck,
         outputs: &mut Vec<Output>,
     ) {
         if matched > self.log.last().index {
@@ -81,12 +86,17 @@ impl Raft {
         if prev.index < before {
             // The leader is sending entries that this member's snapshot already covers. Tell it where the
             // snapshot ends.
-            return self.answer_matched(leader, before, false, heartbeat, outputs);
+            return self.acknowledge_append(leader, before, false, heartbeat, outputs);
         }
 
         if !self.log.contains(prev) {
             let hint = self.log.newest_common(prev);
-            return self.answer(leader, missing(prev.index, hint, heartbeat, self.space()), true, outputs);
+            return self.respond(
+                leader,
+                append_rejection(prev.index, hint, heartbeat, self.space()),
+                true,
+                outputs,
+            );
         }
 
         let upto = entries.last().map_or(prev, |entry| entry.id).index;
@@ -103,7 +113,7 @@ impl Raft {
             return;
         }
 
-        self.answer_matched(leader, upto, has_entries, heartbeat, outputs);
+        self.acknowledge_append(leader, upto, has_entries, heartbeat, outputs);
         self.apply_committed(outputs);
     }
 
@@ -144,36 +154,36 @@ impl Raft {
     /// Tells the leader that the local log matches its log up to `upto`. With `waits_for_sync`, the response
     /// is held back until those entries are durable. Otherwise it acknowledges only the part that is already
     /// durable.
-    pub(super) fn answer_matched(
+    pub(super) fn acknowledge_append(
         &mut self,
         leader: MemberId,
         upto: LogIndex,
         waits_for_sync: bool,
-        heartbeat: HeartbeatReply,
+        heartbeat: HeartbeatAck,
         outputs: &mut Vec<Output>,
     ) {
-        let HeartbeatReply { round, lease_until } = heartbeat;
+        let HeartbeatAck { round, lease_until } = heartbeat;
         let durable = self.writes.durable();
         let matched = if waits_for_sync { upto } else { upto.min(durable) };
         let outcome = AppendOutcome::Matched(matched);
-        let answer = Message::AppendAnswer { outcome, round, lease_until, space: self.space() };
-        self.answer(leader, answer, matched <= durable, outputs);
+        let response = Message::AppendAnswer { outcome, round, lease_until, space: self.space() };
+        self.respond(leader, response, matched <= durable, outputs);
     }
 
     /// Sends `response` to the leader. `is_durable` says whether the entries that it acknowledges are already
     /// fsynced. If not, the response waits for the disk. It also waits while the current term is not durable,
     /// because it makes promises for this term that a crash must not undo.
-    fn answer(&mut self, leader: MemberId, answer: Message, is_durable: bool, outputs: &mut Vec<Output>) {
+    fn respond(&mut self, leader: MemberId, response: Message, is_durable: bool, outputs: &mut Vec<Output>) {
         if is_durable && self.is_hard_state_durable() {
-            self.message_sender().send(leader, answer, outputs);
+            self.message_sender().send(leader, response, outputs);
         } else {
-            self.send_when_durable(leader, answer, outputs);
+            self.send_when_durable(leader, response, outputs);
         }
     }
 
     /// Returns a response that acknowledges no entry, confirms no read, and grants no lease.
-    pub(super) fn empty_answer(&self) -> Message {
-        let HeartbeatReply { round, lease_until } = HeartbeatReply::default();
+    pub(super) fn empty_append_response(&self) -> Message {
+        let HeartbeatAck { round, lease_until } = HeartbeatAck::default();
         let outcome = AppendOutcome::Matched(LogIndex::default());
         Message::AppendAnswer { outcome, round, lease_until, space: self.space() }
     }

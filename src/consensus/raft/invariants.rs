@@ -175,9 +175,9 @@ impl StateBefore {
             touched.is_none_or(|touched| touched > self.committed),
             "a log append overwrites committed entries"
         );
-        let is_giving_way = write.truncate_from.is_some() || is_installed;
+        let discards_entries = write.truncate_from.is_some() || is_installed;
         assert!(
-            !(self.is_leader && is_giving_way && matches!(raft.state, RoleState::Leader(_))),
+            !(self.is_leader && discards_entries && matches!(raft.state, RoleState::Leader(_))),
             "a leader truncates its log or installs a snapshot"
         );
         let newest = write.entries.last().map(|entry| entry.id.term);

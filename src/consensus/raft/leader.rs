@@ -121,9 +121,9 @@ impl Raft {
 
         // Give up on a removed member that does not respond. It will learn of its removal when it requests
         // votes.
-        leader
-            .peers
-            .retain(|_, peer| !peer.is_removed || peer.ticks_since_reply <= self.config.election_ticks_max);
+        leader.peers.retain(|_, peer| {
+            !peer.is_removed || peer.ticks_since_response <= self.config.election_ticks_max
+        });
 
         leader.heartbeat_elapsed += 1;
         let is_heartbeat_due = leader.heartbeat_elapsed >= self.config.heartbeat_ticks;
@@ -131,7 +131,7 @@ impl Raft {
             leader.heartbeat_elapsed = 0;
         }
 
-        self.tick_stuck();
+        self.tick_health();
         if !self.has_active_quorum() {
             return self.step_down_and_truncate(StepDownReason::NoQuorum, outputs);
         }

@@ -37,8 +37,8 @@ const REQUESTS_MAX: usize = 1024;
 
 impl LeaderRequests {
     pub(super) fn tick(&mut self) {
-        for asked in self.forwarded.values_mut() {
-            asked.age = asked.age.saturating_add(1);
+        for pending in self.forwarded.values_mut() {
+            pending.age = pending.age.saturating_add(1);
         }
         self.waiting_changes.iter_mut().for_each(WaitingChange::tick);
     }
@@ -81,19 +81,19 @@ impl Raft {
         if is_leader && is_member {
             self.execute_request(now, requester, request, outputs);
         } else {
-            self.answer_request(requester, Err(LeaderError::NoLeader), outputs);
+            self.respond_to_request(requester, Err(LeaderError::NoLeader), outputs);
         }
     }
 
     /// Handles the leader's response to a forwarded request.
-    pub(super) fn handle_answer(
+    pub(super) fn handle_leader_response(
         &mut self,
         from: MemberId,
         token: u64,
         result: Result<LeaderResponse, LeaderError>,
         outputs: &mut Vec<Output>,
     ) {
-        if self.requests.forwarded.get(&token).is_some_and(|asked| asked.leader == from) {
+        if self.requests.forwarded.get(&token).is_some_and(|pending| pending.leader == from) {
             self.requests.forwarded.remove(&token);
             outputs.push(Output::Answer { token, result });
         }
@@ -109,8 +109,8 @@ impl Raft {
         let term = self.hard_state.term;
         let timeout = self.config.election_ticks_max;
         let leader = self.leader;
-        self.requests.forwarded.retain(|&token, asked| {
-            let is_open = asked.term == term && leader == Some(asked.leader) && asked.age <= timeout;
+        self.requests.forwarded.retain(|&token, pending| {
+            let is_open = pending.term == term && leader == Some(pending.leader) && pending.age <= timeout;
             if !is_open {
                 outputs.push(Output::Answer { token, result: Err(LeaderError::Unanswered) });
             }
@@ -135,12 +135,12 @@ impl Raft {
         };
 
         if let Some(result) = result {
-            self.answer_request(requester, result, outputs);
+            self.respond_to_request(requester, result, outputs);
         }
     }
 
     /// Gives the result to this member's caller, or sends it to the member that forwarded the request.
-    pub(super) fn answer_request(
+    pub(super) fn respond_to_request(
         &self,
         Requester { member, token }: Requester,
         result: Result<LeaderResponse, LeaderError>,

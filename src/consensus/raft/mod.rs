@@ -43,7 +43,7 @@
 //!
 //! | topic | module |
 //! | --- | --- |
-//! | When is a vote granted? | `election`: [`Raft::answer_vote`], and [`Raft::answer_pre_vote`] for pre-votes |
+//! | When is a vote granted? | `election`: [`Raft::handle_vote_request`], and [`Raft::handle_pre_vote_request`] for pre-votes |
 //! | When does a member campaign? | `election`: [`Raft::tick`], [`Raft::request_pre_votes`], [`Raft::start_election`] |
 //! | When does the commit index advance? | `commit`: [`Raft::advance_commit_index`] |
 //! | May a member with an empty disk participate (bootstrap)? | `bootstrap`: [`BootstrapCheck`] |
@@ -53,7 +53,7 @@
 //! | How does a proposal reach the leader, and why is it applied only once? | `proposals`, and `crate::base::model::dedup` |
 //! | How does the membership change (joint consensus, learners)? | `membership`, `membership_history`, `voter_check` |
 //! | How is leadership transferred? | `transfer` |
-//! | When is a leader with a full or stalled disk replaced? | `stuck` |
+//! | When is a leader with a full or stalled disk replaced? | `health` |
 //! | When is a snapshot sent? | `snapshots` |
 //! | What reaches the diagnostic log? | `events` |
 //! | Which messages are accepted, and which function handles each? | `receive` |
@@ -85,6 +85,7 @@ mod config;
 mod election;
 pub(crate) mod events;
 mod follower;
+mod health;
 mod interface;
 mod invariants;
 mod leader;
@@ -100,7 +101,6 @@ mod reads;
 mod receive;
 mod replication;
 mod snapshots;
-mod stuck;
 mod terms;
 mod transfer;
 mod unsynced_appends;
@@ -181,7 +181,7 @@ pub struct Raft {
     /// True while the log lacks the space for the leader's next entry: see [`Input::AppendBlocked`].
     is_append_blocked: bool,
     /// The peers that are reported as stalled.
-    stuck: BTreeSet<MemberId>,
+    stalled_peers: BTreeSet<MemberId>,
     /// Set while an initial member that started with an empty disk asks its peers whether it may take part.
     bootstrap_check: Option<BootstrapCheck>,
     /// True once this member has stopped taking part in Raft, for example after its removal or a disk
@@ -222,7 +222,7 @@ impl MessageSender {
 }
 
 impl Raft {
-    /// Creates the state machine of member `id`, as a follower. `known` is the state that was recovered from
+    /// Creates the state machine of member `id`, as a follower. `initial` is the state that was recovered from
     /// disk, and all of it must be durable.
     ///
     /// `seed` must be random, so that members campaign at different times, and so that a member that starts
@@ -230,17 +230,18 @@ impl Raft {
     ///
     /// # Panics
     ///
-    /// If `config` is invalid (see [`RaftConfig::check`]), or `known` is inconsistent.
+    /// If `config` is invalid (see [`RaftConfig::check`]), or `initial` is inconsistent.
     #[must_use]
-    pub fn new(id: MemberId, config: RaftConfig, known: InitialState, seed: u64) -> Self {
+    pub fn new(id: MemberId, config: RaftConfig, initial: InitialState, seed: u64) -> Self {
         config.check().expect("the owner has checked the options");
-        let bootstrap_check = if known.needs_bootstrap_check(id) {
-            Some(BootstrapCheck::new(&known.membership(), id))
+        let bootstrap_check = if initial.needs_bootstrap_check(id) {
+            Some(BootstrapCheck::new(&initial.membership(), id))
         } else {
             None
         };
 
-        let InitialState { mut hard_state, applied, committed, before, terms, memberships, last, .. } = known;
+        let InitialState { mut hard_state, applied, committed, before, terms, memberships, last, .. } =
+            initial;
         assert!(
             before.index <= applied.index && applied.index <= last.index,
             "the applied index is outside the log"
@@ -279,7 +280,7 @@ impl Raft {
             receiving: None,
             spaces: SmallMap::new(),
             is_append_blocked: false,
-            stuck: BTreeSet::new(),
+            stalled_peers: BTreeSet::new(),
             bootstrap_check,
             is_stopped: false,
             events: None,
@@ -302,13 +303,13 @@ impl Raft {
             Input::Ask { token, request } => self.handle_request(now, token, request, outputs),
             Input::Persisted(sequence) => self.persisted(now, sequence, outputs),
             Input::PersistFailed => self.stop(None, outputs),
-            Input::BootstrapReplies(answers) => self.handle_initial_member_replies(answers, outputs),
+            Input::BootstrapReplies(responses) => self.handle_bootstrap_responses(responses, outputs),
             Input::LaterBootFound => self.stop(Some(StopReason::LostData), outputs),
             Input::Retire => self.stop(Some(StopReason::Retired), outputs),
             Input::Loaded { member, entries } => self.loaded(now, member, entries, outputs),
             Input::AppendBlocked(is_blocked) => self.is_append_blocked = is_blocked,
             Input::Space { member, space } => self.set_space(member, space),
-            Input::Stuck { member, is_stuck } => self.set_stuck(member, is_stuck),
+            Input::Stuck { member, is_stuck } => self.set_stalled(member, is_stuck),
             Input::Flush => self.send_commit_index(now, outputs),
             Input::SnapshotWritten(snapshot) => self.snapshot_written(snapshot, outputs),
             Input::Released(upto) => self.log.release(upto.min(self.last_snapshot.index)),
@@ -333,7 +334,7 @@ impl Raft {
     /// leader of that term is not known.
     fn become_follower(&mut self, term: Term, leader: Option<MemberId>) {
         debug_assert!(term >= self.hard_state.term);
-        let is_news = (term, leader) != (self.hard_state.term, self.leader);
+        let has_changed = (term, leader) != (self.hard_state.term, self.leader);
         if term > self.hard_state.term {
             self.hard_state = HardState { term, vote: None, ..self.hard_state };
             self.is_hard_state_dirty = true;
@@ -351,7 +352,7 @@ impl Raft {
         }
         self.election.pre_votes.clear();
         self.election.restart(&self.config, &mut self.random);
-        if is_news && let Some(leader) = leader {
+        if has_changed && let Some(leader) = leader {
             self.record(RaftEvent::LeaderChanged(leader));
         }
     }
@@ -579,7 +580,9 @@ impl Raft {
                 .keys()
                 .map(|peer| to(*peer, Message::Committed { upto: EntryId::default() }))
                 .collect(),
-            (_, Some(leader)) if self.is_hard_state_durable() => vec![to(leader, self.empty_answer())],
+            (_, Some(leader)) if self.is_hard_state_durable() => {
+                vec![to(leader, self.empty_append_response())]
+            }
             _ => Vec::new(),
         }
     }

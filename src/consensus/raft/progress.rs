@@ -15,14 +15,14 @@ use crate::base::model::ids::{LogIndex, Timestamp};
 
 /// Replication state of one member, and the messages in flight to it.
 ///
-/// Invariants: `matched < next <= last + 1`. Messages are in flight only in [`SendMode::Replicate`].
+/// Invariants: `matched < next <= last + 1`. Messages are in flight only in [`ProgressState::Replicate`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Progress {
     /// Last entry up to which the member's log is durable and equal to the leader's (Raft's `matchIndex`).
     pub(super) matched: LogIndex,
     /// Next entry to send (Raft's `nextIndex`).
     pub(super) next: LogIndex,
-    pub(super) mode: SendMode,
+    pub(super) state: ProgressState,
     /// The unacknowledged messages that carry entries, each as the index of its last entry and its size in
     /// bytes.
     inflight: VecDeque<(LogIndex, u64)>,
@@ -32,7 +32,7 @@ pub(super) struct Progress {
     /// While entries are being read from disk for this member, the index of the first one.
     pub(super) loading: Option<LogIndex>,
     /// Ticks since the member responded in this term, or since the term began.
-    pub(super) ticks_since_reply: u32,
+    pub(super) ticks_since_response: u32,
     /// Newest heartbeat round in which the member has confirmed this leader.
     pub(super) round: u64,
     /// The member has promised not to vote for another candidate before this time on the leader's clock.
@@ -47,7 +47,7 @@ pub(super) struct Progress {
 
 /// How the leader currently replicates to a member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum SendMode {
+pub(super) enum ProgressState {
     /// The leader sends one message at a time, to find the last entry that both logs share.
     Probe {
         /// Whether a probe is in flight.
@@ -80,12 +80,12 @@ impl Progress {
         Self {
             matched: LogIndex::default(),
             next: last.next(),
-            mode: SendMode::Probe { is_waiting: false },
+            state: ProgressState::Probe { is_waiting: false },
             inflight: VecDeque::new(),
             inflight_bytes: 0,
             space: u64::MAX,
             loading: None,
-            ticks_since_reply: 0,
+            ticks_since_response: 0,
             round: 0,
             lease_until: Timestamp::default(),
             commit_sent: LogIndex::default(),
@@ -97,7 +97,7 @@ impl Progress {
     /// Forgets the messages in flight, and searches again for the point where the logs match, starting at
     /// `next`.
     pub(super) fn probe(&mut self, next: LogIndex) {
-        self.mode = SendMode::Probe { is_waiting: false };
+        self.state = ProgressState::Probe { is_waiting: false };
         self.next = next.max(self.matched.next());
         self.inflight.clear();
         self.inflight_bytes = 0;
@@ -107,14 +107,14 @@ impl Progress {
     /// Starts to send this snapshot.
     pub(super) fn begin_snapshot(&mut self, snapshot: EntryId) {
         self.probe(self.next);
-        self.mode = SendMode::Snapshot { snapshot, idle: 0 };
+        self.state = ProgressState::Snapshot { snapshot, idle: 0 };
     }
 
     /// Whether entries may be sent now.
     pub(super) fn may_send(&self, config: &RaftConfig) -> bool {
-        match self.mode {
-            SendMode::Probe { is_waiting } => !is_waiting,
-            SendMode::Replicate => {
+        match self.state {
+            ProgressState::Probe { is_waiting } => !is_waiting,
+            ProgressState::Replicate => {
                 // One message of any size is allowed, unless the member has reported that it can receive
                 // nothing.
                 let bytes_max = config.inflight_bytes.min(self.space);
@@ -123,25 +123,25 @@ impl Progress {
                     self.inflight_bytes < bytes_max && self.inflight.len() < config.inflight_messages;
                 self.loading.is_none() && (is_free || is_below)
             }
-            SendMode::Snapshot { .. } => false,
+            ProgressState::Snapshot { .. } => false,
         }
     }
 
     /// Whether entries were sent that the member has not acknowledged.
     pub(super) fn has_unacknowledged(&self) -> bool {
-        self.mode == SendMode::Replicate && self.next.previous() > self.matched
+        self.state == ProgressState::Replicate && self.next.previous() > self.matched
     }
 
     /// Records that a message was sent with `bytes` bytes of entries, the last of which is at index `last`.
     pub(super) fn sent(&mut self, last: LogIndex, bytes: u64) {
-        match &mut self.mode {
-            SendMode::Probe { is_waiting } => *is_waiting = true,
-            SendMode::Replicate => {
+        match &mut self.state {
+            ProgressState::Probe { is_waiting } => *is_waiting = true,
+            ProgressState::Replicate => {
                 self.next = last.next();
                 self.inflight.push_back((last, bytes));
                 self.inflight_bytes += bytes;
             }
-            SendMode::Snapshot { .. } => {}
+            ProgressState::Snapshot { .. } => {}
         }
     }
 
@@ -149,7 +149,7 @@ impl Progress {
     /// index has advanced.
     pub(super) fn acknowledge(&mut self, matched: LogIndex, log: &Log) -> bool {
         let has_advanced = matched > self.matched;
-        let answers_probe = matched >= self.next.previous();
+        let acknowledges_probe = matched >= self.next.previous();
         self.matched = self.matched.max(matched);
         self.next = self.next.max(self.matched.next());
         while let Some((_, bytes)) = self.inflight.front().filter(|(last, _)| *last <= self.matched) {
@@ -157,18 +157,18 @@ impl Progress {
             self.inflight.pop_front();
         }
 
-        match self.mode {
+        match self.state {
             // Only a response to the current probe ends probing. If a stale response did, all entries would
             // be sent again, and every reordered response would start another probe.
-            SendMode::Probe { .. } if answers_probe => self.mode = SendMode::Replicate,
-            SendMode::Probe { .. } => {}
-            SendMode::Replicate => {}
+            ProgressState::Probe { .. } if acknowledges_probe => self.state = ProgressState::Replicate,
+            ProgressState::Probe { .. } => {}
+            ProgressState::Replicate => {}
             // The member has reached an entry from which the leader's log can continue, so it no longer needs
             // a snapshot.
-            SendMode::Snapshot { .. } if has_advanced && log.term_at(self.matched).is_some() => {
+            ProgressState::Snapshot { .. } if has_advanced && log.term_at(self.matched).is_some() => {
                 self.probe(self.matched.next());
             }
-            SendMode::Snapshot { .. } => {}
+            ProgressState::Snapshot { .. } => {}
         }
         has_advanced
     }
@@ -177,10 +177,10 @@ impl Progress {
     /// `log`. Unless the rejection is stale, the leader probes further back, guided by `hint`, the newest
     /// entry that the logs may share.
     pub(super) fn reject(&mut self, prev: LogIndex, hint: EntryId, log: &Log) {
-        let is_stale = match self.mode {
-            SendMode::Probe { .. } => prev != self.next.previous(),
-            SendMode::Replicate => prev <= self.matched,
-            SendMode::Snapshot { .. } => true,
+        let is_stale = match self.state {
+            ProgressState::Probe { .. } => prev != self.next.previous(),
+            ProgressState::Replicate => prev <= self.matched,
+            ProgressState::Snapshot { .. } => true,
         };
         if !is_stale {
             let common = log.newest_common(hint).index;
@@ -189,8 +189,8 @@ impl Progress {
     }
 
     pub(super) fn tick(&mut self, last: LogIndex, config: &RaftConfig) {
-        self.ticks_since_reply = self.ticks_since_reply.saturating_add(1);
-        if let SendMode::Snapshot { idle, .. } = &mut self.mode {
+        self.ticks_since_response = self.ticks_since_response.saturating_add(1);
+        if let ProgressState::Snapshot { idle, .. } = &mut self.state {
             *idle = idle.saturating_add(1);
         }
 
@@ -209,12 +209,12 @@ impl Progress {
 
     /// Whether the member has responded within an election timeout.
     pub(super) fn is_active(&self, config: &RaftConfig) -> bool {
-        self.ticks_since_reply < config.election_ticks_min
+        self.ticks_since_response < config.election_ticks_min
     }
 
     /// Whether the leader is still looking for the last entry that both logs share.
     pub(super) fn is_probing(&self) -> bool {
-        matches!(self.mode, SendMode::Probe { .. })
+        matches!(self.state, ProgressState::Probe { .. })
     }
 
     /// Whether this learner keeps up well enough to become a voter.
@@ -225,7 +225,7 @@ impl Progress {
     pub(super) fn check_invariants(&self, last: LogIndex) {
         assert!(self.matched < self.next && self.next <= last.next(), "{self:?} at {last}");
         debug_assert_eq!(self.inflight_bytes, self.inflight.iter().map(|(_, bytes)| bytes).sum::<u64>());
-        debug_assert!(self.inflight.is_empty() || self.mode == SendMode::Replicate);
+        debug_assert!(self.inflight.is_empty() || self.state == ProgressState::Replicate);
         debug_assert!(self.inflight.iter().all(|(index, _)| *index > self.matched && *index < self.next));
     }
 }

@@ -352,7 +352,7 @@ impl Raft {
 
     /// Handles the leader's refusal of forwarded proposals. After one heartbeat interval they are sent again,
     /// starting at the sequence number `next`.
-    pub(super) fn handle_forward_answer(&mut self, from: MemberId, boot: BootId, next: Option<u64>) {
+    pub(super) fn handle_forward_response(&mut self, from: MemberId, boot: BootId, next: Option<u64>) {
         if self.leader != Some(from) || boot != self.proposals.boot {
             return;
         }

@@ -98,8 +98,8 @@ impl Reads {
     /// When this member stops leading, takes its own unconfirmed reads out of `rounds`, and queues them for
     /// the next leader.
     pub(super) fn requeue(&mut self, rounds: ReadRounds) {
-        let under_way = rounds.round.into_iter().flat_map(|round| round.readers);
-        for reader in under_way.chain(rounds.waiting) {
+        let in_progress = rounds.round.into_iter().flat_map(|round| round.readers);
+        for reader in in_progress.chain(rounds.waiting) {
             if let Reader::Local(tokens) = reader {
                 self.unsent.extend(tokens);
             }
@@ -231,7 +231,7 @@ impl Raft {
         let RoleState::Leader(leader) = &mut self.state else { return };
         let readers = std::mem::take(&mut leader.rounds.waiting);
         if has_lease {
-            return self.answer_readers(index, readers, outputs);
+            return self.confirm_readers(index, readers, outputs);
         }
 
         leader.rounds.newest += 1;
@@ -265,14 +265,14 @@ impl Raft {
         }
 
         if let Some(ReadRound { index, readers }) = leader.rounds.round.take() {
-            self.answer_readers(index, readers, outputs);
+            self.confirm_readers(index, readers, outputs);
         }
 
         self.begin_round(now, outputs);
         true
     }
 
-    fn answer_readers(&mut self, index: LogIndex, readers: Vec<Reader>, outputs: &mut Vec<Output>) {
+    fn confirm_readers(&mut self, index: LogIndex, readers: Vec<Reader>, outputs: &mut Vec<Output>) {
         for reader in readers {
             match reader {
                 Reader::Local(tokens) => self.reads.confirm(index, tokens, self.applied.index, outputs),
@@ -288,7 +288,7 @@ impl Raft {
     }
 
     /// Handles the leader's response to a read request.
-    pub(super) fn handle_read_index_answer(
+    pub(super) fn handle_read_index_response(
         &mut self,
         from: MemberId,
         boot: BootId,

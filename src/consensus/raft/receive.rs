@@ -34,29 +34,33 @@ impl Raft {
 
         // From here on the terms are equal, or the message does not depend on them.
         match message {
-            Message::PreVote { term, last } => self.answer_pre_vote(from, term, last, outputs),
-            Message::PreVoteAnswer { term, granted } => self.count_pre_vote(from, term, granted, outputs),
-            Message::Vote { boot, last, is_transfer } => {
-                self.answer_vote(from, boot, last, is_transfer, outputs);
+            Message::PreVote { term, last } => self.handle_pre_vote_request(from, term, last, outputs),
+            Message::PreVoteAnswer { term, granted } => {
+                self.handle_pre_vote_response(from, term, granted, outputs)
             }
-            Message::VoteAnswer { boot, granted } => self.count_vote(now, from, boot, granted, outputs),
+            Message::Vote { boot, last, is_transfer } => {
+                self.handle_vote_request(from, boot, last, is_transfer, outputs);
+            }
+            Message::VoteAnswer { boot, granted } => {
+                self.handle_vote_response(now, from, boot, granted, outputs)
+            }
             Message::Append { prev, entries, committed, matched, round, clock } => {
                 if self.follow_leader(from, outputs) {
-                    let heartbeat = follower::HeartbeatReply { round, lease_until: self.grant_lease(clock) };
+                    let heartbeat = follower::HeartbeatAck { round, lease_until: self.grant_lease(clock) };
                     self.handle_append(from, prev, entries, committed, matched, heartbeat, outputs);
                 }
             }
             Message::AppendAnswer { outcome, round, lease_until, space } => {
-                let heartbeat = follower::HeartbeatReply { round, lease_until };
-                self.handle_append_answer(now, from, outcome, heartbeat, space, outputs);
+                let heartbeat = follower::HeartbeatAck { round, lease_until };
+                self.handle_append_response(now, from, outcome, heartbeat, space, outputs);
             }
             Message::Forward { boot, first, applied_sequence, commands, deadline } => {
                 self.handle_forward(now, from, boot, first, applied_sequence, commands, deadline, outputs);
             }
-            Message::ForwardAnswer { boot, next } => self.handle_forward_answer(from, boot, next),
+            Message::ForwardAnswer { boot, next } => self.handle_forward_response(from, boot, next),
             Message::ReadIndex { boot, number } => self.handle_read_index(from, boot, number),
             Message::ReadIndexAnswer { boot, number, index } => {
-                self.handle_read_index_answer(from, boot, number, index, outputs);
+                self.handle_read_index_response(from, boot, number, index, outputs);
             }
             Message::SnapshotOffer { snapshot } => {
                 if self.follow_leader(from, outputs) {
@@ -79,7 +83,7 @@ impl Raft {
             Message::Ask { token, request } => {
                 self.handle_forwarded_request(now, from, token, request, outputs)
             }
-            Message::Answer { token, result } => self.handle_answer(from, token, result, outputs),
+            Message::Answer { token, result } => self.handle_leader_response(from, token, result, outputs),
             Message::Removed { committed } => self.handle_removal(committed, outputs),
             Message::Committed { upto } => {
                 if self.follow_leader(from, outputs) {
@@ -152,19 +156,19 @@ impl Raft {
 
     /// Rejects a message from an older term, so that a stale leader steps down and a candidate catches up.
     fn reject_stale_message(&self, from: MemberId, message: Message, outputs: &mut Vec<Output>) {
-        let answer = match message {
+        let response = match message {
             Message::PreVote { term, .. } => Message::PreVoteAnswer { term, granted: false },
             Message::Vote { boot, .. } => Message::VoteAnswer { boot, granted: false },
             Message::Append { .. } | Message::SnapshotOffer { .. } | Message::SnapshotChunk { .. } => {
-                follower::missing(
+                follower::append_rejection(
                     LogIndex::default(),
                     EntryId::default(),
-                    follower::HeartbeatReply::default(),
+                    follower::HeartbeatAck::default(),
                     0,
                 )
             }
             _ => return,
         };
-        self.message_sender().send(from, answer, outputs);
+        self.message_sender().send(from, response, outputs);
     }
 }

@@ -8,10 +8,10 @@
 //! case the leader also sends an *urgent* heartbeat. It may bypass the queue, because it names the last entry
 //! that the follower has acknowledged.
 
-use super::follower::HeartbeatReply;
+use super::follower::HeartbeatAck;
 use super::leader::Leader;
 use super::log::{Log, size_in_bytes};
-use super::progress::{Progress, SendMode};
+use super::progress::{Progress, ProgressState};
 use super::{AppendOutcome, Message, MessageSender, Output, Raft, RaftConfig, RoleState};
 use crate::base::model::entry::{Entry, EntryId};
 use crate::base::model::ids::{LogIndex, MemberId, Timestamp};
@@ -86,12 +86,12 @@ impl Raft {
     }
 
     /// Handles a response to an append or a heartbeat.
-    pub(super) fn handle_append_answer(
+    pub(super) fn handle_append_response(
         &mut self,
         now: Timestamp,
         from: MemberId,
         outcome: AppendOutcome,
-        heartbeat: HeartbeatReply,
+        heartbeat: HeartbeatAck,
         space: u64,
         outputs: &mut Vec<Output>,
     ) {
@@ -104,7 +104,7 @@ impl Raft {
         }
 
         // Even a rejection shows that the member is alive and accepts this leader.
-        progress.ticks_since_reply = 0;
+        progress.ticks_since_response = 0;
         progress.round = progress.round.max(heartbeat.round);
         progress.lease_until = progress.lease_until.max(heartbeat.lease_until);
         progress.space = space;
@@ -154,7 +154,7 @@ impl Raft {
         let Some(first) = progress.loading.take() else { return };
         let follows =
             |(entry, index): (&Entry, u64)| entry.id.index.get() == index && context.log.contains(entry.id);
-        if first != progress.next || progress.mode != SendMode::Replicate {
+        if first != progress.next || progress.state != ProgressState::Replicate {
             return;
         }
 
@@ -183,7 +183,7 @@ impl Raft {
 
         if let RoleState::Leader(leader) = &mut self.state
             && let Some(progress) = leader.peers.get_mut(&member)
-            && let SendMode::Snapshot { idle, .. } = &mut progress.mode
+            && let ProgressState::Snapshot { idle, .. } = &mut progress.state
         {
             // The next heartbeat offers the snapshot again, and the transfer continues from its offset.
             *idle = u32::MAX;
@@ -197,13 +197,13 @@ impl Raft {
 
         if let RoleState::Leader(leader) = &mut self.state
             && let Some(progress) = leader.peers.get_mut(&member)
-            && progress.mode == SendMode::Replicate
+            && progress.state == ProgressState::Replicate
         {
             progress.probe(progress.matched.next());
         }
 
         if let RoleState::Candidate(candidacy) = &mut self.state {
-            candidacy.backers.remove(&member);
+            candidacy.supporters.remove(&member);
         }
 
         if self.leader == Some(member) {
@@ -225,7 +225,7 @@ impl AppendContext<'_> {
             if progress.next >= self.log.first_in_memory() && !is_silent {
                 let entries = self.log.batch(progress.next, self.config.message_bytes);
                 self.send_entries(peer, progress, entries, outputs);
-            } else if progress.mode == SendMode::Replicate {
+            } else if progress.state == ProgressState::Replicate {
                 return self.load(peer, progress, outputs);
             } else {
                 // An empty message is enough to find out where the logs match, so send no entries and read
@@ -268,7 +268,7 @@ impl AppendContext<'_> {
     /// Sends a heartbeat whose `prev` is the last entry sent to the member, so that the member notices if it
     /// has missed entries.
     fn send_heartbeat(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
-        let is_snapshot = matches!(progress.mode, SendMode::Snapshot { .. });
+        let is_snapshot = matches!(progress.state, ProgressState::Snapshot { .. });
         let prev = if is_snapshot { None } else { self.log.id_at(progress.next.previous()) };
 
         // During a snapshot transfer, or if the entry was compacted, fall back to index 0, where all logs
@@ -300,7 +300,7 @@ impl AppendContext<'_> {
     /// already. A member that is being probed or receives a snapshot learns this from a later `Append`.
     fn send_commit(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
         let upto = self.committed.min(progress.matched);
-        if progress.mode != SendMode::Replicate || progress.commit_sent >= upto {
+        if progress.state != ProgressState::Replicate || progress.commit_sent >= upto {
             return;
         }
 
@@ -340,16 +340,16 @@ impl AppendContext<'_> {
     /// stalled, or if the entries that the member needs were compacted. Also lets a probe without a response
     /// be retried.
     fn retry_if_stalled(self, peer: MemberId, progress: &mut Progress, outputs: &mut Vec<Output>) {
-        match &mut progress.mode {
-            SendMode::Snapshot { idle, .. } if *idle > 2 * self.config.election_ticks_max => {
+        match &mut progress.state {
+            ProgressState::Snapshot { idle, .. } if *idle > 2 * self.config.election_ticks_max => {
                 self.offer_snapshot(peer, progress, outputs);
             }
-            SendMode::Probe { is_waiting } => *is_waiting = false,
+            ProgressState::Probe { is_waiting } => *is_waiting = false,
             _ => {}
         }
 
         let is_compacted = self.log.term_at(progress.next.previous()).is_none();
-        if is_compacted && !matches!(progress.mode, SendMode::Snapshot { .. }) {
+        if is_compacted && !matches!(progress.state, ProgressState::Snapshot { .. }) {
             self.offer_snapshot(peer, progress, outputs);
         }
     }

@@ -16,8 +16,8 @@
 use std::sync::Arc;
 
 use super::events::RaftEvent;
-use super::follower::HeartbeatReply;
-use super::progress::SendMode;
+use super::follower::HeartbeatAck;
+use super::progress::ProgressState;
 use super::{Message, Output, Raft, RoleState};
 use crate::base::model::entry::{EntryId, LogAppend, Membership};
 use crate::base::model::ids::{LogIndex, MemberId, Timestamp};
@@ -65,10 +65,10 @@ impl Raft {
     #[must_use]
     pub fn releasable(&self, is_full: bool) -> LogIndex {
         let RoleState::Leader(leader) = &self.state else { return self.last_snapshot.index };
-        let needed = leader.peers.values().filter_map(|peer| match peer.mode {
-            _ if peer.ticks_since_reply > self.config.retention_ticks => None,
-            SendMode::Snapshot { .. } if is_full && !peer.is_active(&self.config) => None,
-            SendMode::Snapshot { snapshot, .. } => Some(snapshot.index),
+        let needed = leader.peers.values().filter_map(|peer| match peer.state {
+            _ if peer.ticks_since_response > self.config.retention_ticks => None,
+            ProgressState::Snapshot { .. } if is_full && !peer.is_active(&self.config) => None,
+            ProgressState::Snapshot { snapshot, .. } => Some(snapshot.index),
             _ if is_full => None,
             _ => Some(peer.matched),
         });
@@ -78,8 +78,8 @@ impl Raft {
     /// Returns the snapshots that are being sent. The owner keeps their files, even if there are newer ones.
     pub fn snapshots_under_way(&self) -> impl Iterator<Item = EntryId> + '_ {
         let leader = if let RoleState::Leader(leader) = &self.state { Some(leader) } else { None };
-        leader.into_iter().flat_map(|leader| leader.peers.values()).filter_map(|peer| match peer.mode {
-            SendMode::Snapshot { snapshot, .. } => Some(snapshot),
+        leader.into_iter().flat_map(|leader| leader.peers.values()).filter_map(|peer| match peer.state {
+            ProgressState::Snapshot { snapshot, .. } => Some(snapshot),
             _ => None,
         })
     }
@@ -102,8 +102,8 @@ impl Raft {
         let term = self.hard_state.term;
         let RoleState::Leader(leader) = &mut self.state else { return };
         let Some(progress) = leader.peers.get_mut(&from) else { return };
-        progress.ticks_since_reply = 0;
-        if let SendMode::Snapshot { snapshot, idle } = &mut progress.mode
+        progress.ticks_since_response = 0;
+        if let ProgressState::Snapshot { snapshot, idle } = &mut progress.state
             && *snapshot == wanted
         {
             *idle = 0;
@@ -124,7 +124,7 @@ impl Raft {
         let newest = self.last_snapshot;
         let RoleState::Leader(leader) = &mut self.state else { return };
         if let Some(progress) = leader.peers.get_mut(&member)
-            && matches!(progress.mode, SendMode::Snapshot { snapshot, .. } if snapshot != newest)
+            && matches!(progress.state, ProgressState::Snapshot { snapshot, .. } if snapshot != newest)
         {
             progress.begin_snapshot(newest);
             sender.send(member, Message::SnapshotOffer { snapshot: newest }, outputs);
@@ -142,7 +142,7 @@ impl Raft {
             // Installing this snapshot would undo committed entries. Tell the leader how far the local log
             // reaches instead, because it may not know that yet.
             self.receiving = None;
-            return self.answer_matched(leader, self.committed, false, HeartbeatReply::default(), outputs);
+            return self.acknowledge_append(leader, self.committed, false, HeartbeatAck::default(), outputs);
         }
 
         // Resume a partial transfer of the same snapshot, unless its chunks came from another leader.
@@ -243,7 +243,7 @@ impl Raft {
         self.proposals.note_applied_upto(applied_sequence);
         self.reads.applied(snapshot.index, outputs);
         if let Some(leader) = self.leader {
-            self.answer_matched(leader, snapshot.index, true, HeartbeatReply::default(), outputs);
+            self.acknowledge_append(leader, snapshot.index, true, HeartbeatAck::default(), outputs);
         }
     }
 

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn terms_are_found_by_position_and_by_term() {
+    fn terms_are_found_by_index_and_by_term() {
         let terms = terms();
         let at = |index| terms.at(LogIndex::new(index)).map(Term::get);
         assert_eq!([3, 4, 5, 6, 7].map(at), [1, 1, 2, 2, 4].map(Some));

@@ -10,8 +10,8 @@ use crate::base::model::ids::Term;
 
 const ME: MemberId = MemberId::new(1);
 
-fn alone(known: InitialState) -> Raft {
-    Raft::new(ME, RaftConfig::default(), known, 1)
+fn alone(initial: InitialState) -> Raft {
+    Raft::new(ME, RaftConfig::default(), initial, 1)
 }
 
 fn only_member() -> InitialState {
@@ -98,9 +98,9 @@ fn log_time_never_goes_back() {
 #[test]
 fn the_first_entry_of_a_term_commits_those_of_earlier_terms() {
     let last = EntryId { term: Term::new(3), index: LogIndex::new(7) };
-    let mut known = InitialState::from_snapshot(last, Timestamp::default(), Membership::alone(ME));
-    known.hard_state.term = Term::new(3);
-    let mut raft = alone(known);
+    let mut initial = InitialState::from_snapshot(last, Timestamp::default(), Membership::alone(ME));
+    initial.hard_state.term = Term::new(3);
+    let mut raft = alone(initial);
     step(&mut raft, 10, Input::Campaign);
     let outputs = step(&mut raft, 10, Input::Persisted(1));
     let [Output::Persist { write, .. }] = &outputs[..] else { panic!("{outputs:?}") };

@@ -27,7 +27,7 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) -> Result<MemberId, LeaderError> {
         // A successor whose disk is full or stalls would be replaced at once.
-        let would_hand_back = to.is_some_and(|to| !self.is_fit(to)) && self.is_fit(self.id);
+        let would_be_replaced = to.is_some_and(|to| !self.is_fit(to)) && self.is_fit(self.id);
         let to = to.or_else(|| self.best_successor()).ok_or(LeaderError::NoSuchMember)?;
         let is_voter = self.memberships.current().voters.contains(&to);
         let RoleState::Leader(leader) = &mut self.state else { return Err(LeaderError::NoLeader) };
@@ -38,7 +38,7 @@ impl Raft {
         if !is_voter || !leader.peers.contains_key(&to) {
             return Err(LeaderError::NoSuchMember);
         }
-        if leader.transfer.is_some() || would_hand_back {
+        if leader.transfer.is_some() || would_be_replaced {
             return Err(LeaderError::NotNow);
         }
 
@@ -112,8 +112,8 @@ impl Raft {
         let is_prepared = self.log.last() >= last.max(self.hard_state.min_log_position.last)
             && self.memberships.current().voters.contains(&self.id);
         if is_prepared {
-            let backers = self.other_voters().into_iter().collect();
-            self.start_election(true, backers, outputs);
+            let supporters = self.other_voters().into_iter().collect();
+            self.start_election(true, supporters, outputs);
         }
     }
 }

@@ -139,11 +139,11 @@ impl UnsyncedAppends {
     /// Whether the fsync in progress or the last fsync has taken more than `limit` ticks. The last fsync
     /// counts because a disk that is always too slow would otherwise look healthy after each fsync. It stops
     /// counting after `limit` idle ticks, because the disk may have recovered.
-    pub(super) fn has_stalled_lately(&self, limit: u32) -> bool {
+    pub(super) fn has_stalled_recently(&self, limit: u32) -> bool {
         self.is_stalled(limit) || (self.times.last > limit && self.times.idle < limit)
     }
 
-    /// Like [`Self::has_stalled_lately`], but for two consecutive fsyncs. Together they may take a little
+    /// Like [`Self::has_stalled_recently`], but for two consecutive fsyncs. Together they may take a little
     /// longer than `limit`: 5 s instead of 3.5 s by default, which is when a write times out that has to wait
     /// for both.
     pub(super) fn has_queued_too_long(&self, limit: u32) -> bool {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn two_syncs_in_a_row_stall_if_an_append_that_waits_for_both_would_time_out() {
+    fn consecutive_fsyncs_stall_if_an_append_that_waits_for_both_would_time_out() {
         let stalls = |first, second, is_back_to_back| {
             let mut writes = UnsyncedAppends::new(index(0));
             writes.push(None, index(1));

@@ -85,7 +85,7 @@ impl Raft {
                 _ => Some(Err(LeaderError::NotNow)),
             };
             match result {
-                Some(result) => self.answer_request(change.requester, result, outputs),
+                Some(result) => self.respond_to_request(change.requester, result, outputs),
                 None => self.requests.waiting_changes.push(change),
             }
         }
@@ -106,7 +106,7 @@ impl Raft {
         };
 
         let keeps_voters = new.voters == self.memberships.current().voters;
-        if keeps_voters || self.has_majority_answered(&new.voters, change) {
+        if keeps_voters || self.has_majority_responded(&new.voters, change) {
             return Some(Ok(self.append_change(now, &new, added, outputs)));
         }
         if change.ticks >= self.config.election_ticks_min {
@@ -116,11 +116,11 @@ impl Raft {
     }
 
     /// Whether a majority of `voters` has responded since `change` was requested.
-    fn has_majority_answered(&self, voters: &BTreeSet<MemberId>, change: &WaitingChange) -> bool {
-        let has_answered = |voter: &&MemberId| match self.progress_of(**voter) {
+    fn has_majority_responded(&self, voters: &BTreeSet<MemberId>, change: &WaitingChange) -> bool {
+        let has_responded = |voter: &&MemberId| match self.progress_of(**voter) {
             Some(progress) => progress.round >= change.round && progress.matched >= change.committed,
             None => **voter == self.id,
         };
-        voters.iter().filter(has_answered).count() * 2 > voters.len()
+        voters.iter().filter(has_responded).count() * 2 > voters.len()
     }
 }

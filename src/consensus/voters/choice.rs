@@ -29,7 +29,7 @@ pub const ABSENT_STANDBYS_MAX: usize = 16;
 
 /// What the leader knows about one member when it chooses the voters.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct MemberFacts {
+pub(super) struct MemberStatus {
     pub(super) id: MemberId,
     pub(super) is_voter: bool,
     pub(super) intent: Intent,
@@ -40,7 +40,7 @@ pub(super) struct MemberFacts {
     pub(super) is_ready: bool,
 }
 
-impl MemberFacts {
+impl MemberStatus {
     fn is_present(&self) -> bool {
         self.absent_ticks == 0
     }
@@ -59,7 +59,7 @@ pub(super) struct VoterChoice<'a> {
     pub(super) counts: RangeInclusive<usize>,
     pub(super) leader: MemberId,
     /// All members, sorted by id. No membership change may be in progress.
-    pub(super) members: &'a [MemberFacts],
+    pub(super) members: &'a [MemberStatus],
 }
 
 impl VoterChoice<'_> {
@@ -95,7 +95,7 @@ impl VoterChoice<'_> {
 
         // Voters are demoted in this order: longest absent, most eager to give up the vote, followers before
         // the leader, oldest first.
-        let demotion_priority = |voter: &&MemberFacts| {
+        let demotion_priority = |voter: &&MemberStatus| {
             (voter.absent_ticks, voter.intent, voter.id != self.leader, Reverse(voter.id))
         };
         if count > *self.counts.end() {
@@ -127,7 +127,7 @@ impl VoterChoice<'_> {
     /// Returns the changes that demote the voter `leaving` when no standby can replace it. Returns `None` if
     /// no other voter is responding.
     fn demote_without_successor(&self, leaving: MemberId) -> Option<Vec<Change>> {
-        let (present, absent): (Vec<&MemberFacts>, Vec<&MemberFacts>) =
+        let (present, absent): (Vec<&MemberStatus>, Vec<&MemberStatus>) =
             self.voters().filter(|voter| voter.id != leaving).partition(|voter| voter.is_present());
         if present.is_empty() {
             return None;
@@ -164,21 +164,21 @@ impl VoterChoice<'_> {
     }
 
     /// Iterates over the members that are disconnected and have been absent long enough to be replaced.
-    fn gone(&self) -> impl Iterator<Item = &MemberFacts> {
+    fn gone(&self) -> impl Iterator<Item = &MemberStatus> {
         self.members.iter().filter(|member| !member.is_connected && self.is_absent(member))
     }
 
-    fn voters(&self) -> impl Iterator<Item = &MemberFacts> {
+    fn voters(&self) -> impl Iterator<Item = &MemberStatus> {
         self.members.iter().filter(|member| member.is_voter)
     }
 
     /// Returns true if `member` has been absent long enough for a standby to replace it.
-    fn is_absent(&self, member: &MemberFacts) -> bool {
+    fn is_absent(&self, member: &MemberStatus) -> bool {
         member.absent_ticks >= self.config.replace_ticks
     }
 }
 
-fn longest_absent<'a>(members: impl Iterator<Item = &'a MemberFacts>) -> Option<MemberId> {
+fn longest_absent<'a>(members: impl Iterator<Item = &'a MemberStatus>) -> Option<MemberId> {
     members.max_by_key(|member| (member.absent_ticks, Reverse(member.id))).map(|member| member.id)
 }
 
@@ -195,7 +195,7 @@ mod tests {
     ///
     /// A word starts with `V` for a voter or `s` for a standby. It may continue with the number of ticks for
     /// which the member has been absent, or with `-abstains`, `-leaves` or `-behind`.
-    fn members(words: &str) -> Vec<MemberFacts> {
+    fn members(words: &str) -> Vec<MemberStatus> {
         let member = |(id, word): (u64, &str)| {
             let (role, state) = word.split_at(1);
             let absent_ticks = state.parse().unwrap_or(0);
@@ -206,7 +206,7 @@ mod tests {
             };
             let is_connected = absent_ticks == 0;
             let is_ready = absent_ticks == 0 && state != "-behind";
-            MemberFacts {
+            MemberStatus {
                 id: MemberId::new(id),
                 is_voter: role == "V",
                 intent,
@@ -218,7 +218,7 @@ mod tests {
         (1..).zip(words.split(' ')).map(member).collect()
     }
 
-    fn choose(counts: RangeInclusive<usize>, leader: MemberId, members: &[MemberFacts]) -> Option<Request> {
+    fn choose(counts: RangeInclusive<usize>, leader: MemberId, members: &[MemberStatus]) -> Option<Request> {
         VoterChoice { config: CONFIG, counts, leader, members }.request(LogIndex::default())
     }
 
@@ -286,12 +286,12 @@ mod tests {
         assert_eq!(shown(3..=3, &format!("{full} s10")), "remove 4");
     }
 
-    fn has_majority(members: &[MemberFacts]) -> bool {
+    fn has_quorum(members: &[MemberStatus]) -> bool {
         let voters = || members.iter().filter(|member| member.is_voter);
         voters().filter(|voter| voter.is_present()).count() * 2 > voters().count()
     }
 
-    fn tolerated_failures(members: &[MemberFacts]) -> usize {
+    fn tolerated_failures(members: &[MemberStatus]) -> usize {
         (members.iter().filter(|member| member.is_voter).count() - 1) / 2
     }
 
@@ -304,13 +304,13 @@ mod tests {
         /// tolerate as many failures as before, up to what `count` allows.
         #[test]
         #[ignore = "long"]
-        fn choices_keep_a_majority_and_come_to_an_end(
+        fn choices_keep_a_quorum_and_terminate(
             count in prop::sample::select(vec![1, 3, 5]),
             leader in "V(|-abstains|-leaves)",
             others in prop::collection::vec("(V|s)(||||-abstains|-leaves|-behind|1|10|100)", 0..9),
         ) {
             let mut members = members(&[vec![leader], others].concat().join(" "));
-            if !has_majority(&members) {
+            if !has_quorum(&members) {
                 return Ok(());
             }
             let mut leader = MemberId::new(1);
@@ -340,13 +340,13 @@ mod tests {
                         _ => prop_assert!(members.remove(at).absent_ticks >= CONFIG.forget_ticks),
                     }
                 }
-                prop_assert!(has_majority(&members), "{members:?}");
+                prop_assert!(has_quorum(&members), "{members:?}");
                 prop_assert!(is_any_leaving || tolerated_failures(&members) >= tolerated, "{members:?}");
-                let can_lead = |member: &&MemberFacts| member.is_voter && member.is_present();
+                let can_lead = |member: &&MemberStatus| member.is_voter && member.is_present();
                 leader = members.iter().filter(can_lead).max_by_key(|member| member.id == leader).unwrap().id;
             }
             let voters = || members.iter().filter(|member| member.is_voter);
-            let is_useful = |voter: &&MemberFacts| voter.intent == Intent::Vote && voter.absent_ticks < CONFIG.replace_ticks;
+            let is_useful = |voter: &&MemberStatus| voter.intent == Intent::Vote && voter.absent_ticks < CONFIG.replace_ticks;
             let has_standby = members.iter().any(|member| !member.is_voter && member.is_ready && member.wants_vote());
             prop_assert!(voters().count() <= count && (voters().filter(is_useful).count() == count || !has_standby));
             prop_assert!(members.iter().all(|member| member.is_voter || member.absent_ticks < CONFIG.forget_ticks));

@@ -36,7 +36,7 @@ use crate::base::model::entry::Membership;
 use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::raft::{Change, LogSpace, Raft, Request, Role};
 pub use choice::ABSENT_STANDBYS_MAX;
-use choice::{MemberFacts, VoterChoice};
+use choice::{MemberStatus, VoterChoice};
 
 /// The maximum number of requested removals that a member remembers. Older ones are dropped, so that the
 /// reports that members send each other stay small.
@@ -259,7 +259,7 @@ impl Voters {
     }
 
     /// Collects what is known about the member `id`, as input for the leader's choice of voters.
-    fn member(&self, raft: &Raft, id: MemberId) -> MemberFacts {
+    fn member(&self, raft: &Raft, id: MemberId) -> MemberStatus {
         let is_voter = raft.membership().voters.contains(&id);
         let absence = self.absences.get(&id).copied().unwrap_or_default();
         let intent = match self.peers.get(&id) {
@@ -269,7 +269,7 @@ impl Voters {
             _ if is_voter && !absence.has_closed => Intent::Vote,
             _ => Intent::Abstain,
         };
-        MemberFacts {
+        MemberStatus {
             id,
             is_voter,
             intent,

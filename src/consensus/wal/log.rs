@@ -592,7 +592,7 @@ impl Wal {
             return Ok(true);
         }
 
-        self.pool.ask_for(spare_bytes);
+        self.pool.request_spare(spare_bytes);
         if expects_spare {
             return Ok(false);
         }

@@ -28,7 +28,7 @@ impl Wal {
             return Ok(Vec::new());
         }
 
-        let mut damage = None;
+        let mut corruption = None;
         for (sequence, end) in self.segments_from(first) {
             let region;
             let segment = match end {
@@ -47,13 +47,13 @@ impl Wal {
 
             // Remember where the search first stopped, in case no later segment contains `first` either.
             let what = "the next entry is missing";
-            damage.get_or_insert_with(|| segment.damaged(self.files(), stopped, what));
+            corruption.get_or_insert_with(|| segment.corrupt(self.files(), stopped, what));
         }
 
-        match damage {
+        match corruption {
             // The log should contain `first`, but it was not found. So the records of its segment ended too
             // early, which means that the segment is corrupt.
-            Some(damage) if reader.found.is_empty() => Err(damage),
+            Some(corruption) if reader.found.is_empty() => Err(corruption),
             _ => Ok(reader.found),
         }
     }
@@ -68,7 +68,7 @@ impl Wal {
     ) -> Result<u32, WalError> {
         let opening = segment.record(RECORDS_START);
         let mut offset = opening
-            .ok_or_else(|| segment.damaged(self.files(), RECORDS_START, "the opening record changed"))?
+            .ok_or_else(|| segment.corrupt(self.files(), RECORDS_START, "the opening record changed"))?
             .end;
 
         // A sealed segment ends at the first offset without a record. All its records were valid when it was
@@ -78,7 +78,7 @@ impl Wal {
                 return match end {
                     None => Ok(offset),
                     Some(_) => {
-                        Err(segment.damaged(self.files(), offset, "the record changed since it was written"))
+                        Err(segment.corrupt(self.files(), offset, "the record changed since it was written"))
                     }
                 };
             };

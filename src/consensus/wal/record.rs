@@ -74,11 +74,11 @@ impl RecordFormat {
 
     /// Returns the checksum of a record. `checked` is the part of the record after the checksum.
     fn crc(self, offset: u32, length: u32, checked: &[u8]) -> u32 {
-        let mut place = [0; 8];
-        place[0..4].copy_from_slice(&offset.to_le_bytes());
-        place[4..8].copy_from_slice(&length.to_le_bytes());
+        let mut offset_and_length = [0; 8];
+        offset_and_length[0..4].copy_from_slice(&offset.to_le_bytes());
+        offset_and_length[4..8].copy_from_slice(&length.to_le_bytes());
         let mut hasher = crc32fast::Hasher::new_with_initial(self.salt_crc);
-        hasher.update(&place);
+        hasher.update(&offset_and_length);
         hasher.update(checked);
         hasher.finalize()
     }
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn valid_and_damaged_records_are_found() {
+    fn valid_and_corrupt_records_are_found() {
         let format = RecordFormat::new(7);
         let mut segment = segment_with(format, 64, "abc");
         let found = |segment: &[u8]| format.record_starts(segment, 8..160).collect::<Vec<_>>();

@@ -15,7 +15,7 @@ use super::log::{SealedSegment, Wal, WalConfig, WalParts};
 use super::scan::{ScannedLog, SegmentListing, scan};
 use super::segment::{EmptySegment, Identity, Position, RECORDS_START, SegmentHeader, name_of};
 use super::segment_allocator::{SegmentAllocator, write_zeros};
-use super::segment_content::{Segment, SegmentMemory};
+use super::segment_content::{Segment, SegmentBuffer};
 use super::state::{LogState, OpeningRecord};
 use crate::base::model::entry::{Entry, EntryId, HardState};
 use crate::base::model::ids::{LogIndex, Term};
@@ -105,13 +105,13 @@ impl Recovery {
 
         let seek_point = found.seek_points.before(from);
 
-        let mut memory = SegmentMemory::default();
+        let mut buffer = SegmentBuffer::default();
         for end in ends.chain([found.end]) {
             let start = seek_point.filter(|point| point.sequence == end.sequence);
             let records = start.map_or(RECORDS_START, |point| point.offset)..end.offset;
-            let segment = Segment::load(&self.files, self.header(end.sequence), records.clone(), memory)?;
+            let segment = Segment::load(&self.files, self.header(end.sequence), records.clone(), buffer)?;
             self.replay_segment(found, &segment, records, from, &mut receiver)?;
-            memory = segment.into_memory();
+            buffer = segment.into_buffer();
         }
         Ok(())
     }
@@ -125,7 +125,7 @@ impl Recovery {
         receiver: &mut impl FnMut(Entry) -> Result<(), E>,
     ) -> Result<(), ReplayError<E>> {
         let changed =
-            |offset| segment.damaged(&self.files, offset, "the record changed since it was scanned");
+            |offset| segment.corrupt(&self.files, offset, "the record changed since it was scanned");
 
         let mut offset = records.start;
         if offset == RECORDS_START {
@@ -182,7 +182,7 @@ impl Recovery {
         let name = name_of(found.active.sequence);
         let region = self.files.map(&name)?;
         let owns_blocks = region.owns_blocks().map_err(self.files.io_error("examine", &name))?;
-        let pending_repairs = self.cut_and_sync(found, owns_blocks)?;
+        let pending_repairs = self.repair_tail(found, owns_blocks)?;
 
         let mut wal = Wal::new(WalParts {
             allocator,
@@ -246,7 +246,7 @@ impl Recovery {
     /// Records that are not known to be durable may exist only in the page cache. If an fsync failed before
     /// the restart, the operating system may consider their pages clean, so that another fsync would skip
     /// them. They are therefore written again first.
-    fn cut_and_sync(&self, found: &ScannedLog, owns_blocks: bool) -> Result<Vec<Repair>, WalError> {
+    fn repair_tail(&self, found: &ScannedLog, owns_blocks: bool) -> Result<Vec<Repair>, WalError> {
         let unsynced_from = |sequence| found.watermark.max(Position::start_of(sequence)).offset;
         let mut repairs = Vec::new();
         for &(SealedSegment { sequence, .. }, end) in &found.sealed {

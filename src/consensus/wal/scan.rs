@@ -14,7 +14,7 @@ use super::record::Record;
 use super::segment::{
     HeaderCopy, Identity, Position, RECORDS_START, SegmentHeader, is_nearly_empty, name_of, sequence_of,
 };
-use super::segment_content::{Segment, SegmentMemory};
+use super::segment_content::{Segment, SegmentBuffer};
 use super::state::{LogState, OpeningRecord};
 use crate::base::model::entry::LogAppend;
 use crate::base::model::ids::LogIndex;
@@ -144,7 +144,7 @@ fn replaces_log(files: &Files, header: SegmentHeader, before: Identity) -> Resul
     // A replacement log fsyncs its opening record before the segment gets its name. So an invalid record here
     // is corruption, and cannot be a torn write.
     let Some((_, opening)) = segment.opening(files)? else {
-        return Err(segment.damaged(files, RECORDS_START, OPENING_CHECKSUM));
+        return Err(segment.corrupt(files, RECORDS_START, OPENING_CHECKSUM));
     };
     Ok(opening.starts_log())
 }
@@ -153,9 +153,9 @@ fn replaces_log(files: &Files, header: SegmentHeader, before: Identity) -> Resul
 /// segments, or if creating the log was interrupted before its first record was written.
 pub(super) fn scan(files: &Files, headers: &[SegmentHeader]) -> Result<Option<ScannedLog>, WalError> {
     let Some((first, later)) = headers.split_first() else { return Ok(None) };
-    let segment = Segment::load(files, *first, 0..first.bytes, SegmentMemory::default())?;
+    let segment = Segment::load(files, *first, 0..first.bytes, SegmentBuffer::default())?;
     let Some((record, opening)) = segment.opening(files)? else {
-        return check_never_begun(files, segment, later).map(|()| None);
+        return check_interrupted_creation(files, segment, later).map(|()| None);
     };
 
     let scan = LogScanner {
@@ -182,10 +182,14 @@ pub(super) fn scan(files: &Files, headers: &[SegmentHeader]) -> Result<Option<Sc
 /// Handles an oldest `segment` whose first record is invalid. Succeeds if creating the log was merely
 /// interrupted. Reports corruption if the log was in use: the segment is not number 1, or a later record
 /// proves that data was durable.
-fn check_never_begun(files: &Files, segment: Segment<'_>, later: &[SegmentHeader]) -> Result<(), WalError> {
+fn check_interrupted_creation(
+    files: &Files,
+    segment: Segment<'_>,
+    later: &[SegmentHeader],
+) -> Result<(), WalError> {
     let start = Position::start_of(segment.header.sequence);
     if start.sequence > 1 {
-        return Err(segment.damaged(files, start.offset, OPENING_CHECKSUM));
+        return Err(segment.corrupt(files, start.offset, OPENING_CHECKSUM));
     }
     scan_tail(files, segment, start, later).map(|_| ())
 }
@@ -222,7 +226,7 @@ impl LogScanner<'_> {
             let last = self.state.last().index;
             self.sealed.push_back((SealedSegment { sequence, bytes: segment.header.bytes, last }, offset));
             self.end = opened;
-            segment = Segment::load(self.files, *next, 0..next.bytes, segment.into_memory())?;
+            segment = Segment::load(self.files, *next, 0..next.bytes, segment.into_buffer())?;
             later = rest;
         }
 
@@ -248,15 +252,15 @@ impl LogScanner<'_> {
 
     fn apply(&mut self, segment: &Segment<'_>, record: Record<'_>) -> Result<(), WalError> {
         let here = segment.position(record.offset);
-        let damaged = |what| segment.damaged(self.files, record.offset, what);
+        let corrupt = |what| segment.corrupt(self.files, record.offset, what);
         if record.watermark < self.watermark || record.watermark > here {
-            return Err(damaged("the record's watermark is out of order"));
+            return Err(corrupt("the record's watermark is out of order"));
         }
         self.watermark = record.watermark;
 
         self.seek_points.add(here, self.state.last().index);
         let append = segment.decode_append(self.files, record)?;
-        let replaced = self.state.apply(&append).map_err(damaged)?;
+        let replaced = self.state.apply(&append).map_err(corrupt)?;
 
         // Note which of the entries read so far are now obsolete, so that a replay skips them.
         if let Some(from) = append.truncate_from {
@@ -285,7 +289,7 @@ impl LogScanner<'_> {
         let follows = self.state.matches_last(opening.last)
             && opening == OpeningRecord::new(self.end.offset, &self.state);
         if !follows || record.watermark < self.watermark || record.watermark > self.end {
-            return Err(segment.damaged(
+            return Err(segment.corrupt(
                 self.files,
                 record.offset,
                 "the segment does not follow the previous one",
@@ -328,7 +332,7 @@ fn scan_tail(
     let mut torn = false;
     for watermark in segment.record_starts(end.offset) {
         if watermark.is_some_and(|watermark| watermark > end) {
-            return Err(segment.damaged(files, end.offset, "no valid record where one was durable"));
+            return Err(segment.corrupt(files, end.offset, "no valid record where one was durable"));
         }
         torn = true;
     }
@@ -336,19 +340,19 @@ fn scan_tail(
 
     // Search the later segments in the same way, and count how many of them are blank.
     let mut blank = later.len();
-    let mut memory = segment.into_memory();
+    let mut buffer = segment.into_buffer();
     for (index, header) in later.iter().enumerate() {
-        let segment = Segment::load(files, *header, 0..header.bytes, memory)?;
+        let segment = Segment::load(files, *header, 0..header.bytes, buffer)?;
         for watermark in segment.record_starts(RECORDS_START) {
             match watermark {
-                Some(watermark) if watermark > end => return Err(damaged_end(files, end, watermark, later)),
+                Some(watermark) if watermark > end => return Err(corrupt_end(files, end, watermark, later)),
                 _ => torn = true,
             }
         }
         if segment.zeros_from(RECORDS_START) > RECORDS_START {
             blank = blank.min(index);
         }
-        memory = segment.into_memory();
+        buffer = segment.into_buffer();
     }
     Ok(LogTail { torn, zeros_from, blank })
 }
@@ -356,14 +360,14 @@ fn scan_tail(
 /// Builds the error for a log whose valid records stop at `end`, although it was durable up to `watermark`.
 /// The error points to `end`, unless the log continued in the next segment and that segment's opening record
 /// is invalid. Then it points to that record.
-fn damaged_end(files: &Files, end: Position, watermark: Position, later: &[SegmentHeader]) -> WalError {
+fn corrupt_end(files: &Files, end: Position, watermark: Position, later: &[SegmentHeader]) -> WalError {
     let what = "no valid record where one was durable";
     if watermark.sequence > end.sequence
         && let Some(next) = later.first()
         && let Ok(segment) = Segment::load_beginning(files, *next)
         && segment.record(RECORDS_START).is_none()
     {
-        return segment.damaged(files, RECORDS_START, what);
+        return segment.corrupt(files, RECORDS_START, what);
     }
     WalError::damaged(files.path(&name_of(end.sequence)), end.offset, what)
 }
@@ -379,18 +383,18 @@ impl SeekPoints {
     /// Minimum distance of two points in one segment.
     const DISTANCE_BYTES: u32 = 4 << 10;
 
-    fn add(&mut self, place: Position, last: LogIndex) {
+    fn add(&mut self, position: Position, last: LogIndex) {
         let is_near = |(previous, _): &(Position, _)| {
-            previous.sequence == place.sequence && place.offset - previous.offset < Self::DISTANCE_BYTES
+            previous.sequence == position.sequence && position.offset - previous.offset < Self::DISTANCE_BYTES
         };
         if !self.points.last().is_some_and(is_near) {
-            self.points.push((place, last));
+            self.points.push((position, last));
         }
     }
 
     /// Returns the start of a record before which there is no valid entry with the index `from` or higher.
     pub(super) fn before(&self, from: LogIndex) -> Option<Position> {
-        self.points.iter().rfind(|(_, last)| *last < from).map(|(place, _)| *place)
+        self.points.iter().rfind(|(_, last)| *last < from).map(|(position, _)| *position)
     }
 }
 
@@ -400,12 +404,12 @@ pub(super) struct Overwritten {
     /// The truncations of the log, ordered by position. `(position, index)` means that entries stored before
     /// `position` are obsolete if their index is `index` or higher. After [`Overwritten::complete`], the
     /// indexes are sorted too.
-    cuts: Vec<(Position, LogIndex)>,
+    truncations: Vec<(Position, LogIndex)>,
 }
 
 impl Overwritten {
-    fn add(&mut self, place: Position, from: LogIndex) {
-        self.cuts.push((place, from));
+    fn add(&mut self, position: Position, from: LogIndex) {
+        self.truncations.push((position, from));
     }
 
     /// Call this after the last truncation was added. It lowers the index of each truncation to the lowest
@@ -413,16 +417,16 @@ impl Overwritten {
     /// a record.
     fn complete(&mut self) {
         let mut lowest = LogIndex::new(u64::MAX);
-        for (_, from) in self.cuts.iter_mut().rev() {
+        for (_, from) in self.truncations.iter_mut().rev() {
             lowest = lowest.min(*from);
             *from = lowest;
         }
     }
 
-    /// Returns the lowest index that was overwritten after the record at `place` was written. Only the
+    /// Returns the lowest index that was overwritten after the record at `position` was written. Only the
     /// record's entries below that index are still valid.
-    pub(super) fn limit(&self, place: Position) -> LogIndex {
-        let next = self.cuts.partition_point(|(cut, _)| *cut <= place);
-        self.cuts.get(next).map_or(LogIndex::new(u64::MAX), |(_, from)| *from)
+    pub(super) fn limit(&self, position: Position) -> LogIndex {
+        let next = self.truncations.partition_point(|(cut, _)| *cut <= position);
+        self.truncations.get(next).map_or(LogIndex::new(u64::MAX), |(_, from)| *from)
     }
 }

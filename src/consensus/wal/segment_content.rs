@@ -19,7 +19,7 @@ const READ_BYTES: usize = 64 << 10;
 
 /// A buffer for the content of a segment, which is reused when several segments are loaded in turn.
 #[derive(Default)]
-pub(super) struct SegmentMemory {
+pub(super) struct SegmentBuffer {
     bytes: Vec<u8>,
     /// All bytes of the buffer from this offset on are zeros.
     used: usize,
@@ -51,7 +51,7 @@ impl<'a> Segment<'a> {
         Ok(Self::new(header, bytes))
     }
 
-    /// Reads the bytes in `range` of a segment into `memory`, and leaves the rest of that buffer zeroed.
+    /// Reads the bytes in `range` of a segment into `buffer`, and leaves the rest of that buffer zeroed.
     ///
     /// A segment that is not full consists largely of zeros. Blocks of zeros are not copied where the buffer
     /// is still zeroed. This saves memory, because the operating system allocates a page only when it is
@@ -60,12 +60,12 @@ impl<'a> Segment<'a> {
         files: &Files,
         header: SegmentHeader,
         range: Range<u32>,
-        mut memory: SegmentMemory,
+        mut buffer: SegmentBuffer,
     ) -> Result<Self, WalError> {
-        if memory.bytes.len() != header.bytes as usize {
-            memory = SegmentMemory { bytes: vec![0; header.bytes as usize], used: 0 };
+        if buffer.bytes.len() != header.bytes as usize {
+            buffer = SegmentBuffer { bytes: vec![0; header.bytes as usize], used: 0 };
         }
-        let SegmentMemory { mut bytes, used: used_before } = memory;
+        let SegmentBuffer { mut bytes, used: used_before } = buffer;
         let (first, end) = (range.start as usize, range.end as usize);
 
         let name = name_of(header.sequence);
@@ -73,16 +73,16 @@ impl<'a> Segment<'a> {
         source.seek(SeekFrom::Start(range.start.into())).map_err(files.io_error("read", &name))?;
         let mut block = vec![0; READ_BYTES];
         let mut used = 0;
-        for (number, place) in bytes[first..end].chunks_mut(READ_BYTES).enumerate() {
+        for (number, destination) in bytes[first..end].chunks_mut(READ_BYTES).enumerate() {
             let start = first + number * READ_BYTES;
-            let block = &mut block[..place.len()];
+            let block = &mut block[..destination.len()];
             source.read_exact(block).map_err(files.io_error("read", &name))?;
             let used_here = used_bytes(block);
             if used_here > 0 {
                 used = start + used_here;
             }
             if used_here > 0 || start < used_before {
-                place.copy_from_slice(block);
+                destination.copy_from_slice(block);
             }
         }
 
@@ -102,10 +102,10 @@ impl<'a> Segment<'a> {
     }
 
     /// Gives up the segment's buffer, so that it can be reused to load another segment.
-    pub(super) fn into_memory(self) -> SegmentMemory {
+    pub(super) fn into_buffer(self) -> SegmentBuffer {
         match self.bytes {
-            Cow::Borrowed(_) => SegmentMemory::default(),
-            Cow::Owned(bytes) => SegmentMemory { bytes, used: self.used },
+            Cow::Borrowed(_) => SegmentBuffer::default(),
+            Cow::Owned(bytes) => SegmentBuffer { bytes, used: self.used },
         }
     }
 
@@ -117,7 +117,7 @@ impl<'a> Segment<'a> {
     pub(super) fn opening(&self, files: &Files) -> Result<Option<(Record<'_>, OpeningRecord)>, WalError> {
         let Some(record) = self.record(RECORDS_START) else { return Ok(None) };
         let opening = codec::decode(record.payload)
-            .map_err(|_| self.damaged(files, record.offset, "the opening record cannot be decoded"))?;
+            .map_err(|_| self.corrupt(files, record.offset, "the opening record cannot be decoded"))?;
         Ok(Some((record, opening)))
     }
 
@@ -133,7 +133,7 @@ impl<'a> Segment<'a> {
     /// Decodes the content of a valid record.
     pub(super) fn decode_append(&self, files: &Files, record: Record<'_>) -> Result<LogAppend, WalError> {
         codec::decode(record.payload)
-            .map_err(|_| self.damaged(files, record.offset, "the record cannot be decoded"))
+            .map_err(|_| self.corrupt(files, record.offset, "the record cannot be decoded"))
     }
 
     /// Returns the log indexes of the entries in a valid record.
@@ -143,7 +143,7 @@ impl<'a> Segment<'a> {
         record: Record<'_>,
     ) -> Result<Range<LogIndex>, WalError> {
         LogAppend::decode_indexes(record.payload)
-            .map_err(|_| self.damaged(files, record.offset, "the record cannot be decoded"))
+            .map_err(|_| self.corrupt(files, record.offset, "the record cannot be decoded"))
     }
 
     /// Returns an offset, not less than `from`, after which the segment contains only zeros.
@@ -152,7 +152,7 @@ impl<'a> Segment<'a> {
         from + used_bytes(rest) as u32
     }
 
-    pub(super) fn damaged(&self, files: &Files, offset: u32, what: &'static str) -> WalError {
+    pub(super) fn corrupt(&self, files: &Files, offset: u32, what: &'static str) -> WalError {
         WalError::damaged(files.path(&name_of(self.header.sequence)), offset, what)
     }
 }
@@ -191,7 +191,7 @@ mod tests {
         let ends = [READ_BYTES - 1, LENGTH - 1];
         let full = write(&files, 1, &[5, READ_BYTES, ends[0], ends[1]], 1);
         let short = write(&files, 2, &[7, READ_BYTES + 3], 2);
-        let mut memory = SegmentMemory::default();
+        let mut buffer = SegmentBuffer::default();
         for (header, end, used) in [
             (full, LENGTH, LENGTH),
             (short, LENGTH, READ_BYTES + ZEROS.len()),
@@ -202,11 +202,11 @@ mod tests {
         ] {
             let mut expected = vec![0; LENGTH];
             files.read(&name_of(header.sequence), 0, &mut expected[..end]).unwrap();
-            let segment = Segment::load(&files, header, 0..end as u32, memory).unwrap();
+            let segment = Segment::load(&files, header, 0..end as u32, buffer).unwrap();
             assert!(*segment.bytes == *expected, "segment {} up to {end}", header.sequence);
             assert_eq!(segment.zeros_from(0) as usize, used);
             assert_eq!(segment.zeros_from(LENGTH as u32) as usize, LENGTH);
-            memory = segment.into_memory();
+            buffer = segment.into_buffer();
         }
     }
 }

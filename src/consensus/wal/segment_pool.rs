@@ -177,7 +177,7 @@ impl SegmentPool {
     }
 
     /// Makes the next jobs create a spare of at least `bytes` bytes, unless there is one.
-    pub(super) fn ask_for(&mut self, bytes: u32) {
+    pub(super) fn request_spare(&mut self, bytes: u32) {
         if !self.has_spare_of(bytes) {
             self.wanted_bytes = self.wanted_bytes.max(bytes);
         }
@@ -246,7 +246,7 @@ impl SegmentPool {
         if self.has_spare_of(bytes) {
             return Ok(());
         }
-        self.ask_for(bytes);
+        self.request_spare(bytes);
 
         // Normally a job that has not started is cancelled, and its work is done below. After a failure, only
         // jobs retry, so a pending job must be kept.

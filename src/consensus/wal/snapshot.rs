@@ -340,16 +340,16 @@ impl<R: Read> SnapshotReader<R> {
 
     /// Checks that the totals in `end`, the last bytes of the snapshot, match the chunks that were read.
     fn check_end(&self, start: u64, crc: u32, end: &[u8; END_BYTES]) -> Result<(), WalError> {
-        let damaged = |what| Err(WalError::damaged(self.path.clone(), start, what));
+        let corrupt = |what| Err(WalError::damaged(self.path.clone(), start, what));
         if crc != crc_of(&[end]) {
-            return damaged("wrong checksum of the end");
+            return corrupt("wrong checksum of the end");
         }
 
         let chunks = u64::from_le_bytes(field(end, 0));
         let bytes = u64::from_le_bytes(field(end, 8));
         let payload_crc = u32::from_le_bytes(field(end, 16));
         if chunks != self.chunks || bytes != self.bytes || payload_crc != self.crc.clone().finalize() {
-            return damaged("the end does not match the chunks");
+            return corrupt("the end does not match the chunks");
         }
         Ok(())
     }
@@ -389,22 +389,22 @@ impl<R: Read> SnapshotInput<'_, R> {
             return Err(WalError::UnknownVersion { path: self.path.clone(), found: version, known });
         };
 
-        let damaged = |what| WalError::damaged(self.path.clone(), 0_u64, what);
+        let corrupt = |what| WalError::damaged(self.path.clone(), 0_u64, what);
         let length = u32::from_le_bytes(field(&prefix, 16));
         if length > HEADER_BYTES_MAX {
-            return Err(damaged("the header is too long"));
+            return Err(corrupt("the header is too long"));
         }
         let mut encoded = vec![0; length as usize];
         self.fill(&mut encoded)?;
-        let damaged = |what| WalError::damaged(self.path.clone(), 0_u64, what);
+        let corrupt = |what| WalError::damaged(self.path.clone(), 0_u64, what);
         if u32::from_le_bytes(field(&prefix, 20)) != crc_of(&[&prefix[8..20], &encoded]) {
-            return Err(damaged("wrong checksum of the header"));
+            return Err(corrupt("wrong checksum of the header"));
         }
 
         let kind = SnapshotKind::from_number(u32::from_le_bytes(field(&prefix, 12)));
-        let kind = kind.ok_or_else(|| damaged("unknown kind of snapshot"))?;
+        let kind = kind.ok_or_else(|| corrupt("unknown kind of snapshot"))?;
         let header: EncodedHeader =
-            codec::decode(&encoded).map_err(|_| damaged("the header cannot be decoded"))?;
+            codec::decode(&encoded).map_err(|_| corrupt("the header cannot be decoded"))?;
         Ok(SnapshotHeader {
             kind,
             identity: Identity { cluster: header.cluster, member: header.member },

@@ -238,8 +238,8 @@ impl SyncRegion for File {
 /// Opens a directory and lists its files. Refuses a directory that contains unrelated files and no log.
 fn open_directory(path: &Path) -> Result<(Folder, Vec<String>), WalError> {
     // An empty path is the working directory.
-    let place = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-    let opened = Folder::open(place).and_then(|folder| {
+    let directory = if path.as_os_str().is_empty() { Path::new(".") } else { path };
+    let opened = Folder::open(directory).and_then(|folder| {
         let names = folder.names()?;
         Ok((folder, names))
     });

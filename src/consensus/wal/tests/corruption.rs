@@ -86,9 +86,9 @@ fn a_flipped_bit_in_a_closed_log_loses_no_entry(step: usize) {
     for name in case.segments() {
         for at in offsets(&case.disk.content(&name)).step_by(step) {
             case.disk.flip_bit(&name, at * 8 + at % 8);
-            let damaged = case.check(&case.disk, case.models.len() - 1, &format!("{name} at {at}"));
-            assert!(!(damaged && at < 4096), "{name} at {at}: one good header copy is enough");
-            refused += usize::from(damaged);
+            let corrupt = case.check(&case.disk, case.models.len() - 1, &format!("{name} at {at}"));
+            assert!(!(corrupt && at < 4096), "{name} at {at}: one good header copy is enough");
+            refused += usize::from(corrupt);
             case.disk.flip_bit(&name, at * 8 + at % 8);
         }
     }
@@ -119,7 +119,10 @@ fn a_torn_write_is_cut_at_any_byte(step: usize) {
     for cut in (case.synced_end..end).step_by(step) {
         let disk = case.disk.copy();
         disk.overwrite(&name, cut, &vec![0; end - cut]);
-        assert!(!case.check(&disk, case.acknowledged, &format!("cut at {cut}")), "a torn write is no damage");
+        assert!(
+            !case.check(&disk, case.acknowledged, &format!("cut at {cut}")),
+            "a torn write is not corruption"
+        );
         if cut % 5 > 0 {
             continue;
         }
@@ -137,7 +140,7 @@ fn a_torn_write_is_cut_at_any_byte(step: usize) {
 quick_and_long!(a_torn_write_is_cut_at_any_byte, 23, 1);
 
 #[test]
-fn a_hole_before_durable_records_is_damage() {
+fn a_hole_before_durable_records_is_corruption() {
     let (case, _wal) = build(60, 0);
     for name in case.segments() {
         let content = case.disk.content(&name);
@@ -187,7 +190,7 @@ fn an_old_record_does_not_reappear_behind_a_shorter_one() {
 }
 
 #[test]
-fn damage_is_reported_with_file_and_offset() {
+fn corruption_is_reported_with_file_and_offset() {
     let (case, wal) = build(60, 0);
     wal.close().unwrap();
     let content = case.disk.content("0000000000000002.wal");
@@ -196,7 +199,9 @@ fn damage_is_reported_with_file_and_offset() {
     let place = payload.unwrap();
     case.disk.flip_bit("0000000000000002.wal", place * 8);
     let before: Vec<_> = case.segments().iter().map(|name| case.disk.content(name)).collect();
-    let Err(WalError::Damaged { path, offset, .. }) = scan(&case.disk) else { panic!("no damage was found") };
+    let Err(WalError::Damaged { path, offset, .. }) = scan(&case.disk) else {
+        panic!("no corruption was found")
+    };
     assert!(path.ends_with("0000000000000002.wal"));
     assert!(offset < place as u64 && place as u64 - offset < 100, "{offset} for {place}");
     let after: Vec<_> = case.segments().iter().map(|name| case.disk.content(name)).collect();

@@ -339,7 +339,7 @@ fn holes_are_filled_when_the_log_is_opened() {
 
 /// Another tool has truncated a segment. The log can be opened only if that segment was a spare.
 #[test]
-fn a_truncated_spare_is_no_damage() {
+fn a_truncated_spare_is_not_corruption() {
     // Number of records, whether the log was closed, and the size of a record that is added after reopening.
     for (count, closed, then) in
         [(1, false, None), (1, true, None), (25, true, None), (25, true, Some(9_000))]

@@ -325,8 +325,8 @@ fn an_end_marker_protects_a_last_record_of_any_length(step: usize) {
                 // Reopening a log that was not closed, then closing it, adds the end marker.
                 reopen(&before).close().unwrap();
                 corrupt_last_record(&before, &content);
-                let damaged = scan(&before);
-                assert!(matches!(damaged, Err(WalError::Damaged { .. })), "{bytes} bytes, record {index}");
+                let corrupt = scan(&before);
+                assert!(matches!(corrupt, Err(WalError::Damaged { .. })), "{bytes} bytes, record {index}");
             }
             if full {
                 break;

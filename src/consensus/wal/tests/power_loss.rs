@@ -19,7 +19,7 @@ struct PowerLossRun {
     acknowledged: usize,
     released: LogIndex,
     /// Counter that makes every entry unique, so that an old one in place of a new one is detected.
-    stamp: u64,
+    entry_counter: u64,
     crashes: u64,
     /// True if the disk was told to fail all operations soon, so that appends may be lost.
     stopping: bool,
@@ -36,7 +36,7 @@ impl PowerLossRun {
             pending: Vec::new(),
             acknowledged: 0,
             released: LogIndex::default(),
-            stamp: 0,
+            entry_counter: 0,
             crashes: 0,
             stopping: false,
         }
@@ -228,10 +228,10 @@ impl PowerLossRun {
 
         for _ in 0..self.random.below(4) {
             index += 1;
-            self.stamp += 1;
+            self.entry_counter += 1;
             let bytes = if self.random.one_in(6) { self.random.below(5_000) } else { self.random.below(300) };
-            let mut payload = self.stamp.to_le_bytes().to_vec();
-            payload.resize(8 + bytes as usize * self.scale as usize, self.stamp as u8);
+            let mut payload = self.entry_counter.to_le_bytes().to_vec();
+            payload.resize(8 + bytes as usize * self.scale as usize, self.entry_counter as u8);
             batch.entries.push(entry(term, index, &payload));
         }
         batch

@@ -70,12 +70,12 @@ fn content_is_read_back_unchanged() {
 #[test]
 fn a_reader_that_has_failed_keeps_failing() {
     let bytes = written(&[7; 300]);
-    let mut with_damaged_end = bytes.clone();
-    *with_damaged_end.last_mut().unwrap() ^= 1;
+    let mut with_corrupt_end = bytes.clone();
+    *with_corrupt_end.last_mut().unwrap() ^= 1;
     let with_half_a_chunk = &bytes[..200];
 
-    for damaged in [&with_damaged_end[..], with_half_a_chunk] {
-        let mut reader = SnapshotReader::new(damaged, "stream").unwrap();
+    for corrupt in [&with_corrupt_end[..], with_half_a_chunk] {
+        let mut reader = SnapshotReader::new(corrupt, "stream").unwrap();
         let first = reader.read_to_end(&mut Vec::new()).unwrap_err().to_string();
         assert_eq!(reader.read(&mut [0; 8]).unwrap_err().to_string(), first);
         assert_eq!(reader.verify().unwrap_err().to_string(), first);

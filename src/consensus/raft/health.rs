@@ -28,11 +28,11 @@ impl Raft {
         }
     }
 
-    pub(super) fn set_stuck(&mut self, member: MemberId, is_stuck: bool) {
+    pub(super) fn set_stalled(&mut self, member: MemberId, is_stuck: bool) {
         if is_stuck {
-            self.stuck.insert(member);
+            self.stalled_peers.insert(member);
         } else {
-            self.stuck.remove(&member);
+            self.stalled_peers.remove(&member);
         }
     }
 
@@ -45,14 +45,14 @@ impl Raft {
     /// Whether the peer `member` was [reported as stalled](super::Input::Stuck).
     #[must_use]
     pub fn is_reported_stuck(&self, member: MemberId) -> bool {
-        self.stuck.contains(&member)
+        self.stalled_peers.contains(&member)
     }
 
     /// Whether the fsync in progress, or one that has just finished, has taken longer than
     /// [`stall_ticks`](super::RaftConfig::stall_ticks).
     #[must_use]
     pub fn is_disk_stalled(&self) -> bool {
-        self.writes.has_stalled_lately(self.config.stall_ticks)
+        self.writes.has_stalled_recently(self.config.stall_ticks)
     }
 
     /// Whether this member's disk stalls, or is too slow for a write that has to wait for two fsyncs.
@@ -139,11 +139,11 @@ impl Raft {
     }
 
     /// Counts for how long this leader has been stalled.
-    pub(super) fn tick_stuck(&mut self) {
+    pub(super) fn tick_health(&mut self) {
         let is_waiting = self.committed < self.log.last().index;
         let is_replaceable = !self.is_fit(self.id) && self.can_hand_over();
         let RoleState::Leader(leader) = &mut self.state else { return };
-        let count = |ticks: u32, goes_on| if goes_on { ticks.saturating_add(1) } else { 0 };
+        let count = |ticks: u32, persists| if persists { ticks.saturating_add(1) } else { 0 };
         leader.ticks_without_commit = count(leader.ticks_without_commit, is_waiting);
         leader.ticks_replaceable = count(leader.ticks_replaceable, is_replaceable);
     }
