@@ -50,9 +50,8 @@ fn user_name(names: &[String]) -> Result<&str, CommandFailure> {
 
 fn add_user(context: &CommandContext, argument: &str) -> Result<(), CommandFailure> {
     let cluster = context.cluster_for_auth()?;
-    let deadline = context.deadline();
     let (user, password) = context::user_and_password(argument, "New password: ").map_err(password_error)?;
-    cluster.add_user(&user, &password, deadline).map_err(CommandFailure::plain)?;
+    cluster.add_user(&user, &password, context.deadline()).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "User {user} created")?;
     Ok(())
 }
@@ -106,9 +105,8 @@ fn change_roles(
 
 fn change_password(context: &CommandContext, user: &str) -> Result<(), CommandFailure> {
     let cluster = context.cluster_for_auth()?;
-    let deadline = context.deadline();
     let password = context::prompt_password("New password: ").map_err(password_error)?;
-    cluster.change_password(user, &password, deadline).map_err(CommandFailure::plain)?;
+    cluster.change_password(user, &password, context.deadline()).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "Password updated")?;
     Ok(())
 }
