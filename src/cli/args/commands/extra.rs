@@ -46,7 +46,7 @@ pub(crate) struct History {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Keys with a TTL and hidden keys are omitted.\n\nExamples:\n  spinney diff /app --from 1234\n  \
+    after_help = "Keys with a TTL are omitted.\n\nExamples:\n  spinney diff /app --from 1234\n  \
         spinney diff /app --from 1234 --to 1240"
 )]
 pub(crate) struct Diff {
