@@ -1,4 +1,4 @@
-//! Typed settings: a directory of the store as a Rust value that follows each edit.
+//! Typed settings: a directory of the store as a Rust value that is reloaded after each edit.
 //!
 //! [`Store::settings`](crate::Store::settings) reads a directory as any type that implements `Deserialize`,
 //! and returns a [`Live`] value. [`Live::load`] takes no lock, so call it for each request.
@@ -27,48 +27,49 @@
 //!
 //! # Bad edits
 //!
-//! With a [`guard`](SettingsBuilder::guard), this process refuses to write an edit that the type cannot read,
+//! With a [`guard`](SettingsBuilder::guard), this process refuses to write an edit that does not deserialize,
 //! or that fails the [`check`](SettingsBuilder::check). If a bad edit reaches the store in another way, the
 //! last good value stays active, even across a restart, and [`Live::problem`] names the key and the reason.
 //!
-//! Each process that follows the settings is called a *replica*. If a new version of the program cannot read
-//! the values that the other replicas run with, it fails to [start](SettingsBuilder::start), so that the
-//! deploy stops.
+//! Each process of your service that follows the settings is called a *replica*. If a new version of the
+//! application cannot read the values that the other replicas run with, the new version fails to
+//! [start](SettingsBuilder::start), which stops the deploy.
 //!
-//! # Sources of a value
+//! # Layers and their precedence
 //!
-//! Each key takes its value from the first of these sources that defines it. [`Live::origin`] tells you which
-//! source that was.
+//! A *layer* is one source of settings. Each key takes its value from the first layer in this list that
+//! defines the key. [`Live::origin`] tells you which layer supplied a value.
 //!
 //! 1. a command-line flag, with [`SettingsBuilder::override_value`];
 //! 2. an environment variable, with [`SettingsBuilder::environment`];
 //! 3. the store;
 //! 4. an environment variable, with [`SettingsBuilder::environment_defaults`];
-//! 5. the files, last first, with `SettingsBuilder::file` or `optional_file` and the feature `settings-file`;
+//! 5. the files, of which the last one added wins, with `SettingsBuilder::file` or `optional_file` and the
+//!    feature `settings-file`;
 //! 6. [`SettingsBuilder::defaults`];
 //! 7. the default of the type, such as `#[serde(default)]`.
 //!
 //! The fields of a struct and the entries of a map are looked up one by one, so they can come from different
-//! sources. For an enum, the first source chooses the variant, and later sources with the same variant supply
-//! its missing keys. An untagged enum takes the keys of the last file that has it, of the store and of the
-//! environment, and becomes the first variant that fits them all.
+//! layers. For an enum, the highest layer chooses the variant, and lower layers with the same variant supply
+//! the missing keys. An untagged enum combines the keys from the store, the environment and the last file
+//! that sets the enum, and becomes the first variant that matches all these keys.
 //!
 //! A field must not appear under its name in the store and under its `alias` in a variable, or the other way
-//! round. [`Live::update`] writes the current name, so rename such a variable first.
+//! round. [`Live::update`] writes a field under its name, so first rename any variable that uses an alias.
 //!
-//! # Other calls
+//! # Common tasks
 //!
 //! | to | use |
 //! | --- | --- |
-//! | ask before a deploy whether a new type fits | [`SettingsBuilder::dry_run`] |
+//! | check before a deploy whether a new type can read the stored values | [`SettingsBuilder::dry_run`] |
 //! | act on each new value, or on changes of one part | [`Live::updates`], [`Live::updates_of`] |
 //! | return settings from a function, without their store | [`SettingsBuilder::keep_open`] |
-//! | be told when an edit is refused, and when that is over | [`Live::problems`] |
+//! | be notified when an edit is refused, and when it has been corrected | [`Live::problems`] |
 //! | wait until all replicas have applied an edit | [`Live::applied`], [`Live::members`] |
 //! | keep a password out of logs and error messages | [`Secret`] |
-//! | read a directory once | [`Node::deserialize`](crate::Node::deserialize), which lists how each type is stored |
+//! | deserialize a directory once | [`Node::deserialize`](crate::Node::deserialize), which lists how each type is stored |
 //! | write a whole value | [`Transaction::write_checked`](crate::Transaction::write_checked) |
-//! | check a directory without a type | [`Store::guard`](crate::Store::guard) |
+//! | validate a directory without a type | [`Store::guard`](crate::Store::guard) |
 
 // After each edit of the directory, a background thread takes these steps:
 //

@@ -19,13 +19,13 @@ pub(crate) const REDACTED: &str = "[secret]";
 pub(super) const REDACTED_ERROR: &str = "[secret] stands for a value that was hidden: write the value itself";
 
 /// A setting that must not be printed, such as a password. It deserializes like `T`, and only
-/// [`Secret::expose`] shows it: `Debug` and serializers write `[secret]`.
+/// [`Secret::expose`] reveals the value: `Debug` and serializers write `[secret]`.
 ///
 /// Errors name the key of a secret, but not its value.
 ///
-/// Running settings tell the store which keys are secret, so that the command line and the web page can mask
-/// them. This normally covers keys that have no value yet, such as future entries of a map. But a secret is
-/// known only while it has a value if it is:
+/// Running settings tell the store which keys are secret, so that the CLI and the web page can mask the
+/// values. Masking normally covers keys that have no value yet, such as future entries of a map. But in these
+/// positions, a secret is recognized only while it has a value:
 ///
 /// - in a tuple, or in a deeper level of a recursive type;
 /// - in a map whose keys are neither text nor numbers;
@@ -152,9 +152,8 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Secret<T> {
 
         match result {
             Ok(value) => Ok(Self(value)),
-            // Errors are normally replaced, because they may quote the secret. But serde also calls this
-            // function for a missing field, and that error contains no value, so pass it on. The error type
-            // is generic here, so only its text identifies it.
+            // serde also calls this function for a missing field, and that error contains no value, so pass
+            // it on. The error type is generic here, so only the text identifies the error.
             Err(error) if !has_node && error.to_string() == MISSING => Err(error),
             // The error from deserializing `T` may quote the secret, so replace it with a fixed message.
             Err(_) => Err(D::Error::custom("the secret has another type, or is redacted")),

@@ -45,7 +45,7 @@ fn without_final_line_breaks(mut secret: Vec<u8>) -> Vec<u8> {
     secret
 }
 
-/// Returns the error for TLS that `option` has asked for, but that cannot be set up. `error` names the file.
+/// Returns the error for a TLS setup that `option` has enabled, and that has failed. `error` names the file.
 pub(super) fn tls_error(url: &StoreUrl, option: StoreOption, error: &io::Error) -> Error {
     url.invalid(option, &format!("asks for TLS, which cannot be set up: {error}"))
 }

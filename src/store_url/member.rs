@@ -18,10 +18,11 @@ use crate::error::Error;
 use crate::lineage::WaitReason;
 use crate::store::{Builder, Store};
 
-/// Interval at which a member of a new cluster checks whether the first leader has begun its work.
+/// Interval at which a member of a new cluster polls for the first leader's first write.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Delay before a waiting member first says why. Members that start together always wait a little for each other.
+/// Delay before a waiting member first prints the reason. Members that start together always wait a little
+/// for each other.
 const FIRST_NOTICE_DELAY: Duration = Duration::from_secs(3);
 
 /// Interval at which a waiting member repeats why it waits.
@@ -42,8 +43,9 @@ pub(super) fn open(url: &StoreUrl, is_cancelled: &Arc<AtomicBool>) -> Result<Sto
     Ok(store)
 }
 
-/// Returns a function that prints why the member waits. Otherwise the program would seem to hang, and it
-/// has no store yet that it could ask. The line names the directory, because a typo in its path also leads here.
+/// Returns a function that prints why the member waits. Otherwise the application would seem to hang, and it
+/// has no store yet that it could query. The line names the directory, because a typo in its path also makes
+/// a member wait.
 fn wait_printer(url: &StoreUrl) -> impl Fn(&WaitReason) + use<> {
     let directory = url.target.clone();
     let next_notice = Mutex::new(Clock::deadline(FIRST_NOTICE_DELAY));
@@ -61,11 +63,12 @@ fn builder(url: &StoreUrl, wait: Duration) -> Builder {
     let mut builder = super::builder(url).dir(&url.target).member(name);
 
     if url.is_set(options::PEERS) {
-        // Always wait for all peers, because the one that is missing may have run alone and hold the data.
+        // Always wait for all peers, because a missing peer may have run alone and hold the data.
         builder = builder.peers(url.peers()).wait_for_peers(wait);
     } else if url.text(options::FOUNDER) == Some(name) {
-        // The founder's directory is also empty after a lost disk or a typo in its path. It must then return to
-        // its cluster, and not create a second one.
+        // The directory of the member that `founder` names is also empty after a lost disk or a typo in its
+        // path. The member must then rejoin its cluster, because creating a second cluster would cause split
+        // brain.
         for address in url.list(options::JOIN) {
             builder = builder.join_if_running(address);
         }
@@ -84,7 +87,7 @@ fn builder(url: &StoreUrl, wait: Duration) -> Builder {
     builder
 }
 
-/// Reads the secrets and certificates by which members recognise each other, and adds them to `builder`.
+/// Reads the secrets and certificates with which members authenticate each other, and adds them to `builder`.
 fn with_credentials(mut builder: Builder, url: &StoreUrl) -> Result<Builder, Error> {
     if let Some(secret) = files::secret(url, options::SECRET, options::SECRET_FILE)? {
         builder = builder.secret(secret);
@@ -111,8 +114,8 @@ fn with_credentials(mut builder: Builder, url: &StoreUrl) -> Result<Builder, Err
 
 /// Waits until a new cluster has elected its first leader, whose first write raises the index above zero.
 ///
-/// A member that has data does not wait, so that a service can restart during an outage. A member that has
-/// stopped taking part fails, because its service would otherwise run on data that never changes again.
+/// A member that has data does not wait, so that a service can restart during an outage. Opening fails if the
+/// member has stopped participating, because its service would otherwise run on stale data forever.
 fn wait_until_usable(store: &Store, deadline: Instant, is_cancelled: &AtomicBool) -> Result<(), Error> {
     loop {
         if let Some(reason) = store.cluster().and_then(|cluster| cluster.stop_reason()) {

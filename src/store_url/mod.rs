@@ -1,5 +1,5 @@
 //! Opens a store from a *store URL*, such as `dir:data?serve=127.0.0.1:2379`, so that the deployment and not
-//! the program decides whether it runs alone, as a member or as a mirror.
+//! the application decides whether the store runs standalone, as a member or as a mirror.
 //!
 //! ```text
 //!   URL and variables ── parse.rs ──► StoreUrl ── rules.rs ──► member.rs, mirror.rs, serve.rs ──► Store
@@ -7,8 +7,8 @@
 //! Parsing and the rules are pure code, so a typo is refused before any file or socket is created. Their
 //! errors name an option, but never quote its value, because a misplaced password could be anywhere.
 //!
-//! `src/base/options/` defines the options, and says how to add one. If it needs or excludes another option only
-//! in a URL, list that in `rules.rs`.
+//! `src/base/options/` defines the options, and says how to add one. If an option needs or excludes another
+//! option only in a URL, list that in `rules.rs`.
 
 mod files;
 #[cfg(feature = "cluster")]
@@ -34,33 +34,33 @@ use crate::store::{Builder, Store, Waiter};
 use url::StoreUrl;
 
 impl Store {
-    /// Opens the store that `url` describes. Prefer [`Store::from_env`], unless your program has its own
+    /// Opens the store that `url` describes. Prefer [`Store::from_env`], unless your application has its own
     /// configuration to take the URL from. This call reads no environment variables.
     ///
     /// | URL | opens |
     /// | --- | --- |
     /// | `memory:` | a store in memory |
-    /// | `dir:data` | a store that runs alone, in the directory `data` |
+    /// | `dir:data` | a standalone store, in the directory `data` |
     /// | `member:data?peers=a=HOST:PORT,b=HOST:PORT,c=HOST:PORT&name=a` | one of three members that form a cluster |
     /// | `member:data?join=HOST:PORT&listen=HOST:PORT` | a member that joins a cluster |
     /// | `http://HOST:PORT,http://HOST:PORT?prefixes=/app` | a mirror of those servers |
     ///
-    /// Limits have the names of their [`Builder`] methods, as in `dir:data?tree_bytes=8G`.
-    /// With the option `serve=HOST:PORT`, a store that is not a mirror serves the HTTP API and the web page
-    /// until it closes. The port is bound at once, but requests are answered only when the store is open.
-    /// On Unix, `serve=unix:PATH` serves at a socket instead, to which only the same user and root can connect.
-    /// The socket may be in the data directory, as in `dir:data?serve=unix:data/api.sock`.
-    /// In the manual, `docs/reference/options.md` lists all options.
+    /// Limits have the names of their [`Builder`] methods, as in `dir:data?tree_bytes=8G`. With the option
+    /// `serve=HOST:PORT`, a store that is not a mirror serves the HTTP API and the web page until the store
+    /// closes. The port is bound at once, but requests are served only once the store is open. On Unix,
+    /// `serve=unix:PATH` listens on a Unix socket instead, to which only the same user and root can connect.
+    /// The socket may be in the data directory, as in `dir:data?serve=unix:data/api.sock`. In the manual,
+    /// `docs/reference/options.md` lists all options.
     ///
-    /// Members can start in any order, because a new one waits for the others, by default for ten minutes.
-    /// Meanwhile, it prints the reason to stderr.
+    /// Members can start in any order, because a new member waits for its peers, by default for ten minutes.
+    /// While it waits, the member prints the reason to stderr.
     ///
-    /// If you drop the waiter, the attempt ends in the background, and frees its directory and its ports.
+    /// Dropping the waiter cancels the attempt in the background, which releases the directory and the ports.
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidSetting`] if the URL is invalid, or needs a feature that the program was built without.
-    /// Otherwise the errors of [`Builder::open`] or `Connector::connect`.
+    /// [`Error::InvalidSetting`] if the URL is invalid, or needs a feature that the application was built
+    /// without. Otherwise the errors of [`Builder::open`] or `Connector::connect`.
     ///
     /// ```
     /// use spinney::Store;
@@ -91,8 +91,9 @@ impl Drop for CancelOnDrop {
     }
 }
 
-/// An open store on its way to the caller. If the caller drops its waiter instead, the store is shut down in the
-/// background. Merely dropping it would block an async task, and a member that has just joined would not leave.
+/// An open store that the caller has not received yet. If the caller drops its waiter instead, the store is
+/// shut down in the background. Merely dropping the store would block an async task, and a member that has
+/// just joined would not leave.
 struct UnclaimedStore(Option<Store>);
 
 impl UnclaimedStore {
@@ -151,7 +152,7 @@ fn open(url: &StoreUrl, is_cancelled: &Arc<AtomicBool>) -> Result<Store, Error> 
     Ok(store)
 }
 
-/// Returns a builder with the options of `url` that it can take as they are, such as the limits.
+/// Returns a builder with the options of `url` that need no translation, such as the limits.
 fn builder(url: &StoreUrl) -> Builder {
     let named = Store::builder().standalone_name(url.text(NAME));
     url.given().fold(named, |builder, (option, value)| builder.with_option(option, &value))
@@ -159,7 +160,7 @@ fn builder(url: &StoreUrl) -> Builder {
 
 fn open_directory(url: &StoreUrl) -> Result<Store, Error> {
     builder(url).dir(&url.target).open().map_err(|error| match error {
-        // The builder asks for `listen`, which `dir:` does not accept.
+        // The builder requires `listen`, which `dir:` does not accept.
         Error::InvalidSetting { setting, .. } if setting == LISTEN.name => url.invalid_url(
             "names a directory that belongs to a cluster: open it with `member:` instead of `dir:`"
                 .to_owned(),

@@ -1,7 +1,8 @@
-//! Parses a store URL and its variables, and checks each option by itself.
+//! [`StoreUrl`]: parses a store URL and its variables, checks each option by itself, and gives access to the
+//! values.
 //!
-//! The syntax is strict on purpose. For example, `dir:data&join=web:2380` is refused, although it could name a
-//! directory, because a replica would otherwise run on an empty store instead of its cluster.
+//! The syntax is strict on purpose. For example, `dir:data&join=web:2380` is refused, although it could name
+//! a directory, because a service replica would otherwise run on an empty store instead of its cluster.
 
 use std::ffi::{OsStr, OsString};
 
@@ -11,14 +12,15 @@ use crate::base::model::spelling::{edit_distance, nearest};
 use crate::base::options::*;
 use crate::error::{Error, excerpt};
 
-/// Maximum length of a URL, and of the value of a variable. It leaves room for the largest cluster.
+/// Maximum length of a URL, and of the value of a variable. It is enough for the largest cluster.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 
-/// A word that differs from a known one in at most this many letters is taken for a misspelling of it.
+/// A word within this edit distance of a known word counts as a misspelling.
 const TYPOS_MAX: usize = 2;
 
-/// The options for which a variable without `_STORE`, such as `SPINNEY_NAME`, is refused as a mistake. Do not add
-/// to this list: a program that uses such a variable for its own purposes would no longer start after an upgrade.
+/// The options for which a variable without `_STORE`, such as `SPINNEY_NAME`, is refused as a mistake. Do not
+/// add to this list: an application that uses such a variable for its own purposes would no longer start
+/// after an upgrade.
 #[rustfmt::skip]
 const GUESSED: &[StoreOption] = &[
     NAME, CERT_FILE, KEY_FILE, CA_FILE, SERVE, CLIENT_URL, HOST_WHITELIST, REQUEST_TIMEOUT, PEERS, JOIN, FOUNDER,
@@ -29,7 +31,7 @@ const GUESSED: &[StoreOption] = &[
 const VALID_FORMS: &str = "write `dir:PATH` or `memory:` to run alone, `member:PATH?peers=NAME=HOST:PORT,…` \
                            for a member, or `http://HOST:PORT` for a mirror";
 
-/// Parses a URL that the program has passed.
+/// Parses a URL that the application has passed.
 pub(super) fn from_text(text: &str) -> Result<StoreUrl, Error> {
     parse_url("url", text)
 }
@@ -67,8 +69,8 @@ pub(super) fn from_variables(variables: &SmallMap<OsString, OsString>) -> Result
     Ok(url)
 }
 
-/// Refuses a variable that seems to be meant for the store, but would have no effect. Others, such as the
-/// `SPINNEY_LOCK_TOKEN` that `spinney lock` passes to its command, are ignored.
+/// Refuses a variable that seems to be meant for the store, but would have no effect. Other variables, such
+/// as the `SPINNEY_LOCK_TOKEN` that `spinney lock` passes to its command, are ignored.
 fn check_variable_names(variables: &SmallMap<OsString, OsString>) -> Result<(), String> {
     let mut known: Vec<_> = url_options().map(|option| variable_of(option.name)).collect();
     known.push(URL_VARIABLE.to_owned());
@@ -248,7 +250,7 @@ fn unknown_option(name: &str, has_value: bool, mode: StoreMode) -> String {
     format!("has the unknown option `{}`: {advice}", excerpt(name))
 }
 
-/// Adds an option to `url`, and checks that it is new, fits the kind of store, and has a valid value.
+/// Adds an option to `url`, and checks that it is new, applies to the kind of store, and has a valid value.
 fn set_option(url: &mut StoreUrl, option: StoreOption, value: GivenValue) -> Result<(), Error> {
     let is_duplicate = url.values.insert(option.name, value).is_some();
     let text = &url.values[option.name].text;

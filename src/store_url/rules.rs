@@ -1,4 +1,5 @@
-//! Checks that the options of a store URL fit together, and that the program was built with their features.
+//! Checks that the options of a store URL are consistent, and that the application was built with their
+//! features.
 
 use super::url::StoreUrl;
 use crate::base::options::*;
@@ -99,8 +100,8 @@ fn has_server_with(url: &StoreUrl, scheme: &str) -> bool {
 }
 
 fn check_member(url: &StoreUrl) -> Result<(), Error> {
-    // Without these options, the builder would create a new cluster. That must not happen just because a shell
-    // has cut the URL off at an `&`.
+    // Without these options, the builder would create a new cluster. That must not happen just because a
+    // shell has truncated the URL at an `&`.
     if !url.is_set(PEERS) && !url.is_set(JOIN) {
         let reason = "does not say where the cluster is: add `peers=NAME=HOST:PORT,…` or `join=HOST:PORT`";
         return Err(url.invalid_url(reason.to_owned()));

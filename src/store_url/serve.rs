@@ -1,4 +1,4 @@
-//! Starts the HTTP server that the option `serve` asks for.
+//! Starts the HTTP server that the option `serve` enables.
 
 use std::io;
 use std::net::TcpListener;
@@ -27,7 +27,7 @@ enum PreparedListener {
 }
 
 impl PreparedServer {
-    /// Binds the port or the socket, and reads the certificates. Returns `None` if `url` asks for no server.
+    /// Binds the port or the socket, and reads the certificates. Returns `None` if `url` enables no server.
     pub(super) fn bind(url: &StoreUrl) -> Result<Option<Self>, Error> {
         let Some(address) = url.text(options::SERVE) else { return Ok(None) };
         let cors = Cors::parse(url.text(options::CORS).unwrap_or_default()).map_err(|_| {
@@ -48,7 +48,7 @@ impl PreparedServer {
         Ok(Some(Self { listener: PreparedListener::Bound(Listener::tcp(socket, protocol)), cors }))
     }
 
-    /// Starts the server, and hands it to `store`, which stops it when it closes.
+    /// Starts the server, and hands it to `store`, which stops the server on closing.
     pub(super) fn start(self, url: &StoreUrl, store: &Store) -> Result<(), Error> {
         let server = Server::new(store.handle_for_own_server())
             .client_urls(url.text(options::CLIENT_URL))
@@ -82,7 +82,7 @@ fn cannot_bind(url: &StoreUrl, error: &io::Error) -> Error {
     url.invalid(options::SERVE, &format!("cannot be {address}: {error}"))
 }
 
-/// Binds a Unix socket. If that has to wait for the store, only checks its path.
+/// Binds a Unix socket. If binding has to wait for the store, only checks the path.
 #[cfg(unix)]
 fn prepare_socket(url: &StoreUrl, path: &Path) -> io::Result<PreparedListener> {
     if url.mode != options::StoreMode::Memory && must_wait_for_store(path, Path::new(&url.target))? {

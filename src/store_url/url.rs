@@ -108,7 +108,7 @@ impl StoreUrl {
         Error::InvalidSetting { setting: option.name, reason }
     }
 
-    /// Makes an error of a builder name its option as the URL or the variable does.
+    /// Rewrites a builder's error, so that it spells its option as the URL or the variable does.
     pub(super) fn respell(&self, error: Error) -> Error {
         if let Error::InvalidSetting { setting, reason } = &error
             && let Some(option) = StoreOption::named(setting)

@@ -1,7 +1,8 @@
 //! [`BadKeys`]: all keys of a directory that a type cannot read.
 //!
-//! serde stops at the first error. To find the next one, this module replaces the bad key in a scratch copy of the
-//! directory, and reads the copy again. The copy is only examined: it never becomes the value of any settings.
+//! serde stops at the first error. To find the next error, this module replaces the bad key in a scratch copy
+//! of the directory, and reads the copy again. The copy is only examined: it never becomes the value of any
+//! settings.
 
 use super::content::{Children, Content};
 use crate::base::model::key::{self, Key};
@@ -9,9 +10,8 @@ use crate::base::node::Node;
 use crate::engine::Refusal;
 use crate::settings::live::reader::SettingsReader;
 
-/// serde stops at the first key that it cannot read, so the search for all such keys replaces each one in a
-/// scratch copy and tries again. This limits the number of replacements, because each one deserializes the
-/// whole directory again while a write is waiting to be validated.
+/// Maximum number of keys that are replaced in the scratch copy. Each replacement deserializes the whole
+/// directory again, while a write is waiting to be validated.
 const REPLACEMENTS_MAX: usize = 32;
 
 /// The result of searching a directory for all the keys that cannot be deserialized.
@@ -19,24 +19,20 @@ pub(crate) struct BadKeys {
     /// The keys that cannot be deserialized, each with its error, in the order in which the settings type
     /// reads them.
     pub(crate) found: Vec<Refusal>,
-    /// Errors that may be side effects of the search. To get past an unreadable key, the search replaces or
-    /// deletes it in a scratch copy, and these errors are at, above or below such a key. For example,
+    /// Errors at, above or below a replaced key, which may be side effects of the search. For example,
     /// deleting a bad value leads to "the key is missing".
     pub(crate) doubtful: Vec<Refusal>,
-    /// serde stops at the first unreadable key, so the search for all such keys replaces each in a scratch
-    /// copy and tries again. This lists the replaced keys and directories, which may have contained further
-    /// unreadable keys that were never examined.
+    /// The keys and directories that were replaced in the scratch copy. They may have contained further bad
+    /// keys, which were never examined.
     replaced: Vec<Key>,
-    /// A copy of the settings directory that deserializes successfully, because each unreadable key was
-    /// removed or reset to a valid value. It is `None` if the search for such keys gave up, in which case
-    /// more may exist anywhere.
+    /// The scratch copy, once it deserializes. `None` if the search gave up, in which case more bad keys may
+    /// exist anywhere.
     pub(crate) repaired: Option<Node>,
 }
 
 impl BadKeys {
-    /// Lists the keys of `content` that `reader` cannot deserialize. serde stops at the first error, so a
-    /// scratch copy takes that key from the valid settings `good`, or drops it if `good` lacks it, and is
-    /// read again. Gives up after [`REPLACEMENTS_MAX`] replacements, or if nothing is left to replace.
+    /// Lists the keys of `content` that `reader` cannot deserialize. The replacements come from the valid
+    /// settings `good`. Gives up after [`REPLACEMENTS_MAX`] replacements, or if nothing is left to replace.
     pub(crate) fn find(reader: &SettingsReader, content: &Node, good: &Node) -> Self {
         let mut bad_keys =
             Self { found: Vec::new(), doubtful: Vec::new(), replaced: Vec::new(), repaired: None };
@@ -79,9 +75,9 @@ pub(crate) fn content_at(directory: &Node, key: &Key) -> Option<Content> {
     directory.descendant(key::below(key, directory.key())?).map(Content::of)
 }
 
-/// Chooses the key to copy from the valid settings `good` into the working copy `scratch`, in order to get
-/// past a deserialization error at `bad_key`. That is `bad_key` or its nearest ancestor at which the two
-/// trees differ, or `None` if they are equal.
+/// Chooses the key to copy from the valid settings `good` into `scratch`, in order to get past an error at
+/// `bad_key`. Returns `bad_key` or its nearest ancestor at which the two trees differ, or `None` if the trees
+/// are equal.
 ///
 /// For example, if a new entry of a map lacks a field, `good` lacks that field too, and so the whole entry
 /// has to go.

@@ -1,8 +1,8 @@
 //! Deserializes Rust values from the store's files and directories.
 //!
 //! A directory is read as a map, a struct, a list, or an enum variant with data. A file is read as a single
-//! value: see [`Scalar`]. If the target type does not say which of these it expects, [`Hints`] finds out by
-//! trial and error.
+//! value: see [`Scalar`]. If the target type does not say which of these it expects, [`Hints`] finds out in
+//! several *passes*, some of which offer a placeholder, a [`Probe`], instead of a value.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -36,11 +36,12 @@ use crate::settings::secret;
 pub(crate) const DEPTH_MAX: usize = 100;
 
 impl Node {
-    /// Reads this node as `T`: a directory as a struct, map or list, and a value as the type that `T` needs.
+    /// Deserializes this node as `T`. A directory becomes a struct, map or list, and a value is parsed as the
+    /// type that `T` expects.
     ///
     /// | type | node |
     /// | --- | --- |
-    /// | number, `bool`, unit variant of an enum | value; spaces and line ends around it are ignored |
+    /// | number, `bool`, unit variant of an enum | value; surrounding whitespace is ignored |
     /// | `bool` | `true`, `yes`, `on` or `1`, and `false`, `no`, `off` or `0`, in any case; in an untagged enum only `true` and `false` |
     /// | `String`, `char`, address, path | value, unchanged |
     /// | `Duration` | value with units, such as `30s`, `250ms` or `1h30m` |
@@ -49,8 +50,8 @@ impl Node {
     /// | list | directory, sorted by name, or by number if all names are numbers; or a value in JSON, such as `["a", "b"]` |
     /// | other variants of an enum | directory with one child: the name is the variant, the node its content |
     ///
-    /// Hidden nodes are ignored. A map key that cannot be a name is percent-encoded: `a/b` is `a%2Fb`, `_x` is
-    /// `%5Fx`, and the empty key is `%`.
+    /// Hidden nodes are ignored. A map key that is not a valid node name is percent-encoded: `a/b` is
+    /// `a%2Fb`, `_x` is `%5Fx`, and the empty key is `%`.
     ///
     /// A few types need care:
     ///
@@ -62,14 +63,13 @@ impl Node {
     ///   number or list costs one more pass over the type, so keep maps with thousands of entries out of `flatten`.
     /// - Under `flatten` or `tag`, a `bool` inside a [`Secret`](crate::Secret) or a JSON list must be `true` or
     ///   `false`.
-    /// - A flattened `Option` is `None` if one of its required keys is missing. A value that does not fit is an
-    ///   error.
-    /// - An untagged enum becomes the first variant that fits. If it is flattened, a value that one variant
-    ///   refuses and no other reads is an error.
+    /// - A flattened `Option` is `None` if one of its required keys is missing. An invalid value is an error.
+    /// - An untagged enum becomes the first variant that matches. In a flattened untagged enum, a value is an
+    ///   error if one variant rejects it and no other variant reads it.
     ///
     /// # Errors
     ///
-    /// [`Error::Unreadable`] with the key that does not fit, and the reason.
+    /// [`Error::Unreadable`] with the key that cannot be deserialized, and the reason.
     ///
     /// ```
     /// use std::time::Duration;
@@ -108,10 +108,9 @@ pub(crate) struct Reading<T> {
     pub(crate) value: T,
     /// The keys that the type has ignored, whether they came from the store, the file or the environment.
     pub(crate) unknown: Vec<Key>,
-    /// Each process publishes a status record about its settings, which must not reveal secrets. These keys
-    /// are safe to include, because they were read as a single value outside any
-    /// [`Secret`](crate::settings::Secret), and not from the environment. The set is empty if a secret was
-    /// read whose exact key is unknown.
+    /// The keys whose values are safe to publish in a settings record, because they were read as a single
+    /// value outside any [`Secret`](crate::settings::Secret), and not from the environment. The set is empty
+    /// if a secret was read whose exact key is unknown.
     pub(crate) plain: HashSet<Key>,
     /// The keys that were deserialized as a `Secret`. For a flattened or untagged type, serde first copies
     /// the values into a buffer, so we cannot see which key a secret came from. The key of the enclosing
@@ -119,8 +118,8 @@ pub(crate) struct Reading<T> {
     pub(crate) secrets: HashSet<Key>,
 }
 
-/// Merges the values from the store, the settings file and the environment, and deserializes them as `T`. The
-/// names of environment variables match fields regardless of case, and `_` matches `-`.
+/// Deserializes the merged `layers` as `T`. The names of environment variables match fields regardless of
+/// case, and `_` matches `-`.
 pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Result<Reading<T>> {
     let hints = Hints::new(layers);
     let top = NodeDeserializer { source: Source::new(layers), hints: &hints, depth: 0 };
@@ -131,10 +130,8 @@ pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Resu
     let value = result.map_err(|error| error.at(layers.content.key()))?;
     hints.save_choices(true);
 
-    // `plain` lists the keys whose values are certainly not secret, so that a member may copy them into the
-    // status record that it publishes. If a `Secret` was deserialized and we do not know from which key,
-    // leave the list empty. The secret may have been parsed out of any ordinary string, such as one with
-    // embedded JSON.
+    // A secret whose key is unknown may have been parsed out of any ordinary string, such as embedded JSON.
+    // In that case no value is safe to publish.
     let secrets = hints.secrets.take();
     let plain = if secrets.values().any(|is_unlocated| *is_unlocated) {
         HashSet::new()
@@ -162,7 +159,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         self.source.node
     }
 
-    /// Returns the marker that a trial has put in this place, if any.
+    /// Returns the marker that a trial has put at this node, if any.
     fn marker(self) -> Option<Marker> {
         self.hints.trial.and_then(|_| Marker::in_node(self.source.node))
     }
@@ -181,8 +178,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         }
     }
 
-    /// Makes one attempt to deserialize the node as `V`. Ambiguous text such as `42` is presented as a string
-    /// or as a number, according to what earlier attempts have noted in `self.hints`.
+    /// Makes one pass over the node, with the choices that earlier passes have recorded in `self.hints`.
     fn pass<V: Deserialize<'de>>(self) -> Result<V> {
         let (result, has_unlocated) = secret::with_unlocated(|| V::deserialize(self));
         if has_unlocated {
@@ -191,14 +187,13 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         result
     }
 
-    /// Deserializes the node as `V`, a field or element of a larger value. The store contains only text, so
-    /// if `V` rejects a value such as `42` as a string, this retries with it as a number, and so on.
+    /// Deserializes the node as `V`, a field or element of a larger value, in as many passes as necessary.
     fn read<V: Deserialize<'de>>(self) -> Result<V> {
         self.hints.search(true, || self.pass()).map_err(|error| error.at(self.node().key()))
     }
 
     /// Returns a deserializer for this node's value, or fails if it has no UTF-8 value. Also marks the value
-    /// as safe to publish in status reports, unless it is part of a secret or comes from an environment
+    /// as safe to publish in a settings record, unless it is part of a secret or comes from an environment
     /// variable or an override.
     fn scalar(self) -> Result<Scalar<'de>> {
         let scalar = self.file()?;
@@ -224,9 +219,9 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         Ok(self.text(content(self.node())))
     }
 
-    /// Returns a deserializer for `text`, which is a node's value or name. If an earlier attempt showed that
-    /// the target type rejects this text as a string, the deserializer presents it as a bool, number or
-    /// similar instead.
+    /// Returns a deserializer for `text`, which is a node's value or name. If an earlier pass showed that the
+    /// target type rejects this text as a string, the deserializer presents it as a bool, number or similar
+    /// instead.
     fn text(self, text: &'de str) -> Scalar<'de> {
         match self.hints.choice(text) {
             Some(Choice::Bool(truth)) => Scalar { text: truth.to_string().into(), is_typed: true },
@@ -255,9 +250,9 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     /// Wraps `children` so that serde can read them as a map. This is for a target type that may be a struct
     /// but does not list its fields, such as one with `#[serde(flatten)]`.
     ///
-    /// If a key is set only by an environment variable, we do not know how the type spells that field. So we
-    /// offer every possible spelling, each with a placeholder as its value. The type ignores the wrong
-    /// spellings and refuses the placeholder of the right one, which the next attempt then uses.
+    /// If a key is set only by an environment variable, we do not know how the type spells the field. So we
+    /// offer every possible spelling, each with a probe as its value. The type ignores the wrong spellings
+    /// and rejects the probe under the right spelling, which the next pass then uses.
     fn access_fields(self, children: Vec<(&'de str, Source<'de>)>) -> Result<ChildAccess<'de, 'h>> {
         let mut children = self.with_doubled(children);
         if self.hints.trial.is_some() {
@@ -317,12 +312,10 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         Ok(value)
     }
 
-    /// Records this key as unknown, because the target type does not use it. A key inside a secret is
-    /// recorded only if it exists in the store, because its name may be secret too.
+    /// Records this key as unknown, because the target type does not use it.
     fn ignore(self) {
-        // The list of ignored keys is published to the cluster, to reveal typos. Key names inside a secret
-        // are secret too, so record such a name only if it is already in the store, and not if it comes from
-        // the file or the environment.
+        // Unknown keys are published to the cluster, to reveal typos. Names inside a secret are secret too,
+        // so record such a name only if it is already in the store.
         let key = self.node().key();
         if self.source.stored.is_some() || !secret::locate() {
             self.hints.unknown.borrow_mut().push(key.clone());
@@ -339,17 +332,16 @@ fn sort_by_priority(children: &mut [(&str, Source<'_>)]) {
 /// Hands the children of a directory to serde, as map entries or list items.
 struct ChildAccess<'de, 'h> {
     rest: std::vec::IntoIter<ChildEntry<'de, 'h>>,
-    /// The child whose name serde has just read, and whose value it reads next. If a [`Probe`] is present,
-    /// serde receives that dummy value instead, which tests whether the target type has a field of this name.
+    /// The child whose name serde has just read, and whose value it reads next, with its
+    /// [`ChildEntry::probe`].
     value: Option<(NodeDeserializer<'de, 'h>, Option<Probe>)>,
 }
 
 struct ChildEntry<'de, 'h> {
     name: Scalar<'de>,
     child: NodeDeserializer<'de, 'h>,
-    /// An environment variable does not show how its field is spelt, so `name` may be a guess. In that case
-    /// serde receives this dummy instead of the real value. If the target type rejects it, the field exists.
-    /// If the type skips it, the guess was wrong.
+    /// Replaces the value if `name` is a guessed spelling of an environment variable. If the target type
+    /// rejects the probe, the field exists. If the type skips the probe, the guess was wrong.
     probe: Option<Probe>,
 }
 
@@ -434,9 +426,8 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
             };
         }
 
-        // serde has not said which type it wants, and a directory can be a list, an enum or a map. Use what
-        // an earlier attempt has found out. If there was none and the directory is ambiguous, pass a dummy
-        // value, because the resulting error reveals what the target type expects.
+        // serde has not said which type it wants, and a directory can be a list, an enum or a map. Use the
+        // choice of an earlier pass. If there is no choice yet and the directory is ambiguous, offer a probe.
         match self.hints.choice(content) {
             Some(Choice::Typed) if source.has_list_names() => return self.visit_items(visitor),
             Some(Choice::Variant) => return visitor.visit_map(self.access(source.variants(&[]))?),
@@ -481,7 +472,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         } else {
             // The list is stored as JSON in a single value, which can contain secrets, even in fields that
             // the target type ignores. Both `scalar()` and `file()` read a value, but `scalar()` would also
-            // mark it as safe to publish in status reports.
+            // mark it as safe to publish in a settings record.
             self.file()?.deserialize_seq(visitor)
         }
     }

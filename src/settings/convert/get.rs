@@ -8,9 +8,9 @@ use crate::store::{Store, View};
 
 /// # Read a key as a type
 impl Store {
-    /// Reads the file or directory at `key` as `T`, by the rules of [`Node::deserialize`]. Returns `None` only
-    /// if the key does not exist, so that a default never hides a bad value. Like [`Store::get`], it reads from
-    /// local memory.
+    /// Deserializes the file or directory at `key` as `T`, by the rules of [`Node::deserialize`]. Returns
+    /// `None` only if the key does not exist, so that a default never hides a bad value. Like [`Store::get`],
+    /// it reads from local memory.
     ///
     /// This call **does not see the layers of [settings](Store::settings)**, such as defaults, files and
     /// environment variables. It also returns a stored value that the settings have rejected. For the values
@@ -18,7 +18,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// - [`Error::Unreadable`] if the content does not fit `T`.
+    /// - [`Error::Unreadable`] if the content cannot be deserialized as `T`.
     /// - The errors of [`Store::get`], except for [`Error::KeyNotFound`].
     ///
     /// ```
@@ -39,8 +39,8 @@ impl Store {
 }
 
 impl View {
-    /// Reads the file or directory at `key` as `T`. Returns `None` only if the key does not exist in this view.
-    /// Like [`Store::get_as`], it does not see the layers of settings.
+    /// Deserializes the file or directory at `key` as `T`. Returns `None` only if the key does not exist in
+    /// this view. Like [`Store::get_as`], it does not see the layers of settings.
     ///
     /// # Errors
     ///

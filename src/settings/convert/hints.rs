@@ -5,21 +5,21 @@
 //! cannot guess a type from the text, because a string field may well contain `42`. Instead, we deserialize
 //! several times, and call each attempt a *pass*.
 //!
-//! The first pass offers every value as a borrowed string. If the target type refuses one, serde's error
-//! contains the refused slice, whose memory address identifies the value. The next pass offers that value as
+//! The first pass offers every value as a borrowed string. If the target type rejects a string, serde's error
+//! contains the rejected slice, whose memory address identifies the value. The next pass offers that value as
 //! a number, duration or list.
 //!
 //! ```text
-//!   pass 1    rate: "42" ─► the type needs a number ─► refused: address of "42"
+//!   pass 1    rate: "42" ─► the type needs a number ─► rejected: address of "42"
 //!   pass 2    rate:  42                                code: "42" is still text
 //! ```
 //! Two other things can be ambiguous: a directory may be a list, a map or an enum, and an environment
-//! variable may match several spellings of a field name. For these, a pass offers a placeholder, a [`Probe`],
-//! and learns from how the target type refuses it.
+//! variable may match several spellings of a field name. In both cases, a pass offers a placeholder, a
+//! [`Probe`], and learns from how the target type rejects it.
 //!
-//! Each pass adds one choice, which addresses the first refusal. If a pass fails and suggests no new choice,
-//! the search backtracks and revises the latest choice. Each value therefore gets the first interpretation
-//! that fits, regardless of what its siblings contain.
+//! Each pass adds one choice, which addresses the first rejection. If a pass fails and suggests no new
+//! choice, the search backtracks and revises the latest choice. Each value therefore gets the first
+//! interpretation that fits, regardless of what its siblings contain.
 
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -36,9 +36,7 @@ use super::trial::{ChoicesByKey, Trial};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 
-/// When a type rejects a value, deserialization is retried with ambiguous text read in other ways, such as
-/// `42` as a number instead of a string. It gives up after this many consecutive attempts that get no
-/// further.
+/// The search gives up after this many consecutive passes that get no further.
 ///
 /// When backtracking helps, it does so within the latest few choices. Trying longer would only delay the
 /// error for a value that is really invalid.
@@ -61,46 +59,41 @@ pub(crate) enum Choice {
     Named(Cow<'static, str>),
 }
 
-/// The state that is shared by repeated attempts to deserialize one directory: how ambiguous values are
-/// interpreted, and which keys the target type has used.
+/// The state that all passes over one directory share: how ambiguous values are interpreted, and which keys
+/// the target type has used.
 pub(crate) struct Hints<'de> {
     /// The three trees of settings that are being deserialized: the store's values merged with the settings
     /// file, the environment variables that override them, and the variables that supply defaults.
     roots: [Option<&'de Node>; 3],
-    /// Maps the memory address of each node's value and name back to the node. A serde error contains only
-    /// the rejected string slice, so this is how its node is found. The map is built on first use.
+    /// Maps the address of each node's value and name back to the node. Built on first use.
     nodes: OnceCell<HashMap<usize, &'de Node>>,
-    /// How each ambiguous value or name is presented to serde, for example as a string or as a number. The
-    /// key of the map is the memory address of the text.
+    /// The choice for each ambiguous value or name, by the address of its text.
     choices: RefCell<HashMap<usize, Choice>>,
-    /// The dummy values (probes) that the current deserialization attempt has passed to serde, in order to
-    /// learn from the errors what the target type expects. They are indexed by probe number.
+    /// The probes of the current pass, indexed by probe number.
     ///
-    /// Each entry holds the memory address of the real value or name, and how the next attempt presents it if
-    /// the type rejects the dummy. For a directory that choice is `None`, because only the error shows
-    /// whether the type wants a list, a map or an enum.
+    /// Each entry holds the address of the real value or name, and the choice for the next pass if the type
+    /// rejects the probe. For a directory the choice is `None`, because only the error shows whether the type
+    /// wants a list, a map or an enum.
     probes: RefCell<Vec<(usize, Option<Choice>)>>,
-    /// The keys that the target type has ignored in the current deserialization attempt.
+    /// The keys that the target type has ignored in the current pass.
     pub(crate) unknown: RefCell<Vec<Key>>,
-    /// The keys that the current deserialization attempt has read as a single value that is not a secret.
+    /// The keys that the current pass has read as a single value that is not a secret.
     pub(crate) plain: RefCell<Vec<Key>>,
     /// The keys whose values were deserialized as a `Secret`. The flag is true if we only know that the
     /// secret is somewhere within the key's content, as with a flattened type or a secret parsed out of a
     /// string.
     pub(crate) secrets: RefCell<HashMap<Key, bool>>,
-    /// The directory that the current attempt has read as a struct with `flatten`, if it has.
+    /// The directory that the current pass has read as a struct with `flatten`, if any.
     pub(crate) flattened: Cell<Option<Source<'de>>>,
-    /// Set during the additional passes that look for a [`swallowed`] error.
+    /// Set during the additional passes that look for a swallowed error: see [`find_bad_value`].
     pub(crate) experiment: Cell<Option<Experiment>>,
     pub(crate) trial: Option<&'de Trial>,
 }
 
-/// One decision in the backtracking search for a way to deserialize ambiguous text: whether the values or
-/// names at these memory addresses are presented as strings, as numbers, and so on.
+/// One decision in the backtracking search: how the values or names at `addresses` are presented.
 struct ChoicePoint {
     addresses: Vec<usize>,
-    /// The forms, such as number or string, in which an ambiguous value has not been presented to serde yet.
-    /// The next one is tried if deserialization fails with the current one.
+    /// The choices that are left to try if the current choice fails.
     untried: std::vec::IntoIter<Choice>,
 }
 
@@ -118,19 +111,16 @@ enum PassKind {
     Experiment,
 }
 
-/// The state of a backtracking search that deserializes one value repeatedly. Each attempt presents ambiguous
-/// text differently, such as `42` as a number instead of a string, until the target type accepts it.
+/// The state of the backtracking search for one value.
 #[derive(Default)]
 struct ChoiceSearch {
-    /// The decisions that are currently in effect, oldest first. Each says how an ambiguous value is
-    /// presented to serde, for example as a number instead of a string.
+    /// The decisions that are currently in effect, oldest first.
     steps: Vec<ChoicePoint>,
-    /// Deserialization is retried with ambiguous text in other forms, such as `42` as a number. This is the
-    /// failed attempt with the most such decisions in effect: their count, and its error. That error is
-    /// reported if no attempt succeeds.
+    /// The failed pass with the most decisions in effect: their count, and its error. This error is reported
+    /// if no pass succeeds.
     furthest: Option<(usize, ReadError)>,
-    /// The number of consecutive deserialization attempts that failed without resolving more ambiguous values
-    /// than any earlier attempt. The search gives up at [`DEAD_ENDS_MAX`].
+    /// The number of consecutive passes that failed without getting beyond `furthest`. The search gives up at
+    /// [`DEAD_ENDS_MAX`].
     dead_ends: usize,
 }
 
@@ -152,7 +142,7 @@ impl<'de> Hints<'de> {
         hints
     }
 
-    /// Starts a trial with the choices that it has taken over from an earlier trial.
+    /// Starts a trial with the choices that it has inherited from an earlier trial.
     fn load_choices(&self) {
         let Some(saved) = self.trial.map(Trial::choices).filter(|saved| !saved.is_empty()) else { return };
         for (tree, node) in self.all_nodes() {
@@ -163,10 +153,10 @@ impl<'de> Hints<'de> {
         }
     }
 
-    /// Leaves the current choices in the trial, if this is one.
+    /// Saves the current choices in the trial. Does nothing outside a trial.
     ///
-    /// Unless the type `has_read_all` of its input, `Plain` is left out, because a place that was not reached also
-    /// gets that choice.
+    /// Unless the type `has_read_all` of its input, `Plain` is left out, because a node that was not reached
+    /// also gets that choice.
     pub(crate) fn save_choices(&self, has_read_all: bool) {
         let Some(trial) = self.trial else { return };
         let mut saved = ChoicesByKey::default();
@@ -188,7 +178,8 @@ impl<'de> Hints<'de> {
         })
     }
 
-    /// Tells the trial, if this is one, about the markers that the type has rejected. Returns true if it is over.
+    /// Records in the trial which markers the type has rejected. Returns true if the trial is over, and false
+    /// outside a trial.
     fn ends_trial(&self, refusals: &[Refusal]) -> bool {
         let Some(trial) = self.trial else { return false };
         for refusal in refusals {
@@ -199,17 +190,15 @@ impl<'de> Hints<'de> {
         trial.has_read_marker()
     }
 
-    /// Returns how `text` should be presented to serde, for example as a number, or `None` if no earlier
-    /// deserialization attempt has decided that. The lookup is by memory address, so `text` must be borrowed
-    /// from a node's value or name.
+    /// Returns the choice that an earlier pass has made for `text`, if any. The lookup is by address, so
+    /// `text` must be borrowed from a node's value or name.
     pub(crate) fn choice(&self, text: &str) -> Option<Choice> {
         let choices = self.choices.borrow();
         if choices.is_empty() { None } else { choices.get(&address(text)).cloned() }
     }
 
-    /// Returns a dummy value to pass to serde in place of the node whose value or name is `text`, in order to
-    /// learn what the target type expects there. If the type rejects the dummy, the next deserialization
-    /// attempt presents `text` as `choice` says. Returns `None` if the numbers that identify dummies are used
+    /// Returns a probe to offer instead of the node whose value or name is `text`. If the type rejects the
+    /// probe, the next pass presents `text` as `choice` says. Returns `None` if the probe numbers are used
     /// up.
     pub(crate) fn probe(&self, text: &str, choice: Option<Choice>) -> Option<Probe> {
         let mut probes = self.probes.borrow_mut();
@@ -218,27 +207,25 @@ impl<'de> Hints<'de> {
         Some(probe)
     }
 
-    /// Calls `pass`, which tries to deserialize one value, until it succeeds or nothing is left to try. The
-    /// store contains only text, and serde does not always say which type it wants. So if an attempt rejects
-    /// `42` as a string, for example, the next one presents it as a number. An attempt can also pass dummy
-    /// values, to learn from the errors what the type expects.
+    /// Calls `pass`, which tries to deserialize one value, until it succeeds or no choice is left to try.
     ///
     /// `is_part` is true for an element of a map or list. Elements are retried on their own, which is cheaper
     /// than deserializing all settings again. For flattened and untagged types, however, serde only copies
-    /// the element into a buffer, and checks it later. So if an element's first attempt rejects nothing, any
+    /// the element into a buffer, and checks it later. So if an element's first pass rejects nothing, any
     /// retries are left to the call for the enclosing value.
     pub(crate) fn search<V>(
         &self,
         is_part: bool,
         mut pass: impl FnMut() -> Result<V, ReadError>,
     ) -> Result<V, ReadError> {
-        // This function is compiled for the type of each field, so it leaves the work to one that is compiled once.
+        // This function is monomorphized for the type of each field, so it delegates to a non-generic
+        // function.
         let mut value = None;
         self.repeat_until_accepted(is_part, &mut |kind| {
             if kind == PassKind::Experiment {
                 return pass().map(drop);
             }
-            // A rejected value may hold a resource that the next one needs.
+            // A rejected value may hold a resource that the next value needs.
             value = None;
             value = Some(pass()?);
             Ok(())
@@ -251,9 +238,8 @@ impl<'de> Hints<'de> {
         is_part: bool,
         pass: &mut dyn FnMut(PassKind) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
-        // Deserializing this value may take several attempts. Each appends to the lists of dummy values
-        // passed, keys ignored and non-secret keys read. Remember their lengths, so that a retry can discard
-        // its own entries and keep those of other values.
+        // Each pass appends to these lists. Remember their lengths, so that a retry can discard its own
+        // entries and keep the entries of other values.
         let probes = self.probes.borrow().len();
         let unknown = self.unknown.borrow().len();
         let plain = self.plain.borrow().len();
@@ -283,16 +269,15 @@ impl<'de> Hints<'de> {
                 (None, Err(error)) => self.note_dead_end(&mut search, error),
             }
 
-            // Deserialization has to be repeated. Forget the keys that this attempt has recorded as ignored
-            // or non-secret, and change how the next attempt presents an ambiguous value, for example as a
-            // number instead of a string.
+            // Discard the keys that this pass has recorded, and make the choice for the next pass.
             self.unknown.borrow_mut().truncate(unknown);
             self.plain.borrow_mut().truncate(plain);
             self.choose(&mut search)?;
         }
     }
 
-    /// Returns the error of a bad value in `directory`, if `pass` has succeeded only because serde has swallowed it.
+    /// Returns the error of a bad value in `directory`, if `pass` has succeeded only because serde has
+    /// swallowed the error.
     fn swallowed_error(
         &self,
         directory: Source<'de>,
@@ -334,10 +319,9 @@ impl<'de> Hints<'de> {
         }
     }
 
-    /// Prepares the next deserialization attempt, by switching the most recently found ambiguous value to its
-    /// next possible form, such as number or string. If all its forms have been tried, backtracks to the
-    /// value before it. If no value is left, or after [`DEAD_ENDS_MAX`] attempts without progress, fails with
-    /// the error of the attempt that got furthest.
+    /// Prepares the next pass by advancing the newest choice point, and backtracks if all its choices have
+    /// been tried. If no choice point is left, or after [`DEAD_ENDS_MAX`] passes without progress, fails with
+    /// the error of the pass that got furthest.
     fn choose(&self, search: &mut ChoiceSearch) -> Result<(), ReadError> {
         let mut choices = self.choices.borrow_mut();
         while let Some(step) = search.steps.last_mut() {
@@ -355,13 +339,11 @@ impl<'de> Hints<'de> {
         Err(search.furthest.take().expect("a new step has a choice, so a pass has failed").1)
     }
 
-    /// The target type rejected the values in `refusals` during the last deserialization attempt. Picks the
-    /// first that the next attempt can present in another form, such as a number instead of a string. `error`
-    /// is set if the attempt failed.
+    /// Returns a choice point for the first of the last pass's `refusals` that another choice could resolve.
+    /// `error` is set if the pass failed.
     ///
-    /// An attempt can also pass dummy values, numbered from `first_probe`, to learn what the type expects. If
-    /// no refusal helps, this picks the nodes that those dummies stood for, so that their real content is
-    /// read next. Returns `None` if there are no dummies either.
+    /// If no rejection helps, the choice point covers the nodes that the probes from `first_probe` on stood
+    /// for. Returns `None` if there are no such probes either.
     fn next_step(
         &self,
         refusals: &[Refusal],
@@ -388,9 +370,8 @@ impl<'de> Hints<'de> {
             return step;
         }
 
-        // The last attempt may have passed dummy values in place of some nodes, to learn what the target type
-        // expects. The type rejected none of them, so it ignores those nodes or accepts anything there. One
-        // more attempt is still needed, to give it the real content.
+        // The type has rejected no probe, so it ignores the probed nodes or accepts anything there. One more
+        // pass is still needed, to give the type the real content.
         let mut addresses: Vec<_> = probes[first_probe..].iter().map(|(address, _)| *address).collect();
         addresses.dedup();
         if addresses.is_empty() {
@@ -399,16 +380,15 @@ impl<'de> Hints<'de> {
         Some(ChoicePoint::new(addresses, vec![Choice::Plain, Choice::Typed]))
     }
 
-    /// The target type has rejected the string at memory address `at`, because it expected `needed`. Returns
-    /// the forms in which to present that text next, such as a bool or a number, or `None` if none can help.
+    /// Returns the choices for the string at the address `at`, which the type has rejected because it
+    /// expected `needed`. Returns `None` if no choice can help.
     fn choices_for_text(&self, at: usize, needed: Needed, error: Option<&ReadError>) -> Option<Vec<Choice>> {
         let node = self.undecided_node(at)?;
         let text = if at == address(content(node)) { content(node) } else { node.name() };
 
-        // The target type has rejected this text as a string. Retry text such as `1` or `no` as a bool only
-        // if that error ended the deserialization, which shows that the type accepts nothing else here. An
-        // untagged enum, in contrast, drops the error and tries its next variant, which must still receive
-        // the original text.
+        // Retry text such as `1` or `no` as a bool only if its rejection ended the pass, which shows that the
+        // type accepts nothing else here. An untagged enum, in contrast, drops the error and tries its next
+        // variant, which must still receive the original text.
         let clue = error.and_then(|error| error.clue.as_ref());
         let has_ended_pass = matches!(clue, Some(ErrorClue::Address(refused)) if *refused == at);
         if needed == Needed::Bool
@@ -434,16 +414,13 @@ impl<'de> Hints<'de> {
         Some(vec![Choice::Named(Cow::Borrowed(name)), Choice::Plain])
     }
 
-    /// The target type has rejected the string at this memory address. Returns the node that it was borrowed
-    /// from, so that it can be retried in another form, such as a number. Returns `None` if there is none, or
-    /// if an earlier deserialization attempt has already decided how to present that text to serde.
+    /// Like [`Self::node`], but returns `None` if a choice has already been made for the text at `address`.
     fn undecided_node(&self, address: usize) -> Option<&'de Node> {
         if self.choices.borrow().contains_key(&address) { None } else { self.node(address) }
     }
 
-    /// A serde error contains the rejected string, but not its key. Given the string's memory address,
-    /// returns the node whose value or name it was borrowed from. Returns `None` for other strings, such as
-    /// the items parsed from a JSON list.
+    /// Returns the node whose value or name is at `address`. Returns `None` for other strings, such as the
+    /// items parsed from a JSON list.
     fn node(&self, address: usize) -> Option<&'de Node> {
         let nodes = self.nodes.get_or_init(|| {
             self.all_nodes()
@@ -482,11 +459,10 @@ fn errors_among(refusals: &[Refusal]) -> Vec<ReadError> {
     refusals.iter().filter_map(error).collect()
 }
 
-/// Returns the forms in which to present `directory` to serde (list, map or enum), best first. The last
-/// attempt passed the dummy value with this `number` in its place, and the errors in `refusals` say what the
-/// target type expected instead.
+/// Returns the choices for `directory` (list, map or enum), best first. The last pass offered the probe with
+/// this `number` instead of the directory, and `refusals` say what the type expected.
 ///
-/// An untagged enum rejects the dummy once per variant. The first variant that could read the directory
+/// An untagged enum rejects the probe once per variant. The first variant that could read the directory
 /// determines the order.
 fn choices_for_directory(directory: &Node, number: usize, refusals: &[Refusal]) -> Vec<Choice> {
     let is_empty = directory.children().next().is_none();
@@ -505,8 +481,7 @@ fn choices_for_directory(directory: &Node, number: usize, refusals: &[Refusal]) 
     choices.unwrap_or_else(|| vec![Choice::Plain, Choice::Typed])
 }
 
-/// A serde error contains the rejected string, but not its key. Returns the memory address of `text`, which
-/// identifies the node that the string was borrowed from.
+/// Returns the memory address of `text`, which identifies the node that the string was borrowed from.
 pub(crate) fn address(text: &str) -> usize {
     text.as_ptr().addr()
 }

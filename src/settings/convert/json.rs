@@ -2,7 +2,7 @@
 //!
 //! The parser keeps each number as text, so that the target type decides how to read it, as with any other
 //! value. We do not use `serde_json`, because it would reject stored lists such as `[007]`, and would add
-//! four crates to the build of every program.
+//! four crates to the build of every application.
 
 use std::borrow::Cow;
 

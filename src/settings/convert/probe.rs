@@ -8,8 +8,8 @@ use super::read_error::{Names, ReadError, Result};
 use super::scalar::Scalar;
 use crate::settings::secret;
 
-/// A probe, which is a numbered dummy value passed to serde, is encoded as the character with the code point
-/// `FIRST + number`. This is the start of Unicode's two private use planes.
+/// A probe is encoded as the character with the code point `FIRST + number`. This is the start of Unicode's
+/// two private use planes.
 const FIRST: u32 = 0xF_0000;
 
 /// The name of an environment variable does not show where the words of a camel case field begin. This is the
@@ -25,19 +25,17 @@ const SPELLINGS_MAX: usize = 5_000;
 /// reveals what the target type expects there.
 ///
 /// It is encoded as a single `char` for three reasons: real content is never buffered as a `char`, nearly all
-/// types refuse one, and serde's error includes the refused character.
+/// types reject a `char`, and serde's error includes the rejected character.
 #[derive(Clone, Copy)]
 pub(crate) struct Probe(char);
 
 impl Probe {
-    /// Creates a dummy value to pass to serde, in order to learn from the error what a type expects. `number`
-    /// identifies the dummy in that error. Returns `None` if it is too large to be encoded as a character.
+    /// Returns `None` if `number` is too large to be encoded as a character.
     pub(crate) fn new(number: usize) -> Option<Self> {
         char::from_u32(u32::try_from(number).ok()?.checked_add(FIRST)?).map(Self)
     }
 
-    /// If `found`, the unexpected value in a serde error, is one of the dummy values that we passed to test
-    /// the target type, returns that dummy's number.
+    /// If `found`, the unexpected value in a serde error, is a probe, returns the probe's number.
     pub(crate) fn number(found: Unexpected<'_>) -> Option<usize> {
         let character = match found {
             Unexpected::Char(character) => character,
@@ -47,9 +45,8 @@ impl Probe {
         usize::try_from(u32::from(character).checked_sub(FIRST)?).ok()
     }
 
-    /// This dummy value tests whether the target type reads a field or skips it. The type has tried to read
-    /// it, so signal that with a type error that contains the dummy. We cannot leave the error to serde's
-    /// visitor, because the dummy is a `char`, and a string visitor would accept it.
+    /// Signals that the type has tried to read the probe, with a type error that contains the probe. We
+    /// cannot leave the error to serde's visitor, because a string visitor would accept a `char`.
     fn refuse<T>(self) -> Result<T> {
         secret::locate();
         Err(ReadError::invalid_type(Unexpected::Char(self.0), &"a value"))

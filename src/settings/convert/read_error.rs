@@ -24,7 +24,7 @@ pub(crate) type Name = &'static str;
 pub(crate) type Names = &'static [&'static str];
 
 /// A deserialization error. Creating one for a wrong type or an unknown name also records a [`Refusal`], so
-/// that the next attempt can present the value differently, for example as a number instead of a string.
+/// that the next pass can present the value differently, for example as a number instead of a string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReadError {
     pub(crate) reason: String,
@@ -100,7 +100,8 @@ impl ReadError {
 
 impl serde::de::Error for ReadError {
     fn custom<T: fmt::Display>(message: T) -> Self {
-        // A program's own `Deserialize` code may wrap one of our errors. serde then keeps nothing but its text.
+        // An application's own `Deserialize` code may wrap one of our errors. serde then keeps nothing but
+        // its text.
         let reason = message.to_string();
         let clue = reason.starts_with(MISSING).then_some(ErrorClue::MissingValue);
         Self::reported(reason, clue)

@@ -1,6 +1,8 @@
 //! Records each value that the target type rejects during deserialization, as a [`Refusal`].
+//! [`hints`](super::hints) uses the rejections of one deserialization attempt, or *pass*, to prepare the next
+//! pass.
 //!
-//! serde creates errors through functions that have no access to the deserializer, so the refusals are
+//! serde creates errors through functions that have no access to the deserializer, so the rejections are
 //! collected in a thread-local list.
 
 use std::cell::RefCell;
@@ -10,27 +12,24 @@ use serde::de::Expected;
 
 use super::read_error::ReadError;
 
-/// What serde says that it expects if it reads an enum from its buffer.
+/// serde's "expecting" message for an enum that it reads from its buffer.
 pub(super) const EXPECTED_ENUM: &str = "string or map";
 
 thread_local! {
-    /// The values that the target type has rejected in the current deserialization attempt, in order. It is
-    /// `None` between attempts.
+    /// The rejections of the current pass, in order. `None` between passes.
     ///
     /// `ManuallyDrop` avoids a destructor, so that the list stays usable while other thread-local values are
-    /// being destroyed. Nothing leaks, because each attempt removes its list when it ends.
+    /// being destroyed. Nothing leaks, because each pass removes its list when it ends.
     static REFUSALS: RefCell<ManuallyDrop<Option<Vec<Refusal>>>> = RefCell::default();
 }
 
-/// Replaces this thread's list of the values that were rejected during deserialization, and returns the
-/// previous list.
+/// Replaces this thread's list of rejections, and returns the previous list.
 fn replace_refusals(new: Option<Vec<Refusal>>) -> Option<Vec<Refusal>> {
     REFUSALS.with_borrow_mut(|refusals| mem::replace(&mut **refusals, new))
 }
 
-/// Deserialization attempts can be nested, and each collects the values that were rejected in a thread-local
-/// list. This holds the outer attempt's list while an inner one runs, and restores it when dropped, even
-/// after a panic.
+/// Holds the rejections of an outer pass while a nested pass runs, and restores them when dropped, even after
+/// a panic.
 struct OuterRefusals(Option<Vec<Refusal>>);
 
 impl Drop for OuterRefusals {
@@ -43,32 +42,29 @@ impl Drop for OuterRefusals {
 pub(crate) enum Refusal {
     /// Any error but a missing field. It is recorded in addition to the other variants.
     Error(ReadError),
-    /// The type being deserialized rejected a string. Holds the string's memory address, which identifies the
-    /// node that it was borrowed from, and what the type expected instead.
+    /// A rejected string. Holds the string's memory address, which identifies its node, and what the type
+    /// expected instead.
     Text(usize, Needed),
-    /// The target type rejected a [`Probe`](super::probe::Probe), a dummy value that was passed to find out
-    /// what it expects. Holds the probe's number, and what the type expected.
+    /// A rejected [`Probe`](super::probe::Probe). Holds the probe's number, and what the type expected.
     Probe(usize, Needed),
-    /// The type being deserialized did not recognize a field or variant name. Holds the name's memory
-    /// address, which identifies the node that it was borrowed from, and the names that the type accepts.
+    /// An unknown field or variant name. Holds the name's memory address, and the names that the type
+    /// accepts.
     Name(usize, &'static [&'static str]),
     /// The type rejected the [`Marker`](super::trial::Marker) of a trial. Holds what the type expected.
     Marker(Needed),
 }
 
 impl Refusal {
-    /// Runs the deserialization attempt `pass`, and returns its result along with the values and names that
-    /// the target type rejected during it.
+    /// Runs `pass`, and returns its result along with its rejections.
     pub(crate) fn during<T>(pass: impl FnOnce() -> T) -> (T, Vec<Self>) {
         let _outer = OuterRefusals(replace_refusals(Some(Vec::new())));
         let result = pass();
         (result, replace_refusals(None).unwrap_or_default())
     }
 
-    /// Adds this rejected value to the thread-local list that [`Refusal::during`] returns, so that the next
-    /// deserialization attempt can present the value differently.
+    /// Adds this rejection to the list that [`Refusal::during`] returns.
     ///
-    /// Outside of an attempt, the refusal is discarded, because nothing would ever remove it from the list.
+    /// Outside a pass, the rejection is discarded, because nothing would ever remove it from the list.
     pub(crate) fn report(self) {
         REFUSALS.with_borrow_mut(|refusals| {
             if let Some(refusals) = &mut **refusals {

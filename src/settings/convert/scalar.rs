@@ -14,8 +14,7 @@ use crate::base::model::duration;
 use crate::error::excerpt;
 use crate::settings::secret::{REDACTED, REDACTED_ERROR};
 
-/// A piece of text that is parsed as whatever type the caller asks for: a number, a string, a duration and so
-/// on.
+/// Text that is parsed as whatever type the caller asks for: a number, a string, a duration and so on.
 #[derive(Debug)]
 pub(crate) struct Scalar<'de> {
     pub(crate) text: Cow<'de, str>,
@@ -202,7 +201,7 @@ impl<'de> Deserializer<'de> for Scalar<'de> {
         if self.text.trim().is_empty() {
             return visitor.visit_unit();
         }
-        // Do not quote the value, because a newer version of the program may store a secret at this key.
+        // Do not quote the value, because a newer version of the application may store a secret at this key.
         Err(ReadError::custom("expected an empty value, but found a non-empty one"))
     }
 

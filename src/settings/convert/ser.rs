@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::settings::secret;
 use crate::settings::secret::REDACTED;
 
-/// Each serialized value records the name of its type in [`Leaf::kind`]. This is the name for strings.
+/// The [`Leaf::kind`] of a string.
 pub(crate) const TEXT: &str = "text";
 
 /// The [`Leaf::kind`] of a unit variant.
@@ -54,8 +54,8 @@ pub(crate) fn content_of_file<T: Serialize>(value: &T) -> Written {
     secret::exposed(|| ContentSerializer::File.part(value))
 }
 
-/// Returns the paths of the fields of all structs in `value`, except within lists. An entry of a map and a variant of
-/// an enum are no fields, but can contain some.
+/// Returns the paths of the fields of all structs in `value`, except within lists. Map entries and enum
+/// variants do not count as fields, but can contain fields.
 pub(crate) fn field_paths<T: Serialize>(value: &T) -> Written<BTreeSet<String>> {
     let marked = secret::exposed(|| ContentSerializer::MarkingFields.part(value))?;
     let mut paths = BTreeSet::new();

@@ -63,8 +63,7 @@ pub(crate) enum ShapeKind {
 /// is [`ShapeKind::Opaque`] if that cannot be discovered.
 pub(crate) fn trace<T: DeserializeOwned>(path: &[&str]) -> Shape {
     let shape = Cell::default();
-    // `Tracer` runs the type's `Deserialize` code only to see what it asks for, and then stops it with an
-    // error, which a custom `Deserialize` implementation might unwrap.
+    // A handwritten `Deserialize` implementation might unwrap the error that ends the trace.
     let _ = catch_unwind(AssertUnwindSafe(|| T::deserialize(Tracer { path, shape: &shape })));
     shape.get()
 }
@@ -74,19 +73,17 @@ pub(super) fn may_be_tagged(fields: Names, visitor: &dyn Expected) -> bool {
     fields.len() == 2 && Needed::new(visitor) != Needed::Struct
 }
 
-/// A deserializer that finds out what a Rust type expects at a path such as `limits/rate`. It offers the type
-/// only the field names along that path, and records which kind of value the type then asks for.
+/// The deserializer that performs one [`trace`].
 struct Tracer<'de> {
-    /// We run a type's `Deserialize` code to learn what it expects at one key. These are the names of the
-    /// fields or entries that still lead from the current position to that key.
+    /// The names of the fields or entries that lead from the current position to the end of the path.
     path: &'de [&'de str],
     /// Receives the result: a description of what the Rust type expects at the end of the path.
     shape: &'de Cell<Shape>,
 }
 
 impl<'de> Tracer<'de> {
-    /// Records that the Rust type expects `kind` at the path being examined, and uses the visitor `V` there.
-    /// That is all we wanted to know, so this returns an error to abort the deserialization.
+    /// Records that the type expects `kind` and uses the visitor `V`, and returns the error that ends the
+    /// trace.
     fn end<V, T>(self, kind: ShapeKind) -> Result<T> {
         let kind = if secret::locate() { ShapeKind::Secret } else { kind };
         self.shape.set(Shape { kind, visitor: std::any::type_name::<V>(), ..self.shape.get() });

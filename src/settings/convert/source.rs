@@ -43,7 +43,8 @@ impl<'de> Layers<'de> {
     }
 }
 
-/// A source of settings. A layer with a higher priority sorts last. The numbers follow the program's calls.
+/// A source of settings. A layer with a higher priority sorts last. Layers of the same kind are numbered in
+/// the order in which they were added to the builder.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Layer {
     Defaults(usize),
@@ -93,8 +94,8 @@ impl KeyLayers {
     }
 }
 
-/// The merged view of one key across the environment, the store and the settings file. A value comes from the
-/// source with the highest priority that sets it, whereas directories are merged.
+/// The merged view of one key across all layers. A value comes from the highest layer that sets it, whereas
+/// directories are merged.
 #[derive(Clone, Copy)]
 pub(crate) struct Source<'de> {
     pub(crate) node: &'de Node,
@@ -105,16 +106,15 @@ pub(crate) struct Source<'de> {
     pub(crate) stored: Option<&'de Node>,
     /// The environment variables at or below this key that override the store.
     variables: Option<&'de Node>,
-    /// The environment variables at or below this key that serve as defaults. It is `None` if a source with a
-    /// higher priority hides them.
+    /// The environment variables at or below this key that serve as defaults. It is `None` if a higher layer
+    /// hides them.
     defaults: Option<&'de Node>,
     key_layers: Option<&'de KeyLayers>,
 }
 
 impl<'de> Source<'de> {
-    /// Combines what the environment, the store and the settings file contain at one key. Where two sources
-    /// both contain a directory, the directories are merged. Otherwise, the source with the higher priority
-    /// hides the other.
+    /// Combines what the layers contain at one key. Where two layers both contain a directory, the
+    /// directories are merged. Otherwise, the higher layer hides the lower layer.
     pub(crate) fn new(
         Layers { content, stored, variables, default_variables, key_layers, .. }: Layers<'de>,
     ) -> Self {
@@ -164,7 +164,7 @@ impl<'de> Source<'de> {
         }
     }
 
-    /// Adds the environment variables in `variables`, which override all other sources.
+    /// Adds the environment variables in `variables`, which override the store and all layers below it.
     fn with_variables(self, variables: Option<&'de Node>) -> Self {
         match variables {
             Some(above) if !(self.node.is_dir() && above.is_dir()) => Self::only_variables(above),
@@ -172,7 +172,7 @@ impl<'de> Source<'de> {
         }
     }
 
-    /// Returns the source with the highest priority that sets anything at or below this key.
+    /// Returns the highest layer that sets anything at or below this key.
     pub(crate) fn layer(self) -> Layer {
         let layer = if self.variables.is_some() {
             Layer::Environment
@@ -192,8 +192,8 @@ impl<'de> Source<'de> {
         self.variables.is_some() || self.defaults.is_some()
     }
 
-    /// Returns this directory's children with their names, merged from the environment, the store and the
-    /// settings file. Hidden keys, whose names start with `_`, are left out.
+    /// Returns this directory's children with their names, merged from all layers. Hidden keys, whose names
+    /// start with `_`, are left out.
     ///
     /// `known` lists the target type's fields or variants. It supplies the spelling of names that are set
     /// only by environment variables.
@@ -261,11 +261,10 @@ impl<'de> Source<'de> {
         }
     }
 
-    /// An enum is stored as a directory whose only child is named after the variant. The environment, the
-    /// store and the settings file may each name a different one, so this returns only the children from the
-    /// source with the highest priority that sets any.
+    /// An enum is stored as a directory whose only child is named after the variant. Each layer may name a
+    /// different variant, so this returns only the children from the highest layer that sets any.
     ///
-    /// A source can thus switch to another variant, or override fields of the variant that a lower source has
+    /// A layer can thus switch to another variant, or override fields of the variant that a lower layer has
     /// chosen.
     pub(crate) fn variants(self, known: &[&'static str]) -> Vec<(&'de str, Self)> {
         let mut children = self.children(known);
@@ -289,7 +288,7 @@ impl<'de> Source<'de> {
         items
     }
 
-    /// Returns true if the children are named like list items (`0`, `1`, ...) in every source. A single
+    /// Returns true if the children are named like list items (`0`, `1`, ...) in every layer. A single
     /// environment variable with any other name turns the directory into a map.
     pub(crate) fn has_list_names(self) -> bool {
         has_list_names(self.node)
@@ -298,8 +297,8 @@ impl<'de> Source<'de> {
     }
 
     /// Returns true if reading this directory as an enum may give different children than reading it as a
-    /// map. That happens when an overriding source sets exactly one child: an enum takes only that child as
-    /// its variant, whereas a map merges the children of all sources.
+    /// map. That happens when a higher layer sets exactly one child: an enum takes only that child as its
+    /// variant, whereas a map merges the children of all layers.
     pub(crate) fn may_choose_variant(self) -> bool {
         let has_one_child = |node: &Node| node.children().take(2).count() == 1;
         if self.key_layers.is_some() && self.variants(&[]).len() == 1 && self.children(&[]).len() > 1 {

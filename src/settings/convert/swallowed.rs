@@ -1,13 +1,13 @@
 //! Finds a bad value whose error serde has swallowed.
 //!
-//! serde reads a flattened `Option` as `None` after any error, so a typo in a port could switch TLS off. We see each
-//! error when it is created, but a pass that succeeds can also create harmless ones, as when an untagged enum tries
-//! its variants. Two more passes tell whether a value is to blame:
+//! serde reads a flattened `Option` as `None` after any error, so a typo in a port could switch TLS off. We
+//! see each error when it is created, but a pass that succeeds can also create harmless errors, as when an
+//! untagged enum tries its variants. Two more passes tell whether a value is to blame:
 //!
-//! 1. Its key is offered twice. A struct that has accepted the value complains about the duplicate. If the errors stay
-//!    the same, the value was either refused or never read.
-//! 2. The value is replaced by one that no type accepts. If that changes the errors, the value is read. If it adds
-//!    none, everything that reads it has refused the real value, too.
+//! 1. The value's key is offered twice. A struct that has accepted the value complains about the duplicate.
+//!    If the errors stay the same, the value was either rejected or never read.
+//! 2. The value is *poisoned*: replaced by a value that no type accepts. If the errors change, the value is
+//!    read. If their number stays the same, everything that reads the value has rejected the real value, too.
 //!
 //! A missing field does not count, because that is how such an `Option` is meant to become `None`.
 
@@ -16,10 +16,11 @@ use super::read_error::{ErrorClue, ReadError};
 use super::source::Source;
 use crate::base::node::Node;
 
-/// Maximum number of values that are examined for one struct, because each costs up to two passes over it.
+/// Maximum number of values that are examined for one struct, because each costs up to two passes over the
+/// struct.
 const SUSPECTS_MAX: usize = 256;
 
-/// Replaces a spoiled value. Nearly all types refuse a buffered `char`.
+/// Replaces a poisoned value. Nearly all types reject a buffered `char`.
 pub(crate) const SPOILED: char = char::REPLACEMENT_CHARACTER;
 
 /// How a pass deviates from the real content. Nodes are given by their [`identity`].
@@ -35,7 +36,7 @@ pub(crate) fn identity(node: &Node) -> usize {
 }
 
 /// Returns the error of a bad value in `directory`, which a struct with `flatten` has read despite `errors`.
-/// `pass` reads it again, and returns the errors that were swallowed, or `None` if it fails.
+/// `pass` reads the directory again, and returns the errors that were swallowed, or `None` if it fails.
 pub(crate) fn find_bad_value(
     directory: Source<'_>,
     errors: &[ReadError],
@@ -50,7 +51,7 @@ pub(crate) fn find_bad_value(
             && let Some((error, _)) = errors.iter().zip(&spoiled).find(|(real, spoiled)| real != spoiled)
             && may_be_about(error, value)
         {
-            // An error without a clue may come from the program's own code, and may quote a secret.
+            // An error without a clue may come from the application's own code, and may quote a secret.
             let reason =
                 if error.clue.is_some() { &error.reason } else { "the value does not fit its field" };
             return Some(ReadError {

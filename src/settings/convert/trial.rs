@@ -21,8 +21,8 @@ pub(crate) struct Trial {
 pub(super) type ChoicesByKey = foldhash::HashMap<(usize, Key), [Option<Choice>; 2]>;
 
 impl Trial {
-    /// Returns a new trial that starts with the choices of this one. Finding them again would cost one pass over the
-    /// type for each buffered number.
+    /// Returns a new trial that starts with this trial's choices. Finding them again would cost one pass over
+    /// the type for each buffered number.
     pub(crate) fn with_same_choices(&self) -> Self {
         Self { choices: self.choices.clone(), ..Self::default() }
     }
@@ -32,7 +32,8 @@ impl Trial {
         self.may_have_buffered.get()
     }
 
-    /// Returns what the type has expected instead of [`Marker::Invalid`], once for each time that it has read one.
+    /// Returns what the type has expected instead of [`Marker::Invalid`], once for each time that it has read
+    /// the marker.
     pub(crate) fn rejections(self) -> Vec<Needed> {
         self.rejections.into_inner()
     }

@@ -1,9 +1,9 @@
-//! [`EditPlan`] works out what the store should contain after the program has edited its settings value.
+//! Works out what the store should contain after the application has edited its settings value.
 //!
-//! It starts from the stored content, and changes only the keys where the value has changed. This preserves
-//! keys that the settings type does not know, and avoids copying values from the file or the environment. The
-//! result may not deserialize to the edited value, so [`round_trip`](super::round_trip) checks that
-//! afterwards.
+//! [`EditPlan`] starts from the stored content, and changes only the keys where the value has changed. This
+//! preserves keys that the settings type does not know, and avoids copying values from the file or the
+//! environment. The result may not deserialize to the edited value, so [`SettingsEdit`] verifies the result
+//! by reading it back:
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -16,13 +16,13 @@ use crate::settings::convert::content::{self, Children, Content};
 use crate::settings::convert::source::{find_variable, is_variable_for};
 use crate::settings::convert::{json, names};
 
-/// Works out what the store should contain after the program has edited its settings value. If the result
-/// would not deserialize to the edited value, the caller adjusts these fields and tries again.
+/// One attempt at planning the content. If the result does not read back as the edited value,
+/// [`SettingsEdit`] adjusts these fields and plans again.
 pub(crate) struct EditPlan<'a> {
     /// Returns the variable or override that replaces the stored value at, above or below a key.
     pub(crate) overriding: &'a dyn Fn(&Key) -> Option<Origin>,
     /// A callback for trying out a change. It takes a directory within the stored settings and new children
-    /// for it, and returns the settings value that the program would then read. Returns `None` if
+    /// for it, and returns the settings value that the application would then read. Returns `None` if
     /// deserialization would fail.
     pub(crate) read_with: &'a dyn Fn(&Content, Children) -> Option<Content>,
     /// The whole settings value before the edit, in serialized form.
@@ -36,14 +36,14 @@ pub(crate) struct EditPlan<'a> {
     pub(crate) rewrites_lists: bool,
 }
 
-/// What each source of settings contains at one key, and the value there before and after the edit. A field
-/// is `None` if the key does not exist in it.
+/// What each layer contains at one key, and the value there before and after the edit. A field is `None` if
+/// the key does not exist in it.
 #[derive(Clone, Copy)]
 pub(crate) struct KeyContents<'a> {
     pub(crate) stored: Option<&'a Content>,
     /// The environment variables that provide defaults for values which the store does not set.
     pub(crate) variables: Option<&'a Node>,
-    /// What the files and the program's defaults supply.
+    /// What the files and the application's defaults supply.
     pub(crate) lower: Option<&'a Content>,
     pub(crate) before: Option<&'a Content>,
     pub(crate) after: Option<&'a Content>,
@@ -72,8 +72,8 @@ impl EditPlan<'_> {
                 self.directory(key, place, before, after)
             }
             // A type may skip an empty collection when serializing, but have a non-empty default for it.
-            // Leaving the key out of the store would then bring back the default. `is_pinned` means that
-            // reading back an earlier plan gave a wrong value here, so store an empty directory.
+            // Leaving the key out of the store would then bring back the default. So if the key is pinned,
+            // store an empty directory.
             (_, None) if is_pinned => Ok(Some(Content::Directory(Children::new()))),
             // An earlier plan has left this value to a lower layer, but did not read back right. The value there may
             // belong to a variant that the edit replaces.
@@ -212,8 +212,6 @@ impl EditPlan<'_> {
         let is_whole = children.is_some() && !are_single_items(stored.iter().map(|(name, _)| *name), in_file);
         let positions = former_positions(before, after);
 
-        // Editing a list that comes from the environment or the settings file copies it into the store. Fail
-        // if the copy would lose a value, such as a field with `skip_serializing`.
         if let (None, Some(variables)) = (place.stored, place.variables) {
             check_variables_are_kept(key, variables, before, &positions)?;
         } else if !is_whole && let Some(Content::List(items)) = place.lower {
@@ -249,7 +247,7 @@ impl EditPlan<'_> {
 
         // The edit did not change the number of items in the Rust value, so reuse the items' node names
         // instead of renumbering them. The store may contain more items than the Rust type reads, for example
-        // if a newer version of the program uses a longer tuple. Keep those too.
+        // if a newer version of the application uses a longer tuple. Keep those too.
         items.extend(stored[before.len()..].iter().map(|(_, item)| (*item).clone()));
         Ok(Content::directory(stored.iter().map(|(name, _)| (*name).to_owned()).zip(items)))
     }

@@ -22,16 +22,14 @@ use crate::settings::convert::source::Layer;
 use crate::settings::layers::merge::Merged;
 use crate::settings::layers::stack::Stack;
 
-/// After planning an edit, we check that the settings would read back as edited. If a key would get a wrong
-/// default, the plan is repeated with that key stored explicitly ("pinned"). This limits the number of such
-/// keys, because each one requires deserializing the settings again.
+/// Maximum number of pinned keys. Each pin requires deserializing the settings again.
 const PINS_MAX: usize = 100;
 
 /// The error message for a value that would deserialize to something other than what was written.
 pub(crate) const READS_DIFFERENTLY: &str =
     "this value would be read back differently from how it was written";
 
-/// A settings value before and after an edit, along with the sources that it was read from.
+/// A settings value before and after an edit, along with the layers that it was read from.
 pub(crate) struct SettingsEdit<'a> {
     pub(crate) dir: &'a Key,
     pub(crate) before: Content,
@@ -39,8 +37,8 @@ pub(crate) struct SettingsEdit<'a> {
     pub(crate) stored: Content,
     /// The layers besides the store.
     pub(crate) stack: &'a Stack,
-    /// The layers as they would be merged if the store held all of `after`. What the lower layers still supply then,
-    /// the store can leave to them.
+    /// The layers as they would be merged if the store held all of `after`. Values that the lower layers
+    /// still supply in this merge need not be stored.
     pub(crate) merged: &'a Merged,
     /// Returns the settings value, in serialized form, that would result if the store held the given content.
     /// Fails with [`Error::Refused`] if that content cannot be deserialized.
@@ -76,10 +74,8 @@ impl SettingsEdit<'_> {
             needs_defaults: false,
         };
 
-        // Plan what to store, and check that it deserializes to the edited settings. If a key gets a wrong
-        // value, "pin" it: plan again with that key stored explicitly. Remember the error that caused each
-        // pin. If pinning does not help, report that error, because a later one may be a side effect of the
-        // pin.
+        // Remember the error that caused each pin. If pinning does not help, report this first error, because
+        // a later error may be a side effect of the pin.
         let mut reasons = BTreeMap::new();
         loop {
             let planned = plan.content(self.dir, top)?.unwrap_or(Content::Missing(0));
@@ -152,7 +148,7 @@ impl SettingsEdit<'_> {
     /// Checks that `planned` contains no secret that so far existed only in a file, an override or the
     /// environment. Storing such a secret would expose it to all members of the cluster.
     fn check_secrets(&self, planned: &Content) -> Result<(), Error> {
-        // The defaults are part of the program, so every replica has their secrets already.
+        // The defaults are part of the application, so every replica has their secrets already.
         let layers = self.stack.only(|layer| !matches!(layer, Layer::Defaults(_)));
         let secrets =
             |content| Content::leaves(content).filter(|(_, leaf)| leaf.is_secret && !leaf.bytes.is_empty());

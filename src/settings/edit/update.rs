@@ -21,13 +21,13 @@ use crate::settings::live::shared::SharedSettings;
 use crate::settings::live::value::{AnyValue, ONE_TYPE};
 use crate::store::{Store, Transaction, View, Waiter};
 
-/// How often an update is tried without blocking other writers. If it loses the race every time, it makes the
-/// other writers on this member wait until it is done.
+/// Maximum number of optimistic attempts at an update. If each attempt conflicts with another write, the
+/// update blocks the other writers on this member until it is done.
 const OPTIMISTIC_TRIES_MAX: usize = 10;
 
 /// The parts of an update that need the type of the settings.
 struct Editor {
-    /// The program's function, which changes a value.
+    /// The application's function, which changes a value.
     edit: Box<dyn Fn(&mut AnyValue) + Send>,
     /// Returns a copy of the active value.
     copy_active: Box<dyn Fn() -> AnyValue + Send>,
@@ -35,15 +35,16 @@ struct Editor {
 }
 
 impl<T: Send + Sync + 'static> Live<T> {
-    /// Calls `edit` on the current value, and writes the keys that it has changed in one transaction.
-    /// Defaults and values from environment variables or the file therefore stay out of the store, and stored
+    /// Calls `edit` on the current value, and writes the keys that `edit` has changed in one transaction.
+    /// Defaults and values from environment variables or files therefore stay out of the store, and stored
     /// keys that the type does not know are preserved.
     ///
-    /// Returns an index of the store that includes the change. By then, [`Live::load`] returns the edited
-    /// value.
+    /// Returns a store index that includes the change. When the call completes, [`Live::load`] returns the
+    /// edited value.
     ///
-    /// `edit` receives the value from a linearizable read. If another writer changes the directory at the
-    /// same time, `edit` runs again on the new value. A panic in `edit` reaches the caller, and nothing is written.
+    /// `edit` receives the value from a linearizable read. If another writer changes the directory
+    /// concurrently, `edit` runs again on the new value. A panic in `edit` propagates to the caller, and
+    /// nothing is written.
     ///
     /// The call needs a leader even if `edit` changes nothing. It finishes within one
     /// [`request_timeout`](crate::Builder::request_timeout), including its retries.
@@ -60,9 +61,10 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// - [`Error::Refused`] also if the result does not pass the check, or if the edit would:
     ///   - store `Some(None)`, or `None` in a list or map;
     ///   - copy a [`Secret`](crate::Secret) from the file or the environment to the store;
-    ///   - copy a list and lose a part of it, such as an unknown key or a field with `skip_serializing`;
+    ///   - copy a list and lose a part of the list, such as an unknown key or a field with
+    ///     `skip_serializing`;
     ///   - delete the key of a lock, lease or registration.
-    /// - [`Error::Busy`] if the update loses the race against writers on other members a thousand times.
+    /// - [`Error::Busy`] if the update conflicts with writers on other members a thousand times.
     /// - Any error of [`Store::latest`] or [`Transaction::commit`](crate::Transaction::commit).
     ///
     /// ```
@@ -155,10 +157,10 @@ impl SharedSettings {
         Ok(())
     }
 
-    /// Runs the edit on the settings in `view`, and returns the transaction that writes the changes, or `None`
-    /// if nothing changes. Fails if the edited value does not pass the program's validation, cannot be stored
-    /// so that it reads back the same, would copy a secret from the settings file or the environment into the
-    /// store, or would delete the key of a lock or lease.
+    /// Runs the edit on the settings in `view`, and returns the transaction that writes the changes, or
+    /// `None` if nothing changes. Fails if the edited value does not pass the application's validation,
+    /// cannot be stored so that it reads back the same, would copy a secret from the settings file or the
+    /// environment into the store, or would delete the key of a lock or lease.
     ///
     /// If the settings in `view` are invalid, the edit runs on the last good value instead.
     fn edited<'a>(
@@ -198,7 +200,7 @@ impl SharedSettings {
         let edit = SettingsEdit { dir, before, after, stored, stack: &reader.stack(), merged, read: &read };
         let mut planned = edit.content()?;
 
-        // Run the program's validation on the result, then build the transaction.
+        // Run the application's validation on the result, then build the transaction.
         let checked = reader.read_and_check(planned.to_node(dir), view.index());
         checked.map_err(|Problem { key, reason, .. }| Error::Refused { key, reason })?;
         if let Some(plan) = &due {

@@ -18,21 +18,21 @@ use crate::settings::secret::{REDACTED, REDACTED_ERROR};
 use crate::store::{Store, Transaction, View, parse};
 
 impl Transaction<'_> {
-    /// Replaces the content of the directory or file `dir` by `value`, and writes only the differences. So an
-    /// unchanged key keeps its TTL. A [`Secret`](crate::Secret) is written with its value.
+    /// Replaces the content of the directory or file `dir` with `value`. Only the differences are written, so
+    /// an unchanged key keeps its TTL. A [`Secret`](crate::Secret) is written with its real value.
     ///
     /// Keys that `value` does not contain are deleted: `None` deletes a key, and a new variant of an enum
-    /// deletes the old one. Hidden keys are kept, unless their directory is deleted. The keys of locks,
-    /// leases and registrations are also kept, along with their directories. A mirror cannot distinguish
-    /// these from other files with a TTL, so it keeps every file with a TTL.
+    /// deletes the old variant. Hidden keys are kept, unless their directory is deleted. The keys of locks,
+    /// leases and registrations are also kept, along with their directories. A mirror cannot distinguish such
+    /// keys from other files with a TTL, so it keeps every file with a TTL.
     ///
     /// The transaction fails with [`Error::Refused`] if `value` cannot be represented as keys, such as `None`
-    /// in a list. Prefer [`Transaction::write_checked`] if your type implements `Deserialize`, because it also
-    /// verifies that the keys are read as the same value.
+    /// in a list. Prefer [`Transaction::write_checked`] if your type implements `Deserialize`, because that
+    /// call also verifies that the keys read back as the same value.
     ///
-    /// It fails with [`Error::CompareFailed`] if another writer changes `dir` in the meantime. To edit
-    /// settings that several programs change, use [`Live::update`](crate::Live::update), which retries.
-    /// Renewing a TTL in `dir` also counts as a change, so on a mirror call [`Store::latest`] first.
+    /// The transaction fails with [`Error::CompareFailed`] if another writer changes `dir` in the meantime.
+    /// To edit settings that several applications change, use [`Live::update`](crate::Live::update), which
+    /// retries. Renewing a TTL in `dir` also counts as a change, so on a mirror call [`Store::latest`] first.
     ///
     /// ```
     /// use serde::Serialize;
@@ -86,8 +86,8 @@ impl Transaction<'_> {
     }
 
     /// Appends the operations that write `content` to `dir`. If serialization has failed or `check` rejects
-    /// the content, the transaction fails with that error instead. It also fails for an invalid `dir`, for
-    /// one that a mirror does not replicate, for a `Some(None)` in the content, and with any error of
+    /// the content, the transaction fails with that error instead. It also fails for an invalid `dir`, for a
+    /// `dir` that a mirror does not replicate, for a `Some(None)` in the content, and with any error of
     /// [`Changes::new`].
     fn write_content(
         self,
@@ -123,13 +123,13 @@ pub(super) fn refuse_at(dir: &Key, path: Option<String>, reason: &str) -> Result
 
 /// A write of settings normally fails if anyone has changed their directory since it was read. While some
 /// cluster members are too old to support that condition, individual keys are checked instead. This selects
-/// which ones.
+/// which keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Depends {
     /// Detect conflicts with other writers only on the keys that this write sets or deletes.
     OnChangedKeys,
-    /// Fail if another writer has changed a key that this write changes, or one that it skips because the key
-    /// already holds the desired value. That value was read from a local copy of the store, which may be
+    /// Fail if another writer has changed a key that this write changes, or a key that it skips because the
+    /// key already holds the desired value. That value was read from a local copy of the store, which may be
     /// stale.
     OnAllKeys,
 }
@@ -165,8 +165,7 @@ impl Changes {
         Ok(changes)
     }
 
-    /// A write of settings never deletes the key of a lock or lease. Fails if such a key had to be kept
-    /// although the desired content omits it.
+    /// Fails if the key of a lock or lease had to be kept, although the desired content omits it.
     pub(crate) fn refuse_if_spared(&self) -> Result<(), Error> {
         match self.spared.first() {
             Some(key) => Err(leased_key_error(key)),
@@ -179,8 +178,8 @@ impl Changes {
     }
 
     /// Adds the operations that change `key` from its current `node` to the desired `content`, skipping
-    /// whatever is already equal. For both, `None` means that the key does not exist. The keys of locks and
-    /// leases are never deleted, and this fails if one is in the way of new content.
+    /// whatever is already equal. For both, `None` means that the key does not exist. Fails if the key of a
+    /// lock or lease is in the way of new content.
     fn replace(&mut self, key: &Key, node: Option<&Node>, content: Option<&Content>) -> Result<(), Error> {
         if let Some(node) = node
             && node.is_dir()
@@ -252,8 +251,8 @@ impl Changes {
 
     /// Returns the first key at or below `node` that belongs to a lock or lease.
     ///
-    /// Such keys are recognized by the fact that their TTL has been renewed. A mirror, which is a client's
-    /// local copy of the store, does not see renewals, so it treats every value with a TTL as leased.
+    /// Such keys are recognized by the fact that their TTL has been renewed. A mirror does not see renewals,
+    /// so it treats every value with a TTL as leased.
     fn first_leased<'n>(&self, node: &'n Node) -> Option<&'n Node> {
         let may_be_renewed = |node: &Node| self.is_mirror && !node.is_dir() && node.deadline().is_some();
         std::iter::once(node)
@@ -284,8 +283,8 @@ impl Changes {
     }
 
     /// Adds the operations to `transaction`, with the condition that nothing at or below `dir` has changed
-    /// since the snapshot `view`. If some cluster members run a version that lacks that condition, the keys
-    /// selected by `depends` are checked instead.
+    /// since `view`. If some cluster members run a version that lacks that condition, the keys selected by
+    /// `depends` are checked instead.
     pub(crate) fn add_to<'a>(
         &self,
         mut transaction: Transaction<'a>,

@@ -5,8 +5,8 @@
 //! Otherwise, each stored item overrides only the file's item with the same number. So deleting `hosts/0`
 //! from three hosts does not leave two hosts: the file's first host fills the gap.
 //!
-//! Afterwards, this looks exactly like a deliberate override of items 1 and 2. Only the guard can catch the
-//! mistake, because it sees the directory both before and after the edit.
+//! Afterwards, the list looks exactly like a deliberate override of items 1 and 2. Only the guard can catch
+//! the mistake, because it sees the directory both before and after the edit.
 
 use crate::base::node::Node;
 use crate::engine::Refusal;
@@ -27,16 +27,14 @@ pub(super) fn check(reader: &SettingsReader, before: &Node, after: &Node) -> Res
     check_below(&reader.merge(after).below_store(), before, after)
 }
 
-/// Fails if the edit from `before` to `after` leaves a gap in the item numbers of a previously complete
-/// stored list, which an item from the settings file would then fill. Checks one key and everything below it.
-/// `lower` is what the files and the defaults contain at that key.
+/// Implements [`check_lists`] for one key and everything below it. `lower` is what the files and the defaults
+/// contain at the key.
 fn check_below(lower: &Content, before: &Node, after: &Node) -> Result<(), Refusal> {
     if let Content::List(items) = lower {
         let is_mixed = |list: &Node| are_single_items(list.children().map(Node::name), items.len());
         if !is_mixed(after) {
-            // Items from the settings file only fill gaps in the numbering of a stored list. This list has no
-            // gaps that they would fill, so it replaces the file's list completely, including nested lists,
-            // and needs no further check.
+            // The stored list has no gap that the file's items would fill, so it replaces the file's list
+            // completely, including nested lists.
             return Ok(());
         }
         if !is_mixed(before) {

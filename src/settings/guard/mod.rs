@@ -4,8 +4,7 @@
 //! guarded directory, the check sees the content before and after the write, and can refuse it. Writes made
 //! through other processes are not checked.
 //!
-//! [`Store::guard`] takes its check from the program. Typed settings use the check in [`rules`], which is the
-//! place to start reading. `lists` adds a rule for lists that also appear in a lower layer.
+//! [`Store::guard`] takes its check from the application. Typed settings use [`check_edit`].
 
 mod lists;
 pub(super) mod rules;
@@ -33,7 +32,7 @@ pub struct Guard {
 
 impl Guard {
     /// Starts rejecting writes through this store that would make the typed settings in `dir` invalid. The
-    /// caller keeps `active` set to the directory content that the program currently runs with, because a
+    /// caller keeps `active` set to the directory content that the application currently runs with, because a
     /// return to that content is always allowed.
     pub(super) fn for_settings(
         store: &Store,
@@ -94,14 +93,15 @@ impl Store {
     /// over HTTP. For a directory of typed settings, use
     /// [`SettingsBuilder::guard`](crate::settings::SettingsBuilder::guard) instead.
     ///
-    /// - The result of `check` must depend only on the directory. It runs on the writer's thread or on one of
-    ///   the store's threads, and must not write to the directory. A panic counts as a refusal.
-    /// - Concurrent edits cannot combine into content that `check` rejects. This guarantee does not hold
-    ///   while this member has not reached every peer since it started.
+    /// - The result of `check` must depend only on the directory. `check` runs on the writer's thread or on
+    ///   one of the store's threads, and must not write to the directory. A panic counts as a refusal.
+    /// - Concurrent edits cannot combine into content that `check` rejects. This guarantee holds only once
+    ///   this member has reached every peer since it started.
     /// - Members without the guard accept all edits.
-    /// - If the directory is bad already, the guard accepts edits, so that it can be repaired step by step.
+    /// - If the directory already fails `check`, the guard accepts edits, so that it can be repaired step by
+    ///   step.
     /// - Writes with a TTL are refused in the directory, because no guard can refuse an expiry.
-    /// - Guarded writes keep their order among each other, but not relative to other submitted writes.
+    /// - Guarded writes are ordered among themselves, but not relative to other submitted writes.
     ///
     /// ```
     /// use spinney::{Error, Node};
@@ -143,7 +143,8 @@ impl Store {
     }
 }
 
-/// Runs `check`, which calls the program's own code, and turns a panic into a refusal of the write to `dir`.
+/// Runs `check`, which calls the application's own code, and turns a panic into a refusal of the write to
+/// `dir`.
 fn catch_panic(dir: &Key, check: impl FnOnce() -> Result<(), Refusal>) -> Result<(), Refusal> {
     catch_unwind(AssertUnwindSafe(check))
         .unwrap_or_else(|_| Err(Refusal { key: dir.clone(), reason: "the check panicked".to_owned() }))

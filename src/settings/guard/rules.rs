@@ -1,8 +1,8 @@
 //! Decides which edits the guard of typed settings accepts. This module does no I/O.
 //!
 //! The easy case is good content: an edit must leave it good. But the directory can be bad already, because a
-//! writer without a guard has made a typo, or because a newer version of the program has written a value in
-//! its own form. The guard must then allow a repair in several steps, and still refuse new mistakes.
+//! writer without a guard has made a typo, or because a newer version of the application has written a value
+//! in its own form. The guard must then allow a repair in several steps, and still refuse new mistakes.
 
 use crate::base::model::ids::Index;
 use crate::base::node::Node;
@@ -14,8 +14,8 @@ use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
 
 /// Decides whether a write that turns the settings directory `before` into `after` may be stored. It fails if
-/// the write adds a mistake: a value that cannot be deserialized or fails the program's validation, or a gap
-/// in a list that the settings file would fill. `active` is the content that this process currently runs
+/// the write adds a mistake: a value that cannot be deserialized or fails the application's validation, or a
+/// gap in a list that the settings file would fill. `active` is the content that this process currently runs
 /// with, and restoring it is always allowed.
 pub(in crate::settings) fn check_edit(
     reader: &SettingsReader,
@@ -35,7 +35,7 @@ pub(in crate::settings) fn check_edit(
     result
 }
 
-/// Refuses the edit from `before` to `after` if the settings no longer deserialize or pass the program's
+/// Refuses the edit from `before` to `after` if the settings no longer deserialize or pass the application's
 /// validation. If they were invalid already, refuses only new mistakes, so that they can be repaired in
 /// steps. `active` is the valid content in use, which stands in for unreadable keys during the check.
 fn check_values(reader: &SettingsReader, before: &Node, after: &Node, active: &Node) -> Result<(), Refusal> {
@@ -61,15 +61,14 @@ fn check_values(reader: &SettingsReader, before: &Node, after: &Node, active: &N
         }
     }
 
-    // To find all unreadable keys, we replaced each in a scratch copy and deserialized again. `doubtful`
-    // lists the errors that then appeared at, above or below a replaced key. They may be side effects, but
-    // can be real: a struct validates itself only once all its fields are readable. So refuse the edit if
-    // such an error is at a key that was valid before.
+    // These errors may be side effects of the search for bad keys, but can be real: a struct validates itself
+    // only once all its fields are readable. So refuse the edit if such an error is at a key that was valid
+    // before.
     if let Some(bad) = bad_after.doubtful.into_iter().find(|bad| bad_before.is_known_good(&bad.key)) {
         return Err(bad);
     }
 
-    // The program's validation needs a deserialized value, but some keys may be unreadable. So run it on
+    // The application's validation needs a deserialized value, but some keys may be unreadable. So run it on
     // copies of the old and new directory in which those keys were reset or removed. Refuse the edit if the
     // old copy passes and the new one fails.
     if let (Some(before), Some(after)) = (&bad_before.repaired, &bad_after.repaired)
@@ -80,7 +79,8 @@ fn check_values(reader: &SettingsReader, before: &Node, after: &Node, active: &N
     Ok(())
 }
 
-/// If the edit writes a value that an override hides, checks it without the overrides. The next start may lack the flag.
+/// If the edit writes a value that an override hides, checks the edit without the overrides, because the next
+/// start may lack the command-line flag.
 fn check_overridden_values(
     reader: &SettingsReader,
     before: &Node,

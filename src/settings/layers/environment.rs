@@ -67,7 +67,7 @@ impl Environment {
             return None;
         }
 
-        // Of the variables for one key, the one with the best rank is written last.
+        // If several variables set one key, the variable with the best rank is written last.
         sort::by_key(&mut found, |(key, rank, ..)| (key.clone(), Reverse(*rank)));
         let mut values = Vec::new();
         let mut names = SmallMap::new();

@@ -14,7 +14,7 @@ pub(crate) type Parse = dyn Fn(&str) -> Result<Content, String> + Send + Sync;
 
 /// Describes where a settings file is and how to parse it.
 pub(crate) struct FileOptions {
-    /// Path as the program gave it, for messages.
+    /// Path as the application gave it, for messages.
     pub(crate) path: PathBuf,
     pub(crate) parse: Box<Parse>,
     /// Whether a missing file counts as a file without values. Otherwise, it is an error.
@@ -27,7 +27,8 @@ impl FileOptions {
         let parsed = match text {
             FileText::Text(text) => catch_unwind(AssertUnwindSafe(|| (self.parse)(text)))
                 .unwrap_or_else(|_| Err("the parser panicked".to_owned())),
-            // The values of a deleted file are dropped, or a running process would differ from one that restarts.
+            // The values of a deleted file are dropped, or a running process would differ from a restarted
+            // process.
             FileText::Missing(_) if self.is_optional => Ok(Content::Missing(0)),
             FileText::Missing(reason) | FileText::Unreadable(reason) => Err(reason.clone()),
         };
@@ -58,7 +59,7 @@ pub(crate) fn parse_failure(message: &str, output: &str) -> String {
     }
 }
 
-/// The settings files of a program, in the order of their priority.
+/// The settings files of an application, in the order of their priority.
 #[derive(Default)]
 pub(crate) struct Files {
     options: Vec<FileOptions>,
@@ -72,7 +73,7 @@ impl Files {
         let invalid = |reason| Error::InvalidSetting { setting: "file", reason };
         let mut watched = Vec::new();
         for (number, file) in options.iter().enumerate() {
-            // An absolute path stays right if the program changes its working directory.
+            // An absolute path stays right if the application changes its working directory.
             let path = std::path::absolute(&file.path)
                 .map_err(|error| invalid(format!("{}: {error}", file.path.display())))?;
             let text = match read_text(&path) {

@@ -4,8 +4,8 @@
 //! in place. So the watcher observes every directory along a file's path. It also observes the file itself,
 //! because the file can be written through another hard link.
 //!
-//! To avoid reading a half-written file, the watcher waits for a pause in the events. On Linux, it also waits
-//! until the writer has closed the file.
+//! To avoid reading a half-written file, the watcher debounces the events. On Linux, it also waits until the
+//! writer has closed the file.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
@@ -21,16 +21,15 @@ use parking_lot::Mutex;
 use crate::base::os::threads::spawn;
 use crate::error::Error;
 
-/// To avoid using a half-written settings file, the watcher waits for this long a pause in file system events
-/// before it reads the file, and again before it passes the text on. [`DELAY_MAX`] limits the wait if the
-/// events never pause.
+/// How long no event must arrive before the watcher reads a file, and again before it passes the text on.
+/// [`DELAY_MAX`] limits the wait if the events never stop.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// If file system events keep arriving without a pause, the file is read anyway after this long.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// How long a file must stay missing or incomplete before that is reported as an error. The state is often
-/// transient: for example, a symlink can be created before its target.
+/// How long a file must stay missing or incomplete before an error is reported. The state is often transient:
+/// for example, a symlink can be created before its target.
 const ERROR_DELAY: Duration = Duration::from_millis(1_500);
 
 /// Maximum number of symlinks to follow while resolving a path. Linux uses the same limit.
@@ -44,7 +43,7 @@ pub(crate) struct FileWatcher(
     #[expect(dead_code, reason = "it keeps the events coming")] Arc<Mutex<PathObserver>>,
 );
 
-/// A file, and the text that the settings know.
+/// A file, and the text that was last reported to the settings.
 #[derive(Clone)]
 pub(crate) struct WatchedFile {
     /// The absolute path.
@@ -76,7 +75,7 @@ impl FileText {
     }
 }
 
-/// Keeps one watch of the operating system for each path that leads to a file.
+/// Keeps one OS watch for each path that leads to a file.
 struct PathObserver {
     watcher: Box<dyn Watcher + Send>,
     /// The paths that `watcher` has. FSEvents would keep a path once for each time that it is added.
@@ -84,21 +83,22 @@ struct PathObserver {
     paths: Arc<Mutex<ObservedPaths>>,
 }
 
-/// What the [`PathObserver`] shares with the handler of events.
+/// What the [`PathObserver`] shares with the event handler.
 #[derive(Default)]
 struct ObservedPaths {
     /// For each file, the paths whose events matter: the file itself, and each directory and symlink that leads to it.
     by_file: Vec<BTreeSet<PathBuf>>,
-    /// Those that may have been replaced. A watch stays with the old file or directory, so it has to be renewed.
+    /// The paths that may have been replaced. A watch stays with the old file or directory, so it has to be
+    /// renewed.
     replaced: BTreeSet<PathBuf>,
 }
 
 /// A file system event that affects the watched file, or a directory or symlink that leads to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Activity {
-    /// A program has written to the file, and may continue.
+    /// A process has written to the file, and may continue.
     Written,
-    /// A program has closed the file that it had opened for writing.
+    /// A process has closed the file that it had opened for writing.
     Closed,
     /// Something was created, removed or renamed, so the path may now lead to a different file.
     Replaced,
@@ -251,8 +251,8 @@ struct ReaderThread {
     files: Vec<WatchedFile>,
     observer: Weak<Mutex<PathObserver>>,
     events: Receiver<(usize, Activity)>,
-    /// The latest write, close or replacement of each file. It indicates whether a writer may still be at
-    /// work. In that case the text may be incomplete.
+    /// The latest write, close or replacement of each file. If a writer may still be at work, the text may be
+    /// incomplete.
     last: Vec<Activity>,
 }
 
@@ -273,7 +273,7 @@ impl ReaderThread {
             // So wait briefly for such an event before passing the texts to the callback.
             if self.next_event(if has_new_error { ERROR_DELAY } else { PAUSE })? {
                 // Another file system event has arrived, so the text that we read may be incomplete. But the
-                // events may never pause, for example if a program keeps rewriting the same text. So accept
+                // events may never pause, for example if a process keeps rewriting the same text. So accept
                 // the text anyway if a second read gives the same result.
                 if !has_new_error && self.read_all()? == texts {
                     self.report(texts, changed);
@@ -329,7 +329,7 @@ impl ReaderThread {
                 "a program has written to it, but not closed it. Its last values stay active until then"
                     .into(),
             ),
-            // A writer may just have truncated the file. That matters only if values would be lost.
+            // A writer may just have truncated the file. Truncation matters only if values would be lost.
             Ok(text) if text.is_empty() && last != Activity::Closed && file.has_had_content => {
                 FileText::Unreadable("it is empty. Its last values stay active until it has content".into())
             }

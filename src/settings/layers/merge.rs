@@ -18,7 +18,7 @@ use crate::settings::live::value::AnyValue;
 pub(crate) struct Merged {
     settings_type: SettingsType,
     stored: Node,
-    /// The layers besides the store, as the program has given them.
+    /// The layers besides the store, as the application has given them.
     given: Stack,
     /// The layers after [`reconcile`]. Empty if the store is the only layer.
     stack: Stack,
@@ -61,8 +61,8 @@ impl Merged {
         self.stack.only(|layer| layer < Layer::Store).overlay()
     }
 
-    /// Deserializes the settings, without running the program's checks. An error names its source, unless that is
-    /// the store.
+    /// Deserializes the settings, without running the application's checks. An error names the layer at
+    /// fault, except for the store.
     pub(crate) fn read(&self) -> Result<Reading<AnyValue>, Refusal> {
         if let Some(Refusal { key, reason }) = &self.conflict {
             return Err(Refusal { key: key.clone(), reason: reason.clone() });
@@ -106,8 +106,8 @@ impl Merged {
         layer.and_then(|layer| self.stack.get(layer)?.origin()).unwrap_or(Origin::Default)
     }
 
-    /// Lists the layers that set something at or below `key`, for an error that may be due to any of them. Returns
-    /// `None` if that is the store alone.
+    /// Lists the layers that set something at or below `key`, for an error that may be due to any of them.
+    /// Returns `None` if the store is the only such layer.
     pub(crate) fn sources(&self, key: &Key) -> Option<String> {
         let path = path_of(key, self.stored.key());
         let layers = Vec::from_iter(self.stack.iter().rev().filter(|values| values.at(&path).is_some()));
@@ -119,7 +119,8 @@ impl Merged {
         Some(names.join(", "))
     }
 
-    /// Whether the overriding variable at or above `path` is left. An override may have chosen another variant.
+    /// Whether the overriding variable at or above `path` is still in effect. An override may have chosen
+    /// another variant.
     fn is_variable_in_effect(&self, path: &str) -> bool {
         let Some(values) = self.stack.get(Layer::Environment) else { return false };
         key::prefixes(path).any(|(prefix, _)| matches!(values.at(prefix), Some(Content::Value(_))))
@@ -145,13 +146,14 @@ impl Merged {
         Some(format!("{directory} from {upper} replaces the value from {lower} as a whole"))
     }
 
-    /// Explains an error about the missing `key` by the layer that has made its directory. For example,
+    /// Explains an error about the missing `key` by the layer that has created its directory. For example,
     /// `APP__TLS__CERT` makes an optional `tls` struct present, so its other fields become required.
     fn source_that_requires(&self, key: &Key) -> Option<String> {
         let directory = key.parent()?;
         let path = key::below(&directory, self.stored.key())?;
         let lowest = self.stack.iter().find(|values| values.at(path).is_some())?;
-        // Replicas compare their reasons for refusing an edit of the store, so these must not name local layers.
+        // Replicas compare their reasons for refusing an edit of the store, so a reason must not name local
+        // layers.
         if self.stack.get(Layer::Store)?.at(path).is_some() {
             return None;
         }

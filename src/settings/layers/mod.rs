@@ -9,8 +9,8 @@
 //! Start with `stack.rs`, the ordered list of layers, and `merge.rs`, which merges them. `reconcile` has the
 //! rules that depend on the settings type, such as that two variants of an enum never mix.
 //!
-//! `environment.rs`, `overrides.rs` and `file.rs` each read one kind of layer, and `file_watcher.rs` notices when a
-//! file changes. `unknown.rs` describes keys in these layers that the program does not use.
+//! `environment.rs`, `overrides.rs` and `file.rs` each read one kind of layer, and `file_watcher.rs` notices
+//! when a file changes. `unknown.rs` describes keys in these layers that the application does not use.
 
 pub(super) mod environment;
 #[cfg(feature = "settings-file")]

@@ -1,14 +1,15 @@
-//! [`Origin`]: the layer that a value comes from, as programs see it.
+//! [`Origin`]: the layer that a value comes from, as applications see it.
 
 use std::fmt;
 
 use crate::base::model::ids::Index;
 
-/// Source of a setting's value. `Display` names it, such as `environment variable APP__PORT`.
+/// The layer that a setting's value comes from. `Display` names the layer, such as
+/// `environment variable APP__PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Origin {
-    /// No other source sets a value, so [`SettingsBuilder::defaults`](crate::SettingsBuilder::defaults) or the
+    /// No other layer sets a value, so [`SettingsBuilder::defaults`](crate::SettingsBuilder::defaults) or the
     /// type's default applies.
     Default,
     /// The last [file](crate::SettingsBuilder::file) that sets the value.

@@ -17,7 +17,8 @@ use crate::settings::edit::first_values::is_within;
 use crate::settings::edit::plan::are_single_items;
 use crate::settings::live::directory;
 
-/// A list of layers, from the lowest priority to the highest. Clones share the values until one is edited.
+/// A list of layers, from the lowest priority to the highest. Clones share the values until a clone is
+/// edited.
 #[derive(Clone, Default)]
 pub(crate) struct Stack(Vec<LayerValues>);
 
@@ -137,7 +138,7 @@ pub(crate) struct LayerValues {
     layer: Layer,
     provider: Provider,
     content: Arc<Content>,
-    /// The same as `content`, if that was made from a node and has not been edited.
+    /// `content` as a node, if the layer was built from a node and has not been edited.
     node: Option<Node>,
 }
 
@@ -209,7 +210,8 @@ impl LayerValues {
         if let Provider::Override(path) = &self.provider { Some(path) } else { None }
     }
 
-    /// Returns the origin of all values of this layer. In the store and the environment, each has its own.
+    /// Returns the origin of all values of this layer. Returns `None` for the store and the environment,
+    /// where each value has its own origin.
     pub(super) fn origin(&self) -> Option<Origin> {
         match &self.provider {
             Provider::Defaults => Some(Origin::Default),

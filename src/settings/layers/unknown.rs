@@ -9,17 +9,16 @@ use super::stack::{LayerValues, Stack};
 use crate::base::model::key::{self, Key};
 use crate::settings::convert::names;
 
-/// A process reports the keys that its settings type ignores, to reveal typos. Those from the settings file
-/// or the environment get this prefix, to distinguish them from stored keys. No such directory exists in the
-/// store.
+/// The prefix of an [encoded](LocalKey::encode) local key, which distinguishes it from a stored key. No such
+/// directory exists in the store.
 const REPORTED_BELOW: &str = "/_spinney/unknown";
 
-/// When a process reports a key that its settings type ignores, it says where the key was set: the name of an
-/// environment variable, or this word for the settings file. The two cannot collide, because the variables'
-/// names always contain `_`.
+/// Stands for a settings file in an encoded local key. It cannot collide with the name of a variable, which
+/// always contains `_`.
 const FILE: &str = "file";
 
-/// A settings key that is set outside the store, by one process's settings file or environment.
+/// A settings key that is set outside the store, by one process's settings file or environment. It is
+/// reported if the settings type ignores it, for example because it is misspelt.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LocalKey {
     pub(crate) key: Key,
@@ -45,11 +44,10 @@ impl LocalKey {
         found
     }
 
-    /// Each process reports the keys that its settings type ignores, to reveal typos. For that list, this
-    /// encodes the key and the variable or file that sets it as one pseudo-key, such as
-    /// `/_spinney/unknown/APP__PROT/app/prot`. Returns `None` if that is not a valid key.
+    /// Encodes the key and the variable or file that sets it as one pseudo-key, such as
+    /// `/_spinney/unknown/APP__PROT/app/prot`. Returns `None` if the result is not a valid key.
     ///
-    /// A new field in the report would break Spinney 0.3. Several reports can be sent in a row, and 0.3 would
+    /// A new field in the report would break Spinney 0.3. Several reports can be concatenated, and 0.3 would
     /// stop reading at the first unexpected byte, and so miss which keys are secret. It safely drops
     /// pseudo-keys, because the store does not contain them.
     pub(crate) fn encode(&self) -> Option<Key> {
@@ -57,10 +55,7 @@ impl LocalKey {
         Key::parse(&format!("{REPORTED_BELOW}/{source}{}", self.key)).ok()
     }
 
-    /// Each process reports the keys that its settings type ignores, to reveal typos. Those set by an
-    /// environment variable or the settings file are sent as pseudo-keys, such as
-    /// `/_spinney/unknown/APP__PROT/app/prot`. This splits one into its source (`APP__PROT`) and the real key
-    /// (`/app/prot`). Returns `None` for any other key.
+    /// The inverse of [`LocalKey::encode`]. Returns `None` for a key that is not such a pseudo-key.
     pub(crate) fn decode(encoded: &Key) -> Option<Self> {
         let (source, path) = key::below(encoded, REPORTED_BELOW)?.split_once('/')?;
         let variable = if source == FILE { None } else { Some(names::decode(source).into_owned()) };

@@ -51,17 +51,20 @@ pub(in crate::settings) struct UntypedBuilder {
 
 /// # Typed settings
 ///
-/// A program reads a directory as a Rust type, and follows its edits. See the module [`settings`](crate::settings).
+/// An application reads a directory as a Rust type, and the value is reloaded after each edit. See the module
+/// [`settings`](crate::settings).
 impl Store {
-    /// Returns a builder for settings that read the directory `dir` as a `T` and follow its changes. Starting
-    /// it returns a [`Live`](crate::settings::Live) value.
+    /// Returns a builder for settings that deserialize the directory `dir` as a `T`, and reload it after each
+    /// change. [`SettingsBuilder::start`] returns the [`Live`](crate::settings::Live) value.
     ///
     /// A missing directory is treated as an empty one, which is enough if `T` has defaults for everything.
     ///
-    /// To discover the keys of `T`, the settings also deserialize it from input that ends in an error. If you
-    /// implement `Deserialize` by hand, return that error instead of panicking. A program that is built with
-    /// `panic = "abort"` does this only as far as merging its layers requires. `spinney settings` then lists neither
-    /// serde's defaults nor suggestions for it, and a [`Secret`](crate::Secret) is known only while it has a value.
+    /// To discover the keys of `T`, the settings also run its `Deserialize` code on synthetic input that ends
+    /// in an error. If you implement `Deserialize` by hand, return this error instead of panicking.
+    ///
+    /// With `panic = "abort"`, keys are discovered only as far as merging the layers requires.
+    /// `spinney settings` then lists neither serde's defaults nor spelling suggestions for the application,
+    /// and a [`Secret`](crate::Secret) is recognized only while it has a value.
     ///
     /// ```
     /// #[derive(serde::Deserialize)]
@@ -100,9 +103,9 @@ impl Store {
 }
 
 impl<T: Send + Sync + 'static> SettingsBuilder<T> {
-    /// Supplies the values that no other layer sets. They are not stored, so a new version of the program can change
-    /// them, and deleting a key from the store resets it. To reset a list, delete its directory: without items, it is
-    /// an empty list.
+    /// Supplies the values that no other layer sets. Defaults are not stored, so a new version of the
+    /// application can change them, and deleting a key from the store resets the setting to its default. To
+    /// reset a list, delete its whole directory, because a directory without items is an empty list.
     ///
     /// `values` is usually `T::default()`, but may be any struct or map with some of the fields of `T`. The values of
     /// several calls are merged, and the last call wins. Unlike with `#[serde(default)]`, setting one field of a nested
@@ -125,20 +128,23 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     ///
     /// # Special cases
     ///
-    /// - An empty [`Secret`](crate::Secret) is no default, so another layer must supply that secret.
+    /// - An empty [`Secret`](crate::Secret) does not count as a default, so another layer must supply the
+    ///   secret.
     /// - The default of an internally tagged or untagged enum is dropped once another layer sets any part of that
     ///   enum, because the part may be meant for another variant. The other fields then have only serde's defaults.
-    /// - The store cannot remove a default `Some` or map entry, so [`Live::update`](crate::Live::update) refuses that.
+    /// - The store cannot remove a default `Some` or map entry, so [`Live::update`](crate::Live::update)
+    ///   refuses such an edit.
     pub fn defaults(mut self, values: impl Serialize) -> Self {
         self.inner.defaults.push(ser::content_with_marked_secrets(&values));
         self
     }
 
-    /// Replaces the value at a path such as `net/port` in this process, whatever the other layers contain. This is
-    /// made for command-line flags, so `None` does nothing. Pass a `bool` flag as `flag.then_some(true)`.
+    /// Overrides the value at a path such as `net/port` in this process, whatever the other layers contain.
+    /// The call is meant for command-line flags, so `None` does nothing. Pass a `bool` flag as
+    /// `flag.then_some(true)`.
     ///
-    /// A struct, map or list is replaced as a whole, and of two calls for one path the last wins. The value is never
-    /// stored, and [`Live::update`](crate::Live::update) refuses to change it.
+    /// A struct, map or list is replaced as a whole. If two calls name the same path, the last call wins. The
+    /// value is never stored, and [`Live::update`](crate::Live::update) refuses to change it.
     ///
     /// `start` fails if the path names an unknown field or leads into a list, even if `value` is `None`. Under
     /// `flatten`, `tag` and `untagged`, serde does not reveal the fields, so the path is not checked there.
@@ -162,10 +168,11 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         self
     }
 
-    /// Makes each [`Live`](crate::Live) and [`Updates`](crate::Updates) count as a handle of the store, so that a
-    /// function can return the settings alone. [`Store::shutdown`] still closes the store.
+    /// Makes each [`Live`](crate::Live) and [`Updates`](crate::Updates) keep the store open, so that a
+    /// function can return the settings without their [`Store`]. [`Store::shutdown`] still closes the store.
     ///
-    /// Without this call, the store closes with its last [`Store`], and the settings stop changing.
+    /// Without this call, the store closes when the last [`Store`] handle is dropped, and the settings stop
+    /// changing.
     ///
     /// ```
     /// fn load() -> Result<spinney::Live<u32>, spinney::Error> {
@@ -182,23 +189,26 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         self
     }
 
-    /// Gives the settings their first values, which [`start`](SettingsBuilder::start) writes to the store. Pass
-    /// them at every start: they never overwrite a key, even if several replicas start at once.
+    /// Seeds the store with initial values, which [`start`](SettingsBuilder::start) writes. Pass them at
+    /// every start: they never overwrite a key, even if several replicas start concurrently.
     ///
-    /// **Most programs want [`defaults`](SettingsBuilder::defaults) instead.** A stored first value hides a value that
-    /// is added to a file later, which [`Status::warnings`](crate::Status::warnings) then reports.
+    /// **Most applications want [`defaults`](SettingsBuilder::defaults) instead.** A stored first value hides
+    /// a value that is added to a file later, which [`Status::warnings`](crate::Status::warnings) then
+    /// reports.
     ///
-    /// Each field gets its first value exactly once, when the first version that has the field starts. So a key
-    /// that an operator deletes stays away. The hidden key `_first_values` in the directory records the fields.
-    /// Those that the settings file or [`environment_defaults`](SettingsBuilder::environment_defaults) supply are
-    /// not written. If a version adds one field and stops reading another that has a value, `start` writes nothing
-    /// and fails, because the field may have been renamed.
+    /// Each field gets its first value exactly once, at the start of the first application version that has
+    /// the field. So a key that an operator deletes stays deleted. The hidden key `_first_values` in the
+    /// directory records the fields. Fields that a settings file or
+    /// [`environment_defaults`](SettingsBuilder::environment_defaults) supplies are not written. If a version
+    /// adds one field and stops reading another field that has a value, `start` writes nothing and fails,
+    /// because the field may have been renamed.
     ///
-    /// A [`Secret`](crate::Secret) is stored with its real value. Leave it empty if it has no first value, and
-    /// must come from an operator or the environment.
+    /// A [`Secret`](crate::Secret) is stored with its real value. Leave a secret empty if its value must come
+    /// from an operator or the environment.
     ///
-    /// Until a first value is written, the settings read it from memory. So it also applies in a process that may
-    /// only read, during an outage, and after a revert or a restore. `start` fails if the values are invalid.
+    /// Until a first value is written, the settings read it from memory. So the value also applies in a
+    /// process without write permission, during an outage, and after a revert or a restore. `start` fails if
+    /// the values are invalid.
     ///
     /// ```
     /// #[derive(serde::Serialize, serde::Deserialize)]
@@ -216,16 +226,19 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     ///
     /// # Special cases
     ///
-    /// - The fields are those of the structs in `values`, at any depth. A list is a single value. A new field
-    ///   does not bring back an optional struct, an entry of a map or a variant that the store lacks.
-    /// - A field that got no key, for example because its first value was `None`, stays without one until a
-    ///   version has a first value for it and cannot be read without it. If the program reads files or environment
-    ///   defaults, that value stays in memory, because a key would hide the values that other replicas have there.
-    /// - If programs with different types share a directory, pass first values in only one of them.
-    /// - If replicas have used the directory without `_first_values`, a start writes only the keys without which the
-    ///   type cannot be read. Any unknown key without a TTL then counts as a possible old name of such a key.
-    /// - A directory that was deleted gets nothing, as long as the store remembers its edits or its last good
-    ///   values. If it is made again, first values take the place of defaults, but not of required keys.
+    /// - The fields of all structs in `values` count, at any depth. A list is a single value. A new field
+    ///   does not recreate an optional struct, a map entry or a variant that the store lacks.
+    /// - A field that got no key, for example because its first value was `None`, stays without a key until a
+    ///   version both requires the field and has a first value for it. If the application reads files or
+    ///   environment defaults, this first value stays in memory, because a stored key would hide the values
+    ///   that other replicas have in those layers.
+    /// - If applications with different types share a directory, pass first values in only one of them.
+    /// - If replicas have used the directory without `_first_values`, a start writes only the keys that the
+    ///   type requires. Any unknown key without a TTL then counts as a possible former name of a required
+    ///   key.
+    /// - A deleted directory gets no first values, as long as the store remembers its edits or its last good
+    ///   values. If the directory is recreated, first values replace defaults, but do not supply required
+    ///   keys.
     pub fn first_values(mut self, values: T) -> Self
     where
         T: Serialize + DeserializeOwned,
@@ -239,7 +252,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// Adds a validation function, to reject values that deserialize correctly but make no sense. Its result
     /// must depend only on the value. If `check` panics, the value is rejected.
     ///
-    /// Operators and other replicas see the message of the error as it is, so keep secrets out of it.
+    /// Operators and other replicas see the error message verbatim, so keep secrets out of the message.
     ///
     /// ```
     /// # let store = spinney::Store::in_memory();
@@ -261,29 +274,30 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// into account. If the directory already contains bad keys, you can repair them
     /// one at a time, but new mistakes are still refused.
     ///
-    /// The guard cannot stop an edit made through another process. Such an edit is stored, but if processes
-    /// that use this option then refuse to apply it, the web page and `spinney --verify` undo it.
+    /// The guard cannot stop an edit made through another process. Such an edit is stored. If replicas with a
+    /// guard then refuse to apply it, the web page and `spinney --verify` undo the edit.
     pub fn guard(mut self) -> Self {
         self.inner.has_guard = true;
         self
     }
 
-    /// Lets environment variables replace values of the store in this process. Two underscores separate the levels:
+    /// Lets environment variables override stored values in this process. Two underscores separate the
+    /// levels:
     ///
     /// | `prefix` | the variable for `limits/max_rate` |
     /// | --- | --- |
     /// | `APP_` or `app_` | `APP_LIMITS__MAX_RATE` or `APP__LIMITS__MAX_RATE` |
     /// | `APP` or `app` | `APP__LIMITS__MAX_RATE` |
     ///
-    /// Prefer `APP` in Kubernetes, which sets variables such as `APP_PORT` for a service named `app`. After several
-    /// calls, all prefixes are read, and the last wins.
+    /// Prefer `APP` in Kubernetes, which sets variables such as `APP_PORT` for a service named `app`. After
+    /// several calls, all prefixes are read, and the last prefix wins.
     ///
     /// The variables are read once, by [`SettingsBuilder::start`]. An empty variable counts as unset. A variable
     /// for an item of a list, such as `APP__HOSTS__0`, replaces the whole list.
     ///
     /// Names are matched case-insensitively, and a `_` in a variable's name also matches a `-` in a key. With
     /// `flatten`, `tag` and `untagged`, serde does not reveal the names of the fields, so each spelling that
-    /// `rename_all` can produce is tried. Camel case works there only for names of up to four words and 25
+    /// `rename_all` can produce is tried. Camel case then works only for names of up to four words and 25
     /// letters.
     pub fn environment(mut self, prefix: &str) -> Self {
         self.inner.environment.push(prefix.to_owned());
@@ -293,8 +307,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// Lets environment variables supply defaults. A variable takes precedence over the settings file, but
     /// applies only while the store does not contain its key, so the setting can still be edited at run time.
     ///
-    /// The variables are named and read as for [`SettingsBuilder::environment`]. A program can use both, with
-    /// different prefixes. If the store contains a list, all variables for that list are ignored.
+    /// The variables are named and read as for [`SettingsBuilder::environment`]. An application can use both
+    /// calls, with different prefixes. If the store contains a list, all variables for that list are ignored.
     pub fn environment_defaults(mut self, prefix: &str) -> Self {
         self.inner.environment_defaults.push(prefix.to_owned());
         self
@@ -304,27 +318,30 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// into a map or struct. For TOML, pass `str::parse::<toml::Table>`. `start` fails if the file is missing or
     /// invalid.
     ///
-    /// Several files are merged in the order of the calls, and the last wins. Structs and maps are merged, whereas
-    /// values, lists, untagged enums and different variants are replaced. A `null` removes the value of an earlier
-    /// file or the defaults if the field is an `Option`. Elsewhere it sets nothing, and in a list it is an error.
+    /// Several files are merged in the order of the calls, and the last file wins. Structs and maps are
+    /// merged, whereas values, lists, untagged enums and different variants are replaced. A `null` removes
+    /// the value of an earlier file or the defaults if the field is an `Option`. For other fields, `null`
+    /// sets nothing, and in a list it is an error.
     ///
     /// A list in the store replaces the file's whole list if its items are numbered from `0` without a gap, if
     /// it is empty, or if it is written as JSON. Otherwise, each stored item replaces the file's item with the
     /// same number, so `hosts/1` alone replaces the second host. If the file has too few items to fill the
     /// gaps, only the stored items count.
     ///
-    /// The file is reloaded when it changes, or when a symbolic link or a directory in its path is replaced. If
-    /// it becomes invalid or is deleted, the previous values stay active, and
-    /// [`Live::problem`](crate::settings::Live::problem) returns the reason. Edits of the other files then wait,
-    /// too, but edits of the store still apply.
+    /// The file is reloaded when it changes, or when a symbolic link or a directory in its path is replaced.
+    /// If the file becomes invalid or is deleted, the previous values stay active, and
+    /// [`Live::problem`](crate::settings::Live::problem) returns the reason. Until the file is repaired,
+    /// edits of the other files are not applied either, but edits of the store still apply.
     ///
-    /// The reason contains the first line of the error from `parse`, and all members can see it. So this line
-    /// must not contain secrets. For `toml::Table`, it also contains the cause, which that crate puts last.
+    /// The reason contains the first line of the error from `parse`. All members can see the reason, so this
+    /// line must not contain secrets. For `toml::Table`, the reason also contains the cause, which `toml`
+    /// puts in the last line.
     ///
-    /// Renaming a new file over the old one is safe on all systems. If the file is written in place, the
-    /// settings have to work out when it is complete:
+    /// Replacing the file with an atomic rename is safe on all systems. If the file is written in place, the
+    /// settings have to detect when the write is complete:
     ///
-    /// - On Linux, they wait until the writer closes it, and report a problem if that takes more than 1.5 s.
+    /// - On Linux, they wait until the writer closes the file, and report a problem if it stays open for more
+    ///   than 1.5 s.
     /// - On other systems, they wait for 0.2 s without a write, and never accept an empty file.
     /// - `start` does not wait, and reads the file as it is.
     ///
@@ -363,9 +380,9 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
 
     /// Adds a file as [`SettingsBuilder::file`] does, except that the file may be missing.
     ///
-    /// The file's values become active when it appears. They are dropped 1.5 s after it is deleted, unless the
-    /// settings would be invalid without them. A file that exists but cannot be read or parsed is still an
-    /// error.
+    /// The file's values become active when the file appears. They are dropped 1.5 s after the file is
+    /// deleted, unless the settings would be invalid without them. A file that exists but cannot be read or
+    /// parsed is still an error.
     #[cfg(feature = "settings-file")]
     pub fn optional_file<V: Serialize, E: Display>(
         self,

@@ -61,8 +61,8 @@ pub(crate) fn is_missing(node: &Node) -> bool {
     node.is_dir() && node.created() == Index::default() && !node.key().is_root()
 }
 
-/// Lists `node` and its descendants. Of the hidden ones, only the record of first values is included. A file is paired
-/// with its value, and a directory with `None`.
+/// Lists `node` and its descendants. Of the hidden nodes, only the field record of first values is included.
+/// A file is paired with its value, and a directory with `None`.
 pub(crate) fn entries(node: &Node) -> Vec<(Key, Option<Value>)> {
     let entry = |node: &Node| {
         let value = if node.is_dir() { None } else { Some(Value::new(node.value())) };

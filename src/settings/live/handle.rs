@@ -1,4 +1,4 @@
-//! [`Live`] and [`Current`], through which a program reads its settings.
+//! [`Live`] and [`Current`], through which an application reads its settings.
 
 use std::any::Any;
 use std::fmt;
@@ -12,13 +12,13 @@ use crate::base::model::key::{self, Key};
 use crate::settings::{Origin, Problem};
 use crate::store::Store;
 
-/// Settings that follow a directory of the store, from [`Store::settings`](crate::Store::settings). Clones share
-/// the value.
+/// A handle to settings that are reloaded whenever their directory changes. Created with
+/// [`Store::settings`](crate::Store::settings). Clones share the value.
 ///
-/// After each change, the whole directory is read and checked, and the result atomically replaces the active
-/// value. After a bad edit, the old value stays active, even if the program restarts.
+/// After each change, the whole directory is deserialized and validated, and the result atomically replaces
+/// the active value. After a bad edit, the old value stays active, even if the application restarts.
 ///
-/// The settings follow the store while it is open. They keep it open only with
+/// The settings follow the store while it is open. They keep the store open only with
 /// [`keep_open`](crate::SettingsBuilder::keep_open).
 ///
 /// ```
@@ -40,13 +40,13 @@ pub struct Live<T> {
     /// The same slot as `shared.current`, with its type. It comes first, so that `shared` is its last owner.
     slot: Arc<TypedSlot<T>>,
     pub(crate) shared: Arc<SharedSettings>,
-    /// Set by `keep_open`. It is not in `shared`, whose last owner can be a background thread. It comes last, so that
-    /// `shared` can report its end before the store closes.
+    /// Set by `keep_open`. It is not in `shared`, whose last owner can be a background thread. It comes last,
+    /// so that `shared` can mark its settings record as ended before the store closes.
     store: Option<Store>,
 }
 
-/// Value of settings at one moment, from [`Live::load`]. It dereferences to the type of the settings, holds
-/// no lock, and can be kept across an `.await`.
+/// The value of settings at one moment, from [`Live::load`]. It dereferences to the type of the settings,
+/// holds no lock, and can be kept across an `.await`.
 pub struct Current<T>(pub(super) arc_swap::Guard<Arc<TypedValue<T>>>);
 
 impl<T: Send + Sync + 'static> Live<T> {
@@ -55,7 +55,7 @@ impl<T: Send + Sync + 'static> Live<T> {
         Self { slot: slot.downcast().expect(ONE_TYPE), shared, store }
     }
 
-    /// Returns the active value. This takes no lock, and costs a few nanoseconds.
+    /// Returns the active value. This call is lock-free, and costs a few nanoseconds.
     ///
     /// An edit becomes active a moment after it is stored, so a watch of the store usually fires before `load`
     /// returns the new value. Use [`Live::updates_of`] to react to an edit, and [`Live::update`] or
@@ -65,16 +65,17 @@ impl<T: Send + Sync + 'static> Live<T> {
         Current(self.slot.load())
     }
 
-    /// Returns why the newest edit was refused, or `None` if it is active. To be told when this changes, use
-    /// [`Live::problems`].
+    /// Returns why the newest edit was refused, or `None` if the edit is active. To be notified when the
+    /// result changes, use [`Live::problems`].
     ///
-    /// A closed store is a problem, too, because the settings then follow neither the store nor their files.
+    /// A closed store is also reported as a problem, because the settings then follow neither the store nor
+    /// their files.
     #[must_use]
     pub fn problem(&self) -> Option<Problem> {
         self.shared.problem().or_else(|| self.shared.closed_store())
     }
 
-    /// Returns the source of the value at a path such as `limits/rate`.
+    /// Returns the layer that supplies the value at a path such as `limits/rate`.
     ///
     /// ```
     /// # use spinney::settings::Origin;
@@ -100,11 +101,11 @@ impl<T: Send + Sync + 'static> Live<T> {
         }
     }
 
-    /// Returns the keys in all layers that the type does not use, such as
-    /// misspelt ones. [`Live::origin`] tells you where each is set.
+    /// Returns the keys in all layers that the type does not use, such as misspelt keys. [`Live::origin`]
+    /// tells you where each key is set.
     ///
-    /// Unknown keys are not an error, because during an upgrade old replicas see keys meant for the new
-    /// version. With the feature `tracing`, they are logged as warnings.
+    /// Unknown keys are not an error, because during a rolling deploy old replicas see keys meant for the new
+    /// version. With the feature `tracing`, unknown keys are logged as warnings.
     ///
     /// serde does not reveal which keys it ignores under `flatten`, `tag` and `untagged`. A variable with a
     /// misspelt prefix is not listed either.
@@ -115,7 +116,7 @@ impl<T: Send + Sync + 'static> Live<T> {
 }
 
 impl<T> Current<T> {
-    /// Index of the store when the value was read. All changes up to it are included.
+    /// Returns the store index at which the value was read. The value includes all changes up to this index.
     #[must_use]
     pub fn index(&self) -> Index {
         self.0.info.version.index

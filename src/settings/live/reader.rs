@@ -1,4 +1,5 @@
-//! [`SettingsReader`]: merges a directory with the other layers, deserializes it, and runs the program's checks.
+//! [`SettingsReader`]: merges a directory with the other layers, deserializes it, and runs the application's
+//! checks.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -20,9 +21,9 @@ use crate::settings::layers::merge::Merged;
 use crate::settings::layers::settings_type::{SettingsType, panic_message};
 use crate::settings::layers::stack::Stack;
 
-/// Turns the content of a settings directory into a validated value of the program's type.
+/// Turns the content of a settings directory into a validated value of the application's type.
 pub(crate) struct SettingsReader {
-    /// The name of the type, which the record of first values contains.
+    /// The name of the type, which the field record of first values contains.
     pub(crate) type_name: &'static str,
     pub(crate) settings_type: SettingsType,
     pub(super) new_slot: fn(CheckedValue) -> Arc<dyn ValueSlot>,
@@ -31,12 +32,12 @@ pub(crate) struct SettingsReader {
     stack: Mutex<Stack>,
     #[cfg(feature = "settings-file")]
     pub(super) files: Files,
-    /// Whether the program reads files or environment defaults, even if this process has none.
+    /// Whether the application reads files or environment defaults, even if this process has none.
     pub(crate) has_files_or_default_variables: bool,
     pub(crate) first_values: Option<Arc<FirstValues>>,
 }
 
-/// A validation function of the program. Its error is the reason for rejecting the value.
+/// A validation function of the application. Its error is the reason for rejecting the value.
 type Check = dyn Fn(&AnyValue) -> Result<(), String> + Send + Sync;
 
 impl SettingsReader {

@@ -1,4 +1,4 @@
-//! [`Updates`] and [`Problems`], through which a program waits for its settings to change.
+//! [`Updates`] and [`Problems`], through which an application waits for its settings to change.
 //!
 //! Neither has a queue. Each remembers what it has returned last, and compares that with the present state of the
 //! settings. A slow receiver therefore skips states, and never uses more memory.
@@ -31,15 +31,16 @@ pub struct Updates<T> {
     seen: Option<ValueVersion>,
 }
 
-/// Tells whether the followed part of a value differs from that of the last value for which it returned true.
+/// Returns true if the selected part of a value has changed since the filter last returned true.
 type ChangeFilter<T> = Box<dyn FnMut(&T) -> bool + Send>;
 
 /// The blocking iterator over [`Updates`].
-// `Updates` is no `Iterator` itself, because calls of `StreamExt::next` would be ambiguous.
+// `Updates` does not implement `Iterator` itself, because calls of `StreamExt::next` would be ambiguous.
 #[derive(Debug)]
 pub struct UpdatesIter<T>(Updates<T>);
 
-/// A stream that tells when the settings refuse an edit, and when that is over. Created by [`Live::problems`].
+/// A stream that reports when the settings refuse an edit, and when the problem is resolved. Created by
+/// [`Live::problems`].
 pub struct Problems<T> {
     listener: SettingsListener,
     /// The problem that this stream last yielded, unless it has also yielded its end.
@@ -49,8 +50,8 @@ pub struct Problems<T> {
 
 impl<T: Send + Sync + 'static> Live<T> {
     /// Returns a stream that yields the active value first, and then the newest value after each change. Each
-    /// stream remembers what it last returned, so it also notices changes made while nobody was waiting on
-    /// it.
+    /// stream remembers what it last returned, so it also notices changes made between two calls. A stream
+    /// has no queue, so a slow receiver skips intermediate values.
     #[must_use]
     pub fn updates(&self) -> Updates<T> {
         Updates {
@@ -61,8 +62,8 @@ impl<T: Send + Sync + 'static> Live<T> {
         }
     }
 
-    /// Like [`Live::updates`], but follows only one part of the settings. The stream yields the active value first,
-    /// and then each value whose `part` differs from that of the value yielded last.
+    /// Like [`Live::updates`], but follows only one part of the settings. The stream yields the active value
+    /// first, and then each value whose `part` has changed since the last yielded value.
     ///
     /// `part` runs in the receiver's thread or task, without any lock. Return a tuple to follow several fields.
     ///
@@ -102,8 +103,8 @@ impl<T: Send + Sync + 'static> Live<T> {
     }
 
     /// Returns a stream of the changes of [`Live::problem`]. It yields `Some(problem)` when the store or the
-    /// settings file contains an edit that this process refuses, and `None` when that has been corrected. If
-    /// there is a problem already, it comes first.
+    /// settings file contains an edit that this process refuses, and `None` when the edit has been corrected.
+    /// A problem that already exists is yielded first.
     ///
     /// An edit that a [guard](crate::settings::SettingsBuilder::guard) refuses does not appear here, because it
     /// is never stored. Its writer receives the error instead.
@@ -200,10 +201,10 @@ impl<T: Send + Sync + 'static> Iterator for UpdatesIter<T> {
 }
 
 impl<T: Send + Sync + 'static> Problems<T> {
-    /// Waits until a problem begins, changes its key or reason, or ends.
+    /// Waits until a problem appears, changes its key or reason, or is resolved.
     ///
-    /// Returns `Some(None)` when the problem has ended, and `None` once the store is closed. A problem that
-    /// begins and ends between two calls is not reported.
+    /// Returns `Some(None)` when the problem is resolved, and `None` once the store is closed. A problem that
+    /// appears and is resolved between two calls is not reported.
     pub fn recv(&mut self) -> Option<Option<Problem>> {
         block_on(|context| self.poll_recv(context))
     }

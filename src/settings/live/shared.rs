@@ -38,8 +38,8 @@ use {
     crate::engine::mirror::protocol::{ReportedSettings, SentNode},
 };
 
-/// The pending write of the record in which a member publishes the status of its settings. It is `None` on a
-/// mirror, which sends a report to its member instead, and resends it after each reconnect.
+/// The pending write of a member's settings record. `None` on a mirror, which sends a report to its member
+/// instead, and resends the report after each reconnect.
 type RecordWrite = Option<Pending<Arc<Change>>>;
 
 /// The value that settings start with.
@@ -48,7 +48,7 @@ pub(crate) struct StartingValue {
     /// Why the directory's current content is invalid, or `None` if it is valid. If it is invalid, the
     /// settings start with earlier values, which are in `checked`.
     pub(crate) problem: Option<Problem>,
-    /// The directory's latest content at startup, read at `index`, even if it is invalid and the program
+    /// The directory's latest content at startup, read at `index`, even if it is invalid and the application
     /// starts with earlier values. The watch for changes begins after that index.
     pub(crate) content: Node,
     pub(crate) index: Index,
@@ -60,16 +60,16 @@ pub(crate) struct SharedSettings {
     pub(crate) store: WeakStore,
     pub(crate) reader: Arc<SettingsReader>,
     pub(crate) current: Arc<dyn ValueSlot>,
-    /// The directory content that the program's current value was read from. It is shared with the guard that
-    /// validates writes, which always allows a return to this content.
+    /// The directory content that the application's current value was read from. It is shared with the guard
+    /// that validates writes, which always allows a return to this content.
     active_content: Arc<Mutex<Node>>,
     pub(super) progress: Mutex<FollowProgress>,
     #[cfg(feature = "settings-file")]
     file_watcher: OnceLock<FileWatcher>,
     /// Rejects writes through this process that would make the settings invalid. It is `None` unless the
-    /// program called `SettingsBuilder::guard`.
+    /// application called `SettingsBuilder::guard`.
     guard: Option<Guard>,
-    /// The key at which these settings publish their status for other replicas.
+    /// The key of the settings record.
     record_key: OwnRecordKey,
     /// Shows a refused edit among the store's problems.
     refusal: ProblemSlot,
@@ -84,7 +84,7 @@ pub(crate) struct SharedSettings {
 pub(super) struct FollowProgress {
     /// The newest version of the settings that this process has read, whether it was valid or not.
     seen: ValueVersion,
-    /// The last store index at which the directory is known to have contained the values that the program
+    /// The last store index at which the directory is known to have contained the values that the application
     /// currently runs with.
     active_until: Index,
     /// Why the newest content of the store was refused, or `None` if it is active.
@@ -95,7 +95,7 @@ pub(super) struct FollowProgress {
     hiding_keys: Vec<Key>,
     /// How many edits of the settings files have been accepted since the start.
     file_changes: u64,
-    /// The layers with the newest text of the files, if that could be parsed but has not been accepted.
+    /// The layers with the newest text of the files, if the text could be parsed but has not been accepted.
     #[cfg(feature = "settings-file")]
     file_edit: Option<Arc<Stack>>,
     /// Why the current text of the settings files was refused, if it was.
@@ -110,8 +110,8 @@ pub(super) struct FollowProgress {
 }
 
 impl FollowProgress {
-    /// Returns why the newest edit is not active. A problem in the store takes precedence over one in the
-    /// settings file.
+    /// Returns why the newest edit is not active. A problem in the store takes precedence over a problem in
+    /// the settings file.
     pub(super) fn any_problem(&self) -> Option<Problem> {
         #[cfg(feature = "settings-file")]
         return self.problem.clone().or_else(|| self.file_problem.clone());
@@ -121,7 +121,7 @@ impl FollowProgress {
 }
 
 /// Unlocks `progress`, and then wakes all threads and tasks that wait for a new value or problem. The order
-/// matters, because a waker can run code of the program, which may need the lock.
+/// matters, because a waker can run application code, which may need the lock.
 fn unlock_and_wake(mut progress: MutexGuard<'_, FollowProgress>) {
     let wakers = std::mem::take(&mut progress.wakers);
     drop(progress);
@@ -129,7 +129,7 @@ fn unlock_and_wake(mut progress: MutexGuard<'_, FollowProgress>) {
 }
 
 impl SharedSettings {
-    /// Makes `first` the value that the program sees, and starts watching the directory and the settings
+    /// Makes `first` the value that the application sees, and starts watching the directory and the settings
     /// file. Returns the settings, and the pending write that announces the value to other replicas.
     pub(crate) fn start(
         store: &Store,
@@ -211,7 +211,7 @@ impl SharedSettings {
         Ok((shared, recorded))
     }
 
-    /// Tries a pending edit of the files again, and applies the directory in `view` or a newer state of it.
+    /// Retries a pending edit of the files, and applies the directory as of `view` or later.
     pub(crate) fn apply(self: &Arc<Self>, store: &Store, view: &View) {
         let node = self.node(view.root());
         if let Some(first_values) = &self.reader.first_values
@@ -225,7 +225,7 @@ impl SharedSettings {
             return self.apply(store, &store.view());
         }
 
-        // Deserializing and validating the settings runs the program's own code, so do it before locking
+        // Deserializing and validating the settings runs the application's own code, so do it before locking
         // `progress`. Start over if the files were reloaded in the meantime.
         let (mut progress, version, result, keys, hiding_keys) = loop {
             let file_changes = self.progress.lock().file_changes;
@@ -289,8 +289,9 @@ impl SharedSettings {
         ));
     }
 
-    /// Stores the first values with their record if the directory has none, for example after a revert or an outage. A
-    /// later start would otherwise take it for one that version 0.4 has used, and give it no optional keys.
+    /// Stores the first values with their field record if the directory has none, for example after a revert
+    /// or an outage. A later start would otherwise assume that version 0.4 has used the directory, and give
+    /// it no optional keys.
     pub(super) fn write_missing_field_record(&self, store: &Store) {
         let Some(first_values) = &self.reader.first_values else { return };
         let view = store.view();
@@ -306,8 +307,8 @@ impl SharedSettings {
         }
     }
 
-    /// Tells the store and the other replicas which value is active here, and whether an edit was refused. The caller
-    /// holds the lock on `progress`, so that an older report cannot overtake a newer one.
+    /// Tells the store and the other replicas which value is active here, and whether an edit was refused.
+    /// The caller holds the lock on `progress`, so that an older report cannot overtake a newer report.
     fn publish(&self, store: &Store, progress: &FollowProgress) -> RecordWrite {
         let current = self.current.info();
         let has_guard = self.guard.is_some();
@@ -351,9 +352,10 @@ impl SharedSettings {
         Some(record.submit(store, &self.dir, &self.record_key.key(store), &progress.keys))
     }
 
-    /// Follows up on the write of this member's status record in the background. If it fails because there is
-    /// no leader, it is retried, since other members would otherwise not learn about the active value until
-    /// the next edit. Once it succeeds, saved copies of older settings that are no longer needed are deleted.
+    /// Follows up on the write of this member's settings record in the background. If the write fails because
+    /// there is no leader, it is retried, since other members would otherwise not learn about the active
+    /// value until the next edit. Once the write succeeds, saved copies of older settings that are no longer
+    /// needed are deleted.
     pub(crate) fn retry_record(self: &Arc<Self>, recorded: RecordWrite) {
         let Some(recorded) = recorded else { return };
         let shared = Arc::downgrade(self);
@@ -396,8 +398,8 @@ impl SharedSettings {
         }
     }
 
-    /// Validates a pending edit of the files together with the stored values. Returns true if it has accepted the
-    /// edit, which the caller must then apply. A refused edit is tried again after each change in the store.
+    /// Validates a pending edit of the files together with the stored values. Returns true if it has accepted
+    /// the edit, which the caller must then apply. A refused edit is retried after each change in the store.
     #[cfg(feature = "settings-file")]
     fn try_file_edit(self: &Arc<Self>, store: &Store) -> bool {
         let Some(edit) = self.progress.lock().file_edit.clone() else { return false };
@@ -438,7 +440,7 @@ impl SharedSettings {
         if progress.file_problem.as_ref().is_some_and(|known| known.key == key && known.reason == reason) {
             return;
         }
-        // A later index than that of the active value would tell other processes that this one refuses an edit
+        // An index after the active value's index would tell other replicas that this replica refuses an edit
         // in the store.
         let problem = Problem { key, index: self.current.info().version.index, reason };
         #[cfg(feature = "tracing")]
@@ -475,8 +477,8 @@ impl SharedSettings {
 }
 
 impl Drop for SharedSettings {
-    /// Runs when the program drops its last handle to these settings. Tells the other members, so that they
-    /// stop waiting for this process to apply edits.
+    /// Runs when the application drops its last handle to these settings. Tells the other members, so that
+    /// they stop waiting for this process to apply edits.
     fn drop(&mut self) {
         let Some(store) = self.store.upgrade_in_background() else { return };
         #[cfg(feature = "connect")]
@@ -484,9 +486,8 @@ impl Drop for SharedSettings {
             return mirror.report(&self.record_key.key(&store), &self.dir, None);
         }
 
-        // Mark this member's status record in the store as ended, but keep in it the reason for refusing the
-        // current settings, if any. If the program restarts and hits the same error, that allows it to start
-        // with the earlier values that this process used.
+        // Mark the settings record as ended, but keep its problem. If the application restarts and hits the
+        // same problem, it may then start with the earlier values that this process used.
         let progress = self.progress.get_mut();
         let record = self.current.info().record(progress.problem.take(), false).ended();
         drop(record.submit(&store, &self.dir, &self.record_key.key(&store), &progress.keys));
@@ -512,9 +513,8 @@ impl DirectoryFollower {
             return;
         }
 
-        // Update `active_until`, the last index at which the store held the settings that the program runs
-        // with. That is the index just before this event, unless the store already held newer, invalid
-        // settings, or the watch has missed changes (the event then carries no change).
+        // The store held the active values until just before this event, unless it already held newer,
+        // invalid settings, or the watch has missed changes (the event then carries no change).
         if progress.problem.is_none() && event.change().is_some() {
             progress.active_until = Index::new(event.index().get() - 1);
         }

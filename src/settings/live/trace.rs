@@ -1,4 +1,4 @@
-//! The events of settings for `tracing`. They name keys but no values, because a value may be a secret.
+//! The `tracing` events of settings. They name keys but no values, because a value may be a secret.
 
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;

@@ -1,7 +1,7 @@
 //! A value of the settings, with and without its type.
 //!
-//! Generic code is compiled again for each type, and in the build of the user's program. So only serde's part and the
-//! public handles know the type of the settings. All other code passes an [`AnyValue`].
+//! Generic code is monomorphized for each type, in the build of the user's application. So only serde's part
+//! and the public handles know the type of the settings. All other code passes an [`AnyValue`].
 
 use std::any::Any;
 use std::collections::HashSet;
@@ -43,27 +43,26 @@ pub(crate) struct ValueInfo {
     pub(crate) version: ValueVersion,
     /// The directory in the store that the value was read from.
     pub(crate) node: Node,
-    /// The same with the first values that were due, and with all other layers.
+    /// `node`, merged with the first values that were due and with all other layers.
     pub(crate) merged: Merged,
     /// The keys in the store, the file and the environment that the type does not use.
     pub(crate) unknown: Vec<Key>,
-    /// The keys that are known not to be secret. Only their values may be copied into the status [`Record`]
-    /// that this member publishes in the store.
+    /// The keys that are known not to be secret. Only their values may be copied into the [`Record`] that
+    /// this member publishes in the store.
     pub(super) plain: HashSet<Key>,
     /// The keys that the type has read as secrets.
     pub(crate) secrets: HashSet<Key>,
 }
 
 impl ValueInfo {
-    /// Builds the status record that tells other members that this process runs with this value. `problem` is
-    /// its reason for refusing a newer edit, and `has_guard` says whether it validates writes before they are
-    /// stored.
+    /// Builds the settings record of a member that runs with this value. `problem` is the member's reason for
+    /// refusing a newer edit.
     pub(crate) fn record(&self, problem: Option<Problem>, has_guard: bool) -> Record {
         Record::new(&self.node, &self.plain, self.version.index, problem, has_guard)
     }
 }
 
-/// Holds the value that the program currently sees. It is always a [`TypedSlot`].
+/// Holds the value that the application currently sees. It is always a [`TypedSlot`].
 pub(crate) trait ValueSlot: Any + Send + Sync {
     fn info(&self) -> Arc<ValueInfo>;
 

@@ -20,8 +20,7 @@ use crate::settings::convert::names;
 use crate::state::watch::Watch;
 use crate::store::{Store, View};
 
-/// The processes that are counted when telling a client how many have applied or refused its edit: all that
-/// are not known to have stopped.
+/// The replicas that a verdict counts: all that are not known to have stopped.
 const COUNTED: &[Presence] = &[Presence::Running, Presence::Unknown];
 
 /// Reports whether the replicas have applied or refused a client's edit. Returns one verdict for each
@@ -36,16 +35,15 @@ pub(crate) fn verdicts(store: &Store, key: &Key, previous: Option<Index>, index:
     let mut verdicts = verdicts_with(store, key, previous, index, |dir| Fleet::read(store, dir, None));
 
     // If mirrors have just begun to use a directory, their status may still be only in this member's memory.
-    // The counts of who applied or refused the edit are then not final.
+    // The verdict is then not final.
     for verdict in &mut verdicts {
         verdict.is_final &= !pending.contains(&verdict.directory);
     }
     verdicts
 }
 
-/// Counts how many processes have applied or refused an edit, for each affected settings directory. This
-/// implements [`verdicts`]. It obtains the processes' status reports from `read_fleet`, so that tests can
-/// decide which of them count as running.
+/// Implements [`verdicts`]. The reports come from `read_fleet`, so that tests can decide which replicas count
+/// as running.
 pub(crate) fn verdicts_with(
     store: &Store,
     key: &Key,
@@ -62,14 +60,13 @@ pub(crate) fn verdicts_with(
     let mut verdicts = Vec::new();
     let mut a_guard_may_accept = false;
     for dir in directories.into_iter().filter(|dir| written.may_touch(dir)) {
-        // Read the processes' status reports first and the directory's history second, so that the history
-        // contains every edit that the reports refer to.
+        // Read the reports first and the directory's history second, so that the history contains every edit
+        // that the reports refer to.
         let fleet = read_fleet(&dir);
         let mut timeline = Timeline::read(store, &dir, written.previous, store.index());
         if timeline.known_since >= written.index && key.is_within(&dir) {
-            // The edit that the client asks about is not in the store's history, which is disabled or has
-            // dropped it. Insert a placeholder with its indexes, which are enough to tell which processes
-            // have applied it.
+            // The client's edit is not in the store's history, which is disabled or has dropped it. Insert a
+            // placeholder with its indexes, which are enough to tell which replicas have applied it.
             let edit =
                 DirectoryEdit { previous: written.previous, index: written.index, changes: Vec::new() };
             timeline.edits.insert(0, edit);
@@ -88,9 +85,9 @@ pub(crate) fn verdicts_with(
     // directory, because reverting it requires the fewest permissions.
     let innermost = verdicts.iter().rposition(|verdict| verdict.take_back);
     for (position, verdict) in verdicts.iter_mut().enumerate() {
-        // Do not tell the client to undo its edit if some process that validates writes (has a guard) may
-        // have accepted it. When such processes disagree, a deploy is probably under way, and the edit is
-        // meant for the new version of the program.
+        // Do not tell the client to undo its edit if a replica with a guard may have accepted it. When such
+        // replicas disagree, a deploy is probably under way, and the edit is meant for the new version of the
+        // application.
         verdict.take_back = innermost == Some(position) && !a_guard_may_accept;
     }
     verdicts
@@ -109,14 +106,14 @@ fn restorable_index(store: &Store, dir: &Key, active: Index) -> Option<Index> {
     timeline.next_edit(active).map(|edit| edit.previous)
 }
 
-/// The range of changes that a client has written, and for which it asks whether the running programs have
-/// applied or refused them.
+/// The range of changes that a client has written, and on which it requests a verdict.
 struct ClientEdit {
     /// The index just before the first change.
     previous: Index,
     /// Index of the last change.
     index: Index,
-    /// The transaction that made the changes, if the edit log shows that they all belong to a single one.
+    /// The transaction that made the changes, if the edit log shows that they all belong to a single
+    /// transaction.
     transaction: Option<Edit>,
 }
 
@@ -150,8 +147,7 @@ impl ClientEdit {
         !is_complete || edit.changes.iter().any(|change| change.key().is_nested_with(dir))
     }
 
-    /// Returns the edits in `timeline`, a directory's history, that overlap the range of indexes that the
-    /// client has written.
+    /// Returns the edits in `timeline` that overlap the range of indexes that the client has written.
     fn edits_in<'a>(&self, timeline: &'a Timeline) -> &'a [DirectoryEdit] {
         let start = timeline.edits.partition_point(|edit| edit.index <= self.previous);
         let end = timeline.edits.partition_point(|edit| edit.previous < self.index);
@@ -168,7 +164,7 @@ impl ClientEdit {
     }
 }
 
-/// Counts how many replicas of `dir` have applied the edit, refused it, or not answered. Returns `None` if
+/// Counts how many replicas of `dir` have applied the edit, refused it, or not responded. Returns `None` if
 /// the edit changed nothing in `dir`. This function does no I/O.
 fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, timeline: &Timeline) -> Option<Verdict> {
     let edits = written.edits_in(timeline);
@@ -200,7 +196,7 @@ fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, timeline: &Timeline) ->
         } else if let Some(problem) = standing.refusal().filter(|problem| problem.index >= index) {
             verdict.refusing += group.count;
 
-            // These processes refuse the current settings. Blame the client's edit if they had applied
+            // These replicas refuse the current settings. Blame the client's edit if they had applied
             // everything before it, or if it wrote the key that they reject. Otherwise the error comes from
             // an older edit.
             let was_up_to_date = timeline.state_number(standing.active) >= timeline.state_number(previous);
@@ -218,7 +214,7 @@ fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, timeline: &Timeline) ->
     }
     sort::by_key(&mut verdict.refusals, |objection| Reverse(objection.replicas));
 
-    // If this edit is refused and no process applied the settings just before it either, undoing it may
+    // If this edit is refused and no replica applied the settings just before it either, undoing it may
     // restore settings that are also invalid. So tell the client the index of the newest settings that were
     // applied. Clients only suggest that index and never revert to it automatically, because the settings in
     // between may have been valid, and merely replaced before anyone read them.

@@ -1,8 +1,8 @@
 //! [`KeyReport`]: which keys a replica's settings type reads, which it ignores, and which are secret.
 //!
 //! A report contains no values and no indexes. So editing a value does not change it, and replicas of the
-//! same program produce identical reports. A member stores the report in its record, and a mirror sends it to
-//! its member when it connects, and whenever the report changes.
+//! same application produce identical reports. A member stores the report in its record, and a mirror sends
+//! it to its member when it connects, and whenever the report changes.
 //!
 //! A report is encoded as the byte [`FORMAT`], followed by the fields of [`KeyReport`]. Its lists are limited
 //! in size. If the patterns of secrets do not fit, or may be incomplete, the whole directory counts as secret.
@@ -26,21 +26,19 @@ use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::value::ValueInfo;
 
 /// The first byte of an encoded [`KeyReport`], which identifies its format. It starts at 3 because members'
-/// status records, which are stored in the same directory, use 1 and 2.
+/// settings records, which are stored in the same directory, use 1 and 2.
 const FORMAT: u8 = 3;
 
-/// A process reports which keys its settings type reads, ignores and treats as secret. This limits the total
-/// length of the keys in each of those lists. Reports must stay small, because a member writes one after each
-/// edit.
+/// Maximum total length of the keys in each list of a report. Reports must stay small, because a member
+/// writes a report after each edit.
 const LISTED_BYTES_MAX: usize = 16 << 10;
 
-/// A process reports the keys that its settings type ignores, to reveal typos. This limits the total length
-/// of those from the settings file and the environment. They have their own limit, so that a large file
-/// shared by several programs cannot crowd out a typo in the store.
+/// Maximum total length of the ignored [local keys](LocalKey). They have their own limit, so that a large
+/// file shared by several applications cannot crowd out a typo in the store.
 const LOCAL_BYTES_MAX: usize = 4 << 10;
 
-/// To list the keys that a settings type reads, we run its `Deserialize` code once per path and observe what
-/// it asks for. Each run is called a trace. This limits the number of traces for one list.
+/// Maximum number of [traces](crate::settings::convert::shape) in one walk. Each trace runs the type's
+/// `Deserialize` code to learn what it expects at one path.
 const TRACES_MAX: usize = 10_000;
 
 /// The wildcard in a key pattern. It matches any entry of a map or list, as in `/app/users/*/password`.
@@ -71,7 +69,7 @@ pub(crate) struct KeyReport {
 
 impl KeyReport {
     /// Encodes a report of the keys that the settings type reads and ignores, based on `active`, the value
-    /// that the program runs with. Ignored keys are taken from `newest`, the directory's latest content,
+    /// that the application runs with. Ignored keys are taken from `newest`, the directory's latest content,
     /// because a misspelt key may be the reason why that content was refused.
     pub(crate) fn encode(reader: &SettingsReader, active: &ValueInfo, newest: &Node) -> Vec<u8> {
         let mut report = KeyWalk::run(reader, active, &active.node);
@@ -82,12 +80,11 @@ impl KeyReport {
         codec::encode(&(FORMAT, report))
     }
 
-    /// The encoded report has only one list of keys that the settings type ignores. This moves the ignored
-    /// keys from the settings file and the environment (`unknown_local`) into that list (`unknown`), with a
-    /// prefix that names their source. Entries beyond the size limit are dropped.
+    /// Moves `unknown_local` into `unknown`, which is the only list of ignored keys in an encoded report.
+    /// Entries beyond the size limit are dropped.
     fn pack_local_keys(&mut self) {
-        // Not all ignored keys may fit into the report. Put those from environment variables first, because a
-        // shared settings file can contain many keys meant for other programs.
+        // Not all ignored keys may fit into the report. Put the keys from environment variables first,
+        // because a shared settings file can contain many keys meant for other applications.
         let mut local_keys = Vec::from_iter(std::mem::take(&mut self.unknown_local));
         sort::by_key(&mut local_keys, |(local, _)| local.variable.is_none());
 
@@ -103,8 +100,7 @@ impl KeyReport {
         }
     }
 
-    /// An encoded report has a single list of the keys that the settings type ignores. After decoding, this
-    /// moves those that come from the settings file or the environment back into `unknown_local`.
+    /// Reverses [`Self::pack_local_keys`] after decoding.
     fn unpack_local_keys(&mut self) {
         for (key, nearest) in std::mem::take(&mut self.unknown) {
             match LocalKey::decode(&key) {
@@ -119,8 +115,8 @@ impl KeyReport {
         codec::encode(&(FORMAT, Self { secrets, is_truncated: true, ..Self::default() }))
     }
 
-    /// Decodes a sequence of concatenated reports. Stops at the first one that it cannot decode, such as one
-    /// in a newer format.
+    /// Decodes a sequence of concatenated reports. Stops at the first report that it cannot decode, for
+    /// example because of a newer format.
     pub(crate) fn decode_all(mut bytes: &[u8]) -> impl Iterator<Item = Self> {
         std::iter::from_fn(move || {
             let (mut report, length): (Self, _) =
@@ -137,7 +133,7 @@ impl KeyReport {
     }
 }
 
-/// Builds a [`KeyReport`] by walking the settings depth first. It visits the keys that exist in any source,
+/// Builds a [`KeyReport`] by walking the settings depth first. It visits the keys that exist in any layer,
 /// and the keys that the type would read if they existed.
 struct KeyWalk<'a> {
     reader: &'a SettingsReader,
@@ -151,13 +147,11 @@ struct KeyWalk<'a> {
     /// deserializes it. A repeated name reveals a recursive type, which could otherwise be walked forever.
     visitors: Vec<&'static str>,
     report: KeyReport,
-    /// The total length of the keys that the settings type was found to read so far. It is tracked to limit
-    /// the size of the report.
+    /// The total length of the keys offered to `report.origins` so far.
     origin_bytes: usize,
-    /// The total length of the stored keys that the settings type was found to ignore so far. It is tracked
-    /// to limit the size of the report.
+    /// The total length of the keys offered to `report.unknown` so far.
     unknown_bytes: usize,
-    /// How many times the type has been asked what it expects at a path. Limited by [`TRACES_MAX`].
+    /// The number of traces so far. Limited by [`TRACES_MAX`].
     traces: usize,
 }
 
@@ -171,7 +165,7 @@ enum KeyList {
 
 impl<'a> KeyWalk<'a> {
     /// Lists the keys that the settings type reads, ignores and treats as secret. `node` is the settings
-    /// directory in the store, and `active` is the value that the program runs with.
+    /// directory in the store, and `active` is the value that the application runs with.
     fn run(reader: &SettingsReader, active: &ValueInfo, node: &Node) -> KeyReport {
         let merged = if node.is_same(&active.node) { &active.merged } else { &reader.merge(node) };
         let source = Source::new(merged.layers());
@@ -191,8 +185,8 @@ impl<'a> KeyWalk<'a> {
         };
         walk.visit(Some(node.key()), node.key(), reader.settings_type.shape_for_report(&[]), source);
 
-        // Asking the settings type about each key does not reveal ignored keys inside some types, such as
-        // tuples. So also list the keys that were ignored when the settings in use were really deserialized.
+        // Tracing the type does not reveal ignored keys inside some types, such as tuples. So also list the
+        // keys that were ignored when the settings in use were really deserialized.
         for key in &active.unknown {
             walk.report.origins.remove(key);
             walk.add_unknown(key, None);
@@ -225,8 +219,8 @@ impl<'a> KeyWalk<'a> {
         let is_endless = source.is_none() && self.visitors.contains(&shape.visitor);
         let mut has_listed_child = false;
         if !is_secret && !is_endless {
-            // If an optional struct is not set, list only its own key among the keys that the program reads.
-            // With a `parent` of `None`, its fields are searched for secrets but not listed.
+            // If an optional struct is not set, list only its own key among the keys that the application
+            // reads. With a `parent` of `None`, its fields are searched for secrets but not listed.
             let parent = if shape.is_optional && source.is_none() { None } else { key };
             self.visitors.push(shape.visitor);
             has_listed_child = self.descend(parent, pattern, shape.kind, source);
@@ -234,7 +228,7 @@ impl<'a> KeyWalk<'a> {
         }
 
         // Report where a value comes from (store, file, environment or default) only for keys without listed
-        // children, because the children of a directory can come from different sources.
+        // children, because the children of a directory can come from different layers.
         if !has_listed_child
             && let Some(key) = key
             && self.reserve(key, KeyList::Origins)
@@ -260,9 +254,9 @@ impl<'a> KeyWalk<'a> {
     /// Returns true if the settings key that is being visited holds a secret. `kind` is what the Rust type
     /// expects at that key, and `source` is the key's content, if any.
     fn is_secret(&self, kind: ShapeKind, source: Option<Source<'_>>) -> bool {
-        // Asking the type what it expects (`kind`) misses a `Secret` that is parsed out of a string, or that
-        // lies in a flattened or untagged type. So also consult the keys at which secrets were found when the
-        // current value was really deserialized.
+        // A trace (`kind`) misses a `Secret` that is parsed out of a string, or that lies in a flattened or
+        // untagged type. So also consult the keys at which secrets were found when the current value was
+        // really deserialized.
         let secrets = &self.active.secrets;
         match (kind, source) {
             (ShapeKind::Secret, _) => true,
@@ -287,8 +281,8 @@ impl<'a> KeyWalk<'a> {
         let known = match kind {
             ShapeKind::Value => return false,
             ShapeKind::Struct(names) | ShapeKind::Enum(names) => names,
-            // A map or list has no fixed names. To find out the type of its entries, ask about a made-up
-            // entry "0", which is valid both as text and as a number.
+            // A map or list has no fixed names. To find out the type of its entries, trace a made-up entry
+            // "0", which is valid both as text and as a number.
             ShapeKind::Map | ShapeKind::List => &["0"],
             _ => &[],
         };
@@ -321,15 +315,13 @@ impl<'a> KeyWalk<'a> {
             let Ok(pattern) = pattern.join(if is_collection { ANY } else { &node_name }) else { continue };
             let child = child_key(&node_name);
 
-            // Run the settings type's `Deserialize` code to learn what it expects at this child key, such as
-            // a struct or a secret. Count the run, because their number is limited.
             self.traces += 1;
             self.path.push(name);
             let shape = self.reader.settings_type.shape_for_report(&self.path);
 
-            // We ran the type's `Deserialize` code to learn whether it reads this key. An unknown key
-            // normally yields `Ignored`, but a struct with `deny_unknown_fields` fails instead, which yields
-            // `Opaque` (no information). In that case, compare the name with the struct's fields.
+            // The trace of an unknown key normally yields `Ignored`, but a struct with `deny_unknown_fields`
+            // fails instead, which yields `Opaque` (no information). In that case, compare the name with the
+            // struct's fields.
             let is_denied =
                 is_struct && shape.kind == ShapeKind::Opaque && !known.contains(&&*names::decode(name));
             if shape.kind != ShapeKind::Ignored && !is_denied {
@@ -350,7 +342,7 @@ impl<'a> KeyWalk<'a> {
         has_listed
     }
 
-    /// Reports `key` as ignored by the type, once for each source that defines it. `nearest` is the suggested
+    /// Reports `key` as ignored by the type, once for each layer that defines it. `nearest` is the suggested
     /// correction. If the key is already listed, the existing entry is kept. A key in the store is left out
     /// if the list has reached its size limit.
     fn add_unknown(&mut self, key: &Key, nearest: Option<Key>) {

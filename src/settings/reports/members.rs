@@ -1,5 +1,5 @@
-//! Lets a program see which edits the other replicas have applied ([`Live::members`]), and wait until all
-//! have applied a given one ([`Live::applied`]).
+//! Lets an application see which edits the other replicas have applied ([`Live::members`]), and wait until
+//! all have applied a given edit ([`Live::applied`]).
 
 use std::sync::Arc;
 
@@ -16,21 +16,21 @@ use crate::settings::live::handle::Live;
 use crate::settings::live::shared::SharedSettings;
 use crate::store::{Store, Waiter, WeakStore};
 
-/// State of settings on one member, or on all mirrors of one member, from [`Live::members`].
+/// The status of settings on one member, or on all mirrors of one member, from [`Live::members`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Applied {
-    /// Name of the member, or its id if it has none.
+    /// The member's name, or its id if it has no name.
     pub member: String,
     /// The number of mirrors that this row summarizes, or 0 if the row describes the member itself. A row for
     /// mirrors shows their smallest index and their newest problem, and `has_guard` is true only if all of
-    /// them validate writes before they are stored.
+    /// them have a guard.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub mirrors: u64,
-    /// The store index at which the member read the settings that it runs with. They include all changes up
-    /// to this index.
+    /// The store index at which the member read the settings that it runs with. These settings include all
+    /// changes up to this index.
     pub index: Index,
-    /// Reason why the member does not apply the newest edit.
+    /// Why the member refuses the newest edit, if it does.
     pub problem: Option<Problem>,
     /// Whether the member refuses bad edits: see [`SettingsBuilder::guard`](crate::SettingsBuilder::guard).
     pub has_guard: bool,
@@ -45,14 +45,14 @@ pub(crate) fn is_zero(count: &u64) -> bool {
 }
 
 impl<T: Send + Sync + 'static> Live<T> {
-    /// Returns the state of the settings on all members that use them, and a row for the mirrors of each
-    /// member.
+    /// Returns the status of the settings: one row for each member that uses them, and one row for each
+    /// member's mirrors.
     ///
-    /// On a mirror, this blocks for one round trip to its member.
+    /// On a mirror, this call blocks for one round trip to its member.
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`]. On a mirror, [`Error::Unavailable`] if no member answers.
+    /// [`Error::Closed`] if the store is closed. On a mirror, [`Error::Unavailable`] if no member responds.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -72,21 +72,22 @@ impl<T: Send + Sync + 'static> Live<T> {
         ask_for_members(self.shared.store.clone(), self.shared.dir.clone())
     }
 
-    /// Waits until all reachable members that follow the settings have applied the change `index`.
+    /// Waits until all reachable members that follow the settings have applied the change at `index`.
     ///
-    /// A member stops following the settings when its program drops the last [`Live`]. If a member reports
-    /// nothing for 30 seconds, this call stops waiting for it, on the assumption that it has failed or runs a
-    /// version of the program without these settings.
+    /// A member stops following the settings when its application drops the last [`Live`]. If a member
+    /// reports nothing for 30 seconds, this call stops waiting, on the assumption that the member has failed
+    /// or runs a version of the application without these settings.
     ///
-    /// So a member that is merely very slow may still use the old value when this call returns. The same goes
-    /// for a running member that the cluster has forgotten and that has rejoined: it is awaited again only
-    /// after it has applied an edit.
+    /// So a member that is merely very slow may still use a stale value when this call returns. The same goes
+    /// for a running member that the cluster has forgotten and that has rejoined: such a member is awaited
+    /// again only after it has applied an edit.
     ///
     /// The call also waits for the mirrors of those members. A member publishes its mirrors' status at most
     /// five times per second, so a mirror is missed just after it has started, and while it switches to
     /// another member.
     ///
-    /// If a program follows the directory several times, all those settings must have applied the change.
+    /// If an application has started several settings for the same directory, all of them must have applied
+    /// the change.
     ///
     /// # Errors
     ///
@@ -111,8 +112,8 @@ impl SharedSettings {
     }
 }
 
-/// Implements [`Live::members_async`]. A mirror has to ask its member, because it does not receive the reports
-/// of other replicas.
+/// Implements [`Live::members_async`]. A mirror sends a request to its member, because it does not receive
+/// the reports of other replicas.
 fn ask_for_members(store: WeakStore, dir: Key) -> Waiter<Vec<Applied>> {
     Waiter::new(async move {
         let store = store.upgrade().ok_or(Error::Closed)?;
@@ -131,9 +132,9 @@ fn ask_for_members(store: WeakStore, dir: Key) -> Waiter<Vec<Applied>> {
 pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), Error> {
     let watch = store.watch(record::directory_of(&dir)).recursive().start()?;
 
-    // `index` may belong to an unrelated write, which no process would confirm, because processes publish
-    // their status only when `dir` changes. So wait for the last change of `dir` at or before `index`
-    // instead. Make a linearizable read first, because this member may not have received that change yet.
+    // `index` may belong to an unrelated write, which no replica would confirm, because replicas report only
+    // when `dir` changes. So wait for the last change of `dir` at or before `index` instead. Make a
+    // linearizable read first, because this member may not have received that change yet.
     let has_change = store.latest().await.is_ok_and(|view| view.index() >= index);
     let index = if has_change { last_change(&store, &dir, index) } else { index };
 
@@ -143,7 +144,7 @@ pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), 
             return Ok(());
         }
 
-        // Put a TTL on the status records of members that have not applied the edit, so that a member that
+        // Put a TTL on the settings records of members that have not applied the edit, so that a member that
         // never reports again cannot block this call forever. This member's own records are exempt, because
         // it knows that it still follows those settings.
         behind.retain(|stored| stored.member != store.engine().identity().member);
@@ -159,7 +160,7 @@ pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), 
     }
 }
 
-/// Returns the published status of each reachable member that uses the settings in `dir`, but has not applied
+/// Returns the settings record of each reachable member that uses the settings in `dir`, but has not applied
 /// the edit at `index` yet. Fails if one of these members refuses the edit.
 fn records_behind(store: &Store, dir: &Key, index: Index) -> Result<Vec<StoredRecord>, Error> {
     let mut behind = Vec::new();
@@ -169,9 +170,7 @@ fn records_behind(store: &Store, dir: &Key, index: Index) -> Result<Vec<StoredRe
             continue;
         }
 
-        // This member has not applied the edit that we are waiting for. Fail if it has published an error
-        // about that edit or a later one. An older error means that it has yet to read the edit, so keep
-        // waiting.
+        // A problem before `index` means that the member has yet to read the edit, so keep waiting.
         if let Some(problem) = &stored.record.problem
             && problem.index >= index
         {
@@ -203,7 +202,7 @@ pub(crate) fn last_change(store: &Store, dir: &Key, index: Index) -> Index {
     Timeline::read(store, dir, index, index).last_change()
 }
 
-/// Returns the state of all members that follow the settings, and then of their mirrors. A member that was
+/// Returns the status of all members that follow the settings, and then of their mirrors. A member that was
 /// removed from the cluster is omitted.
 pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
     let mut members: Vec<(MemberId, Applied)> = Vec::new();
@@ -211,8 +210,8 @@ pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
         let Some((member, is_reachable)) = name_and_reachability(store, stored.member) else { continue };
         let Record { index, problem, has_guard, .. } = stored.record;
         match members.iter_mut().find(|(id, _)| *id == stored.member) {
-            // A member writes one status record for each `Live` value that follows the directory. Merge them
-            // into one row, in which an edit counts as applied only when all of them include it.
+            // A member writes one settings record for each `Live` value that follows the directory. Merge
+            // them into one row, in which an edit counts as applied only when all of them include it.
             Some((_, state)) => {
                 state.index = state.index.min(index);
                 state.problem = state.problem.take().or(problem);
@@ -235,17 +234,17 @@ pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
     rows
 }
 
-/// Tidies the status records that members publish about the settings in `dir`. Those left over from this
-/// member's earlier runs are marked as ended, so that nobody waits for them. If `is_good` says that the
-/// current settings are valid, also deletes the records of members that have left the cluster. Call this only
-/// when the local view of the membership is up to date.
+/// Cleans up the settings records of `dir`. Records left over from this member's earlier runs are marked as
+/// ended, so that nobody waits for them. If `is_good` says that the current settings are valid, also deletes
+/// the records of members that have left the cluster. Call this only when the local view of the membership is
+/// up to date.
 pub(crate) fn clean_up_records(store: &Store, dir: &Key, is_good: bool) {
     for stored in record::read_all(store, dir) {
         if name_and_reachability(store, stored.member).is_some() {
             stored.end_if_abandoned(store);
         } else if is_good {
-            // This status record belongs to a member that has left the cluster, so delete it. A failure can
-            // be ignored, because this cleanup runs again the next time that the settings are started.
+            // The record's member has left the cluster. A failed deletion can be ignored, because this
+            // cleanup runs again at the next start of the settings.
             drop(store.remove(stored.node.key()).submit());
         }
     }

@@ -1,7 +1,9 @@
 //! Receives the settings reports that mirrors send to this member, and writes summaries of them to the store.
 //!
-//! Each connection passes its reports through a [`MirrorReporter`] into one [`Tally`] per directory. A
-//! background thread turns the tallies into writes, at a limited rate.
+//! Each connection passes its reports through a [`MirrorReporter`] into one [`Tally`] per settings directory.
+//! The *writer thread* turns the tallies into [`MirrorWrites`], in rate-limited *rounds*. For each directory,
+//! it writes the [`mark`] of the newest applied edit, [`copies`] of the last good settings, and the mirrors'
+//! [`Summary`] and [`Counts`].
 //!
 //! The thread runs only while some mirror follows settings. Summaries are written with a TTL, so that they
 //! disappear if the member crashes.
@@ -25,28 +27,24 @@ use crate::error::Error;
 use crate::settings::Problem;
 use crate::store::{Service, Store};
 
-/// A member writes summaries of its mirrors' status reports to the store, in rounds. This is the minimum
-/// pause between two rounds. Without it, frequent reports could push all other changes out of the watch
-/// history.
+/// The minimum interval between two rounds. Without it, frequent reports could push all other changes out of
+/// the watch history.
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A member writes one summary of its mirrors' status per settings directory, in up to five rounds per
-/// second. This is the maximum number of summaries per round. Directories take turns, so even a read-only
-/// user who sends reports about many directories causes at most 40 summary writes per second.
+/// The maximum number of summaries per round. Directories are served round-robin, so even a read-only user
+/// who sends reports about many directories causes at most 40 summary writes per second.
 const WRITES_PER_ROUND_MAX: usize = 8;
 
 /// The maximum length of each text in a mirror's report: the directory's key, and the key and message of the
 /// error if the mirror refuses an edit.
 const TEXT_BYTES_MAX: usize = 1 << 10;
 
-/// Receives the settings reports from one mirror's connection. Dropping it removes that mirror from the
-/// status that this member publishes about its mirrors.
+/// Receives the reports from one mirror's connection. Dropping the reporter withdraws them.
 pub(crate) struct MirrorReporter<'a> {
     store: &'a Store,
     name: Arc<str>,
     prefixes: &'a Prefixes,
-    /// The shared object that collects all mirrors' status reports and writes summaries of them to the store,
-    /// and the number that it assigned to this connection. `None` until the first report.
+    /// The writer, and the number that it assigned to this connection. `None` until the first report.
     writer: Option<(Arc<SummaryWriter>, u64)>,
     /// The directories whose settings the mirror currently follows.
     directories: BTreeSet<Key>,
@@ -57,9 +55,8 @@ impl<'a> MirrorReporter<'a> {
         Self { store, name: name.as_str().into(), prefixes, writer: None, directories: BTreeSet::new() }
     }
 
-    /// Records in memory which settings the mirror has applied or refused. A background thread writes that to
-    /// the store later. A report is ignored if it is beyond the limits, is about a directory that is not
-    /// mirrored, or claims an index that the store has not reached.
+    /// Adds a report to its directory's tally. A report is ignored if it is beyond the limits, is about a
+    /// directory that is not mirrored, or claims an index that the store has not reached.
     pub(crate) fn report(&mut self, Report { directory, state }: Report) {
         if state.as_ref().is_some_and(|state| state.index > self.store.index()) {
             return;
@@ -84,15 +81,15 @@ impl<'a> MirrorReporter<'a> {
         }
     }
 
-    /// Truncates a mirror's status report to the size limits. If the report blames an invalid key whose name
-    /// is too long, `directory` is blamed instead.
+    /// Truncates a report to the size limits. If the report blames an invalid key whose name is too long,
+    /// `directory` is blamed instead.
     fn shortened(
         &self,
         ReportedSettings { index, mut problem, has_guard, keys }: ReportedSettings,
         directory: &Key,
     ) -> MirrorReport {
         if let Some(Problem { key, index, reason }) = &mut problem {
-            // The mirror says that it refuses the settings up to `index`. Cap that at the store's current
+            // The mirror says that it refuses the settings up to `index`. Cap `index` at the store's current
             // index. Otherwise, a single report could make all future edits appear refused.
             *index = self.store.index().min(*index);
             let end = (0..=TEXT_BYTES_MAX).rfind(|end| reason.is_char_boundary(*end));
@@ -123,12 +120,11 @@ pub(crate) fn pending_directories(store: &Store) -> BTreeSet<Key> {
     table.tallies.iter().filter(|(_, tally)| !tally.is_announced).map(|(dir, _)| dir.clone()).collect()
 }
 
-/// Ties the [`SummaryWriter`], which publishes the status of the settings on this member's mirrors, to the
-/// lifetime of a store. All HTTP servers of the store share this one writer, because they would otherwise
-/// overwrite each other's summaries.
+/// Ties the [`SummaryWriter`] to the lifetime of a store. All HTTP servers of the store share one writer,
+/// because they would otherwise overwrite each other's summaries.
 struct SummaryService(Arc<SummaryWriter>);
 
-/// Collects the reports of all mirrors of this member, and writes their summaries from a background thread.
+/// The state that the connections share with the writer thread.
 struct SummaryWriter {
     /// A background handle to the store, which does not keep it open.
     store: Store,
@@ -136,20 +132,18 @@ struct SummaryWriter {
     /// then.
     origin: Moment,
     table: Mutex<TallyTable>,
-    /// Wakes the background thread when the time of the next write changes, or when it has to stop.
+    /// Wakes the writer thread when the time of the next write changes, or when it has to stop.
     changed: Condvar,
     limit_reached: ProblemSlot,
 }
 
-/// The mirrors' latest status reports for each settings directory. The mirrors' connections add to this
-/// table, and a background thread writes summaries of it to the store.
+/// The tally of each settings directory.
 #[derive(Default)]
 struct TallyTable {
     tallies: BTreeMap<Key, Tally>,
     /// A counter that gives each reporting connection a unique number.
     connections: u64,
-    /// The thread that writes summaries of the mirrors' reports to the store. It is `None` while no settings
-    /// directory is tracked.
+    /// The writer thread. `None` while no directory is tracked.
     thread: Option<JoinHandle<()>>,
     is_closed: bool,
 }
@@ -203,9 +197,9 @@ impl SummaryWriter {
         table.connections
     }
 
-    /// Remembers the status that the mirror on `connection` reports for the settings in `dir`, and starts the
-    /// thread that writes it to the store, if necessary. A `state` of `None` withdraws the mirror's report.
-    /// Returns false if the report is ignored, because too many directories are tracked or the store is closing.
+    /// Passes the report of the mirror on `connection` to the tally of `dir`, and starts the writer thread if
+    /// necessary. A `state` of `None` withdraws the mirror's report. Returns false if the report is ignored,
+    /// because too many directories are tracked or the store is closing.
     fn report(self: &Arc<Self>, dir: Key, connection: u64, state: Option<MirrorReport>) -> bool {
         let now = self.now();
         let mut table = self.table.lock();
@@ -223,8 +217,7 @@ impl SummaryWriter {
             }
         }
 
-        // The background thread sleeps until it next has to write the mirrors' status to the store. Wake it
-        // only if this mirror's report changes that deadline.
+        // Wake the writer thread only if this report changes when the tally is due.
         let was_due = table.tallies.get(&dir).map(|tally| tally.due);
         let tally = table.tallies.entry(dir).or_default();
         tally.report(now, connection, state);
@@ -233,16 +226,15 @@ impl SummaryWriter {
         }
 
         if table.thread.is_none() {
-            // Start the thread that writes the mirrors' status to the store. If spawning fails, it is tried
-            // again when the next report from a mirror arrives.
+            // If spawning fails, the next report retries.
             let writer = Arc::clone(self);
             table.thread = spawn("spinney-reports", move || writer.run()).ok();
         }
         true
     }
 
-    /// Tells the background thread to stop. Removes and returns the mirrors' reports for each settings
-    /// directory, so that the caller can make the final writes.
+    /// Tells the writer thread to exit. Removes and returns the tallies, so that the caller can make the
+    /// final writes.
     fn stop(&self) -> BTreeMap<Key, Tally> {
         let mut table = self.table.lock();
         table.is_closed = true;
@@ -250,15 +242,13 @@ impl SummaryWriter {
         std::mem::take(&mut table.tallies)
     }
 
-    /// The main loop of the background thread. It writes a summary of the mirrors' reports for each settings
-    /// directory when one is due, and exits when no directory is tracked any more.
+    /// The main loop of the writer thread, which exits when no directory is tracked any more.
     fn run(&self) {
         let mut table = self.table.lock();
         let mut pause_end = Duration::ZERO;
 
-        // This thread publishes the mirrors' status for each settings directory in `table`, and exits when
-        // the table is empty. A directory that no mirror uses is removed only after the pause between rounds
-        // of writes. Otherwise, a mirror that keeps reconnecting would start a new thread each time.
+        // A directory that no mirror uses is removed only in the next round. Otherwise, a mirror that keeps
+        // reconnecting would start a new thread each time.
         let due = |tally: &Tally| if tally.is_done() { Duration::ZERO } else { tally.due };
         while let Some(due) = table.tallies.values().map(due).min() {
             let now = self.now();
@@ -281,8 +271,7 @@ impl SummaryWriter {
         }
     }
 
-    /// For each settings directory in `dirs`, brings the stored summary of the mirrors' reports up to date.
-    /// Waits for the writes to finish.
+    /// Performs one round of writes for `dirs`, and waits for the writes to finish.
     fn write(&self, dirs: &[Key], now: Duration) {
         let member = self.store.engine().identity().member;
         let mut submitted = Vec::new();

@@ -20,50 +20,40 @@ use crate::base::model::key::Key;
 use crate::engine::Pending;
 use crate::store::{Store, block_on};
 
-/// The maximum number of settings directories for which a member publishes its mirrors' status. Each status
-/// is stored with a TTL, and the limit ensures that all can be renewed in time. Reports about further
-/// directories are ignored, which the member reports as a problem.
+/// The maximum number of tallies. The limit ensures that the TTLs of all summaries can be renewed in time.
+/// Reports about further directories are ignored, which the member reports as a problem.
 pub(crate) const DIRECTORIES_MAX: usize = 256;
 
-/// The writes with which a member publishes which settings its mirrors have applied or refused. They are
-/// prepared while the mirrors' reports (the [`Tally`]) are locked, and performed after unlocking, so that
-/// incoming reports never wait for a commit.
+/// The writes of one round for one directory. They are prepared while the [`Tally`] is locked, and performed
+/// after unlocking, so that incoming reports never wait for a commit.
 pub(crate) struct MirrorWrites {
     timeline: Timeline,
-    /// The index of the newest settings that a mirror has applied, or `None` if it is already saved. It is
-    /// saved in a permanent key, to limit how far back a process may go if it starts while the current
-    /// settings are invalid.
+    /// The newest index that a mirror has applied, or `None` if the watermark already covers it.
     applied: Option<Index>,
-    /// The indexes of the earlier settings that mirrors still run with because they refuse an edit. A copy of
-    /// each version is saved, so that a mirror that restarts can use it too.
+    /// The indexes of the earlier states that mirrors still run with because they refuse an edit. A copy of
+    /// each state is saved, so that a mirror that restarts can use it too.
     kept: Vec<Index>,
     summary: Option<SummaryWrite>,
 }
 
-/// The writes that publish the status of a member's mirrors for one settings directory, while the last of
-/// them is still waiting to be committed.
+/// [`MirrorWrites`] whose summary is still waiting to be committed.
 pub(crate) struct SubmittedWrites {
     summary: Option<Pending<Vec<Arc<Change>>>>,
     outcome: WriteOutcome,
 }
 
-/// Says whether a member succeeded in storing the status of its mirrors for one settings directory: the
-/// summary of their reports, and the newest index that they have applied. It determines what has to be
-/// retried.
+/// The outcome of [`MirrorWrites`], which determines what has to be retried.
 pub(crate) struct WriteOutcome {
-    /// The store index of the newest settings that a mirror has applied, once it has been saved in a
-    /// permanent key or found not to need or fit one. `None` if there was no index to save, or if the write
-    /// failed.
+    /// The applied index, once the watermark covers it or the directory was found to get no watermark. `None`
+    /// if there was no index to save, or if the write failed.
     marked: Option<Index>,
-    /// False if no mirror used the settings any more, so that the member deleted its stored summary of their
-    /// status.
+    /// False if the summary was deleted, because no mirror used the settings any more.
     had_mirrors: bool,
     has_failed: bool,
 }
 
 impl MirrorWrites {
-    /// Returns the writes that are due at `now` to publish the mirrors' reports about `dir`, which are
-    /// collected in `tally`. Also schedules the next writes in `tally`.
+    /// Returns the writes for `dir` that are due at `now`, and schedules the next writes in `tally`.
     pub(crate) fn prepare(store: &Store, dir: &Key, tally: &mut Tally, now: Duration) -> Self {
         let index = store.index();
         let timeline = Timeline::read(store, dir, tally.oldest_active().unwrap_or(index), index);
@@ -71,17 +61,16 @@ impl MirrorWrites {
         Self { timeline, applied: tally.unmarked, kept: tally.kept_states(), summary }
     }
 
-    /// Submits the summary of the status of `member`'s mirrors without waiting for it, so that the summaries
-    /// of several directories can share a commit.
+    /// Submits the summary of `member`'s mirrors without waiting for it, so that the summaries of several
+    /// directories can share a commit.
     ///
-    /// Before that, it occasionally blocks to store the newest index that a mirror has applied, and copies of
-    /// the earlier settings that mirrors still run with. It also blocks if no mirror is left, to delete the
-    /// summary.
+    /// The call occasionally blocks first, to raise the watermark and to save copies. It also blocks to
+    /// delete the summary if no mirror is left.
     pub(crate) fn submit(self, store: &Store, dir: &Key, member: MemberId) -> SubmittedWrites {
-        // Once a client has been told that mirrors have applied its edit, a process that starts during a
-        // later, invalid edit must not fall back to before it. Clients are told through the summary of the
-        // mirrors' status, which expires if this member crashes. So first save the applied index in a
-        // permanent key. If that fails, the summary is still written, and both are retried.
+        // Once a client has been told that mirrors have applied its edit, no starting replica may fall back
+        // to before the edit. Clients are told through the summary, which expires if this member crashes. So
+        // raise the watermark first. If raising fails, the summary is still written, and both writes are
+        // retried.
         let mut marked = self.applied;
         if let Some(applied) = self.applied {
             let mut raise = std::pin::pin!(mark::raise(store, dir, applied));
@@ -91,9 +80,8 @@ impl MirrorWrites {
         }
 
         for kept in self.kept {
-            // Save a copy of the earlier settings that these mirrors still run with. An error can be ignored,
-            // because the next round of writes retries, and the edit log retains those settings for much
-            // longer than that.
+            // An error can be ignored, because the next round retries, and the edit log retains the state for
+            // much longer than a round.
             let _ = copies::save(store, dir, &self.timeline, kept);
         }
 
@@ -118,7 +106,7 @@ impl MirrorWrites {
 }
 
 impl SubmittedWrites {
-    /// Blocks until the write of the summary of the mirrors' status has succeeded or failed.
+    /// Blocks until the write of the summary has succeeded or failed.
     pub(crate) fn wait(mut self) -> WriteOutcome {
         self.outcome.has_failed |= self.summary.is_some_and(|summary| summary.wait().is_err());
         self.outcome
@@ -126,8 +114,8 @@ impl SubmittedWrites {
 }
 
 impl WriteOutcome {
-    /// Tells `tally`, which collects the mirrors' reports, what has been written to the store, and schedules
-    /// a retry if a write failed. Reports that arrived during the writes remain to be written.
+    /// Tells `tally` what has been written to the store, and schedules a retry if a write failed. Reports
+    /// that arrived during the writes remain to be written.
     pub(crate) fn record_in(self, tally: &mut Tally, now: Duration) {
         if tally.unmarked <= self.marked {
             tally.unmarked = None;
@@ -141,9 +129,9 @@ impl WriteOutcome {
     }
 }
 
-/// Submits one transaction that stores the summary of `member`'s mirrors and the number of mirrors with each
-/// status. Both keys get a TTL, so that they disappear if the member crashes. Details are dropped if a value
-/// would be too large. A separate write permanently records which settings keys are secret.
+/// Submits one transaction that stores the summary and the counts of `member`'s mirrors, both with a TTL.
+/// Details are dropped if a value would be too large. A separate write permanently records which settings
+/// keys are secret.
 fn put_summary(
     store: &Store,
     dir: &Key,
@@ -154,8 +142,7 @@ fn put_summary(
     let key = Summary::key(dir, member);
     keep_secrets(store, dir, &format!("{key}-secrets"), &summary);
 
-    // If the summary of the mirrors' status exceeds the size limit of a value, drop its lists of the keys
-    // that the mirrors read and ignore.
+    // If the summary exceeds the size limit of a value, drop its key reports.
     let bytes_max = store.engine().config().value_bytes;
     if summary.encode().len() > bytes_max {
         summary.keys = vec![(summary.mirrors, Vec::new())];
@@ -176,9 +163,7 @@ fn renew_summary(store: &Store, dir: &Key, member: MemberId) -> Pending<Vec<Arc<
     transaction.submit()
 }
 
-/// Used when all of `member`'s mirrors are connected but have stopped reporting on edits. Deletes the summary
-/// of their status, so that nobody waits for them. Writes or renews their `counts`, so that clients still see
-/// how many did not answer.
+/// Performs [`SummaryWrite::OnlyCounts`]: deletes the summary, and writes or renews the `counts`.
 fn put_only_counts(store: &Store, dir: &Key, member: MemberId, counts: Counts) -> Pending<Vec<Arc<Change>>> {
     let summary_key = Summary::key(dir, member);
     let mut transaction = store.txn();
@@ -196,14 +181,12 @@ fn put_only_counts(store: &Store, dir: &Key, member: MemberId, counts: Counts) -
     transaction.submit()
 }
 
-/// Submits the deletion of the two keys in which `member` publishes its mirrors' status for the settings in
-/// `dir`. If that fails, they expire.
+/// Submits the deletion of `member`'s summary and counts for `dir`. If the deletion fails, the keys expire.
 pub(crate) fn delete_summary(store: &Store, dir: &Key, member: MemberId) -> Pending<Arc<Change>> {
     let key = Summary::key(dir, member);
     drop(store.remove(&key).submit());
     drop(store.remove(Counts::key(&key)).submit());
-    // Also remove the directory that contained the deleted status keys. This fails harmlessly if it is not
-    // empty.
+    // Also remove the parent directory. This fails harmlessly if the directory is not empty.
     store.remove(record::directory_of(dir)).dir().submit()
 }
 

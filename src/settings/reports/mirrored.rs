@@ -1,5 +1,5 @@
-//! A mirror does not receive the reports of other replicas, so it has to ask its member about them. This
-//! module contains both sides of those requests.
+//! The requests with which a mirror learns about other replicas, whose reports only members receive. This
+//! module contains both the mirror's and the member's side.
 
 use crate::engine::mirror::protocol::{MemberState, ReportedSettings};
 use crate::error::Error;
@@ -16,7 +16,7 @@ use {
     crate::engine::mirror::protocol::Reply,
 };
 
-/// Runs on a member, and answers a mirror's request for the status of all replicas that follow `dir`.
+/// Runs on a member, and handles a mirror's request for the status of all replicas that follow `dir`.
 #[cfg(feature = "http")]
 pub(crate) fn member_states(store: &Store, dir: &Key) -> Vec<MemberState> {
     let state = |Applied { member, mirrors, index, problem, has_guard, is_reachable }| {
@@ -26,9 +26,9 @@ pub(crate) fn member_states(store: &Store, dir: &Key) -> Vec<MemberState> {
     super::members::members(store, dir).into_iter().map(state).collect()
 }
 
-/// A mirror that starts while the settings in `dir` are invalid asks its member for an earlier version,
-/// `saved`. This builds the member's reply: the content, or `Reply::Done` if the directory did not exist
-/// then. Fails with [`Error::HistoryGone`] if that version is no longer stored.
+/// Runs on a member, and handles a starting mirror's request for the earlier state `saved` of `dir`. The
+/// response has the content, or is `Reply::Done` if the directory did not exist then. Fails with
+/// [`Error::HistoryGone`] if the state is no longer stored.
 #[cfg(feature = "http")]
 pub(crate) fn saved_state(store: &Store, dir: &Key, saved: &SavedState) -> Result<Reply, Error> {
     match crate::settings::live::start::on_member::load_saved(store, dir, saved) {
@@ -38,8 +38,9 @@ pub(crate) fn saved_state(store: &Store, dir: &Key, saved: &SavedState) -> Resul
     }
 }
 
-/// Implements [`Live::applied`](crate::Live::applied) on a mirror, by asking its member to wait for the change
-/// `index`. A request that times out is repeated, so that the call as a whole has no deadline, just as on a member.
+/// Implements [`Live::applied`](crate::Live::applied) on a mirror, with a request that makes its member wait
+/// for the change `index`. A request that times out is retried, so that the call as a whole has no deadline,
+/// just as on a member.
 #[cfg(feature = "connect")]
 pub(crate) async fn applied(
     store: &Store,

@@ -6,18 +6,18 @@
 //!
 //! # Writing reports
 //!
-//! - A member writes its own report, called a *record* ([`record`]).
-//! - A mirror sends its report to its member (`mirror_reporter`). The member collects these in memory
+//! - A member writes its own report, called a *settings record* ([`record`]).
+//! - A mirror sends its report to its member (`mirror_reporter`). The member collects the reports in memory
 //!   (`tally`), and writes one *summary* for all its mirrors ([`summary`], `mirror_writes`).
 //! - Both kinds include a *key report*, which lists the keys that the replica reads, ignores or treats as
 //!   secret ([`keys`]).
 //!
 //! # Reading reports
 //!
-//! - [`members`] lets a program list the replicas, and wait until they have applied an edit. `mirrored` does
-//!   the same on a mirror.
+//! - [`members`] lets an application list the replicas, and wait until they have applied an edit. `mirrored`
+//!   does the same on a mirror.
 //! - `judge` computes the *verdict* on an edit: how many replicas have applied it, refused it, or not
-//!   answered. `verdict` defines the result.
+//!   responded. `verdict` defines the result.
 //! - `overview` shows an administrator where each value comes from.
 //! - `outline` finds the directories that hold settings, and the keys whose values must be masked.
 

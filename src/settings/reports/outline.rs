@@ -53,8 +53,8 @@ impl Outline {
     }
 }
 
-/// Returns the patterns of secret keys stored in `node`. The node is a member's status record, its summary of
-/// its mirrors' status, or the permanent list of secrets that remains after mirrors have stopped.
+/// Returns the patterns of secret keys stored in `node`. The node is a member's settings record, its summary
+/// of its mirrors, or the permanent list of secrets that remains after mirrors have stopped.
 fn secrets(node: &Node) -> BTreeSet<Key> {
     match (StoredRecord::decode(node), Summary::decode(node)) {
         (Some(stored), _) => KeyReport::secrets(stored.record.keys()),

@@ -26,8 +26,8 @@ pub(crate) struct Overview {
     /// The keys in the store that no replica reads, each with the most similar key that a replica does read,
     /// if any.
     pub(crate) unknown: BTreeMap<Key, Option<Key>>,
-    /// The keys that settings files and environment variables set, but that no process reads, such as
-    /// misspelt ones. Version 0.3 does not send this field.
+    /// The keys that settings files and environment variables set, but that no replica reads, such as
+    /// misspelt keys. Version 0.3 does not send this field.
     pub(crate) unknown_local: Vec<UnknownLocalKey>,
     /// The replicas that have not reported which keys they read. They might read any key.
     pub(crate) unreported: Vec<Replicas>,
@@ -35,7 +35,7 @@ pub(crate) struct Overview {
     pub(crate) is_truncated: bool,
 }
 
-/// A key that a settings file or an environment variable sets, but that no process reads, for example because
+/// A key that a settings file or an environment variable sets, but that no replica reads, for example because
 /// it is misspelt.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct UnknownLocalKey {
@@ -58,7 +58,7 @@ pub(crate) struct Replicas {
 
 #[cfg(feature = "http")]
 impl Overview {
-    /// Builds the overview of the settings in `dir` from what each process has reported: which keys it reads,
+    /// Builds the overview of the settings in `dir` from what each replica has reported: which keys it reads,
     /// where their values come from, and which keys it ignores.
     pub(crate) fn read(store: &Store, dir: &Key) -> Self {
         let mut overview = Self { members: members::members(store, dir), ..Self::default() };
@@ -68,9 +68,8 @@ impl Overview {
             overview.add_reports(&group.replicas, group.reports);
         }
 
-        // `overview.unknown` should list only keys that no process reads, but so far contains every key that
-        // some process ignores. Remove those that another process may read, even as part of a settings
-        // directory above or below `dir`.
+        // So far, `overview.unknown` contains every key that some replica ignores. Remove the keys that
+        // another replica may read, even as part of a settings directory above or below `dir`.
         for nested in Outline::read(&view, dir).directories {
             for group in groups(store, &nested) {
                 overview.remove_keys_known_to(&group, &nested);
@@ -80,15 +79,14 @@ impl Overview {
         overview
     }
 
-    /// Adds the keys that the processes in `replicas` read and ignore, according to their `reports`, to the
-    /// overview.
+    /// Adds the keys that `replicas` read and ignore, according to their `reports`.
     fn add_reports(&mut self, replicas: &Replicas, reports: Vec<KeyReport>) {
         if reports.is_empty() {
             replicas.add_to(&mut self.unreported);
         }
 
-        // A process sends one report for each Rust type that reads the directory. Remove duplicates, so that
-        // it is counted once for each key and source of the value.
+        // A replica sends one report for each Rust type that reads the directory. Remove duplicates, so that
+        // the replica is counted once for each key and source of the value.
         let origins: BTreeSet<_> = reports.iter().flat_map(|report| &report.origins).collect();
         for (key, origin) in origins {
             let by_origin = self.keys.entry(key.clone()).or_default();
@@ -107,14 +105,12 @@ impl Overview {
         }
     }
 
-    /// The overview should list a key as unknown only if no process reads it. This removes the keys that the
-    /// processes in `group`, which use the settings in `dir`, may be reading.
+    /// Removes from the unknown keys all that `group`, which uses the settings in `dir`, may be reading.
     fn remove_keys_known_to(&mut self, group: &ReportingReplicas, dir: &Key) {
         self.unknown.retain(|key, _| !Outline::are_nested(key, dir) || group.ignores(key));
 
-        // `unknown_local` lists the keys in settings files and environment variables that look like typos,
-        // because some program ignores them. Several programs can share a file or a variable prefix, so
-        // remove the keys that this group of processes reads.
+        // Several applications can share a file or a variable prefix, so a local key is not a typo if this
+        // group reads it.
         for report in &group.reports {
             self.unknown_local
                 .retain(|unknown| !report.origins.keys().any(|read| unknown.local.covers(read)));
@@ -124,8 +120,7 @@ impl Overview {
     /// Adds the keys that `replicas` found in their settings file or environment but do not read. Keeps
     /// `unknown_local` sorted.
     fn add_unknown_local(&mut self, replicas: &Replicas, reports: &[KeyReport]) {
-        // A process can read the directory as several Rust types, each with its own report. Count the process
-        // once per ignored key, even if several reports list that key.
+        // Count a replica once per ignored key, even if several of its reports list the key.
         let keys: BTreeSet<_> = reports.iter().flat_map(|report| report.unknown_local.keys()).collect();
         for local in keys {
             let nearest = reports.iter().find_map(|report| report.unknown_local.get(local)?.clone());
@@ -158,37 +153,34 @@ impl Replicas {
     }
 }
 
-/// A member, or several of its mirrors that read and ignore the same settings keys, together with their lists
-/// of those keys.
+/// A member, or several of its mirrors that sent the same key reports.
 #[cfg(feature = "http")]
 struct ReportingReplicas {
     replicas: Replicas,
     is_reachable: bool,
-    /// The keys that these processes read and ignore. A program can deserialize the same directory into
-    /// several Rust types, and there is one report per type.
+    /// One report for each Rust type into which the application deserializes the directory.
     reports: Vec<KeyReport>,
 }
 
 #[cfg(feature = "http")]
 impl ReportingReplicas {
-    /// Returns true if these processes do not read the setting `key`, according to the lists of read and
-    /// ignored keys that they have published. Returns false if they have published no lists.
+    /// Returns true if these replicas do not read `key`, according to their reports. Returns false if they
+    /// have published no report.
     fn ignores(&self, key: &Key) -> bool {
         let is_ignored_in = |report: &KeyReport| {
             if key_and_ancestors(key).any(|key| report.unknown.contains_key(&key)) {
                 return true;
             }
-            // An unreachable process may have published its list of ignored keys before `key` was created. So
-            // assume that it ignores `key`, unless it has said that it reads `key` or a key above or below
-            // it.
+            // An unreachable replica may have published its report before `key` was created. So assume that
+            // the replica ignores `key`, unless it reads `key`, an ancestor or a descendant.
             !self.is_reachable && !report.origins.keys().any(|read| Outline::are_nested(read, key))
         };
         !self.reports.is_empty() && self.reports.iter().all(is_ignored_in)
     }
 }
 
-/// Returns which keys of `dir` each process has reported to read and ignore: first for the members, and then
-/// for their mirrors. Members that no longer use the settings or have left the cluster are omitted.
+/// Returns the key reports on `dir`: first for the members, and then for their mirrors. Members that no
+/// longer use the settings or have left the cluster are omitted.
 #[cfg(feature = "http")]
 fn groups(store: &Store, dir: &Key) -> Vec<ReportingReplicas> {
     let records = record::read_all(store, dir);

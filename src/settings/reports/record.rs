@@ -1,19 +1,20 @@
-//! The *record* in which a member publishes the status of its settings: the values that it runs with, and its
-//! reason for refusing newer ones, if any.
+//! The *settings record* in which a member publishes the status of its settings: the values that it runs
+//! with, and its reason for refusing newer values, if any.
 //!
 //! ```text
 //!   /_spinney/settings/DIR/MEMBER      DIR is percent-encoded, MEMBER an id
-//!   /_spinney/settings/DIR/MEMBER-1    if a program follows DIR more than once
+//!   /_spinney/settings/DIR/MEMBER-1    if an application follows DIR more than once
 //! ```
 //!
 //! Records matter when a replica [starts](crate::settings::live::start) after a bad edit. Their indexes limit
-//! how far it may fall back, and they supply the last good values if the store's history no longer contains
-//! them.
+//! how far the replica may fall back, and they supply the last good values if the store's history no longer
+//! contains them.
 //!
 //! A record contains only the values that the settings type reads as plain text, numbers and so on. For
 //! secrets it stores just the keys. The same goes for keys that the type does not use, because a newer
 //! version of the type may read them as secrets. A member that refuses an edit saves the omitted values in a
-//! [copy](copies). Without one, a record can be restored only while the store still has those very values.
+//! [copy](copies). Without a copy, a record can be restored only while the store still has the omitted
+//! values.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -41,43 +42,42 @@ use crate::settings::secret::REDACTED;
 use crate::state::tree::Value;
 use crate::store::Store;
 
-/// The directory in which members publish the status of their settings. HTTP clients cannot reach it.
+/// The directory that holds all settings records. HTTP clients cannot reach it.
 pub(crate) const RECORDS: &str = "/_spinney/settings";
 
-/// A member's status record contains its settings as pairs of key and value. The [`KeyReport`], which lists
-/// the keys that the member reads and ignores, is appended as one more pair with this hidden key.
+/// The hidden key under which the [`KeyReport`] is appended to a record's key-value pairs.
 ///
 /// A new field would have required a new record format. Version 0.2 skips records in unknown formats, so it
 /// would neither wait for the member nor use its values. An extra hidden key, however, is simply ignored.
 const KEYS: &str = "/_spinney/keys";
 
-/// The format number of a normal status record: its member still follows the settings, and it contains the
-/// values that the member runs with.
+/// The format number of a normal record: its member still follows the settings, and the record contains the
+/// active values.
 const FORMAT: u8 = 1;
 
-/// The format number of a status record whose member has stopped using the settings. The record contains the
-/// last valid values, and is kept in case the settings are invalid when the member restarts. Releases that
-/// predate this format skip the record.
+/// The format number of a record whose member has stopped using the settings. The record contains the last
+/// valid values, and is kept in case the settings are invalid when the member restarts. Releases that predate
+/// this format skip the record.
 const FORMAT_ENDED: u8 = 2;
 
-/// The format number of a running member's status record that omits the values of the settings, because they
-/// are too large. A separate number makes earlier versions skip the record, which they would otherwise take
-/// to describe an empty directory.
+/// The format number of a running member's record that omits the values of the settings, because they are too
+/// large. A separate number makes earlier versions skip the record, which they would otherwise take to
+/// describe an empty directory.
 const FORMAT_WITHOUT_VALUES: u8 = 4;
-/// The format number of a status record whose member no longer follows the settings, and which omits their
-/// values because they are too large.
+/// The format number of a record whose member no longer follows the settings, and which omits their values
+/// because they are too large.
 const FORMAT_ENDED_WITHOUT_VALUES: u8 = 5;
 
-/// A member writes its record after each edit, so large values are left out until it refuses an edit or stops. Small ones
-/// cost little, and help a member that has crashed before a bad edit.
+/// A member writes its record after each edit, so large values are left out until the member refuses an edit
+/// or stops. Small values cost little, and help a member that has crashed before a bad edit.
 const ROUTINE_BYTES_MAX: usize = 16 << 10;
 
-/// The TTL for status reports that should disappear unless they are written again: a member's report on its
-/// mirrors' settings, and the report of a member that has stopped responding to edits.
+/// The TTL for reports that should disappear unless they are written again: the summary of a member's
+/// mirrors, and the record of a member that has stopped responding to edits.
 pub(crate) const EXPIRY: Duration = Duration::from_secs(30);
 
 /// What one member publishes about the settings in one directory: its active values, and why it refuses newer
-/// ones, if it does.
+/// values, if it does.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Record {
     format: u8,
@@ -96,8 +96,8 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// Creates the status record of a member that runs with the settings directory `content`, read at `index`.
-    /// Only the keys in `plain` keep their values. All other values are redacted, because they may be secret.
+    /// Creates the record of a member that runs with the settings directory `content`, read at `index`. Only
+    /// the keys in `plain` keep their values. All other values are redacted, because they may be secret.
     pub(crate) fn new(
         content: &Node,
         plain: &HashSet<Key>,
@@ -116,12 +116,12 @@ impl Record {
         Self { format: FORMAT, index, problem, has_guard, values, unredacted }
     }
 
-    /// Rebuilds the settings directory `dir` from the values that a member saved in this status record. The
-    /// record omits values that may be secret, so they are taken from the nearest state in the store's history, or
+    /// Rebuilds the settings directory `dir` from the values that a member saved in this record. The record
+    /// omits values that may be secret, so they are taken from the nearest state in the store's history, or
     /// else from its current content.
     ///
-    /// Returns `None` if one of them has been overwritten or deleted in both, because a mix of two states could
-    /// pair an old host with a new password.
+    /// Returns `None` if an omitted value has been overwritten or deleted in both, because a mix of two
+    /// states could pair an old host with a new password.
     pub(crate) fn node(mut self, store: &Store, dir: &Key) -> Option<Node> {
         let nearest = match store.get_at(dir, self.index) {
             Err(Error::HistoryGone { oldest }) => store.get_at(dir, oldest),
@@ -139,8 +139,8 @@ impl Record {
         Some(directory::build(dir, self.values, self.index))
     }
 
-    /// Returns this status record, marked to say that the program which wrote it has stopped using the
-    /// settings, so that nobody waits for it to apply edits.
+    /// Returns this record, marked as ended: its application has stopped using the settings, so nobody should
+    /// wait for it to apply edits.
     pub(crate) fn ended(self) -> Self {
         let format = if self.has_values() { FORMAT_ENDED } else { FORMAT_ENDED_WITHOUT_VALUES };
         Self { format, ..self }
@@ -159,8 +159,7 @@ impl Record {
         self.values.iter().all(|(key, value)| value.is_none() || *key == KEYS)
     }
 
-    /// Returns the encoded [`KeyReport`], which lists the settings keys that the member reads and ignores, or
-    /// an empty slice if the record contains none, as in version 0.2.
+    /// Returns the encoded [`KeyReport`], or an empty slice if the record contains none, as in version 0.2.
     pub(crate) fn keys(&self) -> &[u8] {
         match self.values.last() {
             Some((key, Some(report))) if *key == KEYS => &report.0,
@@ -168,13 +167,13 @@ impl Record {
         }
     }
 
-    /// Submits a write that stores this status record about the settings in `dir` at `key`. It attaches
-    /// `keys`, the encoded lists of keys that the member reads, ignores and treats as secret.
+    /// Submits a write that stores this record about `dir` at `key`, with the encoded key report `keys`
+    /// attached.
     ///
     /// Everything must fit into one value of the store. If necessary, the values of the settings are left
     /// out, and only the list of secret keys is attached. If that list does not fit either, it is dropped. If
     /// the record is still too large, the write deletes `key` instead, and only the applied index is saved,
-    /// in a separate key.
+    /// in the watermark.
     ///
     /// If the member refuses an edit and the record omits values, a copy of the whole directory is saved first.
     pub(crate) fn submit(mut self, store: &Store, dir: &Key, key: &str, keys: &[u8]) -> Pending<Arc<Change>> {
@@ -206,9 +205,8 @@ impl Record {
 
         let value = codec::encode(&self);
         if value.len() > limit {
-            // Even without the settings' values, this status record is too large to store. Delete the
-            // previous one, which is now stale. Save only the applied index, in a separate key, because it
-            // limits how far back a process may go if it starts while the settings are invalid.
+            // Even without values, the record is too large to store. Delete the previous record, which is
+            // stale, and save the applied index in the watermark.
             drop(mark::submit(store, dir, self.index));
             return store.remove(key).submit();
         }
@@ -216,26 +214,24 @@ impl Record {
     }
 }
 
-/// Reserves the key at which one [`Live`](crate::settings::Live) writes its status record (which settings it
-/// has applied or refused), until this is dropped. A mirror writes no record, and uses the key only to tell
-/// its reports apart.
+/// Reserves the key of the record of one [`Live`](crate::settings::Live), until the reservation is dropped. A
+/// mirror writes no record, and uses the key only to tell its reports apart.
 pub(crate) struct OwnRecordKey {
     directory: String,
-    /// A member publishes the status of its settings at the key `DIRECTORY/MEMBER_ID` plus this suffix. The
-    /// suffix is empty, or `-1`, `-2` and so on if the program opens the same settings several times. The id
-    /// is not kept here, because it changes if the member rejoins its cluster.
+    /// The record's key is `DIRECTORY/MEMBER_ID` plus this suffix. The suffix is empty, or `-1`, `-2` and so
+    /// on if the application opens the same settings several times. The id is not kept here, because it
+    /// changes if the member rejoins its cluster.
     suffix: String,
     /// Distinguishes several `Live` values of one store that follow the same directory: 0 for the first, 1
     /// for the second, and so on.
     pub(crate) number: u32,
-    /// The keys at which the running `Live` values of this store publish their status, with the member's id
-    /// left out. The set is shared, so that no two of them choose the same key.
+    /// All reserved keys of this store, with the member's id left out.
     in_use: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl OwnRecordKey {
-    /// Reserves a key at which a new `Live` value for `dir` can publish its status. If this store already
-    /// follows `dir`, the key gets the first free suffix: `-1`, `-2` and so on.
+    /// Reserves a key for the record of a new `Live` value for `dir`. If this store already follows `dir`,
+    /// the key gets the first free suffix: `-1`, `-2` and so on.
     pub(crate) fn reserve(store: &Store, dir: &Key) -> Self {
         let in_use = Arc::clone(store.engine().settings_records());
         let directory = directory_of(dir);
@@ -260,8 +256,7 @@ impl Drop for OwnRecordKey {
     }
 }
 
-/// A member's published status of its settings, as read from the store, with the node that holds it and the
-/// member that wrote it.
+/// A record as read from the store, with the node that holds it and the member that wrote it.
 pub(crate) struct StoredRecord {
     pub(crate) node: Node,
     pub(crate) member: MemberId,
@@ -269,8 +264,7 @@ pub(crate) struct StoredRecord {
 }
 
 impl StoredRecord {
-    /// Decodes the status record that a member has published about its settings. Returns `None` if `node`
-    /// holds something else, or a format that this version does not know.
+    /// Returns `None` if `node` holds no record, or a format that this version does not know.
     pub(crate) fn decode(node: &Node) -> Option<Self> {
         let member = node.name().split('-').next()?;
         let member = MemberId::new(u64::from_str_radix(member, 16).ok()?);
@@ -285,15 +279,14 @@ impl StoredRecord {
         Some(Self { node: node.clone(), member, record })
     }
 
-    /// Returns true if the `Live` settings value that wrote this status record is still running, and can be
-    /// expected to apply edits. For another member's record, this is assumed unless the record is marked as
-    /// ended.
+    /// Returns true if the `Live` value that wrote this record is still running, and can be expected to apply
+    /// edits. For another member's record, this is assumed unless the record is marked as ended.
     pub(crate) fn is_followed(&self, store: &Store) -> bool {
         !self.record.has_ended() && !self.is_abandoned(store)
     }
 
-    /// Returns true if this member wrote the status record, but no running `Live` value maintains it any
-    /// more, for example because it dates from before a restart.
+    /// Returns true if this member wrote the record, but no running `Live` value maintains it any more, for
+    /// example because it dates from before a restart.
     fn is_abandoned(&self, store: &Store) -> bool {
         let is_local = self.member == store.engine().identity().member;
         let (directory, name) = self.node.key().rsplit_once('/').unwrap_or_default();
@@ -301,8 +294,8 @@ impl StoredRecord {
         is_local && !store.engine().settings_records().lock().contains(&format!("{directory}/{suffix}"))
     }
 
-    /// If this member wrote this status record but no longer maintains it, for example after a crash, marks
-    /// the record as ended. Other members then stop waiting for its author to apply edits of the settings.
+    /// If this member wrote this record but no longer maintains it, for example after a crash, marks the
+    /// record as ended. Other members then stop waiting for its author to apply edits of the settings.
     pub(crate) fn end_if_abandoned(self, store: &Store) {
         if !self.record.has_ended() && self.is_abandoned(store) {
             let put = store.put(self.node.key()).value(codec::encode(&self.record.ended()));
@@ -310,28 +303,26 @@ impl StoredRecord {
         }
     }
 
-    /// Sets a TTL on this record of which settings a member has applied, unless it already has one, so that
-    /// it disappears if the member is gone. A member that still uses the settings rewrites its record after
-    /// each edit, which clears the TTL. First saves the applied index in a permanent key, if there is room.
-    /// Sets no TTL if the record has changed since it was read.
+    /// Sets a TTL on this record, so that it disappears if its member is gone. A member that still uses the
+    /// settings rewrites its record after each edit, which clears the TTL. Sets no TTL if the record already
+    /// has one, or has changed since it was read.
     pub(crate) async fn let_expire(&self, store: &Store, dir: &Key) -> Result<(), Error> {
         if self.node.deadline().is_some() {
             return Ok(());
         }
 
-        // A process that starts while the settings are invalid falls back to earlier ones, but normally no
-        // further than the newest that anyone has applied. This status record may be the only evidence of
-        // those, so save its index in a permanent key before letting it expire.
+        // This record may be the only evidence of the newest applied edit, so raise the watermark before the
+        // record expires.
         match mark::raise(store, dir, self.record.index).await {
-            // The store is full, so the applied index cannot be saved. Let the status record expire anyway,
-            // or the caller would wait forever for a member that is gone.
+            // The store is full, so the applied index cannot be saved. Let the record expire anyway, or the
+            // caller would wait forever for a member that is gone.
             Ok(()) | Err(Error::NoSpace { .. }) => {}
             Err(error) => return Err(error),
         }
 
         let renewal = store.put(self.node.key()).ttl(EXPIRY).refresh().if_index(self.node.modified());
         match renewal.submit().await {
-            // The condition failed because the member has rewritten its status record meanwhile. So it is
+            // The condition failed because the member has rewritten its record meanwhile. So the member is
             // alive, and the record needs no TTL.
             Err(error) if error.index().is_some() => Ok(()),
             result => result.map(drop),
@@ -339,8 +330,7 @@ impl StoredRecord {
     }
 }
 
-/// Returns all members' status records about the settings in `dir`: the local member's first, and then the
-/// others, newest first.
+/// Returns all members' records about `dir`: the local member's first, and then the others, newest first.
 pub(crate) fn read_all(store: &Store, dir: &Key) -> Vec<StoredRecord> {
     let local = store.engine().identity().member;
     let nodes = store.list(directory_of(dir)).unwrap_or_default();
@@ -350,14 +340,13 @@ pub(crate) fn read_all(store: &Store, dir: &Key) -> Vec<StoredRecord> {
 }
 
 /// Whether a write failed because no leader or member could be reached. Such a write has already waited for
-/// `request_timeout`, so it can be retried without a pause.
+/// `request_timeout`, so it can be retried without backoff.
 pub(crate) fn had_no_leader(error: &Error) -> bool {
     let Error::Unavailable { cause, .. } = error else { return false };
     matches!(**cause, Error::NoLeader | Error::TimedOut | Error::NotConnected { .. })
 }
 
-/// Returns the internal directory in which members publish which edits of the settings in `dir` they and
-/// their mirrors have applied.
+/// Returns the internal directory that holds the records and summaries about `dir`.
 pub(crate) fn directory_of(dir: &Key) -> String {
     format!("{RECORDS}/{}", names::encode(dir))
 }

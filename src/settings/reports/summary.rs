@@ -1,13 +1,13 @@
-//! [`Summary`]: the state of settings on all mirrors of one member.
+//! [`Summary`] and [`Counts`]: the status of settings on all mirrors of one member.
 //!
 //! ```text
 //!   /_spinney/settings/DIR/mirrors-MEMBER           the summary, next to the members' own records
 //!   /_spinney/settings/DIR/mirrors-MEMBER-secrets   which keys are secret; remains after the mirrors stop
 //! ```
 //!
-//! Mirrors do not write records of their own, because with 10,000 mirrors, one edit would cause 10,000 writes
-//! and push everything else out of the watch history. Instead, each member writes one summary for all its
-//! mirrors. Version 0.2 skips this key, because its name does not begin with a member id.
+//! Mirrors do not write settings records of their own, because with 10,000 mirrors, one edit would cause
+//! 10,000 writes and push everything else out of the watch history. Instead, each member writes one summary
+//! for all its mirrors. Version 0.2 skips this key, because its name does not begin with a member id.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,8 +19,7 @@ use crate::base::node::Node;
 use crate::settings::Problem;
 use crate::store::Store;
 
-/// Each member stores a summary of its mirrors' settings status in a node whose name is this prefix, followed
-/// by the member's id.
+/// The name of a summary's node is this prefix, followed by the member's id.
 const NAME_PREFIX: &str = "mirrors-";
 
 /// The first byte of an encoded summary, which identifies its format.
@@ -34,9 +33,9 @@ pub(crate) struct Summary {
     /// The store index of the oldest settings that any of the mirrors runs with. All of them have applied the
     /// edits up to this index.
     pub(crate) index: Index,
-    /// Whether every one of the mirrors validates its own writes to the settings before they are stored.
+    /// Whether all of the mirrors have a guard.
     pub(crate) has_guard: bool,
-    /// The errors of up to a few mirrors that refuse an edit of the settings, newest first.
+    /// The problems of up to a few mirrors that refuse an edit of the settings, newest first.
     pub(crate) problems: Vec<MirrorProblem>,
     /// Which keys the mirrors read and ignore. Each entry is a number of mirrors, and the encoded
     /// [`KeyReport`](super::keys::KeyReport) that they all sent. The bytes are empty if the report was
@@ -54,7 +53,7 @@ pub(crate) struct MirrorProblem {
 }
 
 impl Summary {
-    /// Returns the key at which `member` publishes its mirrors' status for the settings in `dir`.
+    /// Returns the key of `member`'s summary for `dir`.
     pub(crate) fn key(dir: &Key, member: MemberId) -> String {
         format!("{}/{NAME_PREFIX}{member}", record::directory_of(dir))
     }
@@ -68,21 +67,20 @@ impl Summary {
         u64::from_str_radix(name.strip_prefix(NAME_PREFIX)?, 16).ok().map(MemberId::new)
     }
 
-    /// Decodes `node` as a member's summary of which settings its mirrors have applied, and returns it with
-    /// that member's id. Returns `None` if the node holds something else.
+    /// Returns the summary in `node` with its member's id, or `None` if the node holds something else.
     pub(crate) fn decode(node: &Node) -> Option<(MemberId, Self)> {
         let member = Self::member_of(node.name())?;
         let summary = codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()?;
         Some((member, summary))
     }
 
-    /// Returns each member's summary of its mirrors' status for the settings in `dir`.
+    /// Returns each member's summary for `dir`.
     pub(crate) fn read_all(store: &Store, dir: &Key) -> Vec<(MemberId, Self)> {
         store.list(record::directory_of(dir)).unwrap_or_default().iter().filter_map(Self::decode).collect()
     }
 
     /// Returns the problem of a mirror that refuses the edit `index`, if there is one. A mirror that has
-    /// applied this edit and refuses only a later one does not count. A summary lists the errors of only a
+    /// applied this edit and refuses only a later edit does not count. A summary lists the problems of only a
     /// few mirrors, and only those are searched.
     pub(crate) fn refusal(&self, index: Index) -> Option<Problem> {
         let refuses = |mirror: &&MirrorProblem| mirror.active < index && index <= mirror.problem.index;

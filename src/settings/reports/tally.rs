@@ -24,64 +24,57 @@ use crate::settings::Problem;
 /// published summary, so that nobody keeps waiting for it. An unresponsive member is given the same time.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// How often a member renews the TTL on the stored summary of its mirrors' status while nothing changes. This
-/// is short enough that several renewals can fail before the summary expires.
+/// How often a member renews the TTL on the summary while nothing changes. This is short enough that several
+/// renewals can fail before the summary expires.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The delay before a member retries a failed write of the summary of its mirrors' status. It is short,
-/// because a call to `Live::applied` may be waiting for that write.
+/// The backoff after a failed write of the summary. It is short, because a call to `Live::applied` may be
+/// waiting for the write.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After one mirror has reported on an edit, wait at most this long for the others before writing the summary
-/// of their reports to the store. Writes are rate-limited, so writing a partial summary at once would delay
-/// the complete one.
+/// After one mirror has reported on an edit, wait at most this long for the others before writing the
+/// summary. Writes are rate-limited, so writing a partial summary at once would delay the complete summary.
 const GATHERING_MAX: Duration = Duration::from_millis(200);
 
-/// The maximum number of groups of mirrors with the same status that a member reports. Each version of a
-/// program typically accounts for one or two groups.
+/// The maximum number of groups of mirrors with the same status that a member reports. Each version of an
+/// application typically accounts for one or two groups.
 const GROUPS_MAX: usize = 32;
 
-/// The maximum number of refusing mirrors whose errors a member lists in its published summary. A few are
-/// enough, because mirrors of the same program nearly always report the same error.
+/// The maximum number of problems in a summary. A few are enough, because mirrors of the same application
+/// nearly always report the same problem.
 const PROBLEMS_MAX: usize = 3;
 
-/// Each mirror reports which settings keys it reads and ignores. This limits the size of those lists from one
-/// mirror, and also their total size in the summary that the member stores. A summary that would exceed it
-/// keeps the most common lists.
+/// Limits the size of one mirror's [key reports](super::keys), and also the total size of the key reports in
+/// a summary. A summary that would exceed the limit keeps the most common reports.
 pub(crate) const KEYS_BYTES_MAX: usize = 64 << 10;
 
 /// The latest reports from a member's mirrors about one settings directory, and the schedule for writing
 /// their summary.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
-    /// Each mirror's latest report of which settings it has applied or refused, keyed by the number of its
-    /// connection.
+    /// Each mirror's latest report, by the number of its connection.
     mirrors: BTreeMap<u64, TrackedMirror>,
-    /// The distinct encoded lists of settings keys that the mirrors read and ignore. Mirrors that sent
-    /// identical lists share a single allocation.
+    /// The distinct encoded key reports. Mirrors that sent identical reports share a single allocation.
     keys: BTreeSet<Arc<[u8]>>,
-    /// The number of mirrors that have sent the status of their settings since the last [`Tally::step`]. Once
-    /// all have, the member can write their combined status to the store without waiting any longer.
+    /// The number of mirrors that have reported since the last [`Tally::step`]. Once all have reported, the
+    /// summary is due at once.
     fresh_reports: usize,
-    /// The index of the newest settings that a mirror has applied, until it is saved in a permanent key. That
-    /// key limits how old the settings may be that a process falls back to if the current ones are invalid. The
-    /// index is kept even if the mirror disconnects.
+    /// The newest index that a mirror has applied, until it is saved in the directory's watermark. The index
+    /// is kept even if the mirror disconnects.
     pub(crate) unmarked: Option<Index>,
-    /// Whether the first attempt to write these mirrors' status to the store has finished, successfully or
-    /// not. Until then, readers of the store cannot know that these mirrors exist.
+    /// Whether the first attempt to write the summary has finished, successfully or not. Until then, readers
+    /// of the store cannot know that these mirrors exist.
     pub(crate) is_announced: bool,
     /// What was last written to the store about the mirrors, which is kept to avoid rewriting it unchanged.
     /// `None` if the store contains no summary, or if its content is uncertain after a failed write.
     stored: Option<(Summary, Counts)>,
-    /// Whether the last write removed the mirrors' status from the store, because no mirror was left.
+    /// Whether the last write deleted the summary, because no mirror was left.
     is_deleted: bool,
-    /// When the TTL on the stored summary of the mirrors' reports has to be renewed.
+    /// When the TTL on the summary has to be renewed.
     renewal: Duration,
-    /// When [`Tally::step`] last checked whether the mirrors' reports need to be written. The directory that
-    /// has waited longest is served first.
+    /// When [`Tally::step`] last ran. The directory that has waited longest is served first.
     stepped: Duration,
-    /// When the caller should next call [`Tally::step`], which decides whether the summary of the mirrors'
-    /// reports needs to be written or renewed.
+    /// When the caller should next call [`Tally::step`].
     pub(crate) due: Duration,
 }
 
@@ -93,41 +86,38 @@ pub(crate) struct MirrorReport {
     pub(crate) index: Index,
     pub(crate) problem: Option<Problem>,
     pub(crate) has_guard: bool,
-    /// The encoded lists of the settings keys that the mirror reads and ignores. A mirror leaves this empty
-    /// if the lists have not changed since it last sent them.
+    /// The encoded key reports. A mirror leaves this field empty if they have not changed since it last sent
+    /// them.
     pub(crate) keys: Arc<[u8]>,
 }
 
-/// A mirror's latest report of which settings it has applied or refused, and since when it has owed a newer
-/// one.
+/// A mirror's latest report, and since when a newer report has been outstanding.
 #[derive(Debug)]
 struct TrackedMirror {
     state: MirrorReport,
     /// When the member first noticed an edit that the mirror has not reported on. `None` if it has noticed
     /// none.
     behind_since: Option<Duration>,
-    /// Whether this report arrived after [`Tally::step`] last summarized the mirrors' reports.
+    /// Whether the report arrived after the last [`Tally::step`].
     is_fresh: bool,
 }
 
 /// A write that brings the stored summary of a member's mirrors up to date.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum SummaryWrite {
-    /// The mirrors' status has changed, so store the new summary, and the new number of mirrors with each
-    /// status.
+    /// The mirrors' status has changed, so store the new summary and counts.
     Put(Summary, Counts),
     /// The mirrors' status is unchanged, so only renew the TTLs of the keys that store it.
     Renew,
     /// All mirrors have stopped reporting for a long time. Delete the summary, so that `Live::applied` stops
     /// waiting for them, but keep the counts of mirrors, so that the author of an edit still sees how many
-    /// did not answer.
+    /// did not respond.
     OnlyCounts(Counts),
-    /// No mirror uses the settings any more, so delete the keys that store the mirrors' status.
+    /// No mirror uses the settings any more, so delete the summary and the counts.
     Delete,
 }
 
-/// Returns up to `count` settings directories whose summary of mirror reports is due to be updated or
-/// renewed, starting with those that have waited longest.
+/// Returns up to `count` directories whose tallies are due, longest waiting first.
 pub(crate) fn next_turns(tallies: &BTreeMap<Key, Tally>, now: Duration, count: usize) -> Vec<Key> {
     let mut due: Vec<_> = tallies.iter().filter(|(_, tally)| tally.due <= now).collect();
     sort::by_key(&mut due, |(_, tally)| tally.stepped);
@@ -135,9 +125,8 @@ pub(crate) fn next_turns(tallies: &BTreeMap<Key, Tally>, now: Duration, count: u
 }
 
 impl Tally {
-    /// Remembers which settings the mirror on `connection` has applied or refused, and schedules writing that
-    /// to the store. A `state` of `None` means that the mirror has disconnected, or no longer uses the
-    /// settings.
+    /// Records the report of the mirror on `connection`, and schedules a write of the summary. A `state` of
+    /// `None` means that the mirror has disconnected, or no longer uses the settings.
     pub(crate) fn report(&mut self, now: Duration, connection: u64, state: Option<MirrorReport>) {
         let joins_or_leaves = state.is_none() || !self.mirrors.contains_key(&connection);
         if state.is_some() && self.mirrors.is_empty() {
@@ -157,17 +146,15 @@ impl Tally {
             if previous.is_fresh {
                 self.fresh_reports -= 1;
             }
-            // Mirrors that read the same settings keys share one list of them through `self.keys`. If only
-            // that set and the replaced report still refer to the list, no mirror uses it any more, so free
-            // it.
+            // If only `self.keys` and the replaced report still refer to this key report, no mirror uses it
+            // any more.
             if Arc::strong_count(&previous.state.keys) == 2 {
                 self.keys.remove(&previous.state.keys);
             }
         }
 
-        // Schedule the write of the mirrors' combined status to the store. It is due at once if a mirror has
-        // joined or left, or if all have sent a new status. Otherwise, wait briefly for the others, so that
-        // one write covers them all.
+        // The summary is due at once if a mirror has joined or left, or if all mirrors have reported.
+        // Otherwise, wait briefly for the others, so that one write covers them all.
         if joins_or_leaves || self.fresh_reports == self.mirrors.len() {
             self.due = Duration::ZERO;
         } else {
@@ -175,9 +162,8 @@ impl Tally {
         }
     }
 
-    /// Deduplicates `sent`, a mirror's encoded list of the settings keys that it reads, so that identical
-    /// lists share one allocation. An empty list means "unchanged", and resolves to the previous one on the
-    /// same connection.
+    /// Interns the encoded key report `sent`. An empty report means "unchanged", and resolves to the previous
+    /// report on the same connection.
     fn intern_keys(&mut self, connection: u64, sent: Arc<[u8]>) -> Arc<[u8]> {
         let keys = if sent.is_empty()
             && let Some(mirror) = self.mirrors.get(&connection)
@@ -193,8 +179,8 @@ impl Tally {
     }
 
     /// Returns the indexes of the earlier settings that mirrors still run with because they refuse an edit,
-    /// as of the last [`Tally::step`]. The list is empty if that step produced no summary of the mirrors'
-    /// status, or a write has failed since.
+    /// as of the last [`Tally::step`]. The list is empty if that step produced no summary, or a write has
+    /// failed since.
     pub(crate) fn kept_states(&self) -> Vec<Index> {
         let Some((_, counts)) = &self.stored else { return Vec::new() };
         let standings = counts.groups.iter().map(|group| &group.standing);
@@ -213,18 +199,16 @@ impl Tally {
         self.mirrors.is_empty() && self.is_deleted && self.unmarked.is_none()
     }
 
-    /// Decides whether the stored summary of the mirrors' reports has to be rewritten, renewed or deleted at
-    /// the time `now`, and sets `self.due` to the time of the next call. Returns `None` if no write is
-    /// needed.
+    /// Decides whether the stored summary has to be rewritten, renewed or deleted at the time `now`, and sets
+    /// `self.due` to the time of the next call. Returns `None` if no write is needed.
     ///
-    /// The caller performs the write, and calls [`Tally::mark_write_failed`] if it fails. `timeline`, the
-    /// history of the settings directory, must cover the indexes in all reports.
+    /// The caller performs the write, and calls [`Tally::mark_write_failed`] if it fails. `timeline` must
+    /// cover the indexes in all reports.
     pub(crate) fn step(&mut self, now: Duration, timeline: &Timeline) -> Option<SummaryWrite> {
         self.stepped = now;
         self.fresh_reports = 0;
 
-        // For each mirror that has neither applied nor refused the newest edit, note since when it has been
-        // behind. After `SILENCE_MAX`, it is left out of the summary, so that nobody keeps waiting for it.
+        // Note since when each mirror has been behind the newest edit, for `SILENCE_MAX`.
         let edit = timeline.last_change();
         for TrackedMirror { state, behind_since, is_fresh } in self.mirrors.values_mut() {
             *is_fresh = false;
@@ -257,16 +241,16 @@ impl Tally {
         Some(write)
     }
 
-    /// Records that writing the summary of the mirrors' reports failed or that its outcome is unknown, and
-    /// schedules a retry that writes the whole summary again.
+    /// Records that writing the summary failed or that its outcome is unknown, and schedules a retry that
+    /// writes the whole summary again.
     pub(crate) fn mark_write_failed(&mut self, now: Duration) {
         self.stored = None;
         self.due = self.due.min(now + RETRY_INTERVAL);
     }
 
-    /// Groups the mirrors by the settings that they run with, their reason for refusing newer ones, and
-    /// whether they validate writes. Unlike the summary, this includes mirrors that have stopped reporting.
-    /// Only the [`GROUPS_MAX`] largest groups are listed, and the remaining mirrors are just counted.
+    /// Groups the mirrors by their active state, their problem, and whether they have a guard. Unlike the
+    /// summary, the counts include mirrors that have stopped reporting. Only the [`GROUPS_MAX`] largest
+    /// groups are listed, and the remaining mirrors are just counted.
     fn counts(&self, timeline: &Timeline) -> Counts {
         // Mirrors that read the same content at different times report different indexes, so group them by
         // `state_number`, which changes only when the directory is edited. Each group stores its size and one
@@ -282,7 +266,7 @@ impl Tally {
 
             // The member publishes one applied index for each group of mirrors. Mirrors whose settings
             // predate the known history share a group even if their settings differ, so choose cautiously. If
-            // the group refuses an edit, take the highest index, because a starting process that refuses it
+            // the group refuses an edit, take the highest index, because a starting replica that refuses it
             // too may use settings that old. Otherwise take the lowest, because clients are told that all
             // edits up to it are applied.
             let is_safer =
@@ -302,9 +286,8 @@ impl Tally {
         Counts { groups: largest.collect(), others }
     }
 
-    /// Combines the status of the mirrors' settings into the summary that the member publishes. A mirror is
-    /// left out if it has neither applied nor refused an edit within [`SILENCE_MAX`]. Returns `None` if no
-    /// mirror remains.
+    /// Combines the reports into a summary. A mirror is left out if it has neither applied nor refused an
+    /// edit within [`SILENCE_MAX`]. Returns `None` if no mirror remains.
     fn summary(&self, now: Duration) -> Option<Summary> {
         let is_responsive =
             |mirror: &&TrackedMirror| mirror.behind_since.is_none_or(|since| now < since + SILENCE_MAX);
@@ -321,7 +304,7 @@ impl Tally {
     }
 }
 
-/// Returns the errors of up to [`PROBLEMS_MAX`] mirrors that refuse an edit, newest first.
+/// Returns the problems of up to [`PROBLEMS_MAX`] mirrors that refuse an edit, newest first.
 fn newest_problems<'a>(reports: impl Iterator<Item = &'a MirrorReport>) -> Vec<MirrorProblem> {
     let mut problems = Vec::new();
     for report in reports {
@@ -339,12 +322,10 @@ fn newest_problems<'a>(reports: impl Iterator<Item = &'a MirrorReport>) -> Vec<M
     newest.collect()
 }
 
-/// Returns each distinct key report (the list of settings keys that a mirror reads and ignores) with the
-/// number of mirrors that sent it, most common first. Once their total size exceeds [`KEYS_BYTES_MAX`], the
-/// remaining reports are replaced by empty ones.
+/// Returns each distinct key report with the number of mirrors that sent it, most common first. Once their
+/// total size exceeds [`KEYS_BYTES_MAX`], the remaining reports are replaced by empty ones.
 fn count_key_reports<'a>(reports: impl Iterator<Item = &'a MirrorReport>) -> Vec<(u64, Vec<u8>)> {
-    // Mirrors that sent identical lists of keys share one allocation, so comparing the lists' addresses is
-    // enough.
+    // Key reports are interned, so comparing their addresses is enough.
     let mut by_address = BTreeMap::new();
     for report in reports {
         let (count, _) = by_address.entry(report.keys.as_ptr()).or_insert((0, &report.keys));

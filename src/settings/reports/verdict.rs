@@ -8,14 +8,14 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 
 /// Tells the author of an edit how many replicas of one settings directory have applied it, refused it, or
-/// not answered. If all counts are 0, no replica is running, so nothing has checked the edit.
+/// not responded. If all counts are 0, no replica is running, so nothing has checked the edit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Verdict {
     /// Directory of the settings.
     pub(crate) directory: Key,
     /// Index of the edit's last change in the directory.
     pub(crate) index: Index,
-    /// Index just before the edit. Reverting the directory to it undoes the edit.
+    /// Index just before the edit. Reverting the directory to this index undoes the edit.
     pub(crate) previous: Index,
     /// Number of replicas whose active value includes the edit.
     pub(crate) applied: u64,
@@ -23,7 +23,7 @@ pub(crate) struct Verdict {
     pub(crate) refusing: u64,
     /// Number of replicas that have not reported on the edit, because they are slow or cannot be reached.
     pub(crate) silent: u64,
-    /// True if every process that can be expected to answer has applied or refused the edit, so that the
+    /// True if every replica that can be expected to respond has applied or refused the edit, so that the
     /// client need not wait any longer.
     pub(crate) is_final: bool,
     /// The reasons of the replicas that refuse, the most frequent first.
@@ -35,26 +35,26 @@ pub(crate) struct Verdict {
     /// Whether the directory was changed again after this edit. The counts may then refer to the newer
     /// content, and a revert would undo that change, too.
     pub(crate) is_superseded: bool,
-    /// Whether a client such as `spinney set --verify` should undo this edit, because a program that
-    /// validates its own writes had applied all earlier edits but refuses this one. It is false if another
-    /// such program may have accepted it, if it is not one transaction within the directory, or if a newer
-    /// edit has followed. Of nested directories that qualify, only the innermost gets `true`.
+    /// Whether a client such as `spinney set --verify` should undo this edit, because a replica with a guard
+    /// had applied all earlier edits but refuses this edit. False if another replica with a guard may have
+    /// accepted the edit, if the edit is not one transaction within the directory, or if a newer edit has
+    /// followed. Of nested directories that qualify, only the innermost gets `true`.
     pub(crate) take_back: bool,
-    /// Keys that the edit has written but that no running program reads, which suggests a typo. Each comes
+    /// Keys that the edit has written but that no running replica reads, which suggests a typo. Each comes
     /// with the most similar key that is read, if any.
     pub(crate) unknown: BTreeMap<Key, Option<Key>>,
     /// List items that the edit deleted from the store, and that a replica now takes from its settings file
     /// instead.
     pub(crate) from_file: Vec<Key>,
-    /// Keys that the edit wrote but that a flag or a variable overrides, each with the number of replicas
-    /// on which it does.
+    /// Keys that the edit wrote but that a flag or a variable overrides, each with the number of replicas on
+    /// which the key is overridden.
     pub(crate) overridden: BTreeMap<Key, u64>,
 }
 
 /// One reason why replicas do not apply an edit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Objection {
-    /// The key that cannot be deserialized, or the settings directory itself if the program's validation
+    /// The key that cannot be deserialized, or the settings directory itself if the application's validation
     /// function rejected the value.
     pub(crate) key: Key,
     pub(crate) reason: String,

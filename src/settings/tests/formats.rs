@@ -1,5 +1,5 @@
-//! Pins the stored encodings of marks, copies and counts, because later versions have to read them, and tests
-//! their size limits.
+//! Pins the stored encodings of watermarks, copies and counts, because later versions have to read them, and
+//! tests their size limits.
 
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;

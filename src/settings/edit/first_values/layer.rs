@@ -13,15 +13,17 @@ use crate::settings::convert::source::Layer;
 use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
 
-/// What a replica knows about the past of its directory. It decides about the states that have no record.
+/// How a replica treats the states of its directory that have no field record, based on what it has seen of
+/// the directory so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Past {
     /// Stands in for the missing record.
     pub(crate) record: FieldRecord,
-    /// Whether the record was deleted or damaged, alone or with its directory. That may have been an accident, which
-    /// must not reset the settings. So first values then only take the place of the type's defaults.
+    /// Whether the record was deleted or corrupted, alone or with its directory. An accidental deletion must
+    /// not reset the settings, so first values then replace only the type's defaults.
     pub(crate) is_lost: bool,
-    /// Whether running settings may store `record` and the first values. If not, that is left to the next start.
+    /// Whether running settings may store `record` and the first values. Otherwise the next start stores
+    /// them.
     pub(crate) may_store: bool,
     /// The index at which the directory was created, once it has been seen.
     pub(crate) created: Option<Index>,
@@ -42,11 +44,11 @@ impl FirstValues {
         *self.past.lock() = past;
     }
 
-    /// Learns from a current state of the directory. Call this before reading that state.
+    /// Updates the [`Past`] from a current state of the directory. Call this before reading the state.
     pub(crate) fn observe(&self, stored: &Node) {
         let mut past = self.past.lock();
         if let Some(mut record) = FieldRecord::read(stored) {
-            // A field that never had a key has lost nothing, so it keeps running without one.
+            // A field that never had a key has lost nothing, so it stays without a key.
             record.fields.retain(|_, field| !field.was_set);
             record.is_reconstructed = true;
             *past = Past { record, ..Past::lost() };
@@ -59,7 +61,7 @@ impl FirstValues {
         }
     }
 
-    /// Whether `record` lists all fields, and none of them can get a value any more. That is the usual case.
+    /// Whether `record` lists all fields, and none of them can get a value any more, which is the usual case.
     fn is_settled_by(&self, record: &FieldRecord) -> bool {
         let is_settled =
             |path: &String| record.was_set(path) || !record.is_new(path) && !self.content.contains(path);
@@ -81,7 +83,8 @@ impl SettingsReader {
         }
     }
 
-    /// Returns `None` if `stored` has to stay as it is.
+    /// Plans the first values for the directory `stored`. Returns `None` if the directory has to stay as it
+    /// is.
     pub(crate) fn plan_first_values(&self, stored: &Node) -> Option<FirstValuesPlan> {
         let first = self.first_values.as_ref()?;
         if !stored.is_dir() || FieldRecord::is_in_later_format(stored) {
@@ -91,8 +94,9 @@ impl SettingsReader {
         Some(FirstValuesPlanner { first, reader: self, stored, record: &record }.plan())
     }
 
-    /// Returns what an update has to store. `edited` is the content of `plan` after the update, so it includes the
-    /// first values that are to stay in memory. Those are removed again, unless the update has changed them.
+    /// Returns what an update has to store. `edited` is the content of `plan` after the update, so it
+    /// includes the first values that are to stay in memory. These values are removed again, unless the
+    /// update has changed them.
     pub(crate) fn without_unedited_first_values(
         &self,
         plan: &FirstValuesPlan,
@@ -116,7 +120,8 @@ impl SettingsReader {
             return smallest;
         }
 
-        // Once a part of a struct is stored, its optional fields would lose their first values. So store all of it.
+        // Once a part of a struct is stored, its optional fields would lose their first values. So store the
+        // whole struct.
         without(&edited, &Vec::from_iter(plan.in_memory.iter().filter(is_unedited).cloned()), stored)
     }
 

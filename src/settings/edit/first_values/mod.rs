@@ -1,15 +1,17 @@
 //! Implements [`SettingsBuilder::first_values`](crate::settings::SettingsBuilder::first_values).
 //!
-//! **Until a directory's [`record`] lists a field, the first value of that field is a layer below the store.** A key can
-//! be missing because its field is new, or because somebody has deleted it. Only the record can tell these apart:
+//! **Until a directory's [`FieldRecord`] lists a field, the first value of that field is a layer below the
+//! store.** A key can be missing because its field is new, or because somebody has deleted the key. Only the
+//! field record can tell the two cases apart:
 //!
 //! - A field that is not in the record gets its first value.
-//! - A field that has had a value never gets it again.
-//! - A field with which replicas have run without a key stays so, until a version cannot be read without one.
+//! - A field that has had a value never gets its first value again.
+//! - If replicas have run without a key for a field, the field gets no key until a version of the type
+//!   requires it.
 //!
-//! Start reading in [`layer`], which adds to each state of the directory what [`plan`] finds due. [`renames`] stops a
-//! version whose new field may be an old one under another name. A start also [`write`](mod@write)s the values and the
-//! record if it can, so that operators see them.
+//! Start reading at [`SettingsReader::with_first_values`], which adds to each state of the directory the
+//! values that [`plan`] finds due. The plan also stops a version whose new field may be a renamed field. A
+//! start writes the values and the field record if it can, so that operators see them.
 
 pub(crate) mod layer;
 pub(crate) mod plan;
@@ -38,15 +40,16 @@ pub(crate) const WHOLE: &str = "";
 /// The first values of a settings directory, in the form of keys.
 pub(crate) struct FirstValues {
     content: Content,
-    /// The paths of the fields, such as `/pool/max`. They do not depend on the stored values, so a version that
-    /// restarts never finds a new one.
+    /// The paths of the fields, such as `/pool/max`. They do not depend on the stored values, so a version
+    /// that restarts never finds a new field.
     fields: BTreeSet<String>,
     serialize: fn(&AnyValue) -> Option<Content>,
     past: Mutex<Past>,
 }
 
 impl FirstValues {
-    /// Converts `value` to keys below `dir`. Fails if that is impossible, or if they would be read as another value.
+    /// Converts `value` to keys below `dir`. Fails if the value cannot be represented as keys, or if the keys
+    /// would be read back as another value.
     pub(crate) fn new<T: Serialize + DeserializeOwned + 'static>(
         dir: &Key,
         value: &T,
@@ -62,7 +65,7 @@ impl FirstValues {
         }
         remove_empty_secrets(&mut content);
 
-        // Treat a field that `skip_serializing_if` has left out like one that is `None`.
+        // Treat a field that `skip_serializing_if` has left out as `None`.
         let mut fields = ser::field_paths(value).map_err(|error| error.refusal(dir))?;
         for path in &fields {
             if !content.contains(path) {
@@ -84,8 +87,8 @@ pub(crate) fn is_within(path: &str, outer: &str) -> bool {
     path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Removes the fields that are empty secrets, as `Secret::default()` is. Such a value only fills a field of the
-/// struct. If it were stored, a service whose password was never set would run with an empty one.
+/// Removes the fields that are empty secrets, as `Secret::default()` is. Such a value only fills a field of
+/// the struct. If it were stored, a service whose password was never set would run with an empty password.
 pub(crate) fn remove_empty_secrets(content: &mut Content) {
     match content {
         Content::Value(leaf) if leaf.is_secret && leaf.bytes.is_empty() => *content = Content::Missing(0),

@@ -1,4 +1,8 @@
-//! Decides which first values a directory gets, and what its record says afterwards. This module does no I/O.
+//! Decides which first values a directory gets and what its field record says afterwards, and builds the
+//! transaction that stores both.
+//!
+//! The planner does no I/O. It also detects that a field may have been renamed, so that a first value does
+//! not silently replace an edited value.
 
 use super::record::FieldRecord;
 use super::{FirstValues, WHOLE, is_within};
@@ -17,8 +21,8 @@ pub(crate) struct FirstValuesPlan {
     pub(crate) content: Content,
     /// The paths that get their first value.
     pub(crate) added: Vec<String>,
-    /// Those of `added` that are not written. Replicas have run without these keys, so they may have values in their
-    /// files or variables, which a stored key would hide.
+    /// The paths in `added` that are not written. Replicas have run without these keys, so they may have
+    /// values in their files or variables, which a stored key would hide.
     pub(super) in_memory: Vec<String>,
     pub(crate) record: FieldRecord,
     /// The record on which the plan is based.
@@ -63,7 +67,7 @@ pub(super) struct FirstValuesPlanner<'a> {
 #[derive(Default)]
 struct NewFields {
     with_value: Vec<String>,
-    /// Those whose first value is `None` or an empty secret, or that a layer below the store supplies.
+    /// The fields whose first value is `None` or an empty secret, or that a layer below the store supplies.
     without_value: Vec<String>,
 }
 
@@ -81,8 +85,8 @@ impl FirstValuesPlanner<'_> {
             content = Content::Directory(Children::new());
         }
 
-        // Without a record, any leftover key looks like an old name. That is too little evidence to stop a version
-        // that can read the directory as it is.
+        // Without a record, any leftover key looks like an old name. Such a key is too little evidence to
+        // stop a version that can read the directory as it is.
         let mut new_names = required.clone();
         if !self.record.is_reconstructed {
             new_names.extend(added.iter().cloned().chain(without_value));
@@ -109,8 +113,8 @@ impl FirstValuesPlanner<'_> {
         }
     }
 
-    /// Whether this type may have shared the directory with the recorded ones before there was a record. Its fields
-    /// then only look new, and it has to keep running with the keys as they are.
+    /// Whether this type may have shared the directory with the recorded types before there was a record. Its
+    /// fields then only look new, and the application has to keep running with the keys as they are.
     fn may_be_another_program(&self) -> bool {
         self.record.is_inherited()
             && !self.record.types.contains(self.reader.type_name)
@@ -148,13 +152,13 @@ impl FirstValuesPlanner<'_> {
     ) {
         let first = self.first.content.at(path);
         if is_new && stored.is_none() {
-            // The store takes precedence over the defaults, so a first value would hide them for good.
+            // The store takes precedence over the defaults, so a first value would hide them permanently.
             let has_value = first.is_some() && defaults.is_none();
             let list = if has_value { &mut found.with_value } else { &mut found.without_value };
             list.push(path.to_owned());
         }
 
-        // If an optional struct is absent, a new field in it must not bring it back.
+        // If an optional struct is absent, a new field in it must not recreate the struct.
         let exists = stored.or(defaults.map(|defaults| defaults.node)).is_some_and(Node::is_dir);
         let Some(Content::Directory(children)) = first.filter(|_| exists) else { return };
 
@@ -193,8 +197,8 @@ impl FirstValuesPlanner<'_> {
 
     /// Adds the first values at those `paths` that fit the stored values, and returns these paths.
     ///
-    /// A field does not fit if it is stored under an alias, or belongs to another variant of an enum than the stored
-    /// one. serde reveals neither, so this tries it out.
+    /// A field does not fit if it is stored under an alias, or belongs to another variant of an enum than the
+    /// stored variant. serde reveals neither case, so this function deserializes the result to find out.
     fn add_fitting(&self, content: &mut Content, mut paths: Vec<String>) -> Vec<String> {
         if paths.iter().any(|path| path != WHOLE)
             && let Some(before) = self.written_back(content)
@@ -272,7 +276,8 @@ impl FirstValuesPlanner<'_> {
             return true;
         }
 
-        // An alias or a skipped field is not written back, but the type notices if its key is spoiled.
+        // An alias or a skipped field is not written back, but the type notices if its key holds an invalid
+        // value.
         let mut spoiled = content.clone();
         match content.at(path) {
             Some(Content::Value(_)) => spoiled.put(path, Content::numbered([Content::numbered([])])),

@@ -12,8 +12,8 @@
 //!   set current 0 /pool
 //!   set current 0 /pool/max
 //! ```
-//! The number has no meaning any more, but version 0.5 expects it. An empty value is a record without fields, with
-//! which an operator can ask for the first values again.
+//! The number is unused, but version 0.5 expects it. An empty value is a record without fields, so an
+//! operator can write an empty value to request the first values again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,8 @@ const LINE_BREAK: &str = "%0A";
 pub(crate) struct FieldRecord {
     /// The fields by their path, such as `/pool/max`.
     pub(crate) fields: BTreeMap<String, RecordedField>,
-    /// True if no version has recorded its fields yet, so that it is not known which ones the previous one has read.
+    /// True if no version has recorded its fields yet, so that it is not known which fields the previous
+    /// version has read.
     pub(crate) is_reconstructed: bool,
     /// The names of the Rust types that have started. Empty unless replicas used the directory before it had a record.
     pub(crate) types: BTreeSet<String>,
@@ -48,7 +49,7 @@ pub(crate) struct RecordedField {
 }
 
 impl FieldRecord {
-    /// Returns the record of `directory`, or `None` if that is missing, damaged, or in a later format.
+    /// Returns the record of `directory`, or `None` if the record is missing, corrupt, or in a later format.
     pub(crate) fn read(directory: &Node) -> Option<Self> {
         let node = directory.child(RECORD_NAME).filter(|node| !node.is_dir())?;
         let mut lines = node.text()?.split('\n').filter(|line| !line.trim().is_empty());
@@ -76,7 +77,7 @@ impl FieldRecord {
         Some(record)
     }
 
-    /// Whether `directory` has the record of a later version, which this one must leave alone.
+    /// Whether the record of `directory` is in a later format, which this version must leave alone.
     pub(crate) fn is_in_later_format(directory: &Node) -> bool {
         let first_line = directory.child(RECORD_NAME).and_then(|node| node.text()?.lines().next());
         let format = first_line.and_then(|line| line.strip_prefix("format ")?.parse::<u32>().ok());

@@ -7,7 +7,7 @@ use crate::base::node::leased::is_leased;
 use crate::engine::Refusal;
 use crate::settings::convert::content::{self, Content};
 
-/// How many old keys, and how many new ones, an error message names.
+/// How many old keys, and how many new keys, an error message names.
 const NAMED_KEYS_MAX: usize = 8;
 
 impl FirstValuesPlanner<'_> {
@@ -40,8 +40,8 @@ impl FirstValuesPlanner<'_> {
         Some(Refusal { key, reason })
     }
 
-    /// Returns the fields of the previous version that this one's first values lack, unless they were copied to a
-    /// new field. Without a record, any key may have been such a field.
+    /// Returns the fields of the previous version that this version's first values lack, unless they were
+    /// copied to a new field. Without a record, any key may have been such a field.
     fn dropped_fields(&self, content: &Content) -> Vec<String> {
         if self.record.is_reconstructed {
             return content
@@ -75,7 +75,7 @@ impl FirstValuesPlanner<'_> {
     }
 }
 
-/// Whether there is a value at or below `node` that a rename could lose. The key of a lock is none.
+/// Whether there is a value at or below `node` that a rename could lose. The key of a lock does not count.
 fn has_permanent_value(node: &Node) -> bool {
     let mut nodes = std::iter::once(node).chain(node.descendants());
     nodes.any(|node| !node.is_dir() && node.deadline().is_none() && !is_leased(node))

@@ -11,8 +11,9 @@ use crate::settings::live::directory;
 use crate::store::{Store, Transaction, View};
 
 impl FirstValuesPlan {
-    /// Returns the transaction that writes the values and the record, or `None` if the store has them already. It fails
-    /// if anyone else has changed the directory since `view`, on which the plan must be based.
+    /// Returns the transaction that writes the values and the record, or `None` if the store has them
+    /// already. The transaction fails if anyone else has changed the directory since `view`, on which the
+    /// plan must be based.
     pub(crate) fn transaction<'a>(
         &self,
         store: &'a Store,
@@ -49,7 +50,8 @@ impl FirstValuesPlan {
         Ok(transaction.check(&key).at(modified).set(&key, self.record.encode()))
     }
 
-    /// A single value has no room for a record.
+    /// Whether the record has to be written. Settings that are a single value have no directory to hold a
+    /// record.
     fn changes_record(&self, stored: &Node) -> bool {
         self.content.children().is_some() && FieldRecord::read(stored).as_ref() != Some(&self.record)
     }

@@ -1,4 +1,4 @@
-//! Gives a field one name in all layers, because serde refuses a field that it gets under two.
+//! Gives a field one name in all layers, because serde rejects a field that appears under two names.
 //!
 //! ```text
 //!   #[serde(alias = "threads")] workers      defaults: workers = 2   ─►   threads = 2
@@ -28,7 +28,7 @@ pub(super) fn follow(inspector: &mut Inspector<'_>, path: &str, layers: &[Layer]
     }
 }
 
-/// Handles one buffered field in the directory at `path`. The next round finds the next one.
+/// Handles one buffered field in the directory at `path`. The next round finds the next field.
 pub(super) fn follow_buffered(inspector: &mut Inspector<'_>, path: &str, layers: &[Layer]) {
     if !inspector.was_unreadable() {
         return;

@@ -20,8 +20,8 @@ pub(super) type NameSet = BTreeSet<String>;
 
 /// The layers that are being reconciled, with their type.
 ///
-/// A *trial* deserializes an edited copy of the layers. Usually the copy has a [`Marker`] in one place, and the type's
-/// rejection of the marker shows that the type reads that place, and what it expects there.
+/// A *trial* deserializes an edited copy of the layers. Usually the copy has a [`Marker`] at one path, and
+/// the type's rejection of the marker shows that the type reads this path, and what it expects there.
 pub(super) struct Inspector<'a> {
     settings_type: SettingsType,
     dir: &'a Key,
@@ -54,8 +54,8 @@ impl<'a> Inspector<'a> {
         self.dir
     }
 
-    /// Reads the layers as they are now. Returns false if that proves that no rule applies: an alias would have been
-    /// an error, and an enum would have needed serde's buffer.
+    /// Reads the layers as they are now. Returns false if the result proves that no rule applies: an alias
+    /// would have been an error, and an enum would have needed serde's buffer.
     pub(super) fn begin_round(&mut self) -> bool {
         self.has_edited = false;
         self.baseline = self.trial(&|_| {});
@@ -80,7 +80,7 @@ impl<'a> Inspector<'a> {
         result
     }
 
-    /// Returns what the type expects at the buffered `path`, once for each time that it reads that place.
+    /// Returns what the type expects at the buffered `path`, once for each time that it reads the path.
     pub(super) fn expected_at(&self, path: &str) -> Vec<Needed> {
         self.with_marker(path).trial.rejections()
     }
@@ -123,7 +123,8 @@ impl<'a> Inspector<'a> {
         self.values(layer).at(path)
     }
 
-    /// Returns those of `layers` whose directories at `path` are merged. A value or a list hides all layers below it.
+    /// Returns the `layers` whose directories at `path` are merged. A value or a list hides all layers below
+    /// it.
     pub(super) fn overlapping(&self, path: &str, layers: &[Layer]) -> Vec<Layer> {
         let mut found = Vec::new();
         let mut above = None;

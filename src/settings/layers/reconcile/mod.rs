@@ -9,8 +9,9 @@
 //!
 //! An externally tagged enum needs no rule, because each of its variants has a directory of its own.
 //!
-//! serde provides no schema, and *buffers* what lies under `flatten`, `tag` and `untagged`, so a trace of the type
-//! ends there. The [`Inspector`] finds the rest by *trials*. `docs/design/layers.md` has the reasons.
+//! serde provides no schema, and *buffers* what lies under `flatten`, `tag` and `untagged`, so a trace of the
+//! type ends there. The [`Inspector`] discovers the rest in *trials*, which deserialize edited copies of the
+//! layers. `docs/design/layers.md` has the reasons.
 
 mod aliases;
 mod inspector;
@@ -58,7 +59,7 @@ fn apply_overrides(inspector: &mut Inspector<'_>) {
     }
 }
 
-/// Removes each `Option` for which a higher file has `null`. Returns the `null`s in buffered places.
+/// Removes each `Option` for which a higher file has `null`. Returns the `null`s at buffered paths.
 ///
 /// Other values stay, because in YAML a section whose lines are all comments is `null`, too.
 fn apply_nulls(inspector: &mut Inspector<'_>) -> Vec<(Layer, String)> {
@@ -84,8 +85,9 @@ fn remove_below(inspector: &mut Inspector<'_>, layer: Layer, path: &str) {
     }
 }
 
-/// Visits each directory that several layers share. That takes rounds, because serde stops at its first error, so one
-/// mixed enum can keep all trials from reaching the next. Each round but the last removes or renames a key for good.
+/// Visits each directory that several layers share. Several rounds are needed, because serde stops at its
+/// first error, so one mixed enum can keep all trials from reaching the next enum. Each round but the last
+/// removes or renames a key permanently.
 fn visit_in_rounds(inspector: &mut Inspector<'_>) -> Result<(), Refusal> {
     let layers = inspector.layers();
     while inspector.overlapping("", &layers).len() > 1 && inspector.begin_round() {

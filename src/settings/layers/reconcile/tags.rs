@@ -4,7 +4,7 @@
 //!   #[serde(tag = "kind")]      system file: kind = "S3", token = "t"   ─►   nothing
 //!                               user file:   kind = "Http"
 //! ```
-//! The *old* layers are those up to the last change of the tag, and the *new* layers are the rest.
+//! The *old* layers are the layers up to the last change of the tag, and the *new* layers are the rest.
 
 use super::inspector::{Inspector, NameSet};
 use crate::engine::Refusal;
@@ -50,8 +50,8 @@ pub(super) fn compare(
     Ok(())
 }
 
-/// Returns the text that each of the `layers` has at `path`, with the layer's position. A number or a bool in a file or
-/// in the defaults is no tag, which saves a trial.
+/// Returns the text that each of the `layers` has at `path`, with the layer's position. A number or a bool in
+/// a file or in the defaults cannot be a tag, which saves a trial.
 fn values_at<'a>(inspector: &'a Inspector<'_>, path: &str, layers: &[Layer]) -> Vec<(usize, &'a [u8])> {
     let text = |(position, layer): (usize, &Layer)| match inspector.at(*layer, path)? {
         Content::Value(leaf) if leaf.may_be_text() => Some((position, leaf.bytes.trim_ascii())),
@@ -60,7 +60,7 @@ fn values_at<'a>(inspector: &'a Inspector<'_>, path: &str, layers: &[Layer]) -> 
     layers.iter().enumerate().filter_map(text).collect()
 }
 
-/// Splits `layers` into the old and the new ones. Returns `None` if they name only one variant.
+/// Splits `layers` into the old and the new layers. Returns `None` if they name only one variant.
 ///
 /// A layer without a tag stays with the layer below it, for whose variant it was written. Overrides stay together.
 fn split<'a>(

@@ -18,12 +18,12 @@ fn replaces(upper: Layer, lower: Layer) -> bool {
     upper > lower && (matches!(lower, Layer::Defaults(_)) || upper.is_file())
 }
 
-/// Handles an enum that has the directory at `path` to itself. `expected` is what the type expects there.
+/// Handles an enum that occupies the whole directory at `path`. `expected` is what the type expects there.
 pub(super) fn replace(inspector: &mut Inspector<'_>, path: &str, layers: &[Layer], expected: &[Needed]) {
     // Each variant of an untagged enum rejects the marker.
     let is_untagged = expected.len() > 1;
     for &lower in layers {
-        // People do not see the defaults, so they cannot have meant to complete the default variant.
+        // Operators do not see the defaults, so they cannot have meant to complete the default variant.
         let is_tagged_default = expected == [Needed::InternallyTagged] && matches!(lower, Layer::Defaults(_));
         let sets_part =
             |upper: &Layer| replaces(*upper, lower) && !inspector.values(*upper).names(path).is_empty();
@@ -60,10 +60,11 @@ fn is_ordinary_field(inspector: &Inspector<'_>, path: &str, name: &str) -> bool 
     inspector.with_marker(&format!("{path}/{name}")).clue() == Some(&ErrorClue::Marker)
 }
 
-/// If a flattened untagged enum reads one of the `added` names, returns those of the `lower` names that it reads.
+/// If a flattened untagged enum reads one of the `added` names, returns the `lower` names that the enum
+/// reads.
 ///
-/// Such an enum is known by its error that no variant fits. Removing a required key reveals that error. A key belongs
-/// to the enum if a marker in it is read, and the trial still ends with that error.
+/// Such an enum is recognized by its error that no variant matches. Removing a required key reveals that
+/// error. A key belongs to the enum if a marker in it is read, and the trial still ends with that error.
 fn keys_of_enum(inspector: &Inspector<'_>, path: &str, lower: &NameSet, added: &NameSet) -> Option<NameSet> {
     let mark = |name: &String, removed: &NameSet| {
         inspector.trial(&|stack| {
@@ -87,8 +88,8 @@ fn keys_of_enum(inspector: &Inspector<'_>, path: &str, lower: &NameSet, added: &
     None
 }
 
-/// Returns those of the `lower` names because of which the type ignores one of the `added` names. This covers the
-/// flattened enums that take the first variant they find, but have no error for [`keys_of_enum`].
+/// Returns the `lower` names that make the type ignore one of the `added` names. This covers the flattened
+/// enums that take the first variant they find, but have no error for [`keys_of_enum`].
 fn keys_in_the_way(inspector: &Inspector<'_>, path: &str, lower: &NameSet, added: &NameSet) -> NameSet {
     let mut ignored = Vec::from_iter(added.iter().map(|name| format!("{path}/{name}")));
     ignored.retain(|child| {

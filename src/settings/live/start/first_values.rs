@@ -16,12 +16,13 @@ use crate::settings::live::directory;
 use crate::settings::live::shared::StartingValue;
 use crate::store::{Store, View};
 
-/// How often the write is repeated after a conflict. A replica that loses the race against another one finds nothing
-/// left to write at its next attempt, so a few are enough.
+/// Maximum number of attempts to write the first values. A replica that loses the race against another
+/// replica finds nothing left to write at its next attempt, so a few attempts are enough.
 const RETRIES_MAX: usize = 20;
 
 impl StartSearch<'_> {
-    /// Like [`StartSearch::run`], but first writes those of the `first` values that are due.
+    /// Like [`StartSearch::run`], but first writes the `first` values that are due. The settings start
+    /// whether this write succeeds or not.
     pub(in crate::settings) async fn run_with_first_values(
         &self,
         own_record: &str,
@@ -38,8 +39,8 @@ impl StartSearch<'_> {
             }
         }
 
-        // Only a stored record withholds first values. A process that cannot write one would otherwise take its own earlier
-        // runs for those of version 0.4.
+        // Only a stored field record withholds first values. A process that cannot write the record would
+        // otherwise mistake its own earlier runs for runs of version 0.4.
         let past = first.past();
         if past.record.is_inherited() {
             first.set_past(Past { record: FieldRecord::unknown(), may_store: false, ..past });
@@ -48,7 +49,7 @@ impl StartSearch<'_> {
         self.run(own_record).await.map_err(|error| self.with_way_out(error, first))
     }
 
-    /// Tells `first` what to assume if the directory in `view` has no record.
+    /// Tells `first` what to assume if the directory in `view` has no field record.
     pub(super) async fn find_out_past(
         &self,
         own_record: &str,
@@ -70,7 +71,8 @@ impl StartSearch<'_> {
         Ok(())
     }
 
-    /// Whether the directory `stored`, which has no readable record, or an earlier one of its name, may have had one.
+    /// Whether the directory `stored`, which has no readable field record, may have had a record before. A
+    /// deleted directory of the same name counts too.
     async fn has_lost_record(&self, own_record: &str, stored: &Node) -> Result<bool, Error> {
         if !directory::is_missing(stored) {
             return Ok(stored.child(RECORD_NAME).is_some()
@@ -82,7 +84,7 @@ impl StartSearch<'_> {
             return Ok(true);
         }
 
-        // The last good values can outlast the edits.
+        // The last good values can outlast the edit log's entries.
         match self.run(own_record).await {
             Ok(start) => Ok(start.problem.is_some()),
             Err(Error::Unreadable { .. }) => Ok(false),
@@ -90,8 +92,9 @@ impl StartSearch<'_> {
         }
     }
 
-    /// Makes up for the missing record of a directory that is new, or that an operator or version 0.4 has filled. If a
-    /// replica has run with it, the absence of a key is an active setting, so no field counts as new.
+    /// Reconstructs the missing field record of a directory that is new, or that an operator or version 0.4
+    /// has filled. If a replica has run with the directory, the absence of a key is an active setting, so no
+    /// field counts as new.
     async fn reconstruct_record(
         &self,
         first: &FirstValues,
@@ -120,7 +123,7 @@ impl StartSearch<'_> {
         Ok(record)
     }
 
-    /// Writes the values and the record in one transaction. Writes no value unless the result is valid.
+    /// Writes the values and the field record in one transaction. Writes no value unless the result is valid.
     async fn write_first_values(&self, view: &View) -> Result<(), Error> {
         let stored = directory::find(view.root(), self.dir);
         let Some(plan) = self.reader.plan_first_values(&stored) else { return Ok(()) };
@@ -140,8 +143,9 @@ impl StartSearch<'_> {
             return Ok(());
         }
 
-        // The start is about to ask for a missing key. Once that is set, a process that writes nothing may start first,
-        // which would make the directory look used. So record now that its first values are still due.
+        // The start is about to fail because of a missing key. Once the key is set, a process that writes
+        // nothing may start first, which would make the directory look used. So record now that its first
+        // values are still due.
         let lacks_key = !plan.added.is_empty() && self.reader.merge(&completed).missing_key().is_some();
         let needs_record = stored.child(RECORD_NAME).is_none() && plan.content.children().is_some();
         if lacks_key && needs_record && !plan.record_before.is_inherited() {
@@ -152,7 +156,7 @@ impl StartSearch<'_> {
         Ok(())
     }
 
-    /// Adds to the `error` of a start where it can be corrected.
+    /// Appends advice on how to correct the `error` of a start.
     fn with_way_out(&self, error: Error, first: &FirstValues) -> Error {
         let Error::Unreadable { key, reason } = error else { return error };
         let (stored, index) = self.current_content();
@@ -190,7 +194,7 @@ impl StartSearch<'_> {
         let key = problem.key;
         let path = format!("/{}", key::below(&key, dir).unwrap_or_default());
         let advice = match self.reader.merge(&completed).origin(&key) {
-            // A check judges the whole value, so it does not tell which key is wrong.
+            // A check validates the whole value, so it does not tell which key is wrong.
             _ if key == *dir && completed.is_dir() => {
                 "correct `first_values`, or a value that replaces them in the store, the file or a variable"
                     .to_owned()

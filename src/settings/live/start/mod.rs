@@ -3,9 +3,9 @@
 //! A *replica* is any process that follows the settings. A *state* is the content of their directory between
 //! two edits.
 //!
-//! After a typo, the running replicas keep their values, and a replica that starts should get the same ones.
-//! But if a new version of the program cannot read what all others run with, its start has to fail, so that
-//! the deploy stops. One rule covers both cases:
+//! After a typo, the running replicas keep their values, and a replica that starts should get the same
+//! values. But if a new version of the application cannot read what all other replicas run with, its start
+//! has to fail, so that the deploy stops. One rule covers both cases:
 //!
 //! **A replica starts with the newest state that it can read, but never with one older than the *floor*.**
 //! The floor is the newest index that any replica has applied. As an exception, if other replicas refuse the
@@ -42,38 +42,41 @@ use crate::store::{Store, Waiter};
 use search::StartSearch;
 
 impl<T: Send + Sync + 'static> SettingsBuilder<T> {
-    /// Reads the settings, and follows them from then on.
+    /// Loads the settings, and reloads them after each change from then on.
     ///
-    /// In a cluster, this makes a linearizable read, so the values are up to date. If no leader answers
-    /// within [`Builder::request_timeout`](crate::Builder::request_timeout), it uses the local data instead,
-    /// which may be stale. A store that has already waited for a leader in vain does not wait again until it has
-    /// had one.
+    /// In a cluster, the call makes a linearizable read, so the values are up to date. If no leader responds
+    /// within [`Builder::request_timeout`](crate::Builder::request_timeout), the call uses the local data
+    /// instead, which may be stale. After one such timeout, a store skips this wait until it has had a leader
+    /// again.
     ///
     /// If the store contains a bad value, the settings start with the most recent good values, and
-    /// [`Live::problem`] returns the reason. They never start with values older than another replica has
-    /// applied, except to match replicas that refuse the same key for the same reason. Waiting for the other
-    /// replicas' reports can take up to two seconds.
+    /// [`Live::problem`] returns the reason. The settings never start with values older than another replica
+    /// has applied, except to match replicas that refuse the same key for the same reason. Waiting for the
+    /// other replicas' reports can take up to two seconds.
     ///
     /// # Errors
     ///
-    /// [`Error::Unreadable`] if the store contains a bad value, and there are no earlier values that may be
-    /// used, or if another layer contains a bad value. [`Error::InvalidSetting`] if a file cannot be read or parsed,
-    /// or if an override has a wrong path. [`Error::NotMirrored`] if the store is a mirror without the directory.
-    /// [`Error::Unavailable`] if a mirror loses the connection to its member while it asks for earlier
-    /// values, or if a member with [first values](SettingsBuilder::first_values) has neither data nor a leader.
+    /// - [`Error::Unreadable`] if the store contains a bad value and no earlier values may be used, or if
+    ///   another layer contains a bad value.
+    /// - [`Error::InvalidSetting`] if a file cannot be read or parsed, or if an override has an invalid path.
+    /// - [`Error::NotMirrored`] if the store is a mirror that does not replicate the directory.
+    /// - [`Error::Unavailable`] if a mirror loses the connection to its member while it requests earlier
+    ///   values, or if a member with [first values](SettingsBuilder::first_values) has neither data nor a
+    ///   leader.
     pub fn start(self) -> Waiter<Live<T>> {
         let store = self.inner.store_to_keep_open();
         let started = self.inner.start();
         Waiter::new(async move { started.await.map(|shared| Live::new(shared, store)) })
     }
 
-    /// Checks whether this program accepts the current settings, without following them or leaving a report.
-    /// A deploy pipeline can run this with a new version before it replaces any replica.
+    /// Checks whether this application accepts the current settings, without following them or reporting to
+    /// other replicas. A deploy pipeline can run this check with a new version before it replaces any
+    /// replica.
     ///
     /// Returns the keys that the type cannot read, up to 32, or else the problem that a
     /// [check](SettingsBuilder::check) finds. If the list is empty, [`start`](SettingsBuilder::start) would
-    /// take the current values. serde reports only the first missing field of a struct, so check again after
-    /// a correction. The first values that `start` would add are taken into account, but not written.
+    /// start with the current values. serde reports only the first missing field of a struct, so check again
+    /// after a correction. The first values that `start` would add are taken into account, but not written.
     ///
     /// # Errors
     ///
@@ -121,16 +124,12 @@ impl UntypedBuilder {
                 None => search.run(&own_record).await?,
             };
 
-            // A process that starts while the settings are invalid falls back to earlier ones, but normally
-            // no further than the newest that anyone has applied. We are about to overwrite the record of
-            // what this member applied in its previous run. If that is newer than what we start with,
-            // preserve its index in a permanent key.
+            // The settings record of this member's previous run is about to be overwritten. If the record is
+            // newer than the starting values, save its index in the watermark, so that the floor does not
+            // drop.
             if let Some(lost) = newer_recorded_index(&store, &own_record, first.checked.info.version.index) {
                 if has_leader {
-                    // Before it restarted, this member used newer settings than it can now, those at the
-                    // index `lost`. Other starting processes need that index to know how far back they may
-                    // go, so save it before the status record that holds it is overwritten. Ignore an error:
-                    // if the store accepts no writes, the record is not overwritten either.
+                    // Ignore an error: if the store accepts no writes, the record is not overwritten either.
                     let _ = mark::raise(&store, &dir, lost).await;
                 } else {
                     drop(mark::submit(&store, &dir, lost));
@@ -140,14 +139,14 @@ impl UntypedBuilder {
             let (shared, recorded) =
                 SharedSettings::start(&store, dir.clone(), reader, has_guard, own, first)?;
             if !has_leader {
-                // No leader has answered, so the write that tells other members which settings this one uses
-                // cannot commit yet. Retry it in the background, so that the program can start anyway.
+                // Without a leader, the settings record cannot commit yet. Retry the write in the background,
+                // so that the application can start anyway.
                 shared.retry_record(recorded);
                 shared.write_missing_field_record(&store);
             } else if let Some(recorded) = recorded {
                 match recorded.await {
                     Ok(_) => {
-                        // Delete status records and saved settings that nobody needs any more. While the
+                        // Delete settings records and saved settings that nobody needs any more. While the
                         // current settings are invalid, keep the records of removed members, because they may
                         // contain the only valid values.
                         members::clean_up_records(&store, &dir, shared.problem().is_none());
@@ -157,7 +156,7 @@ impl UntypedBuilder {
                         }
                     }
                     Err(error) if matches!(error.root_cause(), Error::Closed) => return Err(error),
-                    // This member's status record could not be written, for example because the store is
+                    // This member's settings record could not be written, for example because the store is
                     // read-only or full. The settings work without it, so carry on.
                     Err(_) => {}
                 }
@@ -174,7 +173,7 @@ impl UntypedBuilder {
                 let cached = cached_states(&store, &dir);
                 let search =
                     StartSearch { store: &store, dir: &dir, reader: &reader, cached, has_leader: true };
-                // A dry run is no replica, so no member's record is its own.
+                // A dry run is not a replica, so it has no settings record of its own.
                 search.find_out_past("", first_values, &view).await?;
             }
             let content = match reader.with_first_values(&directory::find(view.root(), &dir)) {
@@ -190,9 +189,7 @@ impl UntypedBuilder {
 
             let found = BadKeys::find(&reader, &content, &directory::empty(&dir)).found;
             if found.is_empty() {
-                // The settings were rejected, but the search for keys that cannot be deserialized found none.
-                // So the error comes from one of the program's validation functions, and is the only one to
-                // report.
+                // All keys deserialize, so the problem comes from one of the application's checks.
                 return Ok(vec![problem]);
             }
             Ok(found
@@ -203,8 +200,9 @@ impl UntypedBuilder {
     }
 }
 
-/// Brings the local store up to date with a linearizable read. Returns `false` if no leader answers, in which
-/// case its content may be stale. Fails if the store is closed or stopped, or if this is a forked process.
+/// Brings the local store up to date with a linearizable read. Returns `false` if no leader responds, in
+/// which case its content may be stale. Fails if the store is closed or stopped, or if this is a forked
+/// process.
 async fn catch_up(store: &Store) -> Result<bool, Error> {
     if store.engine().has_only_old_content() {
         return Ok(false);
@@ -240,9 +238,8 @@ fn cached_states(store: &Store, dir: &Key) -> Vec<(SettingsProgress, Node)> {
     Vec::new()
 }
 
-/// Reads the status record that this member left at the key `own_record` before it restarted, and returns the
-/// store index of the settings that it used then. Returns `None` unless they are newer than `active`, the
-/// index of the settings that it is starting with now.
+/// Returns the index in the settings record that this member left at `own_record` before it restarted, if the
+/// index is newer than `active`, the index of the starting values.
 pub(crate) fn newer_recorded_index(store: &Store, own_record: &str, active: Index) -> Option<Index> {
     let stored = StoredRecord::decode(&store.get(own_record).ok()?)?;
     (stored.record.index > active).then_some(stored.record.index)

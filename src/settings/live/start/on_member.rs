@@ -1,5 +1,5 @@
-//! Looks up earlier settings in a member's own store, for when the member or one of its mirrors starts and
-//! cannot read the current ones.
+//! Plans a fallback from a member's own store, when the member or one of its mirrors starts and cannot read
+//! the current state. The [parent module](super) defines *state* and *floor*.
 
 use super::plan::{Starter, plan};
 use crate::base::model::ids::Index;
@@ -13,21 +13,18 @@ use crate::settings::reports::record::{self, StoredRecord};
 use crate::settings::reports::summary::Summary;
 use crate::store::Store;
 
-/// The reason in a question that asks only whether a directory was used without first values. Any plan answers that by its
-/// floor, so members of earlier versions need not know it.
+/// The reason that marks a request as a query for whether a directory was used without first values. The
+/// floor of any plan shows such use, so members of earlier versions need not recognize this reason.
 pub(super) const QUESTION_OF_USE: &str = "was this directory used?";
 
-/// Tells a mirror that cannot read its current settings which earlier versions of the settings directory it
-/// may start with.
+/// Handles a mirror's request for a fallback plan.
 #[cfg(feature = "http")]
 pub(crate) fn plan_for_mirror(store: &Store, question: &FallbackQuestion) -> FallbackPlan {
     read_plan(store, question, Starter::Mirror, None)
 }
 
-/// Lists the earlier versions of the settings that a process may start with when the current ones are
-/// invalid. This depends on what other processes have applied, so it reads their status reports from the
-/// store. A starting member passes the key of its own report as `own_record`, so that the report is
-/// attributed to its previous run.
+/// Plans a fallback from the reports in the store. A starting member passes the key of its settings record as
+/// `own_record`, so that the record is attributed to its previous run.
 pub(super) fn read_plan(
     store: &Store,
     question: &FallbackQuestion,
@@ -38,9 +35,9 @@ pub(super) fn read_plan(
         return FallbackPlan { floor: Some(Index::default()), awaits_reports: false, candidates: Vec::new() };
     }
 
-    // Mirrors' status reports wait in this member's memory before they are written to the store. Look in
-    // memory first and in the store second. In the opposite order, a report written between the two steps
-    // would be missed by both.
+    // Mirrors' reports wait in this member's memory before they are written to the store. Check the memory
+    // first and the store second. In the opposite order, a report written between the two steps would be
+    // missed by both.
     #[cfg(feature = "http")]
     let is_pending =
         crate::settings::reports::mirror_reporter::pending_directories(store).contains(&question.directory);
@@ -53,7 +50,8 @@ pub(super) fn read_plan(
     plan
 }
 
-/// Whether `store` is a single store, and no mirror follows `dir` or has applied newer values than the store's own program.
+/// Whether `store` is a single store, and no mirror follows `dir` or has applied newer values than the
+/// store's own application.
 pub(super) fn is_single_process(store: &Store, dir: &Key) -> bool {
     #[cfg(feature = "cluster")]
     if store.cluster().is_some() {
@@ -77,9 +75,8 @@ fn uses_first_values(store: &Store, dir: &Key) -> bool {
         || record::read_all(store, dir).iter().any(|stored| has_one(stored.record.keys()))
 }
 
-/// Lists the earlier versions of the settings that a process may start with when the current ones are
-/// invalid. `fleet` says which versions the other processes have applied. The directory's history is read
-/// back to the oldest version that `fleet` or a starting mirror's cache mentions.
+/// Plans a fallback from the reports in `fleet`. Reads the directory's history back to the oldest state that
+/// `fleet` or a starting mirror's cache mentions.
 pub(in crate::settings) fn plan_with(
     store: &Store,
     question: &FallbackQuestion,
@@ -106,9 +103,9 @@ fn has_unlogged_key(store: &Store, dir: &Key, saved: &SavedState) -> bool {
     files(&whole).any(|file| rebuilt.as_ref().is_none_or(|rebuilt| file_at(rebuilt, file.key()).is_none()))
 }
 
-/// Loads an earlier version of the settings in `dir`. `saved` says where it is stored: in a member's status
-/// record, or in a copy. Returns `None` if it has since been replaced or deleted, or if a value that the
-/// record omits is lost.
+/// Loads an earlier state of `dir`. `saved` says where the state is stored: in a member's settings record, or
+/// in a copy. Returns `None` if it has since been replaced or deleted, or if a value that the record omits is
+/// lost.
 pub(crate) fn load_saved(store: &Store, dir: &Key, saved: &SavedState) -> Option<Node> {
     let Some(name) = &saved.record else {
         return copies::load(&store.view(), dir, saved.index);

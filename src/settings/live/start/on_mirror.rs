@@ -1,5 +1,5 @@
-//! Looks up earlier settings for a mirror that starts and cannot read the current ones. A mirror does not
-//! receive the reports of other replicas, so it asks the member that it is connected to.
+//! Plans a fallback for a mirror that starts and cannot read the current state. A mirror does not receive the
+//! reports of other replicas, so it requests the plan from its member.
 
 use super::plan::{Starter, plan};
 use crate::base::model::ids::Index;
@@ -16,15 +16,14 @@ use crate::settings::reports::fleet::timeline::Timeline;
 use crate::settings::reports::fleet::{Fleet, Presence, ReplicaGroup};
 use crate::store::Store;
 
-/// Used when a starting mirror finds the current settings invalid. Asks the mirror's member which earlier
-/// states of the settings the mirror may start with.
+/// Requests a fallback plan from the mirror's member.
 pub(super) async fn ask_for_plan(
     store: &Store,
     mirror: &MirrorEngine,
     question: &FallbackQuestion,
 ) -> Result<FallbackPlan, Error> {
-    // Truncate the error messages in the request, because the program's validation can return a message of
-    // any length, and the size of a request is limited.
+    // Truncate the error messages in the request, because the application's validation can return a message
+    // of any length, and the size of a request is limited.
     let mut question = question.clone();
     let cached = question.cached.iter_mut().filter_map(|standing| standing.problem.as_mut());
     for problem in cached.chain([&mut question.problem]) {
@@ -38,9 +37,8 @@ pub(super) async fn ask_for_plan(
     }
 }
 
-/// Lists the earlier settings that a mirror may start with when the current ones are invalid. Normally its
-/// member does this, but a member of version 0.3 cannot. Such a member only lists the replicas that are still
-/// running, so stopped replicas are not taken into account.
+/// Plans a fallback on the mirror, because a member of version 0.3 cannot. Such a member lists only the
+/// running replicas, so stopped replicas are not taken into account.
 async fn plan_with_old_member(
     store: &Store,
     mirror: &MirrorEngine,
@@ -51,7 +49,7 @@ async fn plan_with_old_member(
 
     let mut fleet = Fleet::default();
     for MemberState { mirrors, mut state, is_reachable, .. } in rows {
-        // We need to know whether other mirrors refuse the settings with the same error as this one. The
+        // We need to know whether other mirrors refuse the settings with the same error as this mirror. The
         // member prefixes their errors with their names, as in "mirror web-7: too many workers", so remove
         // that prefix before the errors are compared.
         if mirrors > 0
@@ -72,23 +70,22 @@ async fn plan_with_old_member(
     Ok(plan(question, Starter::Mirror, &fleet, &timeline))
 }
 
-/// Lists the earlier versions of the settings that a mirror may start with when the current ones are invalid
-/// and no member answers. It uses only the mirror's own cache and history.
+/// Plans a fallback from the mirror's own cache and history, when no member responds.
 pub(in crate::settings) fn plan_without_member(store: &Store, question: &FallbackQuestion) -> FallbackPlan {
     let timeline = Timeline::read(store, &question.directory, Index::default(), question.problem.index);
     let mut plan = plan(question, Starter::Mirror, &Fleet::default(), &timeline);
 
-    // No member is reachable, so the program should start with the cached settings that it last ran with.
-    // Allow this even if the settings directory did not exist then, and the program ran with its defaults.
+    // No member is reachable, so the application should start with the cached settings that it last ran with.
+    // Allow this even if the settings directory did not exist then, and the application ran with its
+    // defaults.
     for candidate in &mut plan.candidates {
         candidate.may_be_missing |= matches!(candidate.source, StateSource::Cache(_));
     }
     plan
 }
 
-/// A mirror that starts while the settings in `dir` are invalid needs an earlier version. This fetches the
-/// version `saved` from its member. Returns `None` if the member no longer stores it, and an empty directory
-/// if `dir` did not exist then.
+/// Fetches the state `saved` from the mirror's member. Returns `None` if the member no longer stores the
+/// state, and an empty directory if `dir` did not exist then.
 pub(super) async fn load_saved(
     mirror: &MirrorEngine,
     dir: &Key,

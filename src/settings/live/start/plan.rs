@@ -1,5 +1,6 @@
-//! Decides which earlier states of the settings a replica may start with when it cannot read the current one.
-//! This module does no I/O, and is used for both members and mirrors.
+//! Decides which earlier states a replica may start with when it cannot read the current state. The [parent
+//! module](super) defines *state* and *floor*. This module does no I/O, and is used for both members and
+//! mirrors.
 
 use std::cmp::Reverse;
 
@@ -16,21 +17,19 @@ use crate::settings::reports::fleet::{Fleet, Presence};
 /// a mirror, each step can cost a round trip.
 const UNDONE_EDITS_MAX: usize = 100;
 
-/// A starting process checks whether others refuse the settings with the same error message as it does. It
-/// compares only this many leading bytes, because long messages are truncated when they are published.
+/// Only this many leading bytes of two problems' reasons are compared, because long reasons are truncated
+/// when they are published.
 const COMPARED_REASON_BYTES: usize = 1_000;
 
-/// The kind of process that is starting its settings. A store without a cluster counts as a member.
+/// The kind of replica that is starting its settings. A store without a cluster counts as a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::settings) enum Starter {
     Member,
     Mirror,
 }
 
-/// Lists the earlier versions of the settings that a starting process may use when the current ones are
-/// invalid, newest first. `fleet` says what other processes have applied, which limits how far back it may
-/// go. `timeline` contains the directory's edits, and must end at the index at which the invalid content was
-/// read.
+/// Lists the earlier states that a starting replica may use, newest first. `timeline` must end at the index
+/// at which the invalid content was read.
 pub(in crate::settings) fn plan(
     question: &FallbackQuestion,
     starter: Starter,
@@ -40,10 +39,9 @@ pub(in crate::settings) fn plan(
     let floor = floor(question, fleet, timeline);
     let candidates = match floor {
         Some(floor) => states_down_to(floor, question, fleet, timeline),
-        // The current settings are invalid, and no process is known to have used this directory. So a mirror
-        // can start with the values from before the bad edit without falling behind anyone. The store records
-        // such use for a limited number of directories, so trust this only below that limit
-        // (`are_marks_full`).
+        // No replica is known to have used this directory, so a mirror can start with the values from before
+        // the bad edit without falling behind anyone. The number of watermarks is limited, so a missing
+        // watermark is evidence only below the limit.
         None if starter == Starter::Mirror && !fleet.are_marks_full => {
             states_before_the_bad_key(question, timeline)
         }
@@ -52,13 +50,12 @@ pub(in crate::settings) fn plan(
     FallbackPlan { floor, awaits_reports: fleet.awaits_report_on(timeline.last_change()), candidates }
 }
 
-/// When the current settings are invalid, a starting process may fall back to earlier ones. Returns the store
-/// index of the oldest settings that it may use, or `None` if no process is known to have used the directory.
+/// Returns the floor, or `None` if no replica is known to have used the directory.
 fn floor(question: &FallbackQuestion, fleet: &Fleet, timeline: &Timeline) -> Option<Index> {
-    // If other processes refuse the current settings for the same reason, this one may start with the earlier
-    // values that they still use, even if somebody has applied newer ones. Otherwise an old version of the
-    // program could not restart in the middle of a deploy. And after a typo, a single tool that accepts any
-    // content would keep all other programs from starting.
+    // If other replicas refuse the current settings for the same reason, this replica may start with the
+    // earlier values that they still use, even if somebody has applied newer values. Otherwise an old version
+    // of the application could not restart in the middle of a deploy. And after a typo, a single tool that
+    // accepts any content would keep all other applications from starting.
     let shares_the_problem = |standing: &&SettingsProgress| {
         standing.refusal().is_some_and(|problem| {
             problem.index >= timeline.last_change() && is_same_problem(problem, &question.problem)
@@ -72,9 +69,6 @@ fn floor(question: &FallbackQuestion, fleet: &Fleet, timeline: &Timeline) -> Opt
         return kept;
     }
 
-    // This starting process finds the current settings invalid, and no other process is known to refuse them
-    // for the same reason. So it may fall back only as far as the newest settings that any process has ever
-    // applied.
     newest_applied(question, fleet)
 }
 
@@ -88,23 +82,21 @@ fn is_same_problem(one: &Problem, other: &Problem) -> bool {
         && one.reason.bytes().take(COMPARED_REASON_BYTES).eq(other.reason.bytes().take(COMPARED_REASON_BYTES))
 }
 
-/// Lists the earlier versions of the settings directory that a starting process can try, newest first, back
-/// to and including the version at the store index `floor`. The current version is not listed. Of the
-/// versions that only the history contains, at most the newest [`UNDONE_EDITS_MAX`] and the oldest allowed
-/// one are listed.
+/// Lists the earlier states, newest first, back to and including the state at `floor`. Of the states that
+/// only the history contains, at most the newest [`UNDONE_EDITS_MAX`] and the oldest allowed state are
+/// listed.
 fn states_down_to(
     floor: Index,
     question: &FallbackQuestion,
     fleet: &Fleet,
     timeline: &Timeline,
 ) -> Vec<Candidate> {
-    // A replica that has stepped back without the edit log, or in version 0.5, may report an index inside a transaction.
+    // A replica that has fallen back without the edit log, or in version 0.5, may report an index inside a
+    // transaction.
     let floor = timeline.next_edit(floor).map_or(floor, |edit| floor.min(edit.previous));
     let mut states = Vec::new();
 
-    // List the version of the settings before each of the last `UNDONE_EDITS_MAX` edits. Of the older
-    // versions, list only the oldest allowed one, at `floor`, so that it is tried no matter how many edits
-    // have followed it.
+    // The oldest allowed state must be tried no matter how many edits have followed it.
     let mut oldest_beyond_limit = None;
     for edit in timeline.edits.iter().rev() {
         if edit.previous < floor.max(timeline.whole_since()) {
@@ -120,8 +112,8 @@ fn states_down_to(
         states.push((index, StateSource::History));
     }
 
-    // Add the versions of the settings that are stored outside the history, which may already have dropped
-    // them: in the mirror's cache, in copies, and in members' status records.
+    // Add the states in the mirror's cache, in copies and in settings records, which the history may already
+    // have dropped.
     let cached =
         question.cached.iter().enumerate().map(|(n, standing)| (standing.active, StateSource::Cache(n)));
     let saved = fleet.saved.iter().map(|saved| (saved.index, StateSource::Saved(saved.clone())));
@@ -133,9 +125,10 @@ fn states_down_to(
         }
     }
 
-    // A directory that was made again may belong to somebody else, so the values of the deleted one stay out of reach
-    // unless they are still in use. The same goes for a deleted directory that nobody has used. While the directory
-    // exists, a mirror checks its cache itself, because only it knows whether that is empty.
+    // A recreated directory may belong to somebody else, so the values of the deleted directory stay out of
+    // reach unless they are still in use. The same goes for a deleted directory that nobody has used. While
+    // the directory exists, a mirror checks its cache itself, because only the mirror knows whether the
+    // cached state is empty.
     let is_deleted = timeline.edits.last().is_some_and(|edit| edit.deletes(&question.directory));
     let is_unused = is_deleted && newest_applied(question, fleet) < Some(timeline.created);
     states.retain(|(index, source)| match source {
@@ -144,9 +137,8 @@ fn states_down_to(
         _ => *index >= timeline.created && !is_unused || is_running_with(*index, fleet, timeline),
     });
 
-    // Sort the versions of the settings, newest first. If one is available from several sources, a member's
-    // status record should be tried last, because it omits values that may be secret. Records were added
-    // last, and the stable sort preserves that order.
+    // If a state is available from several sources, a settings record should be tried last, because it omits
+    // values that may be secret. Records were added last, and the stable sort preserves this order.
     sort::by_key(&mut states, |(index, _)| Reverse(*index));
     let candidate = |(index, source)| Candidate {
         index,
@@ -156,12 +148,11 @@ fn states_down_to(
     states.into_iter().map(candidate).collect()
 }
 
-/// Returns true if some process runs with the settings as they were at `index`, or has saved them for its
-/// next start. A mirror's cache counts only if the mirror was refusing a newer edit.
+/// Returns true if some replica runs with the state at `index`, or has saved the state for its next start. A
+/// mirror's cache counts only if the mirror was refusing a newer edit.
 ///
-/// A process that finds the current settings invalid falls back to earlier ones. It may go back to a time
-/// before the directory existed only if this returns true. Otherwise, a typo in the very first edit would
-/// make the program start with its defaults.
+/// A replica may fall back to a time before the directory existed only if that state is in use. Otherwise, a
+/// typo in the very first edit would make the application start with its defaults.
 fn is_in_use(index: Index, question: &FallbackQuestion, fleet: &Fleet, timeline: &Timeline) -> bool {
     let recorded = fleet.saved.iter().filter(|saved| saved.record.is_some()).map(|saved| saved.index);
     let kept = question.cached.iter().filter(|cached| cached.refusal().is_some()).map(|cached| cached.active);
@@ -174,21 +165,21 @@ fn is_in_use(index: Index, question: &FallbackQuestion, fleet: &Fleet, timeline:
 
 /// Whether a running replica is known to use the state at `index`.
 fn is_running_with(index: Index, fleet: &Fleet, timeline: &Timeline) -> bool {
-    // A deletion before the timeline leaves no trace, so an earlier index may mean any state.
+    // A deletion before the known history leaves no trace, so an earlier index may mean any state.
     let state = if index < timeline.whole_since() { None } else { Some(timeline.state_number(index)) };
     let is_same = |active| active == index || Some(timeline.state_number(active)) == state;
     fleet.copies_in_use.contains(&index)
         || fleet.groups_that_are(&[Presence::Running]).any(|group| is_same(group.standing.active))
 }
 
-/// Lists the earlier versions of the settings that a mirror may start with when the current ones are invalid
-/// and no process is known to have used the directory. It steps back through the newest edits only as long as
-/// they wrote the unreadable key, so that no unrelated edit and no deletion is undone. It goes back at most
-/// [`UNDONE_EDITS_MAX`] edits, or just one if the error blames the whole directory.
+/// Lists the states that a mirror may start with if there is no floor. The search steps back through the
+/// newest edits only as long as they wrote the unreadable key, so that no unrelated edit and no deletion is
+/// undone. It goes back at most [`UNDONE_EDITS_MAX`] edits, or just one if the error blames the whole
+/// directory.
 fn states_before_the_bad_key(question: &FallbackQuestion, timeline: &Timeline) -> Vec<Candidate> {
     let bad_key = &question.problem.key;
-    // An error from the program's validation function names the whole directory as the bad key, so every edit
-    // would look like its cause. In that case, go back by only one edit.
+    // An error from the application's validation function names the whole directory as the bad key, so every
+    // edit would look like its cause. In that case, go back by only one edit.
     let edits_max = if *bad_key == question.directory { 1 } else { UNDONE_EDITS_MAX };
     let may_undo = |edit: &&DirectoryEdit| {
         let deletes = edit.changes.iter().any(|change| change.action.is_removal());

@@ -1,4 +1,7 @@
-//! [`StartSearch`]: finds the values that settings start with, by carrying out a [plan](super::plan).
+//! [`StartSearch`]: finds the values that settings start with, and stores the first values that are due.
+//!
+//! If the current state of the directory is invalid, the search tries the earlier states of a fallback
+//! [plan](super::plan).
 
 use std::time::Duration;
 
@@ -23,38 +26,33 @@ use crate::settings::{Origin, Problem};
 use crate::state::tree::is_permanent;
 use crate::store::Store;
 
-/// When a starting process cannot read the current settings, it waits at most this long for the running
-/// processes to report whether they have applied them. Their answer decides whether it may fall back to
-/// earlier values.
+/// Maximum time to wait for the running replicas to report on a state that this replica cannot read. Their
+/// reports decide whether this replica may fall back.
 const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// A starting process that cannot read the current settings polls to learn whether the others have applied
-/// them. This is the first delay between polls. It doubles each time, so that many starting mirrors do not
-/// flood their member.
+/// The first delay between two polls for the reports. It doubles each time, so that many starting mirrors do
+/// not flood their member.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 
-/// If a starting process finds no usable settings, but the directory was edited while it searched, it tries
-/// again. This limits the number of those retries.
+/// Maximum number of retries of a failed search during which the directory was edited.
 const RETRIES_MAX: usize = 10;
 
-/// Searches for the values that a replica starts with: the current ones if they are good, and otherwise
-/// earlier ones.
+/// Searches for the values that a replica starts with: the current state if it is valid, and otherwise an
+/// earlier state.
 pub(in crate::settings) struct StartSearch<'a> {
     pub(in crate::settings) store: &'a Store,
     pub(in crate::settings) dir: &'a Key,
     pub(in crate::settings) reader: &'a SettingsReader,
     /// The earlier settings in a mirror's cache, as pairs of status and directory content. Empty on a member.
     pub(in crate::settings) cached: Vec<(SettingsProgress, Node)>,
-    /// Whether a leader has confirmed that the local data is up to date. Without a leader, other processes
-    /// cannot publish which settings they have applied, so a starting process does not wait for them to do
-    /// so.
+    /// Whether a leader has confirmed that the local data is up to date. Without a leader, other replicas
+    /// cannot publish reports, so the search does not wait for them.
     pub(in crate::settings) has_leader: bool,
 }
 
 impl StartSearch<'_> {
-    /// Returns the current settings if they are valid, and otherwise the newest earlier ones that this
-    /// process may start with. `own_record` is the key at which a member publishes the status of these
-    /// settings. Fails if there are none that it can use.
+    /// Returns the current state if it is valid, and otherwise the newest earlier state that this replica may
+    /// start with. Fails if no state is usable. `own_record` is the key of this member's settings record.
     pub(super) async fn run(&self, own_record: &str) -> Result<StartingValue, Error> {
         let deadline = Clock::deadline(REPORT_WAIT_MAX);
         let mut pause = FIRST_PAUSE;
@@ -66,9 +64,9 @@ impl StartSearch<'_> {
                 Err(problem) => problem,
             };
 
-            // The current settings are invalid for this process. Right after an edit, the other replicas'
-            // reports may still be on their way, so wait for them. If they applied the edit, this replica
-            // must not fall back to older values. If they refuse it too, it may.
+            // Right after an edit, the other replicas' reports may still be in flight, so wait for them. If
+            // the others applied the edit, this replica must not fall back to older values. If they refuse it
+            // too, it may.
             let plan = self.plan(&self.question(problem.clone()), own_record).await?;
             let time_left = Clock::until(deadline);
             if plan.awaits_reports && self.has_leader && !time_left.is_zero() {
@@ -105,7 +103,7 @@ impl StartSearch<'_> {
         }
         let merged = self.reader.merge(&self.current_content().0);
         match (merged.origin(&key), merged.sources(&key)) {
-            // A check judges the whole value, so it does not tell which layer is wrong.
+            // A check validates the whole value, so it does not tell which layer is wrong.
             (_, Some(sources)) if key == *self.dir => {
                 reason += &format!("; the values come from {sources}; correct them")
             }
@@ -116,7 +114,7 @@ impl StartSearch<'_> {
         Error::Unreadable { key, reason }
     }
 
-    /// Whether no source can supply the oldest state in `plan`, which is the one that replicas have used.
+    /// Whether no source can supply the oldest state in `plan`, which is the state that replicas have used.
     async fn is_oldest_state_lost(&self, plan: &FallbackPlan) -> bool {
         let Some(oldest) = plan.candidates.last() else { return false };
         for candidate in &plan.candidates {
@@ -127,8 +125,8 @@ impl StartSearch<'_> {
         true
     }
 
-    /// Whether any replica has run with this directory since it was `created`, even one that has stopped, and without
-    /// first values. `index` is the store's index.
+    /// Whether any replica, running or stopped, has used this directory without first values since it was
+    /// `created`. `index` is the store's index.
     pub(super) async fn was_used(&self, index: Index, created: Index) -> Result<bool, Error> {
         let problem = Problem { key: self.dir.clone(), index, reason: on_member::QUESTION_OF_USE.to_owned() };
         let question = FallbackQuestion { directory: self.dir.clone(), problem, cached: Vec::new() };
@@ -159,17 +157,15 @@ impl StartSearch<'_> {
         FallbackQuestion { directory: self.dir.clone(), problem, cached }
     }
 
-    /// Determines which earlier versions of the settings this process may start with, given that the current
-    /// ones are invalid. A mirror asks its member if it can.
+    /// Returns the fallback plan. A mirror requests the plan from its member if it can.
     async fn plan(&self, question: &FallbackQuestion, own_record: &str) -> Result<FallbackPlan, Error> {
         #[cfg(feature = "connect")]
         if let Some(mirror) = self.store.engine().mirror() {
             if self.has_leader {
                 return on_mirror::ask_for_plan(self.store, mirror, question).await;
             }
-            // The cluster has no leader, but the mirror may still reach its member. Ask the member which
-            // earlier settings may be used, because it knows more than the mirror's cache, which is the last
-            // resort.
+            // The cluster has no leader, but the mirror may still reach its member, which knows more than the
+            // mirror's cache.
             if self.store.engine().can_read_edits()
                 && let Ok(plan) = on_mirror::ask_for_plan(self.store, mirror, question).await
             {
@@ -180,10 +176,10 @@ impl StartSearch<'_> {
         Ok(on_member::read_plan(self.store, question, Starter::Member, Some(own_record)))
     }
 
-    /// Tries the earlier versions of the settings that `plan` lists, in order. Returns the first that
-    /// deserializes and passes the program's checks, or `None` if none does. Skips versions that are no
-    /// longer stored, and those in which the directory did not exist, unless `plan` allows that. A failure to
-    /// load a version is an error if there is a leader. Otherwise that version is skipped too.
+    /// Returns the first state in `plan` that deserializes and passes the application's checks, if any. Skips
+    /// states that are no longer stored, and states in which the directory did not exist, unless `plan`
+    /// allows them. A failure to load a state is an error if there is a leader. Otherwise the state is
+    /// skipped too.
     pub(in crate::settings) async fn first_readable(
         &self,
         plan: &FallbackPlan,
@@ -192,8 +188,8 @@ impl StartSearch<'_> {
             let content = match self.load(candidate).await {
                 Ok(Some(content)) => content,
                 Err(error) if self.has_leader => return Err(error),
-                // This earlier version of the settings is gone, or could not be fetched while there is no
-                // leader. Try the next one, which may be in the local cache.
+                // This state is gone, or could not be fetched while there is no leader. The next state may be
+                // in the local cache.
                 Ok(None) | Err(_) => continue,
             };
             if directory::is_missing(&content) && !candidate.may_be_missing {
@@ -206,8 +202,7 @@ impl StartSearch<'_> {
         Ok(None)
     }
 
-    /// Loads one earlier version of the settings directory from the history, the mirror's cache or a saved
-    /// copy, as `candidate` says. Returns `None` if it is no longer stored there.
+    /// Loads the state `candidate` from its source. Returns `None` if the state is no longer stored there.
     async fn load(&self, candidate: &Candidate) -> Result<Option<Node>, Error> {
         match &candidate.source {
             StateSource::History => match self.store.node_at(self.dir, candidate.index).await {
@@ -235,8 +230,9 @@ impl StartSearch<'_> {
     }
 }
 
-/// Whether `earlier`, the rebuilt state at `index`, lacks a key of `current` that existed by then. This happens to keys
-/// with a TTL if the watch history has moved on since the plan was made, or if a member up to version 0.6 made it.
+/// Whether `earlier`, the rebuilt state at `index`, lacks a key of `current` that existed by then. This
+/// happens to keys with a TTL if the watch history has moved on since the plan was made, or if a member up to
+/// version 0.6 made the plan.
 fn lacks_a_key(earlier: &Node, index: Index, current: &Node) -> bool {
     let mut with_ttl = files(current).filter(|file| !is_permanent(file));
     with_ttl.any(|file| file.created() <= index && file_at(earlier, file.key()).is_none())

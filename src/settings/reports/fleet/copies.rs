@@ -1,9 +1,9 @@
 //! Saved copies of the last good settings, which replicas keep running with while they refuse a bad edit.
 //!
-//! A typo can stay in the store for so long that the history no longer contains the good values. Mirrors write
-//! no records, and a member's record omits all values that may be secret. So a member saves a copy of the state
-//! that it or its mirrors still run with. For mirrors, it takes the content from its own history and never from
-//! their reports, because even a read-only user can send those.
+//! A typo can stay in the store for so long that the history no longer contains the good values. Mirrors
+//! write no settings records, and a member's record omits all values that may be secret. So a member saves a
+//! copy of the state that it or its mirrors still run with. For mirrors, it takes the content from its own
+//! history and never from their reports, because even a read-only user can send reports.
 //!
 //! Like the edit log, a copy contains secrets. It is deleted once no replica needs it in order to start.
 
@@ -26,28 +26,25 @@ use crate::store::{Store, View};
 #[cfg(feature = "http")]
 use {crate::error::Error, crate::settings::reports::record};
 
-/// The directory in the store that holds all saved copies of earlier settings.
+/// The directory that holds all copies.
 pub(super) const COPIES: &str = "/_spinney/copies";
 
-/// The first byte of a saved copy of earlier settings, which identifies its format. The [`Period`] and the
-/// [`Entries`] follow.
+/// The first byte of a copy, which identifies its format. The [`Period`] and the [`Entries`] follow.
 const FORMAT: u8 = 1;
 
-/// The maximum number of copies that are saved for the mirrors of one directory. Several can be needed during a
-/// deploy, when each version of the program may be running with a different earlier state.
+/// The maximum number of copies that are saved for the mirrors of one directory. Several can be needed during
+/// a deploy, when each version of the application may be running with a different earlier state.
 #[cfg(feature = "http")]
 const COPIES_PER_DIRECTORY_MAX: usize = 3;
 
-/// The maximum total size of all saved copies of earlier settings. It equals the default size limit of the
-/// edit log.
+/// The maximum total size of all copies. It equals the default size limit of the edit log.
 const TOTAL_BYTES_MAX: usize = 32 << 20;
 
-/// The content of a saved copy of earlier settings: files with their values, and directories with `None`. The
-/// list is empty if the settings directory did not exist.
+/// The content of a copy: files with their values, and directories with `None`. The list is empty if the
+/// settings directory did not exist.
 type Entries = Vec<(Key, Option<Value>)>;
 
-/// The range of store indexes during which a saved copy of the settings was the directory's current content.
-/// Both ends are included.
+/// The inclusive range of store indexes during which a copy was the directory's current content.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Period {
     from: Index,
@@ -60,8 +57,7 @@ impl Period {
     }
 }
 
-/// Lists the saved copies of earlier settings of `dir`. Each is identified by the range of indexes in which
-/// its content was current.
+/// Lists the copies of `dir`, each identified by its range of indexes.
 pub(crate) fn list(view: &View, dir: &Key) -> Vec<Period> {
     let period = |node: &Node| {
         let encoded = node.value().strip_prefix(&[FORMAT])?;
@@ -71,18 +67,16 @@ pub(crate) fn list(view: &View, dir: &Key) -> Vec<Period> {
     view.list(directory_of(dir)).unwrap_or_default().iter().filter_map(period).collect()
 }
 
-/// Loads the saved copy of the settings that `dir` contained up to the store index `until`. Returns `None` if
-/// there is no such copy.
+/// Loads the copy of `dir` whose range ends at `until`, if there is such a copy.
 pub(crate) fn load(view: &View, dir: &Key, until: Index) -> Option<Node> {
     let node = view.get(key_of(dir, until)).ok()?;
     let (_, entries): (Period, Entries) = codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()?;
     Some(if entries.is_empty() { directory::empty(dir) } else { directory::build(dir, entries, until) })
 }
 
-/// Saves a copy of the settings that `dir` contained at the index `kept`, so that mirrors can still start
-/// with them while the current ones are invalid. If a copy exists already, only removes its TTL, if any. Does
-/// nothing if the edit log is disabled, the history no longer reaches back to `kept`, `dir` has not been
-/// edited since, or the copy would exceed a limit.
+/// Saves a copy of `dir` as of the index `kept`, for the mirrors that still run with this state. If a copy
+/// exists already, only removes its TTL, if any. Does nothing if the edit log is disabled, the history no
+/// longer reaches back to `kept`, `dir` has not been edited since, or the copy would exceed a limit.
 #[cfg(feature = "http")]
 pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -> Result<(), Error> {
     let existing = list(&store.view(), dir);
@@ -108,8 +102,8 @@ pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -
     submit(store, dir, Period { from, until }, entries).map_or(Ok(()), |write| write.wait().map(drop))
 }
 
-/// Saves `content`, which this member read at `index` and still runs with. Does not wait for the write. If that fails,
-/// the member's next report repeats it.
+/// Saves `content`, which this member read at `index` and still runs with. Does not wait for the write. A
+/// failed write is retried with the member's next report.
 pub(crate) fn save_own(store: &Store, content: &Node, index: Index) {
     if store.get(key_of(content.key(), index)).is_ok_and(|copy| copy.deadline().is_none()) {
         return;
@@ -117,10 +111,11 @@ pub(crate) fn save_own(store: &Store, content: &Node, index: Index) {
     drop(submit(store, content.key(), Period { from: index, until: index }, directory::entries(content)));
 }
 
-/// Submits the write of a copy, which also ends any TTL from [`discard`]. Returns `None` if the copy would exceed a
-/// size limit, or if the edit log is disabled, which an operator may have done to keep old secrets off the disk.
+/// Submits the write of a copy, which also clears any TTL from [`discard`]. Returns `None` if the copy would
+/// exceed a size limit, or if the edit log is disabled, which an operator may have done to keep old secrets
+/// off the disk.
 fn submit(store: &Store, dir: &Key, mut period: Period, entries: Entries) -> Option<Pending<Arc<Change>>> {
-    // A copy that ends at the same index has the same content. Keep its period, which other replicas rely on.
+    // A copy that ends at the same index has the same content. Keep its range, which other replicas rely on.
     if let Some(same) = list(&store.view(), dir).iter().find(|copy| copy.until == period.until) {
         period.from = period.from.min(same.from);
     }
@@ -138,7 +133,7 @@ fn submit(store: &Store, dir: &Key, mut period: Period, entries: Entries) -> Opt
     Some(store.put(key).value(codec::encode(&copy)).submit())
 }
 
-/// Makes the saved copy of earlier settings at `key` permanent again, if [`discard`] has given it a TTL.
+/// Makes the copy at `key` permanent again, if [`discard`] has given it a TTL.
 #[cfg(feature = "http")]
 fn cancel_expiry(store: &Store, key: &str) -> Result<(), Error> {
     let copy = store.get(key)?;
@@ -148,14 +143,13 @@ fn cancel_expiry(store: &Store, key: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Deletes the saved copy of the settings that `dir` contained up to the index `until`. If the edit log no
-/// longer reaches back far enough to recreate the copy, gives it a TTL instead. Does not wait for the writes.
+/// Deletes the copy of `dir` whose range ends at `until`. If the edit log no longer reaches back far enough
+/// to recreate the copy, gives it a TTL instead. Does not wait for the writes.
 pub(crate) fn discard(store: &Store, dir: &Key, until: Index) {
     let key = key_of(dir, until);
 
-    // This copy of earlier settings may look unused only because its replicas are restarting or
-    // reconnecting. If the history no longer reaches back to those settings, the copy could not be saved
-    // again. So give it a TTL instead of deleting it, which leaves the replicas time to return.
+    // The copy may look unused only because its replicas are restarting or reconnecting. If the copy could
+    // not be saved again, a TTL leaves the replicas time to return.
     let whole_since = Timeline::read(store, dir, until, store.index()).whole_since();
     let is_irreplaceable = until < whole_since.max(store.engine().state().edits().oldest());
     if is_irreplaceable {

@@ -14,35 +14,34 @@ use crate::base::node::Node;
 use crate::settings::reports::summary::{MirrorProblem, Summary};
 use crate::store::View;
 
-/// The first byte of the value in which a member stores how many of its mirrors have applied or refused the
-/// settings. It identifies the format. Other values in the same directory use the numbers 1 to 5.
+/// The first byte of encoded counts, which identifies their format. Other values in the same directory use
+/// the numbers 1 to 5.
 const FORMAT: u8 = 6;
 
-/// A member describes its mirrors' settings in two keys: a summary, and the number of mirrors with each
-/// status. The second key is the first plus this suffix.
+/// The key of the counts is the key of the summary plus this suffix.
 const KEY_SUFFIX: &str = "-counts";
 
-/// Counts the mirrors of one member that use one settings directory. They are grouped by the settings that
-/// they run with, their reason for refusing newer ones, and whether they validate writes.
+/// Counts the mirrors of one member that use one settings directory, grouped by their status.
+///
+/// A [`Summary`] contains only the oldest active index and a few problems, and cannot be extended, because
+/// version 0.3 must still be able to read it. So the member writes the counts to a second key, in the same
+/// transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::settings) struct Counts {
-    /// The groups of mirrors that report the same status of their settings, largest first. The smallest
-    /// groups may be left out to save space.
+    /// The groups, largest first. The smallest groups may be left out to save space.
     pub(in crate::settings) groups: Vec<ReplicaGroup>,
-    /// `groups` counts mirrors by the status of their settings, but drops the rarest statuses to save space.
-    /// This is the number of mirrors that were left out.
+    /// The number of mirrors in the groups that were left out.
     pub(in crate::settings) others: u64,
 }
 
 impl Counts {
-    /// Returns the key at which a member stores how many of its mirrors have each status. `summary_key` is
-    /// the key of its summary of the same mirrors.
+    /// Returns the key of the counts that belong to the summary at `summary_key`.
     pub(in crate::settings) fn key(summary_key: &str) -> String {
         format!("{summary_key}{KEY_SUFFIX}")
     }
 
-    /// Encodes the numbers of mirrors with each status for storage. While the result would exceed
-    /// `bytes_max`, the rarest status is dropped, and its mirrors are only counted in `others`.
+    /// Encodes the counts for storage. While the result would exceed `bytes_max`, the smallest group is
+    /// dropped, and its mirrors are only counted in `others`.
     #[cfg(feature = "http")]
     pub(in crate::settings) fn encode(mut self, bytes_max: usize) -> Vec<u8> {
         while codec::encoded_len(&(FORMAT, &self)) > bytes_max
@@ -53,24 +52,21 @@ impl Counts {
         codec::encode(&(FORMAT, self))
     }
 
-    /// Reads how many of a member's mirrors have each status. The member writes these counts next to
-    /// `summary`, its overall report on those mirrors. Returns `None` if they are missing or stale.
+    /// Reads the counts that belong to `summary`. Returns `None` if they are missing or stale.
     pub(super) fn read(view: &View, summary: &Node) -> Option<Self> {
         let node = view.get(Self::key(summary.key())).ok()?;
-        // A member writes the summary of its mirrors and their counts in one transaction. Counts that are
-        // older than the summary are stale. This happens after a rollback to version 0.3, which writes
-        // summaries but no counts.
+        // Counts that are older than their summary are stale. They remain after a downgrade to version 0.3,
+        // which writes summaries but no counts.
         if node.modified() < summary.modified() {
             return None;
         }
         Self::decode(&node)
     }
 
-    /// A member normally describes its mirrors in two keys: a summary, and counts of the mirrors by status.
-    /// If `node` holds such counts and the summary is missing, returns the member and the counts.
+    /// If `node` holds counts whose summary is missing, returns the member and the counts.
     ///
     /// A member deletes its summary when all its mirrors have stopped reporting for a long time. It keeps the
-    /// counts, so that the author of an edit can still be told that those mirrors did not answer.
+    /// counts, so that the author of an edit can still be told that those mirrors did not respond.
     pub(super) fn without_summary(view: &View, node: &Node) -> Option<(MemberId, Self)> {
         let summary_key = node.key().strip_suffix(KEY_SUFFIX)?;
         if view.get(summary_key).is_ok() {
@@ -83,9 +79,7 @@ impl Counts {
         codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()
     }
 
-    /// Estimates how many of a member's mirrors have each status from its `summary`, which contains only
-    /// their total, their oldest index and a few errors. This is for members that store no exact counts, such
-    /// as those of version 0.3.
+    /// Estimates the counts from `summary`, for a member that stores no counts, as in version 0.3.
     pub(super) fn estimate(summary: &Summary) -> Self {
         let has_guard = summary.has_guard;
         if summary.problems.is_empty() {

@@ -8,7 +8,7 @@
 //!   /_spinney/settings/DIR/MEMBER                  `record`: a member's active values and its problem
 //!   /_spinney/settings/DIR/mirrors-MEMBER          `summary` of a member's mirrors, with a TTL
 //!   /_spinney/settings/DIR/mirrors-MEMBER-counts   `counts` of those mirrors by their state, with a TTL
-//!   /_spinney/applied/DIR                          `mark`: the newest edit that was applied; it outlasts the replicas
+//!   /_spinney/applied/DIR                          `mark`: the newest applied edit; outlasts the replicas
 //!   /_spinney/copies/DIR/INDEX                     `copies` of the states that replicas keep during a bad edit
 //! ```
 //!
@@ -34,35 +34,31 @@ use crate::base::model::settings_fallback::{SavedState, SettingsProgress};
 use crate::store::{Store, View};
 use counts::Counts;
 
-/// What all processes that use one settings directory have reported, as of one moment: which edit each has
-/// applied, and why it refuses a newer one, if it does.
+/// What all replicas of one settings directory have reported, as of one moment: which edit each has applied,
+/// and why it refuses a newer edit, if it does.
 #[derive(Debug, Default)]
 pub(crate) struct Fleet {
-    /// The index of the newest edit that some process is recorded to have applied. It is read from a
-    /// permanent key, so it remains known after all those processes have stopped.
+    /// The index of the newest applied edit, which remains known after all replicas have stopped.
     pub(crate) mark: Option<Index>,
-    /// Whether the store has reached its limit of marks, the permanent keys that record the newest applied
-    /// edit of each settings directory. If so, a missing `mark` does not prove that no mirror has ever used
-    /// the directory.
+    /// Whether the store has reached its limit of watermarks. If so, a missing watermark does not prove that
+    /// no mirror has ever used the directory.
     pub(crate) are_marks_full: bool,
     pub(crate) groups: Vec<(Presence, ReplicaGroup)>,
-    /// A process that starts while the settings are invalid needs an earlier version, which the store's
-    /// history may have dropped. This lists the versions stored elsewhere: first full copies,
-    /// and then members' status records, which omit values that may be secret.
+    /// The earlier states that are stored outside the history: first the copies, and then the settings
+    /// records, which omit values that may be secret.
     pub(crate) saved: Vec<SavedState>,
-    /// Those of `saved` in which the directory had no keys.
+    /// The states in `saved` in which the directory had no keys.
     pub(crate) empty: Vec<SavedState>,
     /// The last index of each copy with which a replica runs.
     pub(crate) copies_in_use: Vec<Index>,
-    /// True if, for some mirrors, it is unknown which edit they have applied and whether they validate
-    /// writes. This happens if their member runs version 0.3, or if its mirrors have more distinct statuses
-    /// than fit into its report.
+    /// True if, for some mirrors, it is unknown which edit they have applied and whether they have a guard.
+    /// This happens if their member runs version 0.3, or if its mirrors have more distinct statuses than fit
+    /// into its report.
     pub(crate) is_inexact: bool,
 }
 
-/// Processes that report the same status: they run with the same settings, refuse newer ones for the same
-/// reason (if at all), and agree in whether they validate writes. A group is either one member, or several
-/// mirrors of one member.
+/// Replicas that report the same status: the same active settings, the same problem (if any), and the same
+/// use of a guard. A group is either one member, or several mirrors of one member.
 // Do not reorder the fields. This struct is stored as part of `Counts`, whose encoding depends on their
 // order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,8 +68,7 @@ pub(crate) struct ReplicaGroup {
     pub(crate) has_guard: bool,
 }
 
-/// A report of which settings a process has applied can stay in the store after the process stops. This says
-/// whether the processes that a report describes are still running.
+/// Whether the replicas that a report describes are still running. A report can outlast its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Presence {
     /// The replicas are running, and will report on each edit.
@@ -83,14 +78,13 @@ pub(crate) enum Presence {
     Unknown,
     /// The replicas no longer follow the settings, or their member has left the cluster.
     Stopped,
-    /// The member that is now starting its settings wrote this status report itself, before it restarted.
+    /// The member that is now starting wrote this report itself, before it restarted.
     Predecessor,
 }
 
 impl Fleet {
-    /// Reads the reports in which processes say which edits of the settings in `dir` they have applied or
-    /// refused. A restarting member may find a report from its previous run. It passes that report's key as
-    /// `own_record`, so that it is not mistaken for a running process.
+    /// Reads the reports on `dir`. A restarting member passes the key of its settings record as `own_record`,
+    /// so that its previous run is not mistaken for a running replica.
     pub(crate) fn read(store: &Store, dir: &Key, own_record: Option<&str>) -> Self {
         let of_member = |member| match members::name_and_reachability(store, member) {
             Some((_, true)) => Presence::Running,
@@ -109,9 +103,8 @@ impl Fleet {
         Self::from_view(&store.view(), dir, of_record, of_member)
     }
 
-    /// Reads from `view` the status reports of the processes that use the settings in `dir`. The caller
-    /// decides who is still running: `of_record` is asked about each member's own record, and `of_member`
-    /// about each member that reports for its mirrors.
+    /// Reads the reports on `dir` from `view`. The caller decides who is still running: `of_record` is called
+    /// for each settings record, and `of_member` for each member that reports for its mirrors.
     pub(crate) fn from_view(
         view: &View,
         dir: &Key,
@@ -133,7 +126,7 @@ impl Fleet {
             }
         }
 
-        // Ignore processes that claim to have applied settings at an index that the store has not reached.
+        // Ignore replicas that claim to have applied settings at an index that the store has not reached.
         // Such claims can exist because a member of version 0.3 stores whatever index a mirror sends.
         fleet.groups.retain(|(_, group)| group.standing.active <= view.index());
         fleet.copies_in_use =
@@ -163,42 +156,37 @@ impl Fleet {
         self.groups.extend(groups.into_iter().map(|group| (presence, group)));
 
         if others > 0 {
-            // To save space, the member did not publish which settings some of its mirrors have applied.
-            // `others` is their number. Assume that they run with the oldest settings in the member's summary
-            // of its mirrors.
+            // The counts leave these mirrors out to save space. Assume that they run with the oldest settings
+            // in the summary.
             let standing = SettingsProgress { active: summary.index, problem: None };
             let presence = if presence == Presence::Running { Presence::Unknown } else { presence };
             self.groups.push((presence, ReplicaGroup { count: others, standing, has_guard: false }));
         }
     }
 
-    /// Iterates over the store indexes of the settings that processes are known to have applied, including
-    /// processes that have since stopped.
+    /// Iterates over the indexes that replicas are known to have applied, including replicas that have since
+    /// stopped.
     pub(crate) fn applied_indexes(&self) -> impl Iterator<Item = Index> {
         self.groups.iter().map(|(_, group)| group.standing.active).chain(self.mark)
     }
 
-    /// Iterates over the groups of processes whose liveness (running, stopped and so on) is one of `wanted`.
+    /// Iterates over the groups whose liveness is one of `wanted`.
     pub(crate) fn groups_that_are(&self, wanted: &[Presence]) -> impl Iterator<Item = &ReplicaGroup> {
         self.groups.iter().filter(|(presence, _)| wanted.contains(presence)).map(|(_, group)| group)
     }
 
-    /// Returns true if some running process has not yet said whether it applies or refuses the edit of the
-    /// settings at `index`.
+    /// Returns true if some running replica has not yet reported on the edit at `index`.
     pub(crate) fn awaits_report_on(&self, index: Index) -> bool {
         self.groups_that_are(&[Presence::Running]).any(|group| !group.standing.has_read(index))
     }
 
-    /// Members save copies of the last valid settings, so that replicas can start during a bad edit. This
-    /// deletes each copy of `dir` that no running process uses, once newer settings have been applied. A copy
-    /// that the edit log could not recreate gets a TTL instead. It does not wait for the writes, and a failed
-    /// one is retried after the next status report.
+    /// [Discards](copies::discard) each copy of `dir` that no running replica uses, once newer settings have
+    /// been applied. Does not wait for the writes. A failed write is retried after the next report.
     pub(crate) fn delete_unused_copies(&self, store: &Store, dir: &Key) {
         let floor = self.applied_indexes().max().unwrap_or_default();
         for copy in copies::list(&store.view(), dir) {
-            // Keep this copy of earlier settings only for processes that are running. A dead member's status
-            // record stays forever, and would otherwise keep the copy, with its old secrets, on disk forever
-            // too.
+            // Keep a copy only for running replicas. A dead member's settings record stays forever, and would
+            // otherwise keep the copy, with its old secrets, on disk forever too.
             if floor > copy.until && !self.runs_with(copy) {
                 copies::discard(store, dir, copy.until);
             }
@@ -206,9 +194,8 @@ impl Fleet {
     }
 }
 
-/// Deletes the saved copies of earlier settings of `dir` that no process needs as a fallback any more. Call
-/// this after writing a status report, which may show that the last user of a copy has moved on. A copy that
-/// the edit log could not recreate gets a TTL instead.
+/// Runs [`Fleet::delete_unused_copies`] if `dir` has any copies. Call this after writing a report, which may
+/// show that the last user of a copy has moved on.
 pub(crate) fn clean_up_copies(store: &Store, dir: &Key) {
     if !copies::list(&store.view(), dir).is_empty() {
         Fleet::read(store, dir, None).delete_unused_copies(store, dir);

@@ -14,8 +14,9 @@ use crate::store::Store;
 /// an accident, a restart of that replica must still find them.
 const RETIREMENT: Duration = Duration::from_secs(24 * 3600);
 
-/// Gives a TTL to the reports on each deleted directory that no replica follows. A replica that returns writes its
-/// record anew, which ends that TTL. This does not wait for the writes.
+/// Gives a TTL to the settings records and copies of each deleted directory that no replica follows, such as
+/// the directory of a former tenant. A replica that returns rewrites its record, which clears the TTL. Does
+/// not wait for the writes.
 pub(crate) fn let_reports_expire(store: &Store) {
     for reports in [RECORDS, COPIES].iter().flat_map(|parent| store.list(parent).unwrap_or_default()) {
         let Ok(dir) = Key::parse(&names::decode(reports.name())) else { continue };

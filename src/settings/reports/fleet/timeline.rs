@@ -1,8 +1,8 @@
 //! [`Timeline`]: the edits of one directory, as far as the store still knows them.
 //!
 //! Between two edits, a directory is in one *state*. Replicas report the index of the whole store at which
-//! they have read it, so two replicas in the same state usually report different indexes. The timeline tells
-//! which state an index means.
+//! they have read the directory, so two replicas in the same state usually report different indexes. The
+//! directory's history maps each index to its state.
 //!
 //! ```text
 //!   index    … 10 … 14 │ 15 16 │ 17 … 30 │ 31 │ 32 …
@@ -24,19 +24,19 @@ use crate::store::Store;
 /// The edits of one directory in a range of indexes.
 #[derive(Debug, Default)]
 pub(crate) struct Timeline {
-    /// The timeline lists all edits of permanent keys after this store index. Earlier edits were not loaded,
-    /// or the store's history no longer contains them.
+    /// `edits` lists all edits of permanent keys after this store index. Earlier edits were not loaded, or
+    /// the store's history no longer contains them.
     pub(crate) known_since: Index,
     /// The oldest index whose state the watch history can rebuild. Unlike the edit log, it covers keys with a TTL.
     pub(crate) watched_since: Index,
     /// Whether the directory is known to have, or to have had, a key with a TTL or a lease.
     pub(crate) has_ttl_keys: bool,
-    /// The index of the directory's last write before the edits that this timeline lists. It is inferred from
-    /// the nodes' modification indexes. A deletion leaves no node behind, so the directory may still have
-    /// lost a key between this index and the start of the timeline. Nodes with a TTL are not considered.
+    /// The index of the directory's last write before the listed edits. It is inferred from the nodes'
+    /// modification indexes. A deletion leaves no node behind, so the directory may still have lost a key
+    /// between this index and `known_since`. Nodes with a TTL are not considered.
     pub(crate) last_earlier_write: Index,
-    /// The index at which the directory was last created, as far as that is known. The states before it belong to a
-    /// directory that was deleted, or to the time before there was one.
+    /// The index at which the directory was last created, as far as is known. Earlier states belong to a
+    /// directory that was deleted, or to the time before the directory existed.
     pub(crate) created: Index,
     /// The edits, oldest first.
     pub(crate) edits: Vec<DirectoryEdit>,
@@ -45,7 +45,8 @@ pub(crate) struct Timeline {
 /// The changes that one write or transaction has made in the directory.
 #[derive(Debug)]
 pub(crate) struct DirectoryEdit {
-    /// Index just before the transaction. Only the edit log knows if that begins with a hidden key.
+    /// Index just before the transaction. Only the edit log knows whether the transaction begins with a
+    /// hidden key.
     pub(crate) previous: Index,
     /// Index of the last change.
     pub(crate) index: Index,
@@ -93,9 +94,10 @@ impl Timeline {
         Self::with_edits(store, dir, logged, logged_since, until)
     }
 
-    /// Builds a timeline from two sources: `logged`, which lists all edits of `dir` in the edit log after the
-    /// index `logged_since`, and the watch history of `store`. The history supplies changes to keys with a
-    /// TTL, which the edit log omits, and is the only source if the edit log is disabled.
+    /// Builds the directory's history from two sources: `logged`, which lists all edits of `dir` in the edit
+    /// log after the index `logged_since`, and the watch history of `store`. The watch history supplies
+    /// changes to keys with a TTL, which the edit log omits, and is the only source if the edit log is
+    /// disabled.
     pub(crate) fn with_edits(
         store: &Store,
         dir: &Key,
@@ -148,7 +150,7 @@ impl Timeline {
         if self.has_ttl_keys { self.watched_since } else { self.known_since }
     }
 
-    /// Returns the index of the directory's newest change. If the timeline lists no edits, this is estimated
+    /// Returns the index of the directory's newest change. If no edits are listed, the index is estimated
     /// from the nodes' modification indexes, which misses deletions and keys with a TTL.
     pub(crate) fn last_change(&self) -> Index {
         self.edits.last().map_or(self.last_earlier_write, |edit| edit.index)
@@ -220,8 +222,7 @@ fn complete_since(history: &UndoableHistory) -> Index {
         return Index::default();
     }
 
-    // The history may have evicted the beginning of its oldest transaction, so return the index at which that
-    // transaction ends. Its changes are recognized by their common timestamp.
+    // The changes of the oldest transaction are recognized by their common timestamp.
     let mut transactions = history.changes.chunk_by(|one, next| one.change.time == next.change.time);
     match transactions.next() {
         Some([.., last]) => last.change.index(),
@@ -229,8 +230,8 @@ fn complete_since(history: &UndoableHistory) -> Index {
     }
 }
 
-/// Returns the index after which all changes in `history` can be undone. A restart drops the content of deleted
-/// directories from it.
+/// Returns the index after which all changes in `history` can be undone. A restart drops the content of
+/// deleted directories from the watch history.
 fn undoable_since(history: &UndoableHistory) -> Index {
     let is_final = |Effect { change, removed, .. }: &&Effect| {
         change.action.is_removal() && change.node.is_dir() && removed.is_none()
@@ -248,7 +249,7 @@ pub(crate) fn files(top: &Node) -> impl Iterator<Item = &Node> {
     std::iter::once(top).chain(top.descendants()).filter(|node| !node.is_dir())
 }
 
-/// Returns the file at `key`, if that is `top` or lies below it.
+/// Returns the file at `key`, if the file is `top` or lies below it.
 pub(crate) fn file_at<'a>(top: &'a Node, key: &Key) -> Option<&'a Node> {
     let node = if top.key() == key { top } else { top.descendant(key::below(key, top.key())?)? };
     (!node.is_dir()).then_some(node)
@@ -279,8 +280,6 @@ fn group_into_edits(changes: &[(Arc<Change>, Option<Index>)]) -> Vec<DirectoryEd
 fn last_write_until(index: Index, current: Option<&Node>, edits: &[DirectoryEdit]) -> Index {
     let current = current.into_iter().flat_map(|top| std::iter::once(top).chain(top.descendants()));
     let replaced = edits.iter().flat_map(|edit| &edit.changes).filter_map(|change| change.prev_node.as_ref());
-    // Ignore nodes with a TTL, because renewing a TTL updates the modification index without changing any
-    // content.
     let permanent = current.chain(replaced).filter(|node| node.deadline().is_none());
     permanent.map(Node::modified).filter(|modified| *modified <= index).max().unwrap_or_default()
 }

@@ -23,7 +23,7 @@ const TTL_KEY: &str = "surge";
 const TTL: Duration = Duration::from_secs(86_400);
 
 impl World<'_> {
-    /// Picks a random edit. It may be valid for all versions of the program, for some, or for none.
+    /// Picks a random edit. It may be valid for all versions of the application, for some, or for none.
     fn any_edit(&mut self) -> Edit {
         let set = |path, value: &str| (path, Some(value.to_owned()));
         let database = set("database", &format!("db-{}", self.states.len()));
@@ -112,8 +112,8 @@ impl World<'_> {
         self.states.iter().rposition(|(_, content)| content.child(TTL_KEY).is_some())
     }
 
-    /// Sets the key with a TTL again if it is gone, and the watch history could forget that within the `coming` changes.
-    /// A store cannot take account of a key that has left no trace.
+    /// Sets the key with a TTL again if it is gone, and the watch history could forget the key within the
+    /// `coming` changes. A store cannot take account of a key that has left no trace.
     pub(super) fn keep_trace_of_ttl_key(&mut self, coming: usize) {
         if let Some(state) = self.last_state_with_ttl_key()
             && let Some((deleted, _)) = self.states.get(state + 1)
@@ -142,8 +142,7 @@ impl World<'_> {
         self.write(&edit);
     }
 
-    /// Passes several random edits to the check with which `replica` validates writes (its guard), and writes
-    /// the last edit that is accepted.
+    /// Passes several random edits to the guard of `replica`, and writes the last edit that is accepted.
     pub(super) fn edit_through_guard(&mut self, replica: usize) {
         let Some(process) = self.replicas[replica].process.clone() else { return };
         let mut edits: Vec<_> = (0..6).map(|_| self.any_edit()).collect();
@@ -235,8 +234,8 @@ impl World<'_> {
         }
     }
 
-    /// Asserts that `verdict`, which counts the replicas that applied, refused or did not answer the edit at
-    /// `index`, agrees with the simulation's own record of what each replica has published.
+    /// Asserts that the `verdict` on the edit at `index` agrees with the reports that the model has
+    /// committed.
     fn check_verdict(&self, verdict: &Verdict, index: Index) {
         let mut applied: Vec<&ReplicaGroup> = Vec::new();
         let mut refusing: Vec<&ReplicaGroup> = Vec::new();

@@ -20,7 +20,8 @@ use crate::store::{Store, block_on};
 const STEPS: usize = 40;
 const RUNNING_MAX: usize = 2;
 
-/// The first value of each field but the password. No operator writes it, and no field has it as its default.
+/// The first value of each field but the password. No operator writes it, and no field has this value as its
+/// default.
 const FIRST: u32 = 1;
 const TYPO: &str = "8O";
 
@@ -73,7 +74,7 @@ struct Listener {
     port: u32,
 }
 
-/// What the model knows about the directory, without asking the code under test.
+/// The expected state of the directory, computed without the code under test.
 #[derive(Clone, Default)]
 struct Truth {
     values: BTreeMap<&'static str, String>,
@@ -97,7 +98,7 @@ impl Truth {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Obstacle {
     None,
-    /// The store refuses its writes, as it does those of a mirror that may only read.
+    /// The store refuses the replica's writes, as for a mirror without write permission.
     NoRight,
     Outage,
 }
@@ -105,7 +106,7 @@ enum Obstacle {
 /// A replica that follows the directory.
 struct Running {
     fields: &'static [&'static str],
-    /// Lets it catch up. Returns its active value, and whether it refuses an edit.
+    /// Lets the replica catch up. Returns its active value, and whether it refuses an edit.
     read: Box<dyn Fn() -> (Value, bool)>,
 }
 
@@ -113,7 +114,7 @@ struct Service<'w, 'p> {
     world: &'w mut World<'p>,
     store: Store,
     truth: Truth,
-    /// The truth after each step, with the store's index.
+    /// The oracle after each step, with the store's index.
     earlier: Vec<(Index, Truth)>,
     /// The fields that an operator has deleted at some time.
     deleted: BTreeSet<&'static str>,
@@ -163,7 +164,8 @@ pub(super) fn run(world: &mut World<'_>) {
 }
 
 impl Service<'_, '_> {
-    /// Brings the first release up, either in a new store or after a version of Spinney that has kept no record.
+    /// Brings the first release up, either in a new store or after a version of Spinney that has kept no
+    /// field record.
     fn install(&mut self) {
         if self.world.random_below(2) == 0 {
             self.store.put("/app/leader").value("web-1").ttl(Duration::from_secs(3600)).send().unwrap();
@@ -185,7 +187,8 @@ impl Service<'_, '_> {
         self.start(0, Obstacle::None);
     }
 
-    /// Sets all keys of a release by hand, so that only the typo in `field` stands in its way, and then corrects that.
+    /// Sets all keys of a release by hand, so that only the typo in `field` stands in its way, and then
+    /// corrects the typo.
     fn deploy_with_typo(&mut self, release: usize, field: &'static str) {
         for name in RELEASES[release] {
             self.set(name, &(1_000 + self.world.log.len()).to_string());
@@ -267,7 +270,7 @@ impl Service<'_, '_> {
     fn stop_all(&mut self) {
         self.world.log.push("all replicas stop".to_owned());
         self.running.clear();
-        // A replica that is handling an event ends after that.
+        // A replica that is handling an event stops only after the event.
         while !self.store.engine().settings_records().lock().is_empty() {
             std::thread::yield_now();
         }
@@ -328,7 +331,7 @@ impl Service<'_, '_> {
             return;
         };
         if obstacle == Obstacle::NoRight {
-            // A guard lets any edit of a bad directory pass, so this one must accept the present content.
+            // A guard lets any edit of a bad directory pass, so this guard must accept the present content.
             let present = store.get("/app").ok();
             let guard = store.guard("/app", move |app| {
                 if app == present.as_ref() { Ok(()) } else { Err("no right".to_owned()) }
@@ -379,7 +382,8 @@ impl Service<'_, '_> {
         }
     }
 
-    /// Checks that somebody has chosen each value of a replica.
+    /// Checks that each active value of a replica is the stored value or a first value that is due. A type's
+    /// default is allowed only for a field without a key.
     fn check_active(&self, fields: &'static [&'static str], (active, refuses): &(Value, bool)) {
         let Truth { values, known, started, is_upgraded, .. } = &self.truth;
         for field in fields {
@@ -413,7 +417,8 @@ impl Service<'_, '_> {
 
         let is_left_over = |field: &&str| !fields.contains(field) && values.contains_key(field);
         if !due.is_empty() && current.iter().any(is_left_over) {
-            // Each release has a type of its own, so it may be another program that has shared the directory.
+            // Each release has a type of its own, so it may be another application that has shared the
+            // directory.
             if *is_upgraded && !started.contains(&fields) && !due.iter().any(|field| REQUIRED.contains(field))
             {
                 return Some(Vec::new());
@@ -439,7 +444,7 @@ impl Service<'_, '_> {
     }
 }
 
-/// Returns the value with which settings start if no leader answers, and whether they refuse an edit.
+/// Returns the value with which settings start if no leader responds, and whether they refuse an edit.
 fn start_without_leader<T: Serialize + 'static>(builder: SettingsBuilder<T>) -> Option<(Value, bool)> {
     let prepared = builder.inner.prepare().unwrap();
     let reader = &prepared.reader;

@@ -1,22 +1,23 @@
 //! A randomized, reproducible simulation of replicas that share settings, and of the people who operate them.
 //! Start reading at [`run`], which picks the events.
 //!
-//! People make good edits and typos, with and without a guard. They deploy other versions of a program, roll
-//! back, and kill replicas and servers. Reports are delayed and lost, and other writes push the edits out of
-//! the history.
+//! Operators make good edits and typos, with and without a guard. They deploy other versions of an
+//! application, roll back, and kill replicas and servers. Reports are delayed and lost, and other writes push
+//! the edits out of the history.
 //!
 //! The model replaces only threads and connections. The store, the records, the members' writes for their
 //! mirrors, the plan of a start, the guard and the verdict are the real code. The model remembers each state
 //! that the directory has had, and checks these invariants:
 //!
 //! 1. A replica starts with content that the directory really had at some time, including its secrets,
-//!    flattened fields and keys with a TTL. No record contains a secret.
+//!    flattened fields and keys with a TTL. No settings record contains a secret.
 //! 2. It starts with the newest state that it can read, and does not fail while the history contains a state
 //!    that it is allowed to use.
 //! 3. It never starts with a state older than one that a committed report shows as applied, except to match
 //!    a replica that reports the same problem.
-//! 4. Once all reports have arrived, a replica can start if another one with the same program is running.
-//! 5. The mark (the newest applied index) never decreases. Idle replicas write nothing but TTL renewals.
+//! 4. Once all reports have arrived, a replica can start if another replica with the same application is
+//!    running.
+//! 5. The watermark (the newest applied index) never decreases. Idle replicas write nothing but TTL renewals.
 //!    Saved copies are discarded once all replicas have applied a repair.
 //! 6. A mirror that reaches no member starts with values at least as new as those in its cache.
 //! 7. A verdict counts each replica according to its report. Undoing a refused edit restores the previous
@@ -25,10 +26,12 @@
 //! 9. A guard never lets an item from the settings file slip into a list in the store.
 //! 10. Each field gets its first value exactly once, through releases, rollbacks, restores and races with other
 //!     writers. An upgrade of Spinney adds no optional key.
-//! 11. A release is refused exactly if it cannot read the values, or may have renamed a field. A dry run predicts that.
-//! 12. A running replica never has a value that nobody chose, also after a revert, or if it cannot write.
-//! 13. No start steps back across a creation of the directory, unless a running replica uses that state, or
-//!     the directory is gone again and the edits have dropped its deletion.
+//! 11. A release is refused exactly if it cannot read the values, or may have renamed a field. A dry run
+//!     predicts the outcome.
+//! 12. Every active value comes from the store or from the first values, unless its key was deleted. This
+//!     also holds after a revert, and for a replica that cannot write.
+//! 13. No start falls back across a creation of the directory, unless a running replica uses that state, or
+//!     the directory is gone again and the edit log has dropped its deletion.
 //!
 //! Set `SPINNEY_SEED` to choose the first seed, and `SPINNEY_SEEDS` to choose how many seeds to run.
 
@@ -47,8 +50,8 @@ use world::{REPLICAS, SERVERS, WATCHED_CHANGES, World};
 
 const STEPS: usize = 150;
 
-/// Situations that must each occur for at least one seed. Otherwise, the assertions about them would pass
-/// without ever having run.
+/// Coverage points, each of which at least one seed must reach. Otherwise, the assertions about them would
+/// pass without ever having run.
 const SITUATIONS: &[&str] = &[
     "a start goes back",
     "a start fails although an older state is readable",
@@ -70,10 +73,10 @@ const SITUATIONS: &[&str] = &[
     "a start fails rather than take a deleted directory",
 ];
 
-/// Number of seeds from 0 that have to reach all [`SITUATIONS`]. Other seeds may miss a rare one by chance.
+/// Number of seeds from 0 that have to reach all [`SITUATIONS`]. Other seeds may miss a rare point by chance.
 const SEEDS_FOR_ALL_SITUATIONS: u64 = 100;
 
-/// Returns the situations that the run has reached.
+/// Returns the coverage points that the run has reached.
 fn run_seed(seed: u64, uses_ttl_key: bool, programs: &Programs) -> BTreeSet<&'static str> {
     let mut world = World::new(seed, uses_ttl_key, programs);
     let result = catch_unwind(AssertUnwindSafe(|| {
@@ -95,7 +98,7 @@ fn rare_deletions_keep_the_invariants() {
     }
     // Here, the only mirror runs while the directory is deleted, so the next edit needs no verdict.
     run_seed(179_870_161_900_637, false, &programs);
-    // Here, a stopped member's record has the values from before a deletion that the edits have dropped.
+    // Here, a stopped member's record has the values from before a deletion that the edit log has dropped.
     run_seed(179_873_604_900_433, false, &programs);
 }
 

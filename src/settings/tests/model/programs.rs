@@ -1,4 +1,4 @@
-//! The versions of the program that the replicas of the model run.
+//! The versions of the application that the replicas of the model run.
 
 use std::time::Duration;
 
@@ -25,9 +25,9 @@ pub(super) const HOST_OF_THE_FILE: &str = "localhost";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Version {
-    /// The version of the simulated program that reads the setting `timeout` as a number.
+    /// The version of the simulated application that reads the setting `timeout` as a number.
     Old,
-    /// The version of the simulated program that reads the setting `timeout` as a duration.
+    /// The version of the simulated application that reads the setting `timeout` as a duration.
     New,
     /// Like `Old`, but with a check that rejects a `pool` above 50.
     Strict,
@@ -70,11 +70,11 @@ pub(super) struct Active {
     pub(super) index: Index,
     pub(super) content: Node,
     pub(super) hosts: Vec<String>,
-    /// The status record that a member would publish if it ran with these settings and refused no edit.
+    /// The settings record that a member would publish if it ran with these settings and refused no edit.
     pub(super) record: Record,
 }
 
-/// One version of the program.
+/// One version of the application.
 pub(super) struct Program {
     reader: SettingsReader,
     /// Returns the field `hosts` of this version's type.
@@ -107,8 +107,8 @@ impl Program {
         self.reader.read_and_check(content.clone(), index).map(|checked| self.active(checked))
     }
 
-    /// Tries the earlier settings that `plan` lists, and returns the first that this version of the program
-    /// can read, if any.
+    /// Tries the earlier settings that `plan` lists, and returns the first that this version of the
+    /// application can read, if any.
     pub(super) fn go_back(
         &self,
         store: &Store,

@@ -12,7 +12,7 @@ use crate::settings::live::start::{newer_recorded_index, on_member, on_mirror};
 use crate::settings::reports::fleet::mark;
 
 impl World<'_> {
-    /// Restarts a replica with a random version of the program, as a deploy or a rollback does.
+    /// Restarts a replica with a random version of the application, as a deploy or a rollback does.
     pub(super) fn restart(&mut self, replica: usize) {
         self.stop(replica);
         let version = self.any_version();
@@ -27,9 +27,9 @@ impl World<'_> {
         let version = self.any_version();
         let Some(problem) = self.start(replica, version) else { return };
 
-        // The replica failed to start. If another replica runs the same version of the program, it should
+        // The replica failed to start. If another replica runs the same version of the application, it should
         // have started with that replica's settings. The failure is correct only if those settings can no
-        // longer be loaded, or if some replica reports the same error and runs with newer ones.
+        // longer be loaded, or if some replica reports the same error and runs with newer settings.
         let floor = self.states_kept_for(replica, &problem).into_iter().max();
         for other in &self.replicas {
             let Some(twin) = other.process.as_ref().filter(|process| process.version == version) else {
@@ -45,7 +45,7 @@ impl World<'_> {
     }
 
     /// Checks that a mirror that was refusing an edit can restart from its cache alone, with the version of
-    /// the program that wrote the cache.
+    /// the application that wrote the cache.
     pub(super) fn start_without_member(&mut self, replica: usize) {
         let Some(cache) = &self.replicas[replica].cache else { return };
         let Some(problem) = &cache.problem else { return };
@@ -83,15 +83,15 @@ impl World<'_> {
         let has_guard = self.random_below(3) > 0;
         self.replicas[replica].process = Some(Process { version, has_guard, active, problem });
         if self.replicas[replica].server.is_none() {
-            // A real member finishes starting only once it has written the status of its settings to the
-            // store, so the simulated one writes it at once.
+            // A real member finishes starting only once it has written its settings record, so the simulated
+            // member writes the record at once.
             self.deliver_report(replica);
         }
         None
     }
 
-    /// Returns the request with which `replica` asks for earlier settings to start with, after the current
-    /// ones failed with `problem`. Also returns the settings in its cache.
+    /// Returns the fallback request of `replica`, after the current settings failed with `problem`. Also
+    /// returns the states in the replica's cache.
     fn question(
         &self,
         replica: usize,
@@ -114,8 +114,9 @@ impl World<'_> {
         let active = program.go_back(&self.store, cached, &plan);
 
         let floor = question.cached.iter().map(|cached| self.state_at(cached.active)).max().max(self.floor);
-        // Find the newest earlier settings that the program can read and the history still contains. Those of an
-        // earlier directory, and of a deleted one that nobody has used, are not always allowed.
+        // Find the newest earlier settings that the application can read and the history still contains. The
+        // settings of an earlier directory, and of a deleted directory that nobody has used, are not always
+        // allowed.
         let created = self.last_creation();
         let is_readable = |state: &usize| self.can_rebuild(*state) && program.accepts(&self.states[*state].1);
         let is_unused = directory::is_missing(&self.content()) && floor < Some(created);
@@ -159,8 +160,9 @@ impl World<'_> {
         deletion.is_none_or(|deletion| deletion > 0 && self.is_in_history(deletion - 1))
     }
 
-    /// Whether the store says that a replica other than the `starting` member runs with all values of `state`. That may
-    /// be a later state than the replica's, because the deletion of a key leaves no trace once the history has dropped it.
+    /// Whether the store says that a replica other than the `starting` member runs with all values of
+    /// `state`. `state` may be a later state than the replica's, because the deletion of a key leaves no
+    /// trace once the history has dropped it.
     fn is_reported_as_running(&self, state: usize, starting: usize) -> bool {
         let entries = |state: usize| directory::entries(&self.states[state].1);
         let has_all =
@@ -190,13 +192,13 @@ impl World<'_> {
         assert!(actual == expected, "the directory never had the content {actual:?}");
     }
 
-    /// Finds the replicas that refuse the current settings with the same `problem` as the `starting` one.
+    /// Finds the replicas that refuse the current settings with the same `problem` as the `starting` replica.
     /// Returns the earlier settings that they still run with, as positions in `states`. The starting replica
-    /// may fall back to these.
+    /// may fall back to these states.
     fn states_kept_for(&self, starting: usize, problem: &Problem) -> Vec<usize> {
         let mut standings = Vec::from_iter(self.replicas[starting].cache.iter().map(Process::standing));
         for (number, replica) in self.replicas.iter().enumerate() {
-            // Collect the stored status of the running replicas and of the starting one. Include stopped
+            // Collect the stored status of the running replicas and of the starting replica. Include stopped
             // mirrors, because they appear to be running until their server next publishes its mirrors'
             // status.
             if replica.process.is_some() || replica.server.is_some() || number == starting {

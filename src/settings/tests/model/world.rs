@@ -33,12 +33,12 @@ pub(super) fn dir() -> Key {
     Key::from_canonical("/app")
 }
 
-/// Everything in one run of the simulation: the real store, the simulated replicas, and the true history to
-/// check them against.
+/// Everything in one run of the simulation: the real store, the simulated replicas, and the oracle's states
+/// to check them against.
 pub(super) struct World<'a> {
     random: Random,
     pub(super) programs: &'a Programs,
-    /// The versions of the program that replicas can be started with in this run of the simulation.
+    /// The versions of the application that replicas can be started with in this run of the simulation.
     pub(super) versions: Vec<Version>,
     pub(super) store: Store,
     pub(super) has_edit_log: bool,
@@ -55,7 +55,7 @@ pub(super) struct World<'a> {
     last_mark: Option<Index>,
     /// The events so far, which are printed if the run fails.
     pub(super) log: Vec<String>,
-    /// The noteworthy situations that have occurred in this run.
+    /// The coverage points that this run has reached.
     pub(super) reached: BTreeSet<&'static str>,
 }
 
@@ -68,7 +68,7 @@ pub(super) struct Replica {
     pub(super) cache: Option<Process>,
     /// The last report that the replica has sent. A mirror's server may so far hold it only in memory.
     delivered: Option<ReplicaGroup>,
-    /// What the store currently says about which settings this replica has applied or refused.
+    /// The replica's report as the store currently has it.
     pub(super) committed: Option<ReplicaGroup>,
     /// The earlier settings that this mirror kept running with while it refused an edit, as a position in
     /// `World::states`. It is set only if the mirror's server was able to save a copy of them.
@@ -178,7 +178,7 @@ impl<'a> World<'a> {
     }
 
     /// Returns true if the store's history can still restore the permanent keys at position `state` in
-    /// `states`. That requires the edit which replaced them.
+    /// `states`, which requires the edit which replaced them.
     pub(super) fn is_in_history(&self, state: usize) -> bool {
         !self.has_edit_log || self.store.engine().state().edits().oldest() < self.states[state + 1].0
     }
@@ -217,8 +217,8 @@ impl<'a> World<'a> {
         self.note(text);
     }
 
-    /// Publishes which settings `replica` has applied or refused. A member writes that to the store. A mirror
-    /// saves it in its cache and sends it to its server.
+    /// Publishes the report of `replica`. A member writes its settings record. A mirror saves the report in
+    /// its cache and sends it to its server.
     pub(super) fn deliver_report(&mut self, replica: usize) {
         let Some(process) = self.replicas[replica].process.clone() else { return };
         let report =
@@ -253,8 +253,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Makes the server with this `number` write to the store which settings its mirrors have applied or
-    /// refused.
+    /// Makes the server with this `number` write the summary of its mirrors.
     pub(super) fn write_summary(&mut self, number: usize) {
         // Occasionally advance the clock past the 30 seconds after which a server stops waiting for mirrors
         // that have not responded to an edit.
@@ -269,7 +268,7 @@ impl<'a> World<'a> {
         let applied = server.newest_applied.take();
         self.floor = self.floor.max(applied);
         if applied > Some(0) {
-            // Once the edits have dropped its deletion, a directory is like one that has never existed.
+            // Once the edit log has dropped its deletion, a directory looks as if it had never existed.
             self.remembers_mirrors |=
                 !directory::is_missing(&self.content()) || self.is_in_history(self.current_state() - 1);
         }
@@ -374,12 +373,12 @@ impl<'a> World<'a> {
 
     /// Asserts that every fallback copy of earlier settings is deleted or set to expire, and that idle
     /// replicas write nothing but TTL renewals. Call this once all replicas have applied the current settings
-    /// and published that.
+    /// and reported.
     pub(super) fn check_idle_fleet(&mut self) {
         let copies = self.store.list("/_spinney/copies/%2Fapp").unwrap_or_default();
         assert!(copies.iter().all(|copy| copy.deadline().is_some()), "a copy has outlasted the repair");
 
-        // A watch receives every change except TTL renewals, so this one must stay empty.
+        // A watch receives every change except TTL renewals, so this watch must stay empty.
         let writes = self.store.watch("/_spinney").recursive().start().unwrap();
         for _ in 0..3 {
             self.shorten_history();
