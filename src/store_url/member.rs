@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::files;
 use super::url::StoreUrl;
 use crate::base::model::ids::Index;
 use crate::base::options;
@@ -89,10 +88,10 @@ fn builder(url: &StoreUrl, wait: Duration) -> Builder {
 
 /// Reads the secrets and certificates with which members authenticate each other, and adds them to `builder`.
 fn with_credentials(mut builder: Builder, url: &StoreUrl) -> Result<Builder, Error> {
-    if let Some(secret) = files::secret(url, options::SECRET, options::SECRET_FILE)? {
+    if let Some(secret) = url.secret(options::SECRET, options::SECRET_FILE)? {
         builder = builder.secret(secret);
     }
-    if let Some(secret) = files::read_secret(url, options::PREVIOUS_SECRET_FILE)? {
+    if let Some(secret) = url.read_secret(options::PREVIOUS_SECRET_FILE)? {
         builder = builder.previous_secret(secret);
     }
 
@@ -102,12 +101,10 @@ fn with_credentials(mut builder: Builder, url: &StoreUrl) -> Result<Builder, Err
         && let Some(ca) = url.text(options::PEER_CA_FILE)
     {
         let tls = PeerTls::new(certificate, key, ca);
-        builder =
-            builder.peer_tls(tls.map_err(|error| files::tls_error(url, options::PEER_CERT_FILE, &error))?);
+        builder = builder.peer_tls(tls.map_err(|error| url.tls_error(options::PEER_CERT_FILE, &error))?);
     } else if url.is_set(options::PEER_AUTO_TLS) {
         let tls = PeerTls::without_files();
-        builder =
-            builder.peer_tls(tls.map_err(|error| files::tls_error(url, options::PEER_AUTO_TLS, &error))?);
+        builder = builder.peer_tls(tls.map_err(|error| url.tls_error(options::PEER_AUTO_TLS, &error))?);
     }
     Ok(builder)
 }

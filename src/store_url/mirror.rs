@@ -1,6 +1,5 @@
 //! Opens the mirror that a store URL describes.
 
-use super::files;
 use super::url::StoreUrl;
 use crate::base::options::{self, items};
 use crate::error::Error;
@@ -27,7 +26,7 @@ pub(super) fn open(url: &StoreUrl) -> Result<Store, Error> {
     }
 
     if let Some(user) = url.text(options::USER)
-        && let Some(password) = files::secret(url, options::PASSWORD, options::PASSWORD_FILE)?
+        && let Some(password) = url.secret(options::PASSWORD, options::PASSWORD_FILE)?
     {
         let not_text = |_| url.invalid(options::PASSWORD_FILE, "names a file that is not valid UTF-8");
         connector = connector.user(user, String::from_utf8(password).map_err(not_text)?);
@@ -39,7 +38,7 @@ pub(super) fn open(url: &StoreUrl) -> Result<Store, Error> {
             (Some(certificate), Some(key)) => ClientTls::with_client_auth(certificate, key, ca),
             _ => ClientTls::new(ca),
         };
-        connector = connector.tls(tls.map_err(|error| files::tls_error(url, options::CA_FILE, &error))?);
+        connector = connector.tls(tls.map_err(|error| url.tls_error(options::CA_FILE, &error))?);
     }
 
     connector.connect().map_err(|error| url.respell(error))

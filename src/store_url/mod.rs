@@ -2,7 +2,7 @@
 //! the application decides whether the store runs standalone, as a member or as a mirror.
 //!
 //! ```text
-//!   URL and variables ── parse.rs ──► StoreUrl ── rules.rs ──► member.rs, mirror.rs, serve.rs ──► Store
+//!   URL and variables ── url.rs ──► StoreUrl ── rules.rs ──► member.rs, mirror.rs, serve.rs ──► Store
 //! ```
 //! Parsing and the rules are pure code, so a typo is refused before any file or socket is created. Their
 //! errors name an option, but never quote its value, because a misplaced password could be anywhere.
@@ -10,12 +10,10 @@
 //! `src/base/options/` defines the options, and says how to add one. If an option needs or excludes another
 //! option only in a URL, list that in `rules.rs`.
 
-mod files;
 #[cfg(feature = "cluster")]
 mod member;
 #[cfg(feature = "connect")]
 mod mirror;
-mod parse;
 mod rules;
 #[cfg(feature = "http")]
 mod serve;
@@ -73,13 +71,13 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn open_url(url: impl AsRef<str>) -> Waiter<Self> {
-        open_on_thread(parse::from_text(url.as_ref()))
+        open_on_thread(StoreUrl::from_text(url.as_ref()))
     }
 }
 
 /// Implements [`Store::from_env`].
 pub(crate) fn open_from_env() -> Waiter<Store> {
-    open_on_thread(parse::from_variables(&std::env::vars_os().collect()))
+    open_on_thread(StoreUrl::from_variables(&std::env::vars_os().collect()))
 }
 
 /// Sets its flag when it is dropped, which tells the opening thread that nobody waits for the store any more.

@@ -127,5 +127,5 @@ fn read_certificates(url: &StoreUrl) -> Result<Option<Tls>, Error> {
         Some(ca) => Tls::with_client_auth(certificate, key, ca).map(Tls::users_by_common_name),
         None => Tls::new(certificate, key),
     };
-    tls.map(Some).map_err(|error| super::files::tls_error(url, options::CERT_FILE, &error))
+    tls.map(Some).map_err(|error| url.tls_error(options::CERT_FILE, &error))
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::url::{StoreUrl, url_options, variable_of};
-use super::{UnclaimedStore, files, parse, rules};
+use super::{UnclaimedStore, rules};
 use crate::base::model::random::Random;
 use crate::base::options::{self, StoreMode, ValueForm};
 use crate::error::Error;
@@ -18,13 +18,13 @@ fn checked(parsed: Result<StoreUrl, Error>) -> Result<StoreUrl, Error> {
 }
 
 fn from_text(text: &str) -> Result<StoreUrl, Error> {
-    checked(parse::from_text(text))
+    checked(StoreUrl::from_text(text))
 }
 
 /// Parses an environment that is written as in a shell: `A=1 B=2`.
 fn from_variables(line: &str) -> Result<StoreUrl, Error> {
     let pairs = line.split_whitespace().map(|pair| pair.split_once('=').unwrap());
-    checked(parse::from_variables(&pairs.map(|(name, value)| (name.into(), value.into())).collect()))
+    checked(StoreUrl::from_variables(&pairs.map(|(name, value)| (name.into(), value.into())).collect()))
 }
 
 fn message<T>(result: Result<T, Error>) -> String {
@@ -159,10 +159,10 @@ fn each_option_can_be_set_in_the_url_and_by_its_variable() {
                 StoreMode::Member => "member:d",
                 StoreMode::Mirror => "http://h:1",
             };
-            let in_url = |value| parse::from_text(&format!("{location}?{name}={value}"));
+            let in_url = |value| StoreUrl::from_text(&format!("{location}?{name}={value}"));
             let by_variable = |value| {
                 let pairs = [("SPINNEY_STORE", location), (variable.as_str(), value)];
-                parse::from_variables(&pairs.map(|(name, value)| (name.into(), value.into())).into())
+                StoreUrl::from_variables(&pairs.map(|(name, value)| (name.into(), value.into())).into())
             };
 
             assert_eq!(by_variable(good).unwrap().text(option), Some(good));
@@ -191,7 +191,7 @@ fn durability_and_the_options_of_raft_have_the_effect_of_their_methods() {
         ("member:d?leader_leases=true", plain().leader_leases()),
         ("member:d?allow_insecure_peers=true", plain().allow_insecure_peers()),
     ] {
-        let builder = format!("{:?}", super::builder(&parse::from_text(text).unwrap()));
+        let builder = format!("{:?}", super::builder(&StoreUrl::from_text(text).unwrap()));
         assert_eq!(builder, format!("{expected:?}"), "{text}");
         assert_ne!(builder, format!("{:?}", plain()), "{text}");
     }
@@ -298,7 +298,7 @@ fn no_error_shows_a_part_of_a_password() {
         let (before, after) = place.rsplit_once("PASS").unwrap();
         let line = format!("SPINNEY_STORE={before}{password}{after}");
 
-        let read = from_variables(&line).and_then(|url| files::read_secret(&url, options::PASSWORD_FILE));
+        let read = from_variables(&line).and_then(|url| url.read_secret(options::PASSWORD_FILE));
         let Err(error) = read else { panic!("seed {seed}: {line} was accepted") };
         let shown = format!("{error} {error:#} {error:?} {error:#?}");
         assert!(!shown.contains(MARK), "seed {seed}: {line}: {shown}");
@@ -323,7 +323,7 @@ fn the_urls_in_the_deployment_guide_are_valid() {
         let in_manifest =
             line.split_once("SPINNEY_STORE, value: \"").map(|(_, url)| url.trim_end_matches("\"}"));
         if let Some(text) = in_manifest.or(line.strip_prefix("SPINNEY_STORE=")) {
-            assert_eq!(message(parse::from_text(text)), "accepted", "{text}");
+            assert_eq!(message(StoreUrl::from_text(text)), "accepted", "{text}");
             count += 1;
         }
     }
