@@ -110,10 +110,9 @@ pub(crate) use convert::scalar::{float as parse_float, parse_bool};
 pub use guard::Guard;
 #[cfg(feature = "client")]
 pub(crate) use layers::environment::variable_key;
-pub use layers::origin::Origin;
+pub use layers::merge::Origin;
 pub use live::builder::SettingsBuilder;
-pub use live::handle::{Current, Live};
-pub use live::receivers::{Problems, Updates, UpdatesIter};
+pub use live::handle::{Current, Live, Problems, Updates, UpdatesIter};
 #[cfg(feature = "http")]
 pub(crate) use live::start::on_member::plan_for_mirror;
 #[cfg(feature = "http")]

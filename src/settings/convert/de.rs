@@ -11,11 +11,12 @@ use std::collections::HashSet;
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{
-    DeserializeSeed, Deserializer, Error as _, Expected, MapAccess, SeqAccess, Unexpected, Visitor,
+    DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Expected, MapAccess, SeqAccess, Unexpected,
+    Visitor,
 };
 
 use super::forward::{forward_scalars, forward_similar_types};
-use super::hints::{Choice, Hints, content};
+use super::hints::{Choice, Experiment, Hints, SPOILED, content, identity};
 use super::names;
 use super::probe::{self, Probe};
 use super::read_error::{MISSING, Name, Names, ReadError, Result};
@@ -23,7 +24,6 @@ use super::refusal::{EXPECTED_ENUM, Needed};
 use super::scalar::Scalar;
 use super::shape::may_be_tagged;
 use super::source::{Layer, Layers, Source};
-use super::swallowed::{Experiment, SPOILED, identity};
 use super::trial::Marker;
 use crate::base::collections::sort;
 use crate::base::model::key::Key;
@@ -31,6 +31,7 @@ use crate::base::node::Node;
 use crate::error::Error;
 use crate::settings::live::directory;
 use crate::settings::secret;
+use crate::store::{Store, View};
 
 /// Maximum depth of directories, so that no content of the store can overflow the stack.
 pub(crate) const DEPTH_MAX: usize = 100;
@@ -95,6 +96,58 @@ impl Node {
     /// ```
     pub fn deserialize<'de, T: Deserialize<'de>>(&'de self) -> Result<T, Error> {
         read(self)
+    }
+}
+
+/// # Read a key as a type
+impl Store {
+    /// Deserializes the file or directory at `key` as `T`, by the rules of [`Node::deserialize`]. Returns
+    /// `None` only if the key does not exist, so that a default never hides a bad value. Like [`Store::get`],
+    /// it reads from local memory.
+    ///
+    /// This call **does not see the layers of [settings](Store::settings)**, such as defaults, files and
+    /// environment variables. It also returns a stored value that the settings have rejected. For the values
+    /// in effect, use [`Live::load`](crate::Live::load).
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Unreadable`] if the content cannot be deserialized as `T`.
+    /// - The errors of [`Store::get`], except for [`Error::KeyNotFound`].
+    ///
+    /// ```
+    /// let store = spinney::Store::in_memory();
+    /// let threads: u32 = store.get_as("/app/threads")?.unwrap_or(4);
+    /// assert_eq!(threads, 4);
+    ///
+    /// store.set("/app/threads", 8)?;
+    /// assert_eq!(store.get_as::<u32>("/app/threads")?, Some(8));
+    ///
+    /// store.set("/app/threads", "eight")?;
+    /// assert!(store.get_as::<u32>("/app/threads").is_err());
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn get_as<T: DeserializeOwned>(&self, key: impl AsRef<str>) -> Result<Option<T>, Error> {
+        deserialize_if_found(self.get(key))
+    }
+}
+
+impl View {
+    /// Deserializes the file or directory at `key` as `T`. Returns `None` only if the key does not exist in
+    /// this view. Like [`Store::get_as`], it does not see the layers of settings.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Store::get_as`].
+    pub fn get_as<T: DeserializeOwned>(&self, key: impl AsRef<str>) -> Result<Option<T>, Error> {
+        deserialize_if_found(self.get(key))
+    }
+}
+
+fn deserialize_if_found<T: DeserializeOwned>(found: Result<Node, Error>) -> Result<Option<T>, Error> {
+    match found {
+        Ok(node) => node.deserialize().map(Some),
+        Err(Error::KeyNotFound { .. }) => Ok(None),
+        Err(error) => Err(error),
     }
 }
 

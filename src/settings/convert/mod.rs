@@ -5,10 +5,10 @@
 //!
 //! - Reading: `de.rs` deserializes nodes, and `scalar.rs` the text of a single value, helped by
 //!   `json.rs`. `source.rs` merges the *layers* that a value can come from: environment variables, the
-//!   store and a settings file. `get.rs` reads one stored key, without the other layers.
+//!   store and a settings file.
 //! - Reading types with `flatten`, `tag` or `untagged`: serde buffers their values without saying which types
 //!   it expects. `hints.rs` finds that out by trial and error, using `probe.rs`, `refusal.rs` and
-//!   `read_error.rs`. `swallowed.rs` finds the errors that serde hides in a flattened `Option`.
+//!   `read_error.rs`. It also finds the errors that serde hides in a flattened `Option`.
 //! - Writing: `ser.rs` serializes a value into the in-memory tree of `content.rs`. `names.rs` escapes map
 //!   keys that are not valid node names.
 //! - Diagnostics: `shape.rs` asks a type what it expects at a path, and `bad_keys.rs` lists all the keys that
@@ -17,17 +17,15 @@
 pub(super) mod bad_keys;
 pub(super) mod content;
 pub(super) mod de;
-pub(super) mod forward;
-mod get;
-pub(super) mod hints;
+mod forward;
+mod hints;
 pub(super) mod json;
 pub(super) mod names;
-pub(super) mod probe;
+mod probe;
 pub(super) mod read_error;
 pub(super) mod refusal;
 pub(super) mod scalar;
 pub(super) mod ser;
 pub(super) mod shape;
 pub(super) mod source;
-pub(super) mod swallowed;
 pub(super) mod trial;

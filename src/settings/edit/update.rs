@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::round_trip::SettingsEdit;
+use super::plan::SettingsEdit;
 use super::write::{Changes, Depends};
 use crate::base::model::ids::Index;
 use crate::engine::{Deadline, Refusal, SubmitMode};

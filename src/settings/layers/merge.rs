@@ -1,9 +1,11 @@
-//! [`Merged`]: the result of merging all layers of settings.
+//! [`Merged`]: the result of merging all layers of settings, which also knows the [`Origin`] of each value.
 
-use super::origin::Origin;
+use std::fmt;
+
 use super::reconcile::reconcile;
 use super::settings_type::SettingsType;
 use super::stack::{LayerValues, Stack, StackNodes, path_of};
+use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::engine::Refusal;
@@ -185,5 +187,41 @@ impl Merged {
             source = child;
         }
         (source.layer() == Layer::EnvironmentDefault).then_some(variable)
+    }
+}
+
+/// The layer that a setting's value comes from. `Display` names the layer, such as
+/// `environment variable APP__PORT`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Origin {
+    /// No other layer sets a value, so [`SettingsBuilder::defaults`](crate::SettingsBuilder::defaults) or the
+    /// type's default applies.
+    Default,
+    /// The last [file](crate::SettingsBuilder::file) that sets the value.
+    #[cfg(feature = "settings-file")]
+    File(std::path::PathBuf),
+    /// The value comes from the store, where it was last modified at this index.
+    Store(Index),
+    /// The environment variable with this name, which either overrides the store or supplies a default.
+    Environment(String),
+    /// The store has no key yet, so the value from [`SettingsBuilder::first_values`](crate::SettingsBuilder::first_values)
+    /// applies.
+    FirstValue,
+    /// The value from [`SettingsBuilder::override_value`](crate::SettingsBuilder::override_value).
+    Override,
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Default => f.write_str("default"),
+            Self::FirstValue => f.write_str("first value"),
+            #[cfg(feature = "settings-file")]
+            Self::File(path) => write!(f, "file {}", path.display()),
+            Self::Store(index) => write!(f, "store, index {index}"),
+            Self::Environment(name) => write!(f, "environment variable {name}"),
+            Self::Override => f.write_str("override"),
+        }
     }
 }

@@ -10,7 +10,7 @@
 //! rules that depend on the settings type, such as that two variants of an enum never mix.
 //!
 //! `environment.rs`, `overrides.rs` and `file.rs` each read one kind of layer, and `file_watcher.rs` notices
-//! when a file changes. `unknown.rs` describes keys in these layers that the application does not use.
+//! when a file changes.
 
 pub(super) mod environment;
 #[cfg(feature = "settings-file")]
@@ -18,9 +18,7 @@ pub(super) mod file;
 #[cfg(feature = "settings-file")]
 pub(super) mod file_watcher;
 pub(super) mod merge;
-pub(super) mod origin;
 pub(super) mod overrides;
 mod reconcile;
 pub(super) mod settings_type;
 pub(super) mod stack;
-pub(super) mod unknown;

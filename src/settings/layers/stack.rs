@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use super::environment::Environment;
-use super::origin::Origin;
+use super::merge::Origin;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::settings::convert::content::{Children, Content};
@@ -202,7 +202,7 @@ impl LayerValues {
         self.node.clone().unwrap_or_else(|| self.content.to_node(dir))
     }
 
-    pub(super) fn environment(&self) -> Option<&Environment> {
+    pub(crate) fn environment(&self) -> Option<&Environment> {
         if let Provider::Variables(environment) = &self.provider { Some(environment) } else { None }
     }
 

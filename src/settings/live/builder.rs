@@ -9,10 +9,12 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::handle::Live;
 use super::reader::SettingsReader;
 use super::value::ONE_TYPE;
 use crate::base::model::key::Key;
 use crate::error::Error;
+use crate::settings::Problem;
 use crate::settings::convert::content::Content;
 use crate::settings::convert::ser::{self, WriteError};
 use crate::settings::convert::source::Layer;
@@ -22,7 +24,7 @@ use crate::settings::layers::environment::Environment;
 use crate::settings::layers::file::{FileOptions, Files, parse_failure};
 use crate::settings::layers::overrides::Override;
 use crate::settings::layers::stack::{LayerValues, Stack};
-use crate::store::{self, Store};
+use crate::store::{self, Store, Waiter};
 
 /// The options for settings that have not been started yet. Created by [`Store::settings`].
 #[must_use = "call `start` to read the settings"]
@@ -55,7 +57,7 @@ pub(in crate::settings) struct UntypedBuilder {
 /// [`settings`](crate::settings).
 impl Store {
     /// Returns a builder for settings that deserialize the directory `dir` as a `T`, and reload it after each
-    /// change. [`SettingsBuilder::start`] returns the [`Live`](crate::settings::Live) value.
+    /// change. [`SettingsBuilder::start`] returns the [`Live`] value.
     ///
     /// A missing directory is treated as an empty one, which is enough if `T` has defaults for everything.
     ///
@@ -132,7 +134,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     ///   secret.
     /// - The default of an internally tagged or untagged enum is dropped once another layer sets any part of that
     ///   enum, because the part may be meant for another variant. The other fields then have only serde's defaults.
-    /// - The store cannot remove a default `Some` or map entry, so [`Live::update`](crate::Live::update)
+    /// - The store cannot remove a default `Some` or map entry, so [`Live::update`]
     ///   refuses such an edit.
     pub fn defaults(mut self, values: impl Serialize) -> Self {
         self.inner.defaults.push(ser::content_with_marked_secrets(&values));
@@ -144,7 +146,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// `flag.then_some(true)`.
     ///
     /// A struct, map or list is replaced as a whole. If two calls name the same path, the last call wins. The
-    /// value is never stored, and [`Live::update`](crate::Live::update) refuses to change it.
+    /// value is never stored, and [`Live::update`] refuses to change it.
     ///
     /// `start` fails if the path names an unknown field or leads into a list, even if `value` is `None`. Under
     /// `flatten`, `tag` and `untagged`, serde does not reveal the fields, so the path is not checked there.
@@ -168,7 +170,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         self
     }
 
-    /// Makes each [`Live`](crate::Live) and [`Updates`](crate::Updates) keep the store open, so that a
+    /// Makes each [`Live`] and [`Updates`](crate::Updates) keep the store open, so that a
     /// function can return the settings without their [`Store`]. [`Store::shutdown`] still closes the store.
     ///
     /// Without this call, the store closes when the last [`Store`] handle is dropped, and the settings stop
@@ -330,7 +332,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     ///
     /// The file is reloaded when it changes, or when a symbolic link or a directory in its path is replaced.
     /// If the file becomes invalid or is deleted, the previous values stay active, and
-    /// [`Live::problem`](crate::settings::Live::problem) returns the reason. Until the file is repaired,
+    /// [`Live::problem`] returns the reason. Until the file is repaired,
     /// edits of the other files are not applied either, but edits of the store still apply.
     ///
     /// The reason contains the first line of the error from `parse`. All members can see the reason, so this
@@ -395,18 +397,72 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
         }
         builder
     }
+
+    /// Loads the settings, and reloads them after each change from then on.
+    ///
+    /// In a cluster, the call makes a linearizable read, so the values are up to date. If no leader responds
+    /// within [`Builder::request_timeout`](crate::Builder::request_timeout), the call uses the local data
+    /// instead, which may be stale. After one such timeout, a store skips this wait until it has had a leader
+    /// again.
+    ///
+    /// If the store contains a bad value, the settings start with the most recent good values, and
+    /// [`Live::problem`] returns the reason. The settings never start with values older than another replica
+    /// has applied, except to match replicas that refuse the same key for the same reason. Waiting for the
+    /// other replicas' reports can take up to two seconds.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::Unreadable`] if the store contains a bad value and no earlier values may be used, or if
+    ///   another layer contains a bad value.
+    /// - [`Error::InvalidSetting`] if a file cannot be read or parsed, or if an override has an invalid path.
+    /// - [`Error::NotMirrored`] if the store is a mirror that does not replicate the directory.
+    /// - [`Error::Unavailable`] if a mirror loses the connection to its member while it requests earlier
+    ///   values, or if a member with [first values](SettingsBuilder::first_values) has neither data nor a
+    ///   leader.
+    pub fn start(self) -> Waiter<Live<T>> {
+        let store = self.inner.keeps_open.then(|| self.inner.store.clone());
+        let started = self.inner.start();
+        Waiter::new(async move { started.await.map(|shared| Live::new(shared, store)) })
+    }
+
+    /// Checks whether this application accepts the current settings, without following them or reporting to
+    /// other replicas. A deploy pipeline can run this check with a new version before it replaces any
+    /// replica.
+    ///
+    /// Returns the keys that the type cannot read, up to 32, or else the problem that a
+    /// [check](SettingsBuilder::check) finds. If the list is empty, [`start`](SettingsBuilder::start) would
+    /// start with the current values. serde reports only the first missing field of a struct, so check again
+    /// after a correction. The first values that `start` would add are taken into account, but not written.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`Store::latest`] does, because checking values that may be stale would prove nothing.
+    ///
+    /// ```
+    /// #[derive(serde::Deserialize)]
+    /// struct NextVersion {
+    ///     timeout: std::time::Duration,
+    ///     workers: u8,
+    /// }
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// store.txn().set("/app/timeout", 30).set("/app/workers", 400).commit()?;
+    /// let problems = store.settings::<NextVersion>("/app").dry_run().wait()?;
+    /// let keys: Vec<_> = problems.iter().map(|problem| problem.key.as_str()).collect();
+    /// assert_eq!(keys, ["/app/timeout", "/app/workers"]);
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    pub fn dry_run(self) -> Waiter<Vec<Problem>> {
+        self.inner.dry_run()
+    }
 }
 
 impl UntypedBuilder {
-    pub(super) fn store_to_keep_open(&self) -> Option<Store> {
-        self.keeps_open.then(|| self.store.clone())
-    }
-
     /// Like [`UntypedBuilder::prepare`], but does not block the caller while the settings file is read.
     pub(crate) async fn prepare_async(self) -> Result<PreparedSettings, Error> {
         #[cfg(feature = "settings-file")]
         if !self.files.is_empty() {
-            return store::Waiter::on_thread("spinney-settings", move || self.prepare()).await;
+            return Waiter::on_thread("spinney-settings", move || self.prepare()).await;
         }
         self.prepare()
     }

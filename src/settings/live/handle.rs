@@ -1,16 +1,27 @@
-//! [`Live`] and [`Current`], through which an application reads its settings.
+//! The handles through which an application reads its settings ([`Live`], [`Current`]), and waits for them to
+//! change ([`Updates`], [`Problems`]).
+//!
+//! The two streams have no queue. Each remembers what it has returned last, and compares this item with the
+//! current state of the settings. A slow receiver therefore skips states, and never uses more memory.
 
 use std::any::Any;
 use std::fmt;
+use std::future::poll_fn;
+use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
-use super::shared::SharedSettings;
-use super::value::{ONE_TYPE, TypedSlot, TypedValue};
+use crossbeam_channel::RecvTimeoutError;
+use parking_lot::Mutex;
+
+use super::shared::{FollowProgress, SharedSettings};
+use super::value::{ONE_TYPE, TypedSlot, TypedValue, ValueVersion};
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::settings::{Origin, Problem};
-use crate::store::Store;
+use crate::store::{Store, block_for, block_on};
 
 /// A handle to settings that are reloaded whenever their directory changes. Created with
 /// [`Store::settings`](crate::Store::settings). Clones share the value.
@@ -47,7 +58,7 @@ pub struct Live<T> {
 
 /// The value of settings at one moment, from [`Live::load`]. It dereferences to the type of the settings,
 /// holds no lock, and can be kept across an `.await`.
-pub struct Current<T>(pub(super) arc_swap::Guard<Arc<TypedValue<T>>>);
+pub struct Current<T>(arc_swap::Guard<Arc<TypedValue<T>>>);
 
 impl<T: Send + Sync + 'static> Live<T> {
     pub(super) fn new(shared: Arc<SharedSettings>, store: Option<Store>) -> Self {
@@ -113,6 +124,83 @@ impl<T: Send + Sync + 'static> Live<T> {
     pub fn unknown(&self) -> Vec<Key> {
         self.shared.current.info().unknown.clone()
     }
+
+    /// Returns a stream that yields the active value first, and then the newest value after each change. Each
+    /// stream remembers what it last returned, so it also notices changes made between two calls. A stream
+    /// has no queue, so a slow receiver skips intermediate values.
+    #[must_use]
+    pub fn updates(&self) -> Updates<T> {
+        Updates {
+            live: self.clone(),
+            listener: SettingsListener::new(&self.shared),
+            seen: None,
+            has_changed: None,
+        }
+    }
+
+    /// Like [`Live::updates`], but follows only one part of the settings. The stream yields the active value
+    /// first, and then each value whose `part` has changed since the last yielded value.
+    ///
+    /// `part` runs in the receiver's thread or task, without any lock. Return a tuple to follow several fields.
+    ///
+    /// ```
+    /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
+    /// struct App {
+    ///     port: u16,
+    ///     workers: u32,
+    /// }
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// let app = store.settings::<App>("/app").defaults(App { port: 80, workers: 4 }).start().wait()?;
+    /// let mut ports = app.updates_of(|app| app.port);
+    /// assert_eq!(ports.recv().unwrap().port, 80);
+    ///
+    /// app.update(|app| app.workers = 8).wait()?;
+    /// assert!(ports.recv_timeout(std::time::Duration::ZERO).is_err());
+    /// app.update(|app| app.port = 8080).wait()?;
+    /// assert_eq!(ports.recv().unwrap().port, 8080);
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    #[must_use]
+    pub fn updates_of<P: PartialEq + Send + 'static>(
+        &self,
+        part: impl Fn(&T) -> P + Send + 'static,
+    ) -> Updates<T> {
+        let mut yielded = None;
+        let has_changed = move |value: &T| {
+            let part = Some(part(value));
+            if part == yielded {
+                return false;
+            }
+            yielded = part;
+            true
+        };
+        Updates { has_changed: Some(Mutex::new(Box::new(has_changed))), ..self.updates() }
+    }
+
+    /// Returns a stream of the changes of [`Live::problem`]. It yields `Some(problem)` when the store or the
+    /// settings file contains an edit that this process refuses, and `None` when the edit has been corrected.
+    /// A problem that already exists is yielded first.
+    ///
+    /// An edit that a [guard](crate::settings::SettingsBuilder::guard) refuses does not appear here, because it
+    /// is never stored. Its writer receives the error instead.
+    ///
+    /// ```
+    /// let store = spinney::Store::in_memory();
+    /// store.set("/workers", 4)?;
+    /// let workers = store.settings::<u32>("/workers").start().wait()?;
+    /// let mut problems = workers.problems();
+    ///
+    /// store.set("/workers", "many")?;
+    /// assert!(matches!(problems.recv(), Some(Some(problem)) if problem.key == "/workers"));
+    /// store.set("/workers", 8)?;
+    /// assert_eq!(problems.recv(), Some(None));
+    /// # Ok::<(), spinney::Error>(())
+    /// ```
+    #[must_use]
+    pub fn problems(&self) -> Problems<T> {
+        Problems { listener: SettingsListener::new(&self.shared), seen: None, _type: PhantomData }
+    }
 }
 
 impl<T> Current<T> {
@@ -146,6 +234,211 @@ impl<T: fmt::Debug> fmt::Debug for Current<T> {
 impl<T> fmt::Debug for Live<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Live").field("dir", &self.shared.dir).finish_non_exhaustive()
+    }
+}
+
+/// A stream that yields the newest value of the settings whenever it changes. Created by [`Live::updates`] and
+/// [`Live::updates_of`]. A `for` loop over it blocks, and ends when the store is closed.
+pub struct Updates<T> {
+    listener: SettingsListener,
+    /// Dropped after `listener`, because it may be the last handle of the store.
+    live: Live<T>,
+    /// Set by [`Live::updates_of`]. The mutex only makes this struct `Sync`, and is never locked.
+    has_changed: Option<Mutex<ChangeFilter<T>>>,
+    /// The version of the settings that this stream last yielded or skipped.
+    seen: Option<ValueVersion>,
+}
+
+/// Returns true if the selected part of a value has changed since the filter last returned true.
+type ChangeFilter<T> = Box<dyn FnMut(&T) -> bool + Send>;
+
+/// The blocking iterator over [`Updates`].
+// `Updates` does not implement `Iterator` itself, because calls of `StreamExt::next` would be ambiguous.
+#[derive(Debug)]
+pub struct UpdatesIter<T>(Updates<T>);
+
+/// A stream that reports when the settings refuse an edit, and when the problem is resolved. Created by
+/// [`Live::problems`].
+pub struct Problems<T> {
+    listener: SettingsListener,
+    /// The problem that this stream last yielded, unless it has also yielded its end.
+    seen: Option<Problem>,
+    _type: PhantomData<fn(T) -> T>,
+}
+
+impl<T: Send + Sync + 'static> Updates<T> {
+    /// Waits for a value that this `Updates` has not returned yet. The first call returns the active value at
+    /// once. Returns `None` when the store is closed.
+    pub fn recv(&mut self) -> Option<Current<T>> {
+        block_on(|context| self.poll_recv(context))
+    }
+
+    /// Like [`Updates::recv`], but waits no longer than `timeout`.
+    ///
+    /// # Errors
+    ///
+    /// [`RecvTimeoutError::Timeout`] after `timeout`; [`RecvTimeoutError::Disconnected`] if the store is
+    /// closed.
+    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Current<T>, RecvTimeoutError> {
+        let next = block_for(timeout, |context| self.poll_recv(context)).ok_or(RecvTimeoutError::Timeout)?;
+        next.ok_or(RecvTimeoutError::Disconnected)
+    }
+
+    /// Like [`Updates::recv`], but can be awaited on any runtime. It is cancel-safe: if you drop the future, as
+    /// `select!` does, the next call still returns the new value.
+    ///
+    /// ```
+    /// async fn resize(mut updates: spinney::settings::Updates<u32>) {
+    ///     while let Some(workers) = updates.recv_async().await {
+    ///         println!("{} workers", *workers);
+    ///     }
+    /// }
+    /// ```
+    pub async fn recv_async(&mut self) -> Option<Current<T>> {
+        poll_fn(|context| self.poll_recv(context)).await
+    }
+
+    /// Polls for the next value, for a future or stream of your own: see [`Updates::recv`].
+    pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<Current<T>>> {
+        let Some(current) = ready!(self.poll_version(context)) else { return Poll::Ready(None) };
+        if self.has_changed.as_mut().is_none_or(|has_changed| has_changed.get_mut()(&current)) {
+            return Poll::Ready(Some(current));
+        }
+        // Ask to be polled again. A loop here could outlast the caller's timeout while edits keep coming.
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    fn poll_version(&mut self, context: &Context<'_>) -> Poll<Option<Current<T>>> {
+        self.listener.poll(context, |_| {
+            let current = self.live.load();
+            let version = current.0.info.version;
+            if Some(version) == self.seen {
+                return Poll::Pending;
+            }
+            self.seen = Some(version);
+            Poll::Ready(current)
+        })
+    }
+}
+
+impl<T: Send + Sync + 'static> IntoIterator for Updates<T> {
+    type Item = Current<T>;
+    type IntoIter = UpdatesIter<T>;
+
+    fn into_iter(self) -> UpdatesIter<T> {
+        UpdatesIter(self)
+    }
+}
+
+impl<T: Send + Sync + 'static> Iterator for UpdatesIter<T> {
+    type Item = Current<T>;
+
+    fn next(&mut self) -> Option<Current<T>> {
+        self.0.recv()
+    }
+}
+
+impl<T: Send + Sync + 'static> Problems<T> {
+    /// Waits until a problem appears, changes its key or reason, or is resolved.
+    ///
+    /// Returns `Some(None)` when the problem is resolved, and `None` once the store is closed. A problem that
+    /// appears and is resolved between two calls is not reported.
+    pub fn recv(&mut self) -> Option<Option<Problem>> {
+        block_on(|context| self.poll_recv(context))
+    }
+
+    /// Like [`Problems::recv`], but waits no longer than `timeout`.
+    ///
+    /// # Errors
+    ///
+    /// [`RecvTimeoutError::Timeout`] after `timeout`; [`RecvTimeoutError::Disconnected`] if the store is
+    /// closed.
+    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Option<Problem>, RecvTimeoutError> {
+        let next = block_for(timeout, |context| self.poll_recv(context)).ok_or(RecvTimeoutError::Timeout)?;
+        next.ok_or(RecvTimeoutError::Disconnected)
+    }
+
+    /// Like [`Problems::recv`], but can be awaited on any runtime. It is cancel-safe: if you drop the future, as
+    /// `select!` does, the next call still reports the change.
+    pub async fn recv_async(&mut self) -> Option<Option<Problem>> {
+        poll_fn(|context| self.poll_recv(context)).await
+    }
+
+    /// Polls for the next change, for a future or stream of your own: see [`Problems::recv`].
+    pub fn poll_recv(&mut self, context: &mut Context<'_>) -> Poll<Option<Option<Problem>>> {
+        self.listener.poll(context, |progress| {
+            let problem = progress.any_problem();
+            // The indexes are not compared, because each later edit finds the same problem at a new index.
+            let is_unchanged = match (&problem, &self.seen) {
+                (Some(problem), Some(seen)) => problem.key == seen.key && problem.reason == seen.reason,
+                (None, None) => true,
+                _ => false,
+            };
+            if is_unchanged {
+                return Poll::Pending;
+            }
+            self.seen.clone_from(&problem);
+            Poll::Ready(problem)
+        })
+    }
+}
+
+/// Lets one thread or task sleep until the settings have processed their next edit.
+struct SettingsListener {
+    shared: Arc<SharedSettings>,
+    /// The key under which this listener registers its waker in [`FollowProgress::wakers`].
+    number: u64,
+}
+
+impl SettingsListener {
+    fn new(shared: &Arc<SharedSettings>) -> Self {
+        let mut progress = shared.progress.lock();
+        progress.listeners_created += 1;
+        Self { shared: Arc::clone(shared), number: progress.listeners_created }
+    }
+
+    /// Returns the item that `next_item` finds, or `None` if it finds none and the store is closed. Otherwise
+    /// registers the task's waker. All this happens under one lock, so that no edit can slip in between.
+    fn poll<I>(
+        &self,
+        context: &Context<'_>,
+        next_item: impl FnOnce(&FollowProgress) -> Poll<I>,
+    ) -> Poll<Option<I>> {
+        let mut progress = self.shared.progress.lock();
+        if let Poll::Ready(item) = next_item(&progress) {
+            return Poll::Ready(Some(item));
+        }
+        if progress.has_ended {
+            return Poll::Ready(None);
+        }
+
+        let previous = progress.wakers.insert(self.number, context.waker().clone());
+        // Release the lock first. Dropping the old waker can drop a task that owns another listener, whose
+        // destructor takes the same lock.
+        drop(progress);
+        drop(previous);
+        Poll::Pending
+    }
+}
+
+impl Drop for SettingsListener {
+    fn drop(&mut self) {
+        // The variable keeps the waker alive until the lock is released, because dropping a waker can drop
+        // another listener, which takes the same lock.
+        let _waker = self.shared.progress.lock().wakers.remove(&self.number);
+    }
+}
+
+impl<T> fmt::Debug for Updates<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Updates").field("dir", &self.listener.shared.dir).finish_non_exhaustive()
+    }
+}
+
+impl<T> fmt::Debug for Problems<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Problems").field("dir", &self.listener.shared.dir).finish_non_exhaustive()
     }
 }
 

@@ -11,8 +11,7 @@
 //! - [`start`] finds the value to start with, and falls back to earlier content if the current content is
 //!   bad.
 //! - [`shared`] replaces the active value after each good edit.
-//! - [`handle`] gives the application access to it.
-//! - [`receivers`] lets the application wait for a new value or a new problem.
+//! - [`handle`] gives the application access to the active value, and lets it wait for a new value or problem.
 //!
 //! [`directory`] contains helpers for the directory nodes that all of them work on.
 
@@ -20,7 +19,6 @@ pub(super) mod builder;
 pub(super) mod directory;
 pub(super) mod handle;
 pub(super) mod reader;
-pub(super) mod receivers;
 pub(super) mod shared;
 pub(super) mod start;
 #[cfg(feature = "tracing")]

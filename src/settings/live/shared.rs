@@ -492,7 +492,7 @@ impl Drop for SharedSettings {
         let record = self.current.info().record(progress.problem.take(), false).ended();
         drop(record.submit(&store, &self.dir, &self.record_key.key(&store), &progress.keys));
         if store.get(&self.dir).is_err() {
-            fleet::retired::let_reports_expire(&store);
+            fleet::let_reports_expire(&store);
         }
     }
 }

@@ -11,8 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::collections::SmallMap;
-use crate::base::collections::sort;
+use crate::base::collections::{SmallMap, sort};
 use crate::base::model::codec;
 use crate::base::model::key::{self, Key};
 use crate::base::model::spelling::nearest;
@@ -20,7 +19,8 @@ use crate::base::node::Node;
 use crate::settings::convert::names;
 use crate::settings::convert::shape::{Shape, ShapeKind};
 use crate::settings::convert::source::{Layer, Source};
-use crate::settings::layers::unknown::LocalKey;
+use crate::settings::layers::environment::stands_for;
+use crate::settings::layers::stack::{LayerValues, Stack};
 use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::value::ValueInfo;
@@ -46,6 +46,14 @@ pub(crate) const ANY: &str = "*";
 
 /// The origin of a first value that is not stored.
 pub(crate) const FIRST_VALUE: &str = "first-value";
+
+/// The prefix of an [encoded](LocalKey::encode) local key, which distinguishes it from a stored key. No such
+/// directory exists in the store.
+const REPORTED_BELOW: &str = "/_spinney/unknown";
+
+/// Stands for a settings file in an encoded local key. It cannot collide with the name of a variable, which
+/// always contains `_`.
+const FILE: &str = "file";
 
 /// Describes how one replica's settings type uses the keys of its directory.
 #[derive(Default, Serialize, Deserialize)]
@@ -380,4 +388,60 @@ impl<'a> KeyWalk<'a> {
 /// Returns `key` and the directories above it.
 pub(crate) fn key_and_ancestors(key: &Key) -> impl Iterator<Item = Key> {
     std::iter::successors(Some(key.clone()), Key::parent)
+}
+
+/// A settings key that is set outside the store, by one process's settings file or environment. It is
+/// reported if the settings type ignores it, for example because it is misspelt.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct LocalKey {
+    pub(crate) key: Key,
+    /// The name of the environment variable that sets the key, or `None` if the settings file sets it.
+    pub(crate) variable: Option<String>,
+}
+
+impl LocalKey {
+    /// Lists where `key`, or a key below it, is set outside the store: one entry if any settings file sets
+    /// it, and one for each environment variable that does. `dir` is the settings directory.
+    fn find_all(stack: &Stack, dir: &Key, key: &Key) -> Vec<Self> {
+        let mut found = Vec::new();
+        if let Some(path) = key::below(key, dir)
+            && stack.iter().any(|values| values.layer().is_file() && values.at(path).is_some())
+        {
+            found.push(Self { key: key.clone(), variable: None });
+        }
+        for environment in stack.iter().filter_map(LayerValues::environment) {
+            for name in environment.variables_below(key) {
+                found.push(Self { key: key.clone(), variable: Some(name.to_owned()) });
+            }
+        }
+        found
+    }
+
+    /// Encodes the key and the variable or file that sets it as one pseudo-key, such as
+    /// `/_spinney/unknown/APP__PROT/app/prot`. Returns `None` if the result is not a valid key.
+    ///
+    /// A new field in the report would break Spinney 0.3. Several reports can be concatenated, and 0.3 would
+    /// stop reading at the first unexpected byte, and so miss which keys are secret. It safely drops
+    /// pseudo-keys, because the store does not contain them.
+    fn encode(&self) -> Option<Key> {
+        let source = names::encode(self.variable.as_deref().unwrap_or(FILE));
+        Key::parse(&format!("{REPORTED_BELOW}/{source}{}", self.key)).ok()
+    }
+
+    /// The inverse of [`LocalKey::encode`]. Returns `None` for a key that is not such a pseudo-key.
+    fn decode(encoded: &Key) -> Option<Self> {
+        let (source, path) = key::below(encoded, REPORTED_BELOW)?.split_once('/')?;
+        let variable = if source == FILE { None } else { Some(names::decode(source).into_owned()) };
+        Some(Self { key: Key::root().join(path).ok()?, variable })
+    }
+
+    /// Returns true if `other` is this key or lies below it. For an environment variable, the comparison
+    /// ignores case, and treats `-` and `_` as equal.
+    pub(crate) fn covers(&self, other: &Key) -> bool {
+        if self.variable.is_some() {
+            stands_for(&self.key, other)
+        } else {
+            *other == self.key || other.is_below(&self.key)
+        }
+    }
 }

@@ -8,7 +8,7 @@
 //!
 //! - A member writes its own report, called a *settings record* ([`record`]).
 //! - A mirror sends its report to its member (`mirror_reporter`). The member collects the reports in memory
-//!   (`tally`), and writes one *summary* for all its mirrors ([`summary`], `mirror_writes`).
+//!   (`tally`), and writes one *summary* for all its mirrors ([`summary`]).
 //! - Both kinds include a *key report*, which lists the keys that the replica reads, ignores or treats as
 //!   secret ([`keys`]).
 //!
@@ -28,8 +28,6 @@ pub(super) mod keys;
 pub(super) mod members;
 #[cfg(feature = "http")]
 pub(super) mod mirror_reporter;
-#[cfg(feature = "http")]
-pub(super) mod mirror_writes;
 #[cfg(any(feature = "connect", feature = "http"))]
 pub(super) mod mirrored;
 #[cfg(any(feature = "http", feature = "client"))]

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::keys::LocalKey;
 use crate::base::model::key::Key;
 use crate::settings::Applied;
-use crate::settings::layers::unknown::LocalKey;
 #[cfg(feature = "http")]
 use {
     super::{keys::KeyReport, keys::key_and_ancestors, members, outline::Outline, record, summary::Summary},

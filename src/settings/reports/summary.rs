@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   /_spinney/settings/DIR/mirrors-MEMBER           the summary, next to the members' own records
+//!   /_spinney/settings/DIR/mirrors-MEMBER-counts    how many mirrors have each status
 //!   /_spinney/settings/DIR/mirrors-MEMBER-secrets   which keys are secret; remains after the mirrors stop
 //! ```
 //!
@@ -11,19 +12,28 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::fleet::ReplicaGroup;
 use super::record;
 use crate::base::model::codec;
 use crate::base::model::ids::{Index, MemberId};
-use crate::base::model::key::Key;
+use crate::base::model::key::{self, Key};
+use crate::base::model::settings_fallback::SettingsProgress;
 use crate::base::node::Node;
 use crate::settings::Problem;
-use crate::store::Store;
+use crate::store::{Store, View};
 
 /// The name of a summary's node is this prefix, followed by the member's id.
 const NAME_PREFIX: &str = "mirrors-";
 
 /// The first byte of an encoded summary, which identifies its format.
-const FORMAT: u8 = 2;
+const SUMMARY_FORMAT: u8 = 2;
+
+/// The first byte of encoded counts, which identifies their format. Other values in the same directory use
+/// the numbers 1 to 5.
+const COUNTS_FORMAT: u8 = 6;
+
+/// The key of the counts is the key of the summary plus this suffix.
+const COUNTS_SUFFIX: &str = "-counts";
 
 /// What a member publishes about its mirrors that use one settings directory: how many there are, which edits
 /// all of them have applied, and why some refuse an edit.
@@ -59,18 +69,18 @@ impl Summary {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        codec::encode(&(FORMAT, self))
+        codec::encode(&(SUMMARY_FORMAT, self))
     }
 
     /// Extracts the member's id from a node name of the form `mirrors-ID`. Returns `None` for any other name.
-    pub(crate) fn member_of(name: &str) -> Option<MemberId> {
+    fn member_of(name: &str) -> Option<MemberId> {
         u64::from_str_radix(name.strip_prefix(NAME_PREFIX)?, 16).ok().map(MemberId::new)
     }
 
     /// Returns the summary in `node` with its member's id, or `None` if the node holds something else.
     pub(crate) fn decode(node: &Node) -> Option<(MemberId, Self)> {
         let member = Self::member_of(node.name())?;
-        let summary = codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()?;
+        let summary = codec::decode(node.value().strip_prefix(&[SUMMARY_FORMAT])?).ok()?;
         Some((member, summary))
     }
 
@@ -103,6 +113,84 @@ impl Summary {
             self.problems.iter().filter(is_same).map(|same| same.mirror.as_str()).collect();
         let noun = if names.len() == 1 { "mirror" } else { "mirrors" };
         Problem { reason: format!("{noun} {}: {reason}", names.join(", ")), key, index }
+    }
+}
+
+/// Counts the mirrors of one member that use one settings directory, grouped by their status.
+///
+/// A [`Summary`] contains only the oldest active index and a few problems, and cannot be extended, because
+/// version 0.3 must still be able to read it. So the member writes the counts to a second key, in the same
+/// transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Counts {
+    /// The groups, largest first. The smallest groups may be left out to save space.
+    pub(crate) groups: Vec<ReplicaGroup>,
+    /// The number of mirrors in the groups that were left out.
+    pub(crate) others: u64,
+}
+
+impl Counts {
+    /// Returns the key of the counts that belong to the summary at `summary_key`.
+    pub(crate) fn key(summary_key: &str) -> String {
+        format!("{summary_key}{COUNTS_SUFFIX}")
+    }
+
+    /// Encodes the counts for storage. While the result would exceed `bytes_max`, the smallest group is
+    /// dropped, and its mirrors are only counted in `others`.
+    #[cfg(feature = "http")]
+    pub(crate) fn encode(mut self, bytes_max: usize) -> Vec<u8> {
+        while codec::encoded_len(&(COUNTS_FORMAT, &self)) > bytes_max
+            && let Some(smallest) = self.groups.pop()
+        {
+            self.others += smallest.count;
+        }
+        codec::encode(&(COUNTS_FORMAT, self))
+    }
+
+    /// Reads the counts that belong to `summary`. Returns `None` if they are missing or stale.
+    pub(super) fn read(view: &View, summary: &Node) -> Option<Self> {
+        let node = view.get(Self::key(summary.key())).ok()?;
+        // Counts that are older than their summary are stale. They remain after a downgrade to version 0.3,
+        // which writes summaries but no counts.
+        if node.modified() < summary.modified() {
+            return None;
+        }
+        Self::decode(&node)
+    }
+
+    /// If `node` holds counts whose summary is missing, returns the member and the counts.
+    ///
+    /// A member deletes its summary when all its mirrors have stopped reporting for a long time. It keeps the
+    /// counts, so that the author of an edit can still be told that those mirrors did not respond.
+    pub(super) fn without_summary(view: &View, node: &Node) -> Option<(MemberId, Self)> {
+        let summary_key = node.key().strip_suffix(COUNTS_SUFFIX)?;
+        if view.get(summary_key).is_ok() {
+            return None;
+        }
+        Some((Summary::member_of(key::name(summary_key))?, Self::decode(node)?))
+    }
+
+    fn decode(node: &Node) -> Option<Self> {
+        codec::decode(node.value().strip_prefix(&[COUNTS_FORMAT])?).ok()
+    }
+
+    /// Estimates the counts from `summary`, for a member that stores no counts, as in version 0.3.
+    pub(super) fn estimate(summary: &Summary) -> Self {
+        let has_guard = summary.has_guard;
+        if summary.problems.is_empty() {
+            let standing = SettingsProgress { active: summary.index, problem: None };
+            return Self {
+                groups: vec![ReplicaGroup { count: summary.mirrors, standing, has_guard }],
+                others: 0,
+            };
+        }
+
+        let mut groups = Vec::new();
+        for MirrorProblem { active, problem, .. } in &summary.problems {
+            let standing = SettingsProgress { active: *active, problem: Some(problem.clone()) };
+            groups.push(ReplicaGroup { count: 1, standing, has_guard });
+        }
+        Self { others: summary.mirrors.saturating_sub(groups.len() as u64), groups }
     }
 }
 

@@ -5,9 +5,9 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::SettingsProgress;
 use crate::settings::Problem;
-use crate::settings::reports::fleet::counts::Counts;
 use crate::settings::reports::fleet::timeline::Timeline;
 use crate::settings::reports::fleet::{ReplicaGroup, copies, mark};
+use crate::settings::reports::summary::Counts;
 use crate::store::Store;
 
 fn dir() -> Key {

@@ -1,9 +1,8 @@
 //! Tests that need access to the internals of settings. Tests of the public API are in `tests/api/settings/`.
 //!
-//! `formats` pins the stored encodings, and `key_reports` checks the limits on what mirrors report. `model`
-//! runs random sequences of edits, deploys and crashes against a list of invariants.
+//! `formats` pins the stored encodings. `model` runs random sequences of edits, deploys and crashes against a
+//! list of invariants.
 
 mod formats;
-mod key_reports;
 #[cfg(all(feature = "connect", feature = "settings-file"))]
 mod model;

@@ -13,11 +13,8 @@
 //! values that [`plan`] finds due. The plan also stops a version whose new field may be a renamed field. A
 //! start writes the values and the field record if it can, so that operators see them.
 
-pub(crate) mod layer;
-pub(crate) mod plan;
+mod plan;
 pub(crate) mod record;
-mod renames;
-pub(crate) mod write;
 
 use std::collections::BTreeSet;
 
@@ -25,14 +22,22 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::round_trip::READS_DIFFERENTLY;
+use super::plan::READS_DIFFERENTLY;
 use super::write::refuse_at;
-use crate::base::model::key::Key;
+use crate::base::model::ids::Index;
+use crate::base::model::key::{self, Key};
+use crate::base::node::Node;
+use crate::engine::Refusal;
 use crate::error::Error;
-use crate::settings::convert::content::Content;
+use crate::settings::convert::content::{self, Content};
+use crate::settings::convert::shape::ShapeKind;
+use crate::settings::convert::source::Layer;
 use crate::settings::convert::{de, ser};
+use crate::settings::live::directory;
+use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::value::{AnyValue, ONE_TYPE};
-use layer::Past;
+use plan::{FirstValuesPlan, FirstValuesPlanner, without};
+use record::{FieldRecord, RECORD_NAME};
 
 /// The path of the whole value. It counts as a field, because settings can also be one map, list or number.
 pub(crate) const WHOLE: &str = "";
@@ -80,6 +85,173 @@ impl FirstValues {
     pub(crate) fn fields(&self) -> &BTreeSet<String> {
         &self.fields
     }
+
+    pub(crate) fn past(&self) -> Past {
+        self.past.lock().clone()
+    }
+
+    pub(crate) fn set_past(&self, past: Past) {
+        *self.past.lock() = past;
+    }
+
+    /// Updates the [`Past`] from a current state of the directory. Call this before reading the state.
+    pub(crate) fn observe(&self, stored: &Node) {
+        let mut past = self.past.lock();
+        if let Some(mut record) = FieldRecord::read(stored) {
+            // A field that never had a key has lost nothing, so it stays without a key.
+            record.fields.retain(|_, field| !field.was_set);
+            record.is_reconstructed = true;
+            *past = Past { record, ..Past::lost() };
+        } else if past.created.is_some_and(|created| created != stored.created()) {
+            // Somebody may still be filling the new directory.
+            *past = Past { may_store: false, ..Past::lost() };
+        }
+        if !directory::is_missing(stored) {
+            past.created = Some(stored.created());
+        }
+    }
+
+    /// Whether `record` lists all fields, and none of them can get a value any more, which is the usual case.
+    fn is_settled_by(&self, record: &FieldRecord) -> bool {
+        let is_settled =
+            |path: &String| record.was_set(path) || !record.is_new(path) && !self.content.contains(path);
+        self.fields.iter().all(is_settled)
+    }
+}
+
+/// How a replica treats the states of its directory that have no field record, based on what it has seen of
+/// the directory so far.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Past {
+    /// Stands in for the missing record.
+    pub(crate) record: FieldRecord,
+    /// Whether the record was deleted or corrupted, alone or with its directory. An accidental deletion must
+    /// not reset the settings, so first values then replace only the type's defaults.
+    pub(crate) is_lost: bool,
+    /// Whether running settings may store `record` and the first values. Otherwise the next start stores
+    /// them.
+    pub(crate) may_store: bool,
+    /// The index at which the directory was created, once it has been seen.
+    pub(crate) created: Option<Index>,
+}
+
+impl Past {
+    pub(crate) fn lost() -> Self {
+        Self { record: FieldRecord::unknown(), is_lost: true, may_store: true, created: None }
+    }
+}
+
+impl SettingsReader {
+    /// Returns `stored` with the first values that are due. Fails if a field may have been renamed.
+    pub(crate) fn with_first_values(&self, stored: &Node) -> Result<Node, Refusal> {
+        let Some(first) = &self.first_values else { return Ok(stored.clone()) };
+        if FieldRecord::read(stored).is_some_and(|record| first.is_settled_by(&record)) {
+            return Ok(stored.clone());
+        }
+        match self.plan_first_values(stored) {
+            Some(FirstValuesPlan { rename: Some(rename), .. }) => Err(rename),
+            Some(plan) if !plan.added.is_empty() => Ok(plan.content.to_node(stored.key())),
+            _ => Ok(stored.clone()),
+        }
+    }
+
+    /// Plans the first values for the directory `stored`. Returns `None` if the directory has to stay as it
+    /// is.
+    pub(crate) fn plan_first_values(&self, stored: &Node) -> Option<FirstValuesPlan> {
+        let first = self.first_values.as_ref()?;
+        if !stored.is_dir() || FieldRecord::is_in_later_format(stored) {
+            return None;
+        }
+        let record = FieldRecord::read(stored).or_else(|| self.assumed_record(first.past(), stored))?;
+        Some(FirstValuesPlanner { first, reader: self, stored, record: &record }.plan())
+    }
+
+    /// Returns what an update has to store. `edited` is the content of `plan` after the update, so it
+    /// includes the first values that are to stay in memory. These values are removed again, unless the
+    /// update has changed them.
+    pub(crate) fn without_unedited_first_values(
+        &self,
+        plan: &FirstValuesPlan,
+        edited: Content,
+        stored: &Node,
+    ) -> Content {
+        let Some(first) = self.first_values.as_ref().filter(|_| !plan.in_memory.is_empty()) else {
+            return edited;
+        };
+        let dir = stored.key();
+        let is_unedited = |path: &&String| has_same_text(edited.at(path), plan.content.at(path));
+        let is_in_memory = |path: &&String| plan.in_memory.iter().any(|outer| is_within(path, outer));
+
+        let fields = Vec::from_iter(first.fields.iter().filter(is_in_memory).filter(is_unedited).cloned());
+        let smallest = without(&edited, &fields, stored);
+        let mut with_record = smallest.clone();
+        with_record.put(RECORD_NAME, Content::untyped(plan.record.encode()));
+        if let Ok(completed) = self.with_first_values(&with_record.to_node(dir))
+            && self.reads_the_same(first, &completed, &edited.to_node(dir))
+        {
+            return smallest;
+        }
+
+        // Once a part of a struct is stored, its optional fields would lose their first values. So store the
+        // whole struct.
+        without(&edited, &Vec::from_iter(plan.in_memory.iter().filter(is_unedited).cloned()), stored)
+    }
+
+    /// Returns the keys in `stored` that have their first value, and hide another value in a file or a variable.
+    pub(crate) fn hiding_first_values(&self, stored: &Node) -> Vec<Key> {
+        let Some(first) = self.first_values.as_ref().filter(|_| self.has_files_or_default_variables) else {
+            return Vec::new();
+        };
+        let local = self.stack().only(|layer| layer.is_file() || layer == Layer::EnvironmentDefault);
+        let content = Content::of(stored);
+
+        let mut keys = Vec::new();
+        let mut open = vec![(String::new(), &first.content)];
+        while let Some((path, first_value)) = open.pop() {
+            let Some(hidden) = local.iter().rev().find_map(|values| values.at(&path)) else { continue };
+            // Without a common name, the two directories may be different variants of an enum.
+            if let Content::Directory(children) = first_value
+                && children
+                    .keys()
+                    .any(|name| local.iter().any(|values| values.at(&format!("{path}/{name}")).is_some()))
+            {
+                open.extend(children.iter().rev().map(|(name, child)| (format!("{path}/{name}"), child)));
+                continue;
+            }
+            if !has_same_text(content.at(&path), Some(first_value))
+                || has_same_text(Some(hidden), Some(first_value))
+            {
+                continue;
+            }
+
+            // Different texts can mean the same value, as `60s` and `1m` do.
+            let deleted = without(&content, std::slice::from_ref(&path), stored).to_node(stored.key());
+            let is_replaced = first_value.as_directory().and(hidden.as_directory()).is_none()
+                || matches!(
+                    self.settings_type.shape_for_report(&Vec::from_iter(key::parts(&path))).kind,
+                    ShapeKind::Enum(_)
+                );
+            if is_replaced && !self.reads_the_same(first, stored, &deleted) {
+                keys.extend(content::below(stored.key(), &path));
+            }
+        }
+        keys
+    }
+
+    /// Whether the two directories give the same valid value.
+    fn reads_the_same(&self, first: &FirstValues, left: &Node, right: &Node) -> bool {
+        let value = |node| (first.serialize)(&self.merge(node).read().ok()?.value);
+        value(left).zip(value(right)).is_some_and(|(left, right)| left.difference(&right).is_none())
+    }
+
+    fn assumed_record(&self, past: Past, stored: &Node) -> Option<FieldRecord> {
+        let stays = if directory::is_missing(stored) {
+            past.is_lost || past.created.is_some()
+        } else {
+            past.is_lost && self.merge(stored).read().is_err()
+        };
+        if stays { None } else { Some(past.record) }
+    }
 }
 
 /// Whether `path` is `outer`, or lies below it.
@@ -102,5 +274,17 @@ pub(crate) fn remove_empty_secrets(content: &mut Content) {
             }
         }
         _ => {}
+    }
+}
+
+/// Whether both values exist, and would be stored as the same keys.
+fn has_same_text(left: Option<&Content>, right: Option<&Content>) -> bool {
+    match left.zip(right) {
+        Some((Content::Value(left), Content::Value(right))) => left.bytes == right.bytes,
+        Some((left, right)) => left.children().zip(right.children()).is_some_and(|(left, right)| {
+            left.len() == right.len()
+                && left.iter().all(|(name, child)| has_same_text(Some(child), right.get(name).copied()))
+        }),
+        None => false,
     }
 }

@@ -4,17 +4,24 @@
 //! The planner does no I/O. It also detects that a field may have been renamed, so that a first value does
 //! not silently replace an edited value.
 
-use super::record::FieldRecord;
+use super::record::{FieldRecord, RECORD_NAME};
 use super::{FirstValues, WHOLE, is_within};
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
+use crate::base::node::leased::is_leased;
 use crate::engine::Refusal;
-use crate::settings::convert::content::{Children, Content};
+use crate::error::Error;
+use crate::settings::convert::content::{self, Children, Content};
 use crate::settings::convert::source::{Layer, Source, is_variable_for};
+use crate::settings::edit::write::{Changes, Depends};
 use crate::settings::layers::merge::Merged;
 use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::value::AnyValue;
+use crate::store::{Store, Transaction, View};
+
+/// How many old keys, and how many new keys, an error message names.
+const NAMED_KEYS_MAX: usize = 8;
 
 /// A settings directory after it has received its first values. The content may still be invalid.
 pub(crate) struct FirstValuesPlan {
@@ -35,6 +42,51 @@ impl FirstValuesPlan {
     /// Returns the paths whose first values are written to the store.
     pub(crate) fn written(&self) -> Vec<String> {
         self.added.iter().filter(|path| !self.in_memory.contains(path)).cloned().collect()
+    }
+
+    /// Returns the transaction that writes the values and the record, or `None` if the store has them
+    /// already. The transaction fails if anyone else has changed the directory since `view`, on which the
+    /// plan must be based.
+    pub(crate) fn transaction<'a>(
+        &self,
+        store: &'a Store,
+        dir: &Key,
+        view: &View,
+    ) -> Result<Option<Transaction<'a>>, Error> {
+        let stored = directory::find(view.root(), dir);
+        if self.written().is_empty() && !self.changes_record(&stored) {
+            return Ok(None);
+        }
+
+        let changes =
+            Changes::new(store, dir, view.root(), &without(&self.content, &self.in_memory, &stored))?;
+        let transaction = if changes.is_empty() {
+            // Other writers in a busy directory must not hold up a start that only updates the record.
+            store.txn().check(dir).exists()
+        } else {
+            changes.add_to(store.txn(), dir, view, Depends::OnAllKeys)
+        };
+        self.add_record_to(transaction, &stored).map(Some)
+    }
+
+    /// Adds the write of the record to `transaction`, unless the directory `stored` has that record already.
+    pub(crate) fn add_record_to<'a>(
+        &self,
+        transaction: Transaction<'a>,
+        stored: &Node,
+    ) -> Result<Transaction<'a>, Error> {
+        if !self.changes_record(stored) {
+            return Ok(transaction);
+        }
+        let key = content::below(stored.key(), RECORD_NAME)?;
+        let modified = stored.child(RECORD_NAME).map(Node::modified).unwrap_or_default();
+        Ok(transaction.check(&key).at(modified).set(&key, self.record.encode()))
+    }
+
+    /// Whether the record has to be written. Settings that are a single value have no directory to hold a
+    /// record.
+    fn changes_record(&self, stored: &Node) -> bool {
+        self.content.children().is_some() && FieldRecord::read(stored).as_ref() != Some(&self.record)
     }
 }
 
@@ -266,12 +318,12 @@ impl FirstValuesPlanner<'_> {
 
     /// Reads `content` with all other layers, and serializes the value again. The result shows which keys the type
     /// has used, even through `flatten`. Returns `None` if the content cannot be read.
-    pub(super) fn written_back(&self, content: &Content) -> Option<Content> {
+    fn written_back(&self, content: &Content) -> Option<Content> {
         (self.first.serialize)(&self.read(content).ok()?)
     }
 
     /// Whether the type reads the key at `path` of `content`. `used` is the result of [`Self::written_back`].
-    pub(super) fn is_read(&self, content: &Content, used: &Content, path: &str) -> bool {
+    fn is_read(&self, content: &Content, used: &Content, path: &str) -> bool {
         if used.contains(path) {
             return true;
         }
@@ -294,6 +346,69 @@ impl FirstValuesPlanner<'_> {
         let node = content.to_node(self.stored.key());
         self.reader.merge(&node).read().map(|reading| reading.value)
     }
+
+    /// Refuses this version if it stops reading a stored key, and adds the fields `new_names`, which have no key yet.
+    /// They need not have the same parent, because a field can also move to another struct.
+    fn possible_rename(&self, content: &Content, new_names: &[String]) -> Option<Refusal> {
+        let key = content::below(self.stored.key(), new_names.first()?).ok()?;
+        let used = self.written_back(content)?;
+
+        let mut old_names: Vec<String> = Vec::new();
+        for path in self.dropped_fields(content) {
+            if old_names.len() <= NAMED_KEYS_MAX
+                && !old_names.iter().any(|old| is_within(&path, old))
+                && self.stored.descendant(&path).is_some_and(has_permanent_value)
+                && !self.is_read(content, &used, &path)
+            {
+                old_names.push(path);
+            }
+        }
+        if old_names.is_empty() {
+            return None;
+        }
+
+        let old = self.list_keys(&old_names);
+        let new = self.list_keys(new_names);
+        let reason = format!(
+            "this version adds {new} and does not read {old}, so a field may have been renamed; copy the value to the \
+             new key, or delete the old key"
+        );
+        Some(Refusal { key, reason })
+    }
+
+    /// Returns the fields of the previous version that this version's first values lack, unless they were
+    /// copied to a new field. Without a record, any key may have been such a field.
+    fn dropped_fields(&self, content: &Content) -> Vec<String> {
+        if self.record.is_reconstructed {
+            return content
+                .leaves()
+                .map(|(path, _)| path)
+                .filter(|path| !self.first.fields.contains(path))
+                .collect();
+        }
+
+        let stored = |path: &String| self.stored.descendant(path).map(Content::of);
+        let mut copies: Vec<_> =
+            self.first.fields.iter().filter(|path| self.record.is_new(path)).filter_map(stored).collect();
+        let mut dropped = Vec::new();
+        for (path, field) in &self.record.fields {
+            if !field.is_current || self.first.fields.contains(path) {
+                continue;
+            }
+            let value = stored(path);
+            match copies.iter().position(|copy| Some(copy) == value.as_ref()) {
+                Some(position) => drop(copies.swap_remove(position)),
+                None => dropped.push(path.clone()),
+            }
+        }
+        dropped
+    }
+
+    fn list_keys(&self, paths: &[String]) -> String {
+        let dir = self.stored.key().trim_end_matches('/');
+        let named: Vec<_> = paths.iter().take(NAMED_KEYS_MAX).map(|path| format!("{dir}{path}")).collect();
+        named.join(", ") + if paths.len() > NAMED_KEYS_MAX { " and more" } else { "" }
+    }
 }
 
 /// Whether the directory `stored` has keys, but only for fields to which `first` gives no value.
@@ -304,4 +419,10 @@ fn only_fills_gaps(stored: &Node, first: &Children) -> bool {
             Some(Content::Directory(first)) => only_fills_gaps(child, first),
             _ => false,
         })
+}
+
+/// Whether there is a value at or below `node` that a rename could lose. The key of a lock does not count.
+fn has_permanent_value(node: &Node) -> bool {
+    let mut nodes = std::iter::once(node).chain(node.descendants());
+    nodes.any(|node| !node.is_dir() && node.deadline().is_none() && !is_leased(node))
 }

@@ -12,9 +12,8 @@
 //! current content for the same reason, the floor is the state that those replicas still run with.
 //!
 //! Start reading in `plan`, which lists the states that this rule allows. `on_member` and `on_mirror` collect
-//! the inputs for the plan, and `search` tries its states one by one. `first_values` stores new fields.
+//! the inputs for the plan, and `search` tries its states one by one. `search` also stores first values.
 
-mod first_values;
 pub(crate) mod on_member;
 #[cfg(feature = "connect")]
 pub(crate) mod on_mirror;
@@ -23,9 +22,8 @@ pub(crate) mod search;
 
 use std::sync::Arc;
 
-use super::builder::{PreparedSettings, SettingsBuilder, UntypedBuilder};
+use super::builder::{PreparedSettings, UntypedBuilder};
 use super::directory;
-use super::handle::Live;
 use super::shared::SharedSettings;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -41,68 +39,9 @@ use crate::settings::reports::record::{OwnRecordKey, StoredRecord};
 use crate::store::{Store, Waiter};
 use search::StartSearch;
 
-impl<T: Send + Sync + 'static> SettingsBuilder<T> {
-    /// Loads the settings, and reloads them after each change from then on.
-    ///
-    /// In a cluster, the call makes a linearizable read, so the values are up to date. If no leader responds
-    /// within [`Builder::request_timeout`](crate::Builder::request_timeout), the call uses the local data
-    /// instead, which may be stale. After one such timeout, a store skips this wait until it has had a leader
-    /// again.
-    ///
-    /// If the store contains a bad value, the settings start with the most recent good values, and
-    /// [`Live::problem`] returns the reason. The settings never start with values older than another replica
-    /// has applied, except to match replicas that refuse the same key for the same reason. Waiting for the
-    /// other replicas' reports can take up to two seconds.
-    ///
-    /// # Errors
-    ///
-    /// - [`Error::Unreadable`] if the store contains a bad value and no earlier values may be used, or if
-    ///   another layer contains a bad value.
-    /// - [`Error::InvalidSetting`] if a file cannot be read or parsed, or if an override has an invalid path.
-    /// - [`Error::NotMirrored`] if the store is a mirror that does not replicate the directory.
-    /// - [`Error::Unavailable`] if a mirror loses the connection to its member while it requests earlier
-    ///   values, or if a member with [first values](SettingsBuilder::first_values) has neither data nor a
-    ///   leader.
-    pub fn start(self) -> Waiter<Live<T>> {
-        let store = self.inner.store_to_keep_open();
-        let started = self.inner.start();
-        Waiter::new(async move { started.await.map(|shared| Live::new(shared, store)) })
-    }
-
-    /// Checks whether this application accepts the current settings, without following them or reporting to
-    /// other replicas. A deploy pipeline can run this check with a new version before it replaces any
-    /// replica.
-    ///
-    /// Returns the keys that the type cannot read, up to 32, or else the problem that a
-    /// [check](SettingsBuilder::check) finds. If the list is empty, [`start`](SettingsBuilder::start) would
-    /// start with the current values. serde reports only the first missing field of a struct, so check again
-    /// after a correction. The first values that `start` would add are taken into account, but not written.
-    ///
-    /// # Errors
-    ///
-    /// Fails if [`Store::latest`] does, because checking values that may be stale would prove nothing.
-    ///
-    /// ```
-    /// #[derive(serde::Deserialize)]
-    /// struct NextVersion {
-    ///     timeout: std::time::Duration,
-    ///     workers: u8,
-    /// }
-    ///
-    /// let store = spinney::Store::in_memory();
-    /// store.txn().set("/app/timeout", 30).set("/app/workers", 400).commit()?;
-    /// let problems = store.settings::<NextVersion>("/app").dry_run().wait()?;
-    /// let keys: Vec<_> = problems.iter().map(|problem| problem.key.as_str()).collect();
-    /// assert_eq!(keys, ["/app/timeout", "/app/workers"]);
-    /// # Ok::<(), spinney::Error>(())
-    /// ```
-    pub fn dry_run(self) -> Waiter<Vec<Problem>> {
-        self.inner.dry_run()
-    }
-}
-
 impl UntypedBuilder {
-    fn start(self) -> Waiter<Arc<SharedSettings>> {
+    /// Implements [`SettingsBuilder::start`](crate::SettingsBuilder::start).
+    pub(super) fn start(self) -> Waiter<Arc<SharedSettings>> {
         Waiter::new(async move {
             let PreparedSettings { store, dir, reader, has_guard } = self.prepare_async().await?;
             let mut has_leader = catch_up(&store).await?;
@@ -152,7 +91,7 @@ impl UntypedBuilder {
                         members::clean_up_records(&store, &dir, shared.problem().is_none());
                         fleet::clean_up_copies(&store, &dir);
                         if is_first_start {
-                            fleet::retired::let_reports_expire(&store);
+                            fleet::let_reports_expire(&store);
                         }
                     }
                     Err(error) if matches!(error.root_cause(), Error::Closed) => return Err(error),
@@ -165,7 +104,8 @@ impl UntypedBuilder {
         })
     }
 
-    fn dry_run(self) -> Waiter<Vec<Problem>> {
+    /// Implements [`SettingsBuilder::dry_run`](crate::SettingsBuilder::dry_run).
+    pub(super) fn dry_run(self) -> Waiter<Vec<Problem>> {
         Waiter::new(async move {
             let PreparedSettings { store, dir, reader, .. } = self.prepare_async().await?;
             let view = store.latest().await?;

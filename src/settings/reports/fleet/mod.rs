@@ -7,7 +7,7 @@
 //! ```text
 //!   /_spinney/settings/DIR/MEMBER                  `record`: a member's active values and its problem
 //!   /_spinney/settings/DIR/mirrors-MEMBER          `summary` of a member's mirrors, with a TTL
-//!   /_spinney/settings/DIR/mirrors-MEMBER-counts   `counts` of those mirrors by their state, with a TTL
+//!   /_spinney/settings/DIR/mirrors-MEMBER-counts   counts of those mirrors by their state, with a TTL
 //!   /_spinney/applied/DIR                          `mark`: the newest applied edit; outlasts the replicas
 //!   /_spinney/copies/DIR/INDEX                     `copies` of the states that replicas keep during a bad edit
 //! ```
@@ -18,28 +18,34 @@
 //! docs/design/settings.md gives the reasons.
 
 pub(crate) mod copies;
-pub(crate) mod counts;
 pub(crate) mod mark;
-pub(crate) mod retired;
 pub(crate) mod timeline;
+
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::members;
-use super::record::{self, StoredRecord};
-use super::summary::Summary;
+use super::record::{self, RECORDS, StoredRecord};
+use super::summary::{Counts, Summary};
 use crate::base::model::ids::{Index, MemberId};
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::{SavedState, SettingsProgress};
+use crate::settings::convert::names;
 use crate::store::{Store, View};
-use counts::Counts;
+use copies::COPIES;
+use timeline::Timeline;
+
+/// How long the last good values of a deleted directory are kept after its last replica has stopped. If the deletion was
+/// an accident, a restart of that replica must still find them.
+const RETIREMENT: Duration = Duration::from_secs(24 * 3600);
 
 /// What all replicas of one settings directory have reported, as of one moment: which edit each has applied,
 /// and why it refuses a newer edit, if it does.
 #[derive(Debug, Default)]
 pub(crate) struct Fleet {
     /// The index of the newest applied edit, which remains known after all replicas have stopped.
-    pub(crate) mark: Option<Index>,
+    mark: Option<Index>,
     /// Whether the store has reached its limit of watermarks. If so, a missing watermark does not prove that
     /// no mirror has ever used the directory.
     pub(crate) are_marks_full: bool,
@@ -200,4 +206,34 @@ pub(crate) fn clean_up_copies(store: &Store, dir: &Key) {
     if !copies::list(&store.view(), dir).is_empty() {
         Fleet::read(store, dir, None).delete_unused_copies(store, dir);
     }
+}
+
+/// Gives a TTL to the settings records and copies of each deleted directory that no replica follows, such as
+/// the directory of a former tenant. A replica that returns rewrites its record, which clears the TTL. Does
+/// not wait for the writes.
+pub(crate) fn let_reports_expire(store: &Store) {
+    for reports in [RECORDS, COPIES].iter().flat_map(|parent| store.list(parent).unwrap_or_default()) {
+        let Ok(dir) = Key::parse(&names::decode(reports.name())) else { continue };
+        if !is_retired(store, &dir) {
+            continue;
+        }
+        if reports.children().next().is_none() {
+            drop(store.remove(reports.key()).dir().submit());
+        }
+        for report in reports.children().filter(|report| report.deadline().is_none()) {
+            drop(store.put(report.key()).refresh().ttl(RETIREMENT).if_index(report.modified()).submit());
+        }
+    }
+}
+
+fn is_retired(store: &Store, dir: &Key) -> bool {
+    if store.get(dir).is_ok() {
+        return false;
+    }
+    let is_followed = Fleet::read(store, dir, None)
+        .groups_that_are(&[Presence::Running, Presence::Unknown])
+        .next()
+        .is_some();
+    // While the history shows the directory's values, the records have to say which of them are secret.
+    !is_followed && Timeline::read(store, dir, store.index(), store.index()).edits.is_empty()
 }

@@ -10,7 +10,7 @@ use crate::base::model::ids::Index;
 use crate::base::model::settings_fallback::{FallbackPlan, SettingsProgress};
 use crate::base::node::Node;
 use crate::settings::convert::source::Layer;
-use crate::settings::guard::rules;
+use crate::settings::guard;
 use crate::settings::layers::environment::Environment;
 use crate::settings::layers::stack::LayerValues;
 use crate::settings::live::reader::SettingsReader;
@@ -121,7 +121,7 @@ impl Program {
     }
 
     pub(super) fn guard_accepts(&self, before: &Node, after: &Node, active: &Node) -> bool {
-        rules::check_edit(&self.reader, before, after, active).is_ok()
+        guard::check_edit(&self.reader, before, after, active).is_ok()
     }
 
     pub(super) fn accepts(&self, content: &Node) -> bool {

@@ -12,7 +12,7 @@ use crate::base::node::Node;
 use crate::settings::Problem;
 use crate::settings::live::directory;
 use crate::settings::reports::fleet::{Fleet, Presence, ReplicaGroup, copies, mark};
-use crate::settings::reports::mirror_writes::{self, MirrorWrites};
+use crate::settings::reports::mirror_reporter::{self, MirrorWrites};
 use crate::settings::reports::record::{self, StoredRecord};
 use crate::settings::reports::tally::{MirrorReport, Tally};
 use crate::store::Store;
@@ -339,7 +339,7 @@ impl<'a> World<'a> {
     pub(super) fn crash_server(&mut self, server: usize) {
         self.note(format!("server {server} crashes"));
         self.servers[server] = Server::default();
-        let _ = mirror_writes::delete_summary(&self.store, &dir(), MemberId::new(server as u64)).wait();
+        let _ = mirror_reporter::delete_summary(&self.store, &dir(), MemberId::new(server as u64)).wait();
         for replica in self.mirrors_of(server) {
             let replica = &mut self.replicas[replica];
             replica.delivered = None;

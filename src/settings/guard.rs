@@ -1,0 +1,301 @@
+//! Guards, which reject a bad edit before it is stored.
+//!
+//! A [`Guard`] registers a check with the store's engine. For each write that this process makes to the
+//! guarded directory, the check sees the content before and after the write, and can refuse it. Writes made
+//! through other processes are not checked.
+//!
+//! [`Store::guard`] takes its check from the application. Typed settings use [`check_edit`].
+
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::convert::bad_keys::{BadKeys, content_at};
+use super::convert::content::Content;
+use super::convert::names;
+use super::convert::source::Layer;
+use super::edit::plan::are_single_items;
+use super::live::directory;
+use super::live::reader::SettingsReader;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::engine::{GuardedDirectory, Refusal};
+use crate::error::Error;
+use crate::store::{Store, Waiter, WeakStore, parse};
+
+/// Validates the writes to a directory until it is dropped. Created by [`Store::guard`].
+#[must_use = "dropping it ends the guard"]
+pub struct Guard {
+    store: WeakStore,
+    directory: Arc<GuardedDirectory>,
+}
+
+impl Guard {
+    /// Starts rejecting writes through this store that would make the typed settings in `dir` invalid. The
+    /// caller keeps `active` set to the directory content that the application currently runs with, because a
+    /// return to that content is always allowed.
+    pub(super) fn for_settings(
+        store: &Store,
+        dir: &Key,
+        reader: Arc<SettingsReader>,
+        active: Arc<Mutex<Node>>,
+    ) -> Result<Self, Error> {
+        let missing = directory::empty(dir);
+        let check = move |before: Option<&Node>, after: Option<&Node>| {
+            let active = active.lock().clone();
+            catch_panic(missing.key(), || {
+                let before = before.unwrap_or(&missing);
+                let after = after.unwrap_or(&missing);
+                match (reader.with_first_values(before), reader.with_first_values(after)) {
+                    (Ok(before), Ok(after)) => check_edit(&reader, &before, &after, &active),
+                    (Ok(_), Err(rename)) => Err(rename),
+                    (Err(_), completed) => {
+                        check_edit(&reader, before, completed.as_ref().unwrap_or(after), &active)
+                    }
+                }
+            })
+        };
+        Self::add(store, GuardedDirectory { dir: dir.clone(), check: Some(Box::new(check)) })
+    }
+
+    /// Makes this process's writes to `dir` run one at a time until the returned guard is dropped, so that
+    /// they cannot conflict with each other. Unlike other guards, it validates nothing.
+    pub(super) fn serialize_writes(store: &Store, dir: Key) -> Result<Self, Error> {
+        Self::add(store, GuardedDirectory { dir, check: None })
+    }
+
+    fn add(store: &Store, directory: GuardedDirectory) -> Result<Self, Error> {
+        store.check_countable(&directory.dir)?;
+        let directory = Arc::new(directory);
+        store.engine().add_guard(&directory)?;
+        Ok(Self { store: store.downgrade(), directory })
+    }
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        if let Some(store) = self.store.upgrade_in_background() {
+            store.engine().remove_guard(&self.directory);
+        }
+    }
+}
+
+impl fmt::Debug for Guard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Guard").field("dir", &self.directory.dir).finish_non_exhaustive()
+    }
+}
+
+impl Store {
+    /// Validates each write to the directory `dir` that is made through this member. `check` receives the
+    /// directory as it would be after the write, or `None` if it would not exist. This covers all calls,
+    /// transactions and HTTP requests. A rejected write fails with [`Error::Refused`], or with status 400
+    /// over HTTP. For a directory of typed settings, use
+    /// [`SettingsBuilder::guard`](crate::settings::SettingsBuilder::guard) instead.
+    ///
+    /// - The result of `check` must depend only on the directory. `check` runs on the writer's thread or on
+    ///   one of the store's threads, and must not write to the directory. A panic counts as a refusal.
+    /// - Concurrent edits cannot combine into content that `check` rejects. This guarantee holds only once
+    ///   this member has reached every peer since it started.
+    /// - Members without the guard accept all edits.
+    /// - If the directory already fails `check`, the guard accepts edits, so that it can be repaired step by
+    ///   step.
+    /// - Writes with a TTL are refused in the directory, because no guard can refuse an expiry.
+    /// - Guarded writes are ordered among themselves, but not relative to other submitted writes.
+    ///
+    /// ```
+    /// use spinney::{Error, Node};
+    ///
+    /// let store = spinney::Store::in_memory();
+    /// let check = |dir: Option<&Node>| {
+    ///     let shares = dir.into_iter().flat_map(Node::children).filter_map(|node| node.parse::<u32>());
+    ///     if shares.sum::<u32>() <= 100 { Ok(()) } else { Err("more than 100 percent".to_owned()) }
+    /// };
+    /// let guard = store.guard("/shares", check).wait()?;
+    /// store.set("/shares/a", 70)?;
+    /// let refused = store.set("/shares/b", 40).unwrap_err();
+    /// assert_eq!(refused.to_string(), "refused: /shares: more than 100 percent");
+    /// drop(guard);
+    /// store.set("/shares/b", 40)?;
+    /// # Ok::<(), Error>(())
+    /// ```
+    pub fn guard(
+        &self,
+        dir: impl AsRef<str>,
+        check: impl Fn(Option<&Node>) -> Result<(), String> + Send + Sync + 'static,
+    ) -> Waiter<Guard> {
+        let store = self.clone();
+        let text = dir.as_ref().to_owned();
+        Waiter::new(async move {
+            let dir = parse(&text)?;
+            let key = dir.clone();
+            let check_content = move |content: Option<&Node>| {
+                catch_panic(&key, || check(content).map_err(|reason| Refusal { key: key.clone(), reason }))
+            };
+            let check_edit = move |before: Option<&Node>, after: Option<&Node>| match check_content(after) {
+                // The directory fails the check after this edit, but it also did before. Accept the edit, so
+                // that the directory can be repaired step by step.
+                Err(_) if check_content(before).is_err() => Ok(()),
+                result => result,
+            };
+            Guard::add(&store, GuardedDirectory { dir, check: Some(Box::new(check_edit)) })
+        })
+    }
+}
+
+/// Runs `check`, which calls the application's own code, and turns a panic into a refusal of the write to
+/// `dir`.
+fn catch_panic(dir: &Key, check: impl FnOnce() -> Result<(), Refusal>) -> Result<(), Refusal> {
+    catch_unwind(AssertUnwindSafe(check))
+        .unwrap_or_else(|_| Err(Refusal { key: dir.clone(), reason: "the check panicked".to_owned() }))
+}
+
+/// Decides whether a write that turns the settings directory `before` into `after` may be stored. It fails if
+/// the write adds a mistake: a value that cannot be deserialized or fails the application's validation, or a
+/// gap in a list that the settings file would fill. `active` is the content that this process currently runs
+/// with, and restoring it is always allowed.
+///
+/// The easy case is good content: an edit must leave it good. But the directory can be bad already, because a
+/// writer without a guard has made a typo, or because a newer version of the application has written a value
+/// in its own form. The guard must then allow a repair in several steps, and still refuse new mistakes.
+pub(super) fn check_edit(
+    reader: &SettingsReader,
+    before: &Node,
+    after: &Node,
+    active: &Node,
+) -> Result<(), Refusal> {
+    let result = check_values(reader, before, after, active)
+        .and_then(|()| check_overridden_values(reader, before, after, active))
+        .and_then(|()| check_lists(reader, before, after));
+
+    // Always accept an edit that restores the values that this process currently runs with, so that an
+    // operator can undo any mistake.
+    if result.is_err() && has_same_content(after, active) {
+        return Ok(());
+    }
+    result
+}
+
+/// Refuses the edit from `before` to `after` if the settings no longer deserialize or pass the application's
+/// validation. If they were invalid already, refuses only new mistakes, so that they can be repaired in
+/// steps. `active` is the valid content in use, which stands in for unreadable keys during the check.
+fn check_values(reader: &SettingsReader, before: &Node, after: &Node, active: &Node) -> Result<(), Refusal> {
+    let Err(refusal) = read_and_check(reader, after) else { return Ok(()) };
+    if read_and_check(reader, before).is_ok() {
+        return Err(refusal);
+    }
+
+    // The settings are invalid both before and after the edit, which may be one step of a repair. Refuse it
+    // only if it writes a value that cannot be deserialized, or breaks a key or a validation check that was
+    // fine.
+    let bad_before = BadKeys::find(reader, before, active);
+    let bad_after = BadKeys::find(reader, after, active);
+    for bad in bad_after.found {
+        let content = content_at(after, &bad.key);
+        // An edit is refused if it changes a key and leaves it unreadable. Directories are exempt: some
+        // errors, such as those from untagged enums, blame a whole directory, and a change inside it may be
+        // one step of a repair.
+        let is_directory = matches!(content, Some(Content::Directory(_)));
+        let writes_bad_value = !is_directory && content != content_at(before, &bad.key);
+        if writes_bad_value || bad_before.is_known_good(&bad.key) {
+            return Err(bad);
+        }
+    }
+
+    // These errors may be side effects of the search for bad keys, but can be real: a struct validates itself
+    // only once all its fields are readable. So refuse the edit if such an error is at a key that was valid
+    // before.
+    if let Some(bad) = bad_after.doubtful.into_iter().find(|bad| bad_before.is_known_good(&bad.key)) {
+        return Err(bad);
+    }
+
+    // The application's validation needs a deserialized value, but some keys may be unreadable. So run it on
+    // copies of the old and new directory in which those keys were reset or removed. Refuse the edit if the
+    // old copy passes and the new one fails.
+    if let (Some(before), Some(after)) = (&bad_before.repaired, &bad_after.repaired)
+        && read_and_check(reader, before).is_ok()
+    {
+        return read_and_check(reader, after);
+    }
+    Ok(())
+}
+
+/// If the edit writes a value that an override hides, checks the edit without the overrides, because the next
+/// start may lack the command-line flag.
+fn check_overridden_values(
+    reader: &SettingsReader,
+    before: &Node,
+    after: &Node,
+    active: &Node,
+) -> Result<(), Refusal> {
+    let stack = reader.stack();
+    let is_written = |path: &str| {
+        let [old, new] = [before, after].map(|directory| directory.descendant(path).map(Content::of));
+        new.is_some() && new != old
+    };
+    if !stack.overridden_paths().any(is_written) {
+        return Ok(());
+    }
+    let without_overrides = reader.with_stack(stack.only(|layer| !matches!(layer, Layer::Override(_))));
+    check_values(&without_overrides, before, after, active)
+}
+
+fn read_and_check(reader: &SettingsReader, content: &Node) -> Result<(), Refusal> {
+    match reader.read_and_check(content.clone(), Index::default()) {
+        Ok(_) => Ok(()),
+        Err(problem) => Err(Refusal { key: problem.key, reason: problem.reason }),
+    }
+}
+
+fn has_same_content(one: &Node, other: &Node) -> bool {
+    directory::is_missing(one) == directory::is_missing(other) && Content::of(one) == Content::of(other)
+}
+
+/// Refuses edits that would accidentally mix items from a settings file into a list in the store. The same
+/// holds for a list in the defaults.
+///
+/// A list in the store replaces the file's whole list if its items are numbered from 0 without a gap.
+/// Otherwise, each stored item overrides only the file's item with the same number. So deleting `hosts/0`
+/// from three hosts does not leave two hosts: the file's first host fills the gap.
+///
+/// Afterwards, the list looks exactly like a deliberate override of items 1 and 2. Only the guard can catch
+/// the mistake, because it sees the directory both before and after the edit.
+fn check_lists(reader: &SettingsReader, before: &Node, after: &Node) -> Result<(), Refusal> {
+    let has_gap = |node: &Node| are_single_items(node.children().map(Node::name), usize::MAX);
+    if directory::is_missing(before) || !std::iter::once(after).chain(after.descendants()).any(has_gap) {
+        return Ok(());
+    }
+    check_lists_below(&reader.merge(after).below_store(), before, after)
+}
+
+/// Implements [`check_lists`] for one key and everything below it. `lower` is what the files and the defaults
+/// contain at the key.
+fn check_lists_below(lower: &Content, before: &Node, after: &Node) -> Result<(), Refusal> {
+    if let Content::List(items) = lower {
+        let is_mixed = |list: &Node| are_single_items(list.children().map(Node::name), items.len());
+        if !is_mixed(after) {
+            // The stored list has no gap that the file's items would fill, so it replaces the file's list
+            // completely, including nested lists.
+            return Ok(());
+        }
+        if !is_mixed(before) {
+            let reason = "the numbers of this list would have a gap, which an item of a file or the defaults would fill: \
+                          write the whole list in one edit, numbered from 0, for example with `spinney edit`";
+            return Err(Refusal { key: after.key().clone(), reason: reason.to_owned() });
+        }
+    }
+
+    let lower = lower.children().unwrap_or_default();
+    for after in after.children() {
+        // Look up the stored child in the parsed settings file. Normalize its name first, because a name such
+        // as `50%` is always percent-encoded in the parsed file, but may be unencoded in the store.
+        let lower = lower.get(&*names::encode(&names::decode(after.name())));
+        if let (Some(lower), Some(before)) = (lower, before.child(after.name())) {
+            check_lists_below(lower, before, after)?;
+        }
+    }
+    Ok(())
+}
