@@ -208,7 +208,7 @@ fn check_values(reader: &SettingsReader, before: &Node, after: &Node, active: &N
     // These errors may be side effects of the search for bad keys, but can be real: a struct validates itself
     // only once all its fields are readable. So refuse the edit if such an error is at a key that was valid
     // before.
-    if let Some(bad) = bad_after.doubtful.into_iter().find(|bad| bad_before.is_known_good(&bad.key)) {
+    if let Some(bad) = bad_after.follow_on_errors.into_iter().find(|bad| bad_before.is_known_good(&bad.key)) {
         return Err(bad);
     }
 

@@ -123,7 +123,7 @@ pub(crate) use reports::members::applied;
 #[cfg(feature = "http")]
 pub(crate) use reports::mirror_reporter::MirrorReporter;
 #[cfg(feature = "http")]
-pub(crate) use reports::mirrored::{member_states, saved_state};
+pub(crate) use reports::mirror_requests::{member_states, saved_state};
 pub use secret::Secret;
 #[cfg(feature = "client")]
 pub(crate) use {convert::source::is_variable_for, secret::REDACTED};

@@ -74,14 +74,14 @@ thread_local! {
     static IS_EXPOSED: Cell<bool> = const { Cell::new(false) };
     /// Whether this thread is currently deserializing a `Secret`, and if so, whether the deserializer has
     /// identified the key that the value comes from.
-    static READING: Cell<Reading> = const { Cell::new(Reading::Nothing) };
+    static READ_STATE: Cell<SecretReadState> = const { Cell::new(SecretReadState::Nothing) };
     /// True if this thread has deserialized a `Secret` without learning which key it came from. The whole
     /// enclosing value must then be treated as secret.
     static HAS_UNLOCATED: Cell<bool> = const { Cell::new(false) };
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Reading {
+enum SecretReadState {
     Nothing,
     /// A `Secret` is being deserialized, but the key that it comes from is not known yet. It stays unknown if
     /// serde supplies the value from its own buffer, as it does for flattened and untagged types.
@@ -89,14 +89,14 @@ enum Reading {
     Located,
 }
 
-/// Holds the value that the thread-local `READING` had before a `Secret` began to be deserialized, and
+/// Holds the value that the thread-local `READ_STATE` had before a `Secret` began to be deserialized, and
 /// restores it when dropped, even after a panic. If the secret's key was never identified, it also sets
 /// `HAS_UNLOCATED`.
-struct Outer(Reading);
+struct OuterReadState(SecretReadState);
 
-impl Drop for Outer {
+impl Drop for OuterReadState {
     fn drop(&mut self) {
-        if READING.replace(self.0) == Reading::Unlocated {
+        if READ_STATE.replace(self.0) == SecretReadState::Unlocated {
             HAS_UNLOCATED.set(true);
         }
     }
@@ -106,9 +106,9 @@ impl Drop for Outer {
 /// a key, to learn whether that key must be treated as secret. The call therefore also notes that the
 /// secret's key has been identified.
 pub(super) fn locate() -> bool {
-    let is_reading = READING.get() != Reading::Nothing;
+    let is_reading = READ_STATE.get() != SecretReadState::Nothing;
     if is_reading {
-        READING.set(Reading::Located);
+        READ_STATE.set(SecretReadState::Located);
     }
     is_reading
 }
@@ -145,9 +145,9 @@ impl<T: Serialize> Serialize for Secret<T> {
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Secret<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let outer = Outer(READING.replace(Reading::Unlocated));
+        let outer = OuterReadState(READ_STATE.replace(SecretReadState::Unlocated));
         let result = T::deserialize(deserializer);
-        let has_node = READING.get() == Reading::Located;
+        let has_node = READ_STATE.get() == SecretReadState::Located;
         drop(outer);
 
         match result {

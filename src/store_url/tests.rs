@@ -51,7 +51,7 @@ fn valid_urls_give_a_mode_a_target_and_a_name() {
 }
 
 #[test]
-fn invalid_urls_are_refused_with_the_part_and_a_way_out() {
+fn errors_name_the_invalid_part_and_suggest_a_fix() {
     for (text, expected) in [
         (" ", "is empty: write `dir:PATH`"),
         ("memory", "does not begin with a scheme: write"),

@@ -21,7 +21,7 @@ pub(crate) struct BadKeys {
     pub(crate) found: Vec<Refusal>,
     /// Errors at, above or below a replaced key, which may be side effects of the search. For example,
     /// deleting a bad value leads to "the key is missing".
-    pub(crate) doubtful: Vec<Refusal>,
+    pub(crate) follow_on_errors: Vec<Refusal>,
     /// The keys and directories that were replaced in the scratch copy. They may have contained further bad
     /// keys, which were never examined.
     replaced: Vec<Key>,
@@ -35,7 +35,7 @@ impl BadKeys {
     /// settings `good`. Gives up after [`REPLACEMENTS_MAX`] replacements, or if nothing is left to replace.
     pub(crate) fn find(reader: &SettingsReader, content: &Node, good: &Node) -> Self {
         let mut bad_keys =
-            Self { found: Vec::new(), doubtful: Vec::new(), replaced: Vec::new(), repaired: None };
+            Self { found: Vec::new(), follow_on_errors: Vec::new(), replaced: Vec::new(), repaired: None };
         let mut scratch = content.clone();
         loop {
             let Err(refusal) = reader.merge(&scratch).read() else {
@@ -48,7 +48,7 @@ impl BadKeys {
             let next = key_to_replace(&refusal.key, &scratch, good);
 
             if bad_keys.replaced.iter().any(|replaced| replaced.is_nested_with(&refusal.key)) {
-                bad_keys.doubtful.push(refusal);
+                bad_keys.follow_on_errors.push(refusal);
             } else {
                 bad_keys.found.push(refusal);
             }

@@ -124,8 +124,8 @@ impl Content {
         found.and_then(Self::existing)
     }
 
-    /// Replaces the node at `path`, and creates the directories above it. Does nothing if a value or a list is in
-    /// the way.
+    /// Replaces the node at `path`, and creates the directories above it. Does nothing if a value or a list
+    /// is in the way.
     pub(crate) fn put(&mut self, path: &str, value: Self) {
         let mut place = self;
         for name in key::parts(path) {

@@ -16,11 +16,11 @@ use serde::de::{
 };
 
 use super::forward::{forward_scalars, forward_similar_types};
-use super::hints::{Choice, Experiment, Hints, SPOILED, content, identity};
+use super::hints::{Choice, Experiment, Hints, POISON, content, identity};
 use super::names;
 use super::probe::{self, Probe};
 use super::read_error::{MISSING, Name, Names, ReadError, Result};
-use super::refusal::{EXPECTED_ENUM, Needed};
+use super::rejection::{EXPECTED_ENUM, ExpectedKind};
 use super::scalar::Scalar;
 use super::shape::may_be_tagged;
 use super::source::{Layer, Layers, Source};
@@ -56,14 +56,15 @@ impl Node {
     ///
     /// A few types need care:
     ///
-    /// - Tuples and arrays are lists. Extra items are an error, except that settings report extra items in the
-    ///   store as [unknown](crate::Live::unknown).
+    /// - Tuples and arrays are lists. Extra items are an error, except that settings report extra items in
+    ///   the store as [unknown](crate::Live::unknown).
     /// - `serde_json::Value` is read as text and maps only. So [`Live::update`](crate::Live::update) and
     ///   [`write_checked`](crate::Transaction::write_checked) refuse numbers, bools and lists in it.
     /// - With `flatten`, `tag` or `untagged`, the items of a list must be named `0`, `1`, `2` and so on. Each
-    ///   number or list costs one more pass over the type, so keep maps with thousands of entries out of `flatten`.
-    /// - Under `flatten` or `tag`, a `bool` inside a [`Secret`](crate::Secret) or a JSON list must be `true` or
-    ///   `false`.
+    ///   number or list costs one more pass over the type, so keep maps with thousands of entries out of
+    ///   `flatten`.
+    /// - Under `flatten` or `tag`, a `bool` inside a [`Secret`](crate::Secret) or a JSON list must be `true`
+    ///   or `false`.
     /// - A flattened `Option` is `None` if one of its required keys is missing. An invalid value is an error.
     /// - An untagged enum becomes the first variant that matches. In a flattened untagged enum, a value is an
     ///   error if one variant rejects it and no other variant reads it.
@@ -157,7 +158,7 @@ pub(crate) fn read<'de, T: Deserialize<'de>>(node: &'de Node) -> Result<T, Error
 
 /// A deserialized settings value, along with the keys that its type ignored, read as ordinary values, or read
 /// as secrets.
-pub(crate) struct Reading<T> {
+pub(crate) struct Deserialized<T> {
     pub(crate) value: T,
     /// The keys that the type has ignored, whether they came from the store, the file or the environment.
     pub(crate) unknown: Vec<Key>,
@@ -173,7 +174,7 @@ pub(crate) struct Reading<T> {
 
 /// Deserializes the merged `layers` as `T`. The names of environment variables match fields regardless of
 /// case, and `_` matches `-`.
-pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Result<Reading<T>> {
+pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Result<Deserialized<T>> {
     let hints = Hints::new(layers);
     let top = NodeDeserializer { source: Source::new(layers), hints: &hints, depth: 0 };
     let result = hints.search(false, || {
@@ -191,7 +192,7 @@ pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Resu
     } else {
         hints.plain.take().into_iter().collect()
     };
-    Ok(Reading { value, unknown: hints.unknown.take(), plain, secrets: secrets.into_keys().collect() })
+    Ok(Deserialized { value, unknown: hints.unknown.take(), plain, secrets: secrets.into_keys().collect() })
 }
 
 #[derive(Clone, Copy)]
@@ -277,7 +278,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     /// instead.
     fn text(self, text: &'de str) -> Scalar<'de> {
         match self.hints.choice(text) {
-            Some(Choice::Bool(truth)) => Scalar { text: truth.to_string().into(), is_typed: true },
+            Some(Choice::Bool(boolean)) => Scalar { text: boolean.to_string().into(), is_typed: true },
             choice => Scalar { text: Cow::Borrowed(text), is_typed: choice == Some(Choice::Typed) },
         }
     }
@@ -307,7 +308,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     /// offer every possible spelling, each with a probe as its value. The type ignores the wrong spellings
     /// and rejects the probe under the right spelling, which the next pass then uses.
     fn access_fields(self, children: Vec<(&'de str, Source<'de>)>) -> Result<ChildAccess<'de, 'h>> {
-        let mut children = self.with_doubled(children);
+        let mut children = self.with_duplicate(children);
         if self.hints.trial.is_some() {
             sort::by_key(&mut children, |(_, child)| {
                 Marker::in_node(child.node) == Some(Marker::InvalidAndLast)
@@ -338,8 +339,8 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     }
 
     /// Repeats the child that the current [`Experiment`] offers twice, if there is one.
-    fn with_doubled(self, mut children: Vec<(&'de str, Source<'de>)>) -> Vec<(&'de str, Source<'de>)> {
-        if let Some(Experiment::Double(nodes)) = self.hints.experiment.get()
+    fn with_duplicate(self, mut children: Vec<(&'de str, Source<'de>)>) -> Vec<(&'de str, Source<'de>)> {
+        if let Some(Experiment::Duplicate(nodes)) = self.hints.experiment.get()
             && let Some(at) = children.iter().position(|(_, child)| nodes.contains(&identity(child.node)))
         {
             children.insert(at, children[at]);
@@ -351,7 +352,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     /// unknown keys if they come from the store, and are an error if they come from the file or the
     /// environment.
     fn visit_items<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let mut items = self.access(self.with_doubled(self.source.items()))?;
+        let mut items = self.access(self.with_duplicate(self.source.items()))?;
         let count = items.rest.len();
         let value = visitor.visit_seq(&mut items)?;
         let needed = count - items.rest.len();
@@ -376,8 +377,8 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     }
 }
 
-/// Sorts `children` by the priority of their source. A flattened enum takes the first key that names one of its
-/// variants, so this lets a variant in the store win over one in the settings file, for example.
+/// Sorts `children` by the priority of their source. A flattened enum takes the first key that names one of
+/// its variants, so this lets a variant in the store win over one in the settings file, for example.
 fn sort_by_priority(children: &mut [(&str, Source<'_>)]) {
     sort::by_key(children, |(_, child)| Reverse(child.layer()));
 }
@@ -467,10 +468,10 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
 
         let source = self.source;
         let content = content(self.node());
-        if let Some(Experiment::Spoil(node)) = self.hints.experiment.get()
+        if let Some(Experiment::Poison(node)) = self.hints.experiment.get()
             && node == identity(source.node)
         {
-            return visitor.visit_char(SPOILED);
+            return visitor.visit_char(POISON);
         }
         if !self.node().is_dir() {
             return match self.node().text() {
@@ -537,7 +538,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         }
 
         let mut children = self.source.children(&[]);
-        if Needed::new(&visitor) != Needed::Struct {
+        if ExpectedKind::new(&visitor) != ExpectedKind::Struct {
             return visitor.visit_map(self.access(children)?);
         }
 

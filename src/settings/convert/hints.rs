@@ -28,7 +28,7 @@ use foldhash::HashMap;
 
 use super::probe::Probe;
 use super::read_error::{ErrorClue, ReadError};
-use super::refusal::{Needed, Refusal};
+use super::rejection::{ExpectedKind, Rejection};
 use super::scalar;
 use super::source::{Layers, Source, is_variable_for};
 use super::trial::{ChoicesByKey, Trial};
@@ -46,7 +46,7 @@ const DEAD_ENDS_MAX: usize = 200;
 const SUSPECTS_MAX: usize = 256;
 
 /// Replaces a poisoned value. Nearly all types reject a buffered `char`.
-pub(crate) const SPOILED: char = char::REPLACEMENT_CHARACTER;
+pub(crate) const POISON: char = char::REPLACEMENT_CHARACTER;
 
 /// How to present an ambiguous value, directory or name to the type that is being deserialized.
 #[derive(Clone, PartialEq, Eq)]
@@ -186,10 +186,10 @@ impl<'de> Hints<'de> {
 
     /// Records in the trial which markers the type has rejected. Returns true if the trial is over, and false
     /// outside a trial.
-    fn ends_trial(&self, refusals: &[Refusal]) -> bool {
+    fn ends_trial(&self, rejections: &[Rejection]) -> bool {
         let Some(trial) = self.trial else { return false };
-        for refusal in refusals {
-            if let Refusal::Marker(expected) = refusal {
+        for rejection in rejections {
+            if let Rejection::Marker(expected) = rejection {
                 trial.note_rejection(*expected);
             }
         }
@@ -252,25 +252,25 @@ impl<'de> Hints<'de> {
 
         let mut search = ChoiceSearch::default();
         loop {
-            let (result, refusals) = Refusal::during(|| pass(PassKind::Real));
+            let (result, rejections) = Rejection::during(|| pass(PassKind::Real));
             let flattened = self.flattened.take();
-            if is_part && result.is_ok() && refusals.is_empty() && search.steps.is_empty() {
+            if is_part && result.is_ok() && rejections.is_empty() && search.steps.is_empty() {
                 return result;
             }
 
-            let step = self.next_step(&refusals, probes, result.as_ref().err());
+            let step = self.next_step(&rejections, probes, result.as_ref().err());
             self.probes.borrow_mut().truncate(probes);
             match (step, result) {
                 (_, result) if self.trial.is_some_and(Trial::has_read_marker) => return result,
-                (None, result) if self.ends_trial(&refusals) => return result,
+                (None, result) if self.ends_trial(&rejections) => return result,
                 (Some(step), _) => search.steps.push(step),
                 (None, Ok(())) => {
                     let mut experiment = || pass(PassKind::Experiment).is_ok();
-                    let swallowed =
-                        flattened.and_then(|source| self.swallowed_error(source, &refusals, &mut experiment));
+                    let swallowed = flattened
+                        .and_then(|source| self.swallowed_error(source, &rejections, &mut experiment));
                     let Some(error) = swallowed else { return Ok(()) };
                     // Do not backtrack, because that would only find another way to make the `Option` `None`.
-                    search.steps.push(self.next_step(&refusals, probes, Some(&error)).ok_or(error)?);
+                    search.steps.push(self.next_step(&rejections, probes, Some(&error)).ok_or(error)?);
                 }
                 (None, Err(error)) => self.note_dead_end(&mut search, error),
             }
@@ -287,10 +287,10 @@ impl<'de> Hints<'de> {
     fn swallowed_error(
         &self,
         directory: Source<'de>,
-        refusals: &[Refusal],
+        rejections: &[Rejection],
         pass: &mut dyn FnMut() -> bool,
     ) -> Option<ReadError> {
-        let errors = errors_among(refusals);
+        let errors = errors_among(rejections);
         if errors.is_empty() || self.experiment.get().is_some() {
             return None;
         }
@@ -302,10 +302,10 @@ impl<'de> Hints<'de> {
         let probes = self.probes.borrow().len();
         let found = find_bad_value(directory, &errors, |experiment| {
             self.experiment.set(Some(experiment));
-            let (is_ok, refusals) = Refusal::during(&mut *pass);
+            let (is_ok, rejections) = Rejection::during(&mut *pass);
             self.experiment.set(None);
             self.flattened.set(None);
-            is_ok.then(|| errors_among(&refusals))
+            is_ok.then(|| errors_among(&rejections))
         });
         self.unknown.replace(unknown);
         self.plain.replace(plain);
@@ -345,28 +345,30 @@ impl<'de> Hints<'de> {
         Err(search.furthest.take().expect("a new step has a choice, so a pass has failed").1)
     }
 
-    /// Returns a choice point for the first of the last pass's `refusals` that another choice could resolve.
-    /// `error` is set if the pass failed.
+    /// Returns a choice point for the first of the last pass's `rejections` that another choice could
+    /// resolve. `error` is set if the pass failed.
     ///
     /// If no rejection helps, the choice point covers the nodes that the probes from `first_probe` on stood
     /// for. Returns `None` if there are no such probes either.
     fn next_step(
         &self,
-        refusals: &[Refusal],
+        rejections: &[Rejection],
         first_probe: usize,
         error: Option<&ReadError>,
     ) -> Option<ChoicePoint> {
         let probes = self.probes.borrow();
-        let step = refusals.iter().find_map(|refusal| {
-            let (address, choices) = match *refusal {
-                Refusal::Error(_) | Refusal::Marker(_) => return None,
-                Refusal::Text(address, needed) => (address, self.choices_for_text(address, needed, error)?),
-                Refusal::Name(address, known) => (address, self.choices_for_name(address, known)?),
-                Refusal::Probe(number, _) if number < first_probe => return None,
-                Refusal::Probe(number, _) => match probes.get(number)? {
+        let step = rejections.iter().find_map(|rejection| {
+            let (address, choices) = match *rejection {
+                Rejection::Error(_) | Rejection::Marker(_) => return None,
+                Rejection::Text(address, expected) => {
+                    (address, self.choices_for_text(address, expected, error)?)
+                }
+                Rejection::Name(address, known) => (address, self.choices_for_name(address, known)?),
+                Rejection::Probe(number, _) if number < first_probe => return None,
+                Rejection::Probe(number, _) => match probes.get(number)? {
                     (address, Some(choice)) => (*address, vec![choice.clone()]),
                     (address, None) => {
-                        (*address, choices_for_directory(self.node(*address)?, number, refusals))
+                        (*address, choices_for_directory(self.node(*address)?, number, rejections))
                     }
                 },
             };
@@ -387,8 +389,13 @@ impl<'de> Hints<'de> {
     }
 
     /// Returns the choices for the string at the address `at`, which the type has rejected because it
-    /// expected `needed`. Returns `None` if no choice can help.
-    fn choices_for_text(&self, at: usize, needed: Needed, error: Option<&ReadError>) -> Option<Vec<Choice>> {
+    /// expected `expected`. Returns `None` if no choice can help.
+    fn choices_for_text(
+        &self,
+        at: usize,
+        expected: ExpectedKind,
+        error: Option<&ReadError>,
+    ) -> Option<Vec<Choice>> {
         let node = self.undecided_node(at)?;
         let text = if at == address(content(node)) { content(node) } else { node.name() };
 
@@ -396,15 +403,15 @@ impl<'de> Hints<'de> {
         // type accepts nothing else here. An untagged enum, in contrast, drops the error and tries its next
         // variant, which must still receive the original text.
         let clue = error.and_then(|error| error.clue.as_ref());
-        let has_ended_pass = matches!(clue, Some(ErrorClue::Address(refused)) if *refused == at);
-        if needed == Needed::Bool
+        let has_ended_pass = matches!(clue, Some(ErrorClue::Address(rejected)) if *rejected == at);
+        if expected == ExpectedKind::Bool
             && has_ended_pass
-            && let Some(truth) = scalar::parse_bool(text)
+            && let Some(boolean) = scalar::parse_bool(text)
         {
-            return Some(vec![Choice::Bool(truth), Choice::Plain]);
+            return Some(vec![Choice::Bool(boolean), Choice::Plain]);
         }
 
-        if scalar::may_fit(text, needed) { Some(vec![Choice::Typed, Choice::Plain]) } else { None }
+        if scalar::may_fit(text, expected) { Some(vec![Choice::Typed, Choice::Plain]) } else { None }
     }
 
     /// The target type did not recognize the field or variant name at memory address `at`. A name from an
@@ -459,27 +466,28 @@ impl<'de> Hints<'de> {
     }
 }
 
-fn errors_among(refusals: &[Refusal]) -> Vec<ReadError> {
-    let error =
-        |refusal: &Refusal| if let Refusal::Error(error) = refusal { Some(error.clone()) } else { None };
-    refusals.iter().filter_map(error).collect()
+fn errors_among(rejections: &[Rejection]) -> Vec<ReadError> {
+    let error = |rejection: &Rejection| {
+        if let Rejection::Error(error) = rejection { Some(error.clone()) } else { None }
+    };
+    rejections.iter().filter_map(error).collect()
 }
 
 /// Returns the choices for `directory` (list, map or enum), best first. The last pass offered the probe with
-/// this `number` instead of the directory, and `refusals` say what the type expected.
+/// this `number` instead of the directory, and `rejections` say what the type expected.
 ///
 /// An untagged enum rejects the probe once per variant. The first variant that could read the directory
 /// determines the order.
-fn choices_for_directory(directory: &Node, number: usize, refusals: &[Refusal]) -> Vec<Choice> {
+fn choices_for_directory(directory: &Node, number: usize, rejections: &[Rejection]) -> Vec<Choice> {
     let is_empty = directory.children().next().is_none();
-    let choices = refusals.iter().find_map(|refusal| match *refusal {
-        Refusal::Probe(refused, needed) if refused == number => match needed {
-            Needed::List => Some(vec![Choice::Typed, Choice::Plain]),
+    let choices = rejections.iter().find_map(|rejection| match *rejection {
+        Rejection::Probe(rejected, expected) if rejected == number => match expected {
+            ExpectedKind::List => Some(vec![Choice::Typed, Choice::Plain]),
             // The directory looks like a list or an enum, but the target type asked for a struct. That may be
             // only one variant of an untagged enum, so see what the later variants asked for.
-            Needed::Struct if !is_empty => None,
-            Needed::Map | Needed::Struct => Some(vec![Choice::Plain, Choice::Typed]),
-            Needed::Variant => Some(vec![Choice::Variant, Choice::Plain, Choice::Typed]),
+            ExpectedKind::Struct if !is_empty => None,
+            ExpectedKind::Map | ExpectedKind::Struct => Some(vec![Choice::Plain, Choice::Typed]),
+            ExpectedKind::Variant => Some(vec![Choice::Variant, Choice::Plain, Choice::Typed]),
             _ => None,
         },
         _ => None,
@@ -505,8 +513,8 @@ pub(crate) fn content(node: &Node) -> &str {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Experiment {
     /// A value, and the field of the flattened struct that contains it, are offered twice.
-    Double([usize; 2]),
-    Spoil(usize),
+    Duplicate([usize; 2]),
+    Poison(usize),
 }
 
 pub(crate) fn identity(node: &Node) -> usize {
@@ -534,12 +542,12 @@ fn find_bad_value(
     mut pass: impl FnMut(Experiment) -> Option<Vec<ReadError>>,
 ) -> Option<ReadError> {
     for (field, value) in suspects(directory, errors) {
-        if pass(Experiment::Double([identity(field), identity(value)])).as_deref() != Some(errors) {
+        if pass(Experiment::Duplicate([identity(field), identity(value)])).as_deref() != Some(errors) {
             continue;
         }
-        if let Some(spoiled) = pass(Experiment::Spoil(identity(value)))
-            && spoiled.len() == errors.len()
-            && let Some((error, _)) = errors.iter().zip(&spoiled).find(|(real, spoiled)| real != spoiled)
+        if let Some(poisoned) = pass(Experiment::Poison(identity(value)))
+            && poisoned.len() == errors.len()
+            && let Some((error, _)) = errors.iter().zip(&poisoned).find(|(real, poisoned)| real != poisoned)
             && may_be_about(error, value)
         {
             // An error without a clue may come from the application's own code, and may quote a secret.
@@ -555,8 +563,8 @@ fn find_bad_value(
     None
 }
 
-/// Lists the values that may have caused one of `errors`, each after the child of `directory` that contains it.
-/// They come in reverse order, because the bad item of a list is the last one that is read.
+/// Lists the values that may have caused one of `errors`, each after the child of `directory` that contains
+/// it. They come in reverse order, because the bad item of a list is the last one that is read.
 fn suspects<'de>(directory: Source<'de>, errors: &[ReadError]) -> Vec<(&'de Node, &'de Node)> {
     let mut open: Vec<_> =
         directory.children(&[]).into_iter().map(|(_, child)| (child.node, child)).collect();

@@ -7,7 +7,7 @@
 //!   `json.rs`. `source.rs` merges the *layers* that a value can come from: environment variables, the
 //!   store and a settings file.
 //! - Reading types with `flatten`, `tag` or `untagged`: serde buffers their values without saying which types
-//!   it expects. `hints.rs` finds that out by trial and error, using `probe.rs`, `refusal.rs` and
+//!   it expects. `hints.rs` finds that out by trial and error, using `probe.rs`, `rejection.rs` and
 //!   `read_error.rs`. It also finds the errors that serde hides in a flattened `Option`.
 //! - Writing: `ser.rs` serializes a value into the in-memory tree of `content.rs`. `names.rs` escapes map
 //!   keys that are not valid node names.
@@ -23,7 +23,7 @@ pub(super) mod json;
 pub(super) mod names;
 mod probe;
 pub(super) mod read_error;
-pub(super) mod refusal;
+pub(super) mod rejection;
 pub(super) mod scalar;
 pub(super) mod ser;
 pub(super) mod shape;

@@ -8,9 +8,9 @@ use super::read_error::{Names, ReadError, Result};
 use super::scalar::Scalar;
 use crate::settings::secret;
 
-/// A probe is encoded as the character with the code point `FIRST + number`. This is the start of Unicode's
-/// two private use planes.
-const FIRST: u32 = 0xF_0000;
+/// A probe is encoded as the character with the code point `FIRST_CODE_POINT + number`. This is the start of
+/// Unicode's two private use planes.
+const FIRST_CODE_POINT: u32 = 0xF_0000;
 
 /// The name of an environment variable does not show where the words of a camel case field begin. This is the
 /// maximum number of capitals that [`spellings`] tries after the first letter when it guesses a camel case
@@ -32,7 +32,7 @@ pub(crate) struct Probe(char);
 impl Probe {
     /// Returns `None` if `number` is too large to be encoded as a character.
     pub(crate) fn new(number: usize) -> Option<Self> {
-        char::from_u32(u32::try_from(number).ok()?.checked_add(FIRST)?).map(Self)
+        char::from_u32(u32::try_from(number).ok()?.checked_add(FIRST_CODE_POINT)?).map(Self)
     }
 
     /// If `found`, the unexpected value in a serde error, is a probe, returns the probe's number.
@@ -42,25 +42,25 @@ impl Probe {
             Unexpected::Str(text) => text.parse().ok()?,
             _ => return None,
         };
-        usize::try_from(u32::from(character).checked_sub(FIRST)?).ok()
+        usize::try_from(u32::from(character).checked_sub(FIRST_CODE_POINT)?).ok()
     }
 
     /// Signals that the type has tried to read the probe, with a type error that contains the probe. We
     /// cannot leave the error to serde's visitor, because a string visitor would accept a `char`.
-    fn refuse<T>(self) -> Result<T> {
+    fn reject<T>(self) -> Result<T> {
         secret::locate();
         Err(ReadError::invalid_type(Unexpected::Char(self.0), &"a value"))
     }
 
     fn scalar(self) -> Result<Scalar<'static>> {
-        self.refuse()
+        self.reject()
     }
 }
 
-macro_rules! refused {
+macro_rules! rejected {
     ($($method:ident($($argument:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(self, $(_: $argument,)* _: V) -> Result<V::Value> {
-            self.refuse()
+            self.reject()
         }
     )*};
 }
@@ -71,7 +71,7 @@ impl<'de> Deserializer<'de> for Probe {
     forward_similar_types!();
     forward_scalars!();
 
-    refused! {
+    rejected! {
         deserialize_bytes() deserialize_option() deserialize_unit() deserialize_seq() deserialize_map()
         deserialize_struct(&'static str, Names)
         deserialize_enum(&'static str, Names)

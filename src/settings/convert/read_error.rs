@@ -6,7 +6,7 @@ use serde::de::{Expected, Unexpected};
 
 use super::hints::address;
 use super::probe::Probe;
-use super::refusal::{Needed, Refusal};
+use super::rejection::{ExpectedKind, Rejection};
 use crate::base::model::key::Key;
 use crate::error::Error;
 
@@ -23,7 +23,7 @@ pub(crate) type Name = &'static str;
 /// The names of all fields of a struct, or of all variants of an enum.
 pub(crate) type Names = &'static [&'static str];
 
-/// A deserialization error. Creating one for a wrong type or an unknown name also records a [`Refusal`], so
+/// A deserialization error. Creating one for a wrong type or an unknown name also records a [`Rejection`], so
 /// that the next pass can present the value differently, for example as a number instead of a string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReadError {
@@ -58,7 +58,7 @@ impl ReadError {
     /// Creates an error, and records it in case serde swallows it.
     fn reported(reason: String, clue: Option<ErrorClue>) -> Self {
         let error = Self { reason, key: None, clue };
-        Refusal::Error(error.clone()).report();
+        Rejection::Error(error.clone()).report();
         error
     }
 
@@ -111,17 +111,17 @@ impl serde::de::Error for ReadError {
         if let Unexpected::Str(text) = found
             && Probe::number(found).is_none()
         {
-            Refusal::Text(address(text), Needed::new(expected)).report();
+            Rejection::Text(address(text), ExpectedKind::new(expected)).report();
         }
         Self::invalid_value(found, expected)
     }
 
     fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
         if let Some(number) = Probe::number(found) {
-            Refusal::Probe(number, Needed::new(expected)).report();
+            Rejection::Probe(number, ExpectedKind::new(expected)).report();
         }
         if found == Unexpected::NewtypeStruct {
-            Refusal::Marker(Needed::new(expected)).report();
+            Rejection::Marker(ExpectedKind::new(expected)).report();
         }
         let clue = match found {
             Unexpected::Str(text) => Some(ErrorClue::Address(address(text))),
@@ -137,15 +137,15 @@ impl serde::de::Error for ReadError {
     /// another variant.
     fn unknown_variant(variant: &str, expected: Names) -> Self {
         match Probe::number(Unexpected::Str(variant)) {
-            Some(number) => Refusal::Probe(number, Needed::Other).report(),
-            None => Refusal::Name(address(variant), expected).report(),
+            Some(number) => Rejection::Probe(number, ExpectedKind::Other).report(),
+            None => Rejection::Name(address(variant), expected).report(),
         }
         let error = Self::custom(format_args!("the variant must be one of: {}", expected.join(", ")));
         Self { clue: Some(ErrorClue::Address(address(variant))), ..error }
     }
 
     fn unknown_field(field: &str, expected: Names) -> Self {
-        Refusal::Name(address(field), expected).report();
+        Rejection::Name(address(field), expected).report();
         Self::custom(serde::de::value::Error::unknown_field(field, expected))
     }
 

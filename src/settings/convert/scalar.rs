@@ -9,7 +9,7 @@ use serde::de::{Deserializer, Error as _, IntoDeserializer, Visitor};
 use super::forward::forward_similar_types;
 use super::json;
 use super::read_error::{Names, ReadError, Result};
-use super::refusal::Needed;
+use super::rejection::ExpectedKind;
 use crate::base::model::duration;
 use crate::error::excerpt;
 use crate::settings::secret::{REDACTED, REDACTED_ERROR};
@@ -57,8 +57,8 @@ impl<'de> Scalar<'de> {
             visitor.visit_i64(number)
         } else if let Some(number) = float(text) {
             visitor.visit_f64(number)
-        } else if let Ok(truth) = text.parse() {
-            visitor.visit_bool(truth)
+        } else if let Ok(boolean) = text.parse() {
+            visitor.visit_bool(boolean)
         } else if text.starts_with('[')
             && let Ok(list) = json::parse(text)
         {
@@ -81,13 +81,13 @@ impl<'de> Scalar<'de> {
     }
 }
 
-/// The type being deserialized has rejected `text` as a string, because it expects `needed`. Returns true if
-/// a retry may help, because the text looks like a number, bool, list or duration. Blank text qualifies only
-/// for a unit, and an `f32` requires a number within its range.
-pub(crate) fn may_fit(text: &str, needed: Needed) -> bool {
+/// The type being deserialized has rejected `text` as a string, because it expects `expected`. Returns true
+/// if a retry may help, because the text looks like a number, bool, list or duration. Blank text qualifies
+/// only for a unit, and an `f32` requires a number within its range.
+pub(crate) fn may_fit(text: &str, expected: ExpectedKind) -> bool {
     match text.trim() {
-        "" => needed == Needed::Unit,
-        text if needed == Needed::SmallFloat => float::<f32>(text).is_some(),
+        "" => expected == ExpectedKind::Unit,
+        text if expected == ExpectedKind::SmallFloat => float::<f32>(text).is_some(),
         "true" | "false" => true,
         text => text.starts_with('[') || float::<f64>(text).is_some() || duration::parse(text).is_some(),
     }
@@ -165,7 +165,7 @@ impl<'de> Deserializer<'de> for Scalar<'de> {
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         match parse_bool(&self.text) {
-            Some(truth) => visitor.visit_bool(truth),
+            Some(boolean) => visitor.visit_bool(boolean),
             None => self.is_not("true or false"),
         }
     }

@@ -32,17 +32,17 @@ pub(crate) struct WriteError {
     reason: String,
 }
 
-type Written<T = Content> = Result<T, WriteError>;
+type WriteResult<T = Content> = Result<T, WriteError>;
 
 /// Serializes `value`, including the real values of its secrets. Fails if it cannot be represented as keys,
 /// such as for a list that contains `None`.
-pub(crate) fn content<T: Serialize>(value: &T) -> Written {
+pub(crate) fn content<T: Serialize>(value: &T) -> WriteResult {
     secret::exposed(|| ContentSerializer::Typed.part(value))
 }
 
 /// Serializes `value` into files and directories, including the real values of its secrets, and sets
 /// [`Leaf::is_secret`] on each value that is part of a secret.
-pub(crate) fn content_with_marked_secrets<T: Serialize>(value: &T) -> Written {
+pub(crate) fn content_with_marked_secrets<T: Serialize>(value: &T) -> WriteResult {
     let mut content = content(value)?;
     mark_secrets(&mut content, ContentSerializer::Typed.part(value).ok().as_ref());
     Ok(content)
@@ -50,13 +50,13 @@ pub(crate) fn content_with_marked_secrets<T: Serialize>(value: &T) -> Written {
 
 /// Serializes `value`, the parsed form of a settings file.
 #[cfg(feature = "settings-file")]
-pub(crate) fn content_of_file<T: Serialize>(value: &T) -> Written {
+pub(crate) fn content_of_file<T: Serialize>(value: &T) -> WriteResult {
     secret::exposed(|| ContentSerializer::File.part(value))
 }
 
 /// Returns the paths of the fields of all structs in `value`, except within lists. Map entries and enum
 /// variants do not count as fields, but can contain fields.
-pub(crate) fn field_paths<T: Serialize>(value: &T) -> Written<BTreeSet<String>> {
+pub(crate) fn field_paths<T: Serialize>(value: &T) -> WriteResult<BTreeSet<String>> {
     let marked = secret::exposed(|| ContentSerializer::MarkingFields.part(value))?;
     let mut paths = BTreeSet::new();
     let mut open = vec![(String::new(), &marked)];
@@ -152,7 +152,7 @@ impl ContentSerializer {
     /// Serializes `value`, which may be a field or item of a larger value. A `()` must become an empty value,
     /// whereas the `null` of a dynamic type such as `serde_json::Value` must become a missing key. serde
     /// reports both as a unit, so the type's name is the only way to tell them apart.
-    fn part<T: Serialize + ?Sized>(self, value: &T) -> Written {
+    fn part<T: Serialize + ?Sized>(self, value: &T) -> WriteResult {
         let name = std::any::type_name::<T>().trim_start_matches('&');
         let is_untyped =
             name.ends_with("::Value") && (name.starts_with("serde_") || name.starts_with("toml"));
@@ -163,19 +163,19 @@ impl ContentSerializer {
         })
     }
 
-    fn value(self, kind: &'static str, bytes: Vec<u8>) -> Written {
+    fn value(self, kind: &'static str, bytes: Vec<u8>) -> WriteResult {
         Ok(Content::Value(Leaf { bytes, kind, is_secret: false }))
     }
 
-    fn text(self, kind: &'static str, text: impl Display) -> Written {
+    fn text(self, kind: &'static str, text: impl Display) -> WriteResult {
         self.value(kind, text.to_string().into_bytes())
     }
 
-    fn items(self, variant: Option<&'static str>) -> Written<ListSerializer> {
+    fn items(self, variant: Option<&'static str>) -> WriteResult<ListSerializer> {
         Ok(ListSerializer { serializer: self, variant, items: Vec::new() })
     }
 
-    fn fields(self, variant: Option<&'static str>, name: &'static str) -> Written<MapSerializer> {
+    fn fields(self, variant: Option<&'static str>, name: &'static str) -> WriteResult<MapSerializer> {
         Ok(MapSerializer {
             serializer: self,
             variant,
@@ -190,7 +190,7 @@ impl ContentSerializer {
 
 /// Wraps `content` in a directory whose only child is named after the enum `variant`. Returns `content`
 /// unchanged if `variant` is `None`. Fails if a variant's content is missing, as in `Variant(None)`.
-fn in_variant(variant: Option<&str>, content: Content) -> Written {
+fn in_variant(variant: Option<&str>, content: Content) -> WriteResult {
     let Some(name) = variant else { return Ok(content) };
     if content.existing().is_none() {
         return Err(WriteError::custom(format_args!("the variant `{name}` cannot contain `None`")));
@@ -208,7 +208,7 @@ fn below_variant(variant: Option<&str>, error: WriteError) -> WriteError {
 
 macro_rules! texts {
     ($($method:ident $type:ty)*) => {$(
-        fn $method(self, value: $type) -> Written {
+        fn $method(self, value: $type) -> WriteResult {
             self.text(stringify!($type), value)
         }
     )*};
@@ -232,26 +232,26 @@ impl Serializer for ContentSerializer {
         serialize_f32 f32 serialize_f64 f64
     }
 
-    fn serialize_str(self, value: &str) -> Written {
+    fn serialize_str(self, value: &str) -> WriteResult {
         self.text(TEXT, value)
     }
 
-    fn serialize_bytes(self, value: &[u8]) -> Written {
+    fn serialize_bytes(self, value: &[u8]) -> WriteResult {
         self.value("bytes", value.to_vec())
     }
 
-    fn serialize_none(self) -> Written {
+    fn serialize_none(self) -> WriteResult {
         Ok(Content::Missing(0))
     }
 
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Written {
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> WriteResult {
         Ok(match self.part(value)? {
             Content::Missing(depth) => Content::Missing(depth + 1),
             content => content,
         })
     }
 
-    fn serialize_unit(self) -> Written {
+    fn serialize_unit(self) -> WriteResult {
         match self {
             Self::Untyped => self.serialize_none(),
             Self::File => Ok(Content::Null),
@@ -259,15 +259,15 @@ impl Serializer for ContentSerializer {
         }
     }
 
-    fn serialize_unit_struct(self, _: Name) -> Written {
+    fn serialize_unit_struct(self, _: Name) -> WriteResult {
         self.text("unit", "")
     }
 
-    fn serialize_unit_variant(self, _: Name, _: u32, variant: Name) -> Written {
+    fn serialize_unit_variant(self, _: Name, _: u32, variant: Name) -> WriteResult {
         self.text(VARIANT, variant)
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Written {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> WriteResult {
         self.part(value)
     }
 
@@ -277,38 +277,50 @@ impl Serializer for ContentSerializer {
         _: u32,
         variant: Name,
         value: &T,
-    ) -> Written {
+    ) -> WriteResult {
         in_variant(Some(variant), self.part(value).map_err(|error| below_variant(Some(variant), error))?)
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> Written<ListSerializer> {
+    fn serialize_seq(self, _: Option<usize>) -> WriteResult<ListSerializer> {
         self.items(None)
     }
 
-    fn serialize_tuple(self, _: usize) -> Written<ListSerializer> {
+    fn serialize_tuple(self, _: usize) -> WriteResult<ListSerializer> {
         self.items(None)
     }
 
-    fn serialize_tuple_struct(self, _: Name, _: usize) -> Written<ListSerializer> {
+    fn serialize_tuple_struct(self, _: Name, _: usize) -> WriteResult<ListSerializer> {
         self.items(None)
     }
 
-    fn serialize_tuple_variant(self, _: Name, _: u32, variant: Name, _: usize) -> Written<ListSerializer> {
+    fn serialize_tuple_variant(
+        self,
+        _: Name,
+        _: u32,
+        variant: Name,
+        _: usize,
+    ) -> WriteResult<ListSerializer> {
         self.items(Some(variant))
     }
 
-    fn serialize_map(self, length: Option<usize>) -> Written<MapSerializer> {
+    fn serialize_map(self, length: Option<usize>) -> WriteResult<MapSerializer> {
         // serde writes a struct with `flatten` as a map of unknown length.
         let mut map = self.fields(None, "")?;
         map.marks_fields &= length.is_none();
         Ok(map)
     }
 
-    fn serialize_struct(self, name: &'static str, _: usize) -> Written<MapSerializer> {
+    fn serialize_struct(self, name: &'static str, _: usize) -> WriteResult<MapSerializer> {
         self.fields(None, name)
     }
 
-    fn serialize_struct_variant(self, _: Name, _: u32, variant: Name, _: usize) -> Written<MapSerializer> {
+    fn serialize_struct_variant(
+        self,
+        _: Name,
+        _: u32,
+        variant: Name,
+        _: usize,
+    ) -> WriteResult<MapSerializer> {
         self.fields(Some(variant), "")
     }
 }
@@ -335,7 +347,7 @@ impl ListSerializer {
         Ok(())
     }
 
-    fn finish(self) -> Written {
+    fn finish(self) -> WriteResult {
         in_variant(self.variant, Content::List(self.items))
     }
 }
@@ -377,7 +389,7 @@ impl MapSerializer {
         Ok(())
     }
 
-    fn finish(self) -> Written {
+    fn finish(self) -> WriteResult {
         if scalar::is_duration(self.name, &self.fields) {
             return self.serializer.text("duration", duration::format(self.duration().unwrap_or_default()));
         }
@@ -403,7 +415,7 @@ macro_rules! items {
                 self.add(value)
             }
 
-            fn end(self) -> Written {
+            fn end(self) -> WriteResult {
                 self.finish()
             }
         }
@@ -436,7 +448,7 @@ macro_rules! fields {
                 if self.marks_fields { self.add(name, &None::<()>) } else { Ok(()) }
             }
 
-            fn end(self) -> Written {
+            fn end(self) -> WriteResult {
                 self.finish()
             }
         }
@@ -462,7 +474,7 @@ impl ser::SerializeMap for MapSerializer {
         self.add(&key, value)
     }
 
-    fn end(self) -> Written {
+    fn end(self) -> WriteResult {
         self.finish()
     }
 }

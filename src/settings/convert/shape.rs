@@ -15,12 +15,12 @@ use serde::de::{Expected, SeqAccess, VariantAccess, Visitor};
 use super::forward::forward_scalars;
 use super::names;
 use super::read_error::{Names, ReadError, Result};
-use super::refusal::Needed;
+use super::rejection::ExpectedKind;
 use super::scalar::{self, Scalar};
 use crate::settings::secret;
 
 /// The error that ends each trace.
-const ONLY_ASKED: &str = "no value is there: the type is only asked for its keys";
+const END_OF_TRACE: &str = "no value is there: the type is only asked for its keys";
 
 /// At the end of a path, stops the trace before the type reads the value of the last name.
 pub(crate) const NAME_ONLY: &str = "";
@@ -70,7 +70,7 @@ pub(crate) fn trace<T: DeserializeOwned>(path: &[&str]) -> Shape {
 
 /// Whether a struct with these `fields` may be an adjacently tagged enum, which serde reads as a struct.
 pub(super) fn may_be_tagged(fields: Names, visitor: &dyn Expected) -> bool {
-    fields.len() == 2 && Needed::new(visitor) != Needed::Struct
+    fields.len() == 2 && ExpectedKind::new(visitor) != ExpectedKind::Struct
 }
 
 /// The deserializer that performs one [`trace`].
@@ -87,7 +87,7 @@ impl<'de> Tracer<'de> {
     fn end<V, T>(self, kind: ShapeKind) -> Result<T> {
         let kind = if secret::locate() { ShapeKind::Secret } else { kind };
         self.shape.set(Shape { kind, visitor: std::any::type_name::<V>(), ..self.shape.get() });
-        Err(ReadError::custom(ONLY_ASKED))
+        Err(ReadError::custom(END_OF_TRACE))
     }
 
     fn scalar(self) -> Result<Scalar<'static>> {
@@ -128,8 +128,11 @@ impl<'de> Deserializer<'de> for Tracer<'de> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let kind =
-            if Needed::new(&visitor) == Needed::Struct { ShapeKind::Flattened } else { ShapeKind::Map };
+        let kind = if ExpectedKind::new(&visitor) == ExpectedKind::Struct {
+            ShapeKind::Flattened
+        } else {
+            ShapeKind::Map
+        };
         self.visit_map(kind, visitor)
     }
 
@@ -165,7 +168,7 @@ impl<'de> MapAccess<'de> for Tracer<'de> {
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
         if self.path == [NAME_ONLY] {
-            return Err(ReadError::custom(ONLY_ASKED));
+            return Err(ReadError::custom(END_OF_TRACE));
         }
         seed.deserialize(Self { path: take(&mut self.path), shape: self.shape })
     }

@@ -71,8 +71,8 @@ impl Layer {
     }
 }
 
-/// For each key, the highest [serialized](Layer::is_serialized) layer that sets something at or below it. The keys
-/// are decoded, because the store may encode a name differently.
+/// For each key, the highest [serialized](Layer::is_serialized) layer that sets something at or below it. The
+/// keys are decoded, because the store may encode a name differently.
 #[derive(Default)]
 pub(crate) struct KeyLayers(foldhash::HashMap<String, Layer>);
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use super::content::Content;
 use super::hints::Choice;
-use super::refusal::Needed;
+use super::rejection::ExpectedKind;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 
@@ -13,7 +13,7 @@ use crate::base::node::Node;
 #[derive(Default)]
 pub(crate) struct Trial {
     may_have_buffered: Cell<bool>,
-    rejections: RefCell<Vec<Needed>>,
+    rejections: RefCell<Vec<ExpectedKind>>,
     choices: RefCell<Rc<ChoicesByKey>>,
 }
 
@@ -34,7 +34,7 @@ impl Trial {
 
     /// Returns what the type has expected instead of [`Marker::Invalid`], once for each time that it has read
     /// the marker.
-    pub(crate) fn rejections(self) -> Vec<Needed> {
+    pub(crate) fn rejections(self) -> Vec<ExpectedKind> {
         self.rejections.into_inner()
     }
 
@@ -47,7 +47,7 @@ impl Trial {
         self.may_have_buffered.set(true);
     }
 
-    pub(super) fn note_rejection(&self, expected: Needed) {
+    pub(super) fn note_rejection(&self, expected: ExpectedKind) {
         self.rejections.borrow_mut().push(expected);
     }
 

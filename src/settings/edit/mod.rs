@@ -8,8 +8,8 @@
 //! Read the files in the order in which an edit passes through them:
 //!
 //! 1. `update.rs` runs the closure, and retries if another writer interferes.
-//! 2. `plan.rs` works out what the store should contain afterwards, and checks that this content deserializes to the
-//!    edited value.
+//! 2. `plan.rs` works out what the store should contain afterwards, and checks that this content deserializes
+//!    to the edited value.
 //! 3. `write.rs` turns the content into a transaction. It also implements `Transaction::write`.
 //!
 //! `first_values/` decides which fields get their first values when settings start.

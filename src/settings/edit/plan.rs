@@ -25,7 +25,7 @@ use crate::settings::convert::content::{self, Children, Content, Leaf};
 use crate::settings::convert::ser::TEXT;
 use crate::settings::convert::source::{Layer, find_variable, is_variable_for};
 use crate::settings::convert::{json, names};
-use crate::settings::layers::merge::Merged;
+use crate::settings::layers::merge::MergedLayers;
 use crate::settings::layers::stack::Stack;
 
 /// Maximum number of pinned keys. Each pin requires deserializing the settings again.
@@ -45,7 +45,7 @@ pub(crate) struct SettingsEdit<'a> {
     pub(crate) stack: &'a Stack,
     /// The layers as they would be merged if the store held all of `after`. Values that the lower layers
     /// still supply in this merge need not be stored.
-    pub(crate) merged: &'a Merged,
+    pub(crate) merged: &'a MergedLayers,
     /// Returns the settings value, in serialized form, that would result if the store held the given content.
     /// Fails with [`Error::Refused`] if that content cannot be deserialized.
     pub(crate) read: &'a dyn Fn(&Content) -> Result<Content, Error>,
@@ -244,33 +244,34 @@ impl EditPlan<'_> {
     /// Returns what the store should contain at `key` after the edit, or `None` if the key should not exist.
     /// Fails if the edit changes a list that an environment variable overrides, or if copying a list from the
     /// settings file or the environment into the store would lose a value.
-    fn content(&self, key: &Key, mut place: KeyContents<'_>) -> Result<Option<Content>, Error> {
+    fn content(&self, key: &Key, mut contents: KeyContents<'_>) -> Result<Option<Content>, Error> {
         let is_pinned = self.pinned.contains(key);
-        place.needs_defaults |= is_pinned;
-        let is_unchanged = place.before == place.after && !self.pinned.iter().any(|pin| pin.is_below(key));
-        if is_unchanged && !place.needs_defaults {
-            return Ok(place.stored.cloned());
+        contents.needs_defaults |= is_pinned;
+        let is_unchanged =
+            contents.before == contents.after && !self.pinned.iter().any(|pin| pin.is_below(key));
+        if is_unchanged && !contents.needs_defaults {
+            return Ok(contents.stored.cloned());
         }
 
-        let is_from_below = place.stored.is_none() && (self.overriding)(key).is_none();
-        let has_layer = !is_from_below || place.lower.is_some() || place.variables.is_some();
-        match (place.before, place.after) {
+        let is_from_below = contents.stored.is_none() && (self.overriding)(key).is_none();
+        let has_layer = !is_from_below || contents.lower.is_some() || contents.variables.is_some();
+        match (contents.before, contents.after) {
             (Some(Content::Directory(before)), Some(Content::Directory(after))) => {
-                self.directory(key, place, before, after)
+                self.directory(key, contents, before, after)
             }
             // A type may skip an empty collection when serializing, but have a non-empty default for it.
             // Leaving the key out of the store would then bring back the default. So if the key is pinned,
             // store an empty directory.
             (_, None) if is_pinned => Ok(Some(Content::Directory(Children::new()))),
-            // An earlier plan has left this value to a lower layer, but did not read back right. The value there may
-            // belong to a variant that the edit replaces.
+            // An earlier plan has left this value to a lower layer, but did not read back right. The value
+            // there may belong to a variant that the edit replaces.
             (_, after) if is_pinned && is_unchanged && is_from_below => Ok(after.cloned()),
-            _ if is_unchanged && has_layer => Ok(place.stored.cloned()),
-            (None, Some(Content::Directory(after))) if place.stored.is_some() => {
-                self.directory(key, place, &Children::new(), after)
+            _ if is_unchanged && has_layer => Ok(contents.stored.cloned()),
+            (None, Some(Content::Directory(after))) if contents.stored.is_some() => {
+                self.directory(key, contents, &Children::new(), after)
             }
             (Some(Content::List(before)), Some(Content::List(after))) => {
-                self.list(key, place, before, after).map(Some)
+                self.list(key, contents, before, after).map(Some)
             }
             (_, after) => Ok(after.cloned()),
         }
@@ -282,14 +283,14 @@ impl EditPlan<'_> {
     fn directory(
         &self,
         key: &Key,
-        place: KeyContents<'_>,
+        contents: KeyContents<'_>,
         before: &Children,
         after: &Children,
     ) -> Result<Option<Content>, Error> {
-        let stored = place.stored.and_then(Content::as_directory);
-        let lower = place.lower.and_then(Content::as_directory);
-        let is_in_lower_layer = lower.is_some() || place.variables.is_some_and(Node::is_dir);
-        let needs_defaults = place.needs_defaults || (stored.is_none() && !is_in_lower_layer);
+        let stored = contents.stored.and_then(Content::as_directory);
+        let lower = contents.lower.and_then(Content::as_directory);
+        let is_in_lower_layer = lower.is_some() || contents.variables.is_some_and(Node::is_dir);
+        let needs_defaults = contents.needs_defaults || (stored.is_none() && !is_in_lower_layer);
 
         let mut children = stored.cloned().unwrap_or_default();
         // Collect the names that exist in the stored directory, but not in the serialized settings. The Rust
@@ -310,9 +311,9 @@ impl EditPlan<'_> {
                 continue;
             }
 
-            let former = place.stored.and_then(|directory| self.stored_name(directory, name, &others));
+            let former = contents.stored.and_then(|directory| self.stored_name(directory, name, &others));
             let stored = stored.and_then(|stored| stored.get(former.unwrap_or(name)));
-            let variables = find_variable(place.variables, name);
+            let variables = find_variable(contents.variables, name);
             let planned =
                 self.content(&key, KeyContents { stored, variables, lower, before, after, needs_defaults })?;
             if planned.as_ref() != stored {
@@ -382,7 +383,7 @@ impl EditPlan<'_> {
     fn list(
         &self,
         key: &Key,
-        place: KeyContents<'_>,
+        contents: KeyContents<'_>,
         before: &[Content],
         after: &[Content],
     ) -> Result<Content, Error> {
@@ -390,18 +391,18 @@ impl EditPlan<'_> {
             return Err(overridden(key, &origin));
         }
 
-        let parsed = place.stored.and_then(json::list_in);
-        let children = parsed.as_ref().or(place.stored).and_then(Content::as_directory);
+        let parsed = contents.stored.and_then(json::list_in);
+        let children = parsed.as_ref().or(contents.stored).and_then(Content::as_directory);
         let mut stored: Vec<_> =
             children.into_iter().flatten().map(|(name, item)| (name.as_str(), item)).collect();
         sort_items(&mut stored);
-        let in_file = if let Some(Content::List(items)) = place.lower { items.len() } else { 0 };
+        let in_file = if let Some(Content::List(items)) = contents.lower { items.len() } else { 0 };
         let is_whole = children.is_some() && !are_single_items(stored.iter().map(|(name, _)| *name), in_file);
         let positions = former_positions(before, after);
 
-        if let (None, Some(variables)) = (place.stored, place.variables) {
+        if let (None, Some(variables)) = (contents.stored, contents.variables) {
             check_variables_are_kept(key, variables, before, &positions)?;
-        } else if !is_whole && let Some(Content::List(items)) = place.lower {
+        } else if !is_whole && let Some(Content::List(items)) = contents.lower {
             check_file_values_are_kept(key, items, children, before, &positions)?;
         }
 
@@ -418,7 +419,7 @@ impl EditPlan<'_> {
                 Some(at) => children.and_then(|children| children.get(&at.to_string())),
                 None => None,
             };
-            let place = KeyContents {
+            let contents = KeyContents {
                 stored,
                 variables: None,
                 lower: None,
@@ -426,7 +427,7 @@ impl EditPlan<'_> {
                 after: Some(after),
                 needs_defaults: !is_whole || stored.is_none(),
             };
-            items.extend(self.content(&content::below(key, &n.to_string())?, place)?);
+            items.extend(self.content(&content::below(key, &n.to_string())?, contents)?);
         }
         if !is_whole || after.len() != before.len() || stored.len() < before.len() {
             return Ok(Content::numbered(items));

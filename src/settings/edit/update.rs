@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 
 use super::plan::SettingsEdit;
-use super::write::{Changes, Depends};
+use super::write::{ConflictScope, DirectoryDiff};
 use crate::base::model::ids::Index;
 use crate::engine::{Deadline, Refusal, SubmitMode};
 use crate::error::Error;
@@ -18,12 +18,12 @@ use crate::settings::guard::Guard;
 use crate::settings::live::directory;
 use crate::settings::live::handle::Live;
 use crate::settings::live::shared::SharedSettings;
-use crate::settings::live::value::{AnyValue, ONE_TYPE};
+use crate::settings::live::value::{AnyValue, SAME_TYPE};
 use crate::store::{Store, Transaction, View, Waiter};
 
 /// Maximum number of optimistic attempts at an update. If each attempt conflicts with another write, the
 /// update blocks the other writers on this member until it is done.
-const OPTIMISTIC_TRIES_MAX: usize = 10;
+const OPTIMISTIC_ATTEMPTS_MAX: usize = 10;
 
 /// The parts of an update that need the type of the settings.
 struct Editor {
@@ -55,8 +55,8 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// # Errors
     ///
     /// - [`Error::Refused`] if a key would not read back as its edited value, because of an override, an
-    ///   environment variable, a file, a default, or another variant of an untagged enum. So an edit cannot remove
-    ///   a `Some` or a map entry that a lower layer supplies. The values are compared through
+    ///   environment variable, a file, a default, or another variant of an untagged enum. So an edit cannot
+    ///   remove a `Some` or a map entry that a lower layer supplies. The values are compared through
     ///   `Serialize`, so fields with `skip` do not count. Nothing is written after a refusal.
     /// - [`Error::Refused`] also if the result does not pass the check, or if the edit would:
     ///   - store `Some(None)`, or `None` in a list or map;
@@ -83,9 +83,9 @@ impl<T: Send + Sync + 'static> Live<T> {
     {
         let live = self.clone();
         self.shared.update(Editor {
-            edit: Box::new(move |value| edit(value.downcast_mut().expect(ONE_TYPE))),
+            edit: Box::new(move |value| edit(value.downcast_mut().expect(SAME_TYPE))),
             copy_active: Box::new(move || Box::new(T::clone(&live.load()))),
-            serialize: |value| ser::content_with_marked_secrets(value.downcast_ref::<T>().expect(ONE_TYPE)),
+            serialize: |value| ser::content_with_marked_secrets(value.downcast_ref::<T>().expect(SAME_TYPE)),
         })
     }
 }
@@ -100,7 +100,7 @@ impl SharedSettings {
             // stale value and wrongly find nothing to change.
             store.latest().await?;
 
-            for _ in 0..OPTIMISTIC_TRIES_MAX {
+            for _ in 0..OPTIMISTIC_ATTEMPTS_MAX {
                 if store.engine().has_passed(deadline) {
                     break;
                 }
@@ -119,7 +119,7 @@ impl SharedSettings {
                 }
             }
 
-            shared.update_in_turn(&store, editor, deadline).await?;
+            shared.update_exclusively(&store, editor, deadline).await?;
             Ok(shared.apply_newest(&store))
         })
     }
@@ -127,13 +127,13 @@ impl SharedSettings {
     /// The fallback for an update that keeps conflicting with other writers. Runs the edit and writes the
     /// result on the thread that validates this process's writes to the settings directory, so that those
     /// writes have to wait. A panic in the edit is passed back to the caller.
-    async fn update_in_turn(
+    async fn update_exclusively(
         self: &Arc<Self>,
         store: &Store,
         editor: Editor,
         deadline: Deadline,
     ) -> Result<(), Error> {
-        let _turns = Guard::serialize_writes(store, self.dir.clone())?;
+        let _serialized = Guard::serialize_writes(store, self.dir.clone())?;
         let panic = Arc::new(Mutex::new(None));
         let caller = Arc::downgrade(&panic);
         let shared = Arc::clone(self);
@@ -171,7 +171,8 @@ impl SharedSettings {
     ) -> Result<Option<Transaction<'a>>, Error> {
         let dir = &self.dir;
         let reader = &self.reader;
-        // The first values that are due are written with the edit, or else the edit could not remove one of them.
+        // The first values that are due are written with the edit, or else the edit could not remove one of
+        // them.
         let in_store = self.node(view.root());
         let due = reader
             .plan_first_values(&in_store)
@@ -192,8 +193,8 @@ impl SharedSettings {
 
         // Work out what the store must contain to produce the edited value.
         let read = |stored: &Content| {
-            let reading = reader.merge(&stored.to_node(dir)).read();
-            content(&reading.map_err(|Refusal { key, reason }| Error::Refused { key, reason })?.value)
+            let deserialized = reader.merge(&stored.to_node(dir)).read();
+            content(&deserialized.map_err(|Refusal { key, reason }| Error::Refused { key, reason })?.value)
         };
         let stored = if directory::is_missing(&node) { Content::Missing(0) } else { Content::of(&node) };
         let merged = &reader.merge(&after.to_node(dir));
@@ -206,12 +207,12 @@ impl SharedSettings {
         if let Some(plan) = &due {
             planned = reader.without_unedited_first_values(plan, planned, &in_store);
         }
-        let changes = Changes::new(store, dir, view.root(), &planned)?;
+        let changes = DirectoryDiff::new(store, dir, view.root(), &planned)?;
         changes.refuse_if_spared()?;
         if changes.is_empty() && due.is_none() {
             return Ok(None);
         }
-        let transaction = changes.add_to(store.txn(), dir, view, Depends::OnChangedKeys);
+        let transaction = changes.add_to(store.txn(), dir, view, ConflictScope::ChangedKeys);
         match due {
             Some(plan) => plan.add_record_to(transaction, &in_store).map(Some),
             None => Ok(Some(transaction)),

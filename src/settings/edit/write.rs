@@ -88,7 +88,7 @@ impl Transaction<'_> {
     /// Appends the operations that write `content` to `dir`. If serialization has failed or `check` rejects
     /// the content, the transaction fails with that error instead. It also fails for an invalid `dir`, for a
     /// `dir` that a mirror does not replicate, for a `Some(None)` in the content, and with any error of
-    /// [`Changes::new`].
+    /// [`DirectoryDiff::new`].
     fn write_content(
         self,
         dir: &str,
@@ -104,12 +104,12 @@ impl Transaction<'_> {
 
             // Compare with the tree as it will be after the transaction's earlier operations.
             let (view, root) = self.preview_operations()?;
-            let changes = Changes::new(self.store(), &dir, &root, &content)?;
+            let changes = DirectoryDiff::new(self.store(), &dir, &root, &content)?;
             check(&dir, &content)?;
             Ok((dir, view, changes))
         };
         match prepare() {
-            Ok((dir, view, changes)) => changes.add_to(self, &dir, &view, Depends::OnAllKeys),
+            Ok((dir, view, changes)) => changes.add_to(self, &dir, &view, ConflictScope::AllKeys),
             Err(error) => self.fail(error),
         }
     }
@@ -125,18 +125,18 @@ pub(super) fn refuse_at(dir: &Key, path: Option<String>, reason: &str) -> Result
 /// cluster members are too old to support that condition, individual keys are checked instead. This selects
 /// which keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Depends {
+pub(crate) enum ConflictScope {
     /// Detect conflicts with other writers only on the keys that this write sets or deletes.
-    OnChangedKeys,
+    ChangedKeys,
     /// Fail if another writer has changed a key that this write changes, or a key that it skips because the
     /// key already holds the desired value. That value was read from a local copy of the store, which may be
     /// stale.
-    OnAllKeys,
+    AllKeys,
 }
 
 /// The operations that turn the current content of a directory into the desired content.
 #[derive(Default)]
-pub(crate) struct Changes {
+pub(crate) struct DirectoryDiff {
     is_mirror: bool,
     operations: Vec<WriteOperation>,
     /// The keys that the operations change. If a whole directory is created or removed, only its own key is
@@ -155,7 +155,7 @@ enum WriteOperation {
     MakeDirectory(Key),
 }
 
-impl Changes {
+impl DirectoryDiff {
     /// Computes the operations that make the directory `dir` in the tree `root` match `content`, except that
     /// the keys of locks and leases are never deleted. Fails if such a key is in the way of new content, or
     /// if it would write `[secret]`, the placeholder of a redacted secret.
@@ -284,19 +284,19 @@ impl Changes {
 
     /// Adds the operations to `transaction`, with the condition that nothing at or below `dir` has changed
     /// since `view`. If some cluster members run a version that lacks that condition, the keys selected by
-    /// `depends` are checked instead.
+    /// `scope` are checked instead.
     pub(crate) fn add_to<'a>(
         &self,
         mut transaction: Transaction<'a>,
         dir: &Key,
         view: &View,
-        depends: Depends,
+        scope: ConflictScope,
     ) -> Transaction<'a> {
         let modified = |key: &Key| view.root().descendant(key).map_or(Index::default(), Node::modified);
         if transaction.store().engine().knows_version(VERSION_WITH_UNCHANGED) {
             transaction = transaction.check_unchanged(dir, view);
         } else {
-            let kept: &[Key] = if depends == Depends::OnAllKeys { &self.kept } else { &[] };
+            let kept: &[Key] = if scope == ConflictScope::AllKeys { &self.kept } else { &[] };
             for key in self.keys.iter().chain(kept) {
                 transaction = transaction.check(key).at(modified(key));
             }

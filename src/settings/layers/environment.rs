@@ -25,8 +25,8 @@ pub(crate) struct Environment {
 }
 
 impl Environment {
-    /// Reads this process's variables with one of the `prefixes`. A variable is left to the other layer of variables
-    /// if one of its `other_prefixes` is longer, as `APP_DEFAULT_` is beside `APP_`.
+    /// Reads this process's variables with one of the `prefixes`. A variable is left to the other layer of
+    /// variables if one of its `other_prefixes` is longer, as `APP_DEFAULT_` is beside `APP_`.
     pub(crate) fn of_process(dir: &Key, prefixes: &[String], other_prefixes: &[String]) -> Option<Self> {
         if prefixes.is_empty() {
             return None;
@@ -38,8 +38,9 @@ impl Environment {
         Self::read(dir, prefixes, std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_own)))
     }
 
-    /// Collects the variables that start with one of the `prefixes`, of which the last has the highest priority. With
-    /// the prefix `APP`, `APP__LIMITS__RATE` sets `limits/rate` below `dir`. Returns `None` if there are none.
+    /// Collects the variables that start with one of the `prefixes`, of which the last has the highest
+    /// priority. With the prefix `APP`, `APP__LIMITS__RATE` sets `limits/rate` below `dir`. Returns `None` if
+    /// there are none.
     ///
     /// Empty variables count as unset, because some tools define every variable they know of, even without a
     /// value.
@@ -48,12 +49,12 @@ impl Environment {
         prefixes: &[String],
         variables: impl Iterator<Item = (OsString, OsString)>,
     ) -> Option<Self> {
-        let beginnings = Vec::from_iter(prefixes.iter().rev().flat_map(|prefix| beginnings(prefix)));
+        let full_prefixes = Vec::from_iter(prefixes.iter().rev().flat_map(|prefix| full_prefixes(prefix)));
         let mut found = Vec::new();
         for (name, value) in variables.filter(|(_, value)| !value.is_empty()) {
             let Ok(name) = name.into_string() else { continue };
             // With the prefixes `APP_` and `APP_TEST_`, `APP_TEST_PORT` sets only `port`.
-            let rests = beginnings
+            let rests = full_prefixes
                 .iter()
                 .enumerate()
                 .filter_map(|(rank, start)| Some((rank, name.strip_prefix(start)?)));
@@ -109,22 +110,23 @@ pub(crate) fn variable_key(dir: &Key, prefix: &str, name: &str) -> Option<Key> {
     key_below(dir, &name[prefix_length(prefix, name)?..])
 }
 
-/// Returns how many bytes of the variable `name` are `prefix` and its separator, or `None` if it has another prefix.
+/// Returns how many bytes of the variable `name` are `prefix` and its separator, or `None` if it has another
+/// prefix.
 fn prefix_length(prefix: &str, name: &str) -> Option<usize> {
-    beginnings(prefix).iter().filter(|beginning| name.starts_with(*beginning)).map(String::len).max()
+    full_prefixes(prefix).iter().filter(|full_prefix| name.starts_with(*full_prefix)).map(String::len).max()
 }
 
 /// Lists how the name of a variable with this `prefix` can begin, best first.
 ///
-/// A prefix that ends in `_` includes its separator. Any other prefix needs two underscores, because Kubernetes sets
-/// variables such as `APP_PORT` for a service named `app`.
-fn beginnings(prefix: &str) -> Vec<String> {
+/// A prefix that ends in `_` includes its separator. Any other prefix needs two underscores, because
+/// Kubernetes sets variables such as `APP_PORT` for a service named `app`.
+fn full_prefixes(prefix: &str) -> Vec<String> {
     let separators: &[&str] = if prefix.ends_with('_') { &[SEPARATOR, "", "_"] } else { &[SEPARATOR] };
-    let mut beginnings = Vec::new();
+    let mut full_prefixes = Vec::new();
     for prefix in [prefix, &prefix.to_ascii_uppercase()] {
-        beginnings.extend(separators.iter().map(|separator| format!("{prefix}{separator}")));
+        full_prefixes.extend(separators.iter().map(|separator| format!("{prefix}{separator}")));
     }
-    beginnings
+    full_prefixes
 }
 
 /// Returns the key for `path`, the part of a variable's name after its prefix.
@@ -194,7 +196,7 @@ mod tests {
         let node = store.get("/app").unwrap();
         let layers =
             Layers { stored: Some(&node), variables: Some(&environment.node), ..Layers::single(&node) };
-        let reading = de::read_layers::<App>(layers).unwrap();
+        let deserialized = de::read_layers::<App>(layers).unwrap();
         let limits = [("Free", 10), ("new", 3), ("paid", 2)].map(|(name, limit)| (name.to_owned(), limit));
         let expected = App {
             max_conns: 80,
@@ -203,8 +205,8 @@ mod tests {
             mode: Mode::Rate(5),
             log_level: "debug".to_owned(),
         };
-        assert_eq!(reading.value, expected);
-        assert_eq!(reading.unknown, ["/app/typo", "/app/other"]);
+        assert_eq!(deserialized.value, expected);
+        assert_eq!(deserialized.unknown, ["/app/typo", "/app/other"]);
         let variable = |key| environment.variable(&Key::parse(key).unwrap());
         assert_eq!(variable("/app/limits/Free"), Some("APP__LIMITS__FREE"));
         assert_eq!(variable("/app/hosts/0"), Some("APP__HOSTS"));

@@ -42,14 +42,14 @@ impl FileOptions {
     }
 }
 
-/// Shortens the `message` of a parser for the type `output` to its first line. Some parsers quote the file in the
-/// following lines, and the file can contain secrets.
+/// Shortens the `message` of a parser for the type `output` to its first line. Some parsers quote the file in
+/// the following lines, and the file can contain secrets.
 pub(crate) fn parse_failure(message: &str, output: &str) -> String {
     let mut lines = message.lines();
     let first = lines.next().unwrap_or_default();
 
-    // The crate `toml` has the position first, then the quoted line with a number and a `|`, and the cause last. For
-    // its own types, a cause quotes no value except a number that is too large.
+    // The crate `toml` has the position first, then the quoted line with a number and a `|`, and the cause
+    // last. For its own types, a cause quotes no value except a number that is too large.
     let is_toml = output.starts_with("toml::") && first.starts_with("TOML parse error");
     match lines.next_back() {
         Some(cause) if is_toml && !cause.contains(|c: char| c == '|' || c.is_ascii_digit()) => {

@@ -22,11 +22,11 @@ use crate::base::os::threads::spawn;
 use crate::error::Error;
 
 /// How long no event must arrive before the watcher reads a file, and again before it passes the text on.
-/// [`DELAY_MAX`] limits the wait if the events never stop.
-const PAUSE: Duration = Duration::from_millis(100);
+/// [`DEBOUNCE_MAX`] limits the wait if the events never stop.
+const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// If file system events keep arriving without a pause, the file is read anyway after this long.
-const DELAY_MAX: Duration = Duration::from_secs(1);
+const DEBOUNCE_MAX: Duration = Duration::from_secs(1);
 
 /// How long a file must stay missing or incomplete before an error is reported. The state is often transient:
 /// for example, a symlink can be created before its target.
@@ -86,7 +86,8 @@ struct PathObserver {
 /// What the [`PathObserver`] shares with the event handler.
 #[derive(Default)]
 struct ObservedPaths {
-    /// For each file, the paths whose events matter: the file itself, and each directory and symlink that leads to it.
+    /// For each file, the paths whose events matter: the file itself, and each directory and symlink that
+    /// leads to it.
     by_file: Vec<BTreeSet<PathBuf>>,
     /// The paths that may have been replaced. A watch stays with the old file or directory, so it has to be
     /// renewed.
@@ -95,7 +96,7 @@ struct ObservedPaths {
 
 /// A file system event that affects the watched file, or a directory or symlink that leads to it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Activity {
+enum FileActivity {
     /// A process has written to the file, and may continue.
     Written,
     /// A process has closed the file that it had opened for writing.
@@ -129,7 +130,7 @@ impl FileWatcher {
             files: files.to_vec(),
             observer: Arc::downgrade(&observer),
             events,
-            last: vec![Activity::Other; files.len()],
+            last: vec![FileActivity::Other; files.len()],
         };
         spawn("spinney-settings", move || _ = reader.run(&changed))
             .map_err(|source| Error::NoThread { source })?;
@@ -137,30 +138,31 @@ impl FileWatcher {
     }
 }
 
-/// Returns the callback for the `notify` crate. It classifies each event, and sends it once for each file that it
-/// affects, with the number of that file. On platforms whose events lack exact paths, it does not filter by path.
+/// Returns the callback for the `notify` crate. It classifies each event, and sends it once for each file
+/// that it affects, with the number of that file. On platforms whose events lack exact paths, it does not
+/// filter by path.
 fn handler(
-    sender: Sender<(usize, Activity)>,
+    sender: Sender<(usize, FileActivity)>,
     paths: Arc<Mutex<ObservedPaths>>,
 ) -> impl FnMut(notify::Result<Event>) {
     move |event| {
         // If events were lost, assume that anything may have been replaced.
         let event = event.ok().filter(|event| !event.need_rescan());
         let activity = match event.as_ref().map(|event| event.kind) {
-            Some(EventKind::Access(AccessKind::Close(AccessMode::Write))) => Activity::Closed,
+            Some(EventKind::Access(AccessKind::Close(AccessMode::Write))) => FileActivity::Closed,
             // Otherwise, each time we read a file we would trigger another reload.
             Some(EventKind::Access(_)) => return,
-            Some(EventKind::Modify(ModifyKind::Data(_))) if HAS_EXACT_EVENTS => Activity::Written,
+            Some(EventKind::Modify(ModifyKind::Data(_))) if HAS_EXACT_EVENTS => FileActivity::Written,
             Some(EventKind::Modify(ModifyKind::Data(_) | ModifyKind::Metadata(_) | ModifyKind::Any)) => {
-                Activity::Other
+                FileActivity::Other
             }
-            _ => Activity::Replaced,
+            _ => FileActivity::Replaced,
         };
 
         let ObservedPaths { by_file, replaced } = &mut *paths.lock();
         let is_affected = |path: &&PathBuf| event.as_ref().is_none_or(|event| event.paths.contains(path));
         for (number, paths) in by_file.iter().enumerate() {
-            if activity == Activity::Replaced {
+            if activity == FileActivity::Replaced {
                 replaced.extend(paths.iter().filter(is_affected).cloned());
             }
             if !HAS_EXACT_EVENTS || paths.iter().any(|path| is_affected(&path)) {
@@ -250,10 +252,10 @@ impl PathObserver {
 struct ReaderThread {
     files: Vec<WatchedFile>,
     observer: Weak<Mutex<PathObserver>>,
-    events: Receiver<(usize, Activity)>,
+    events: Receiver<(usize, FileActivity)>,
     /// The latest write, close or replacement of each file. If a writer may still be at work, the text may be
     /// incomplete.
-    last: Vec<Activity>,
+    last: Vec<FileActivity>,
 }
 
 /// The error that stops the background thread after the [`FileWatcher`] was dropped.
@@ -262,7 +264,7 @@ struct WatcherDropped;
 impl ReaderThread {
     fn run(mut self, changed: &dyn Fn(&[FileText])) -> Result<(), WatcherDropped> {
         loop {
-            self.wait_for_pause()?;
+            self.debounce()?;
             let texts = self.read_all()?;
             let is_new_error = |(file, text): (&WatchedFile, &FileText)| {
                 !matches!(text, FileText::Text(_)) && !file.text.is_same(text)
@@ -271,7 +273,7 @@ impl ReaderThread {
 
             // We may have read a file in the middle of a write whose file system event has not arrived yet.
             // So wait briefly for such an event before passing the texts to the callback.
-            if self.next_event(if has_new_error { ERROR_DELAY } else { PAUSE })? {
+            if self.next_event(if has_new_error { ERROR_DELAY } else { DEBOUNCE })? {
                 // Another file system event has arrived, so the text that we read may be incomplete. But the
                 // events may never pause, for example if a process keeps rewriting the same text. So accept
                 // the text anyway if a second read gives the same result.
@@ -325,26 +327,26 @@ impl ReaderThread {
                     FileText::Unreadable(reason)
                 }
             }
-            Ok(_) if last == Activity::Written => FileText::Unreadable(
+            Ok(_) if last == FileActivity::Written => FileText::Unreadable(
                 "a program has written to it, but not closed it. Its last values stay active until then"
                     .into(),
             ),
             // A writer may just have truncated the file. Truncation matters only if values would be lost.
-            Ok(text) if text.is_empty() && last != Activity::Closed && file.has_had_content => {
+            Ok(text) if text.is_empty() && last != FileActivity::Closed && file.has_had_content => {
                 FileText::Unreadable("it is empty. Its last values stay active until it has content".into())
             }
             Ok(text) => FileText::Text(text),
         }
     }
 
-    /// Waits until no event has arrived for [`PAUSE`], but no longer than [`DELAY_MAX`].
-    fn wait_for_pause(&mut self) -> Result<(), WatcherDropped> {
-        let latest = after(DELAY_MAX);
+    /// Waits until no event has arrived for [`DEBOUNCE`], but no longer than [`DEBOUNCE_MAX`].
+    fn debounce(&mut self) -> Result<(), WatcherDropped> {
+        let latest = after(DEBOUNCE_MAX);
         loop {
             let event = select! {
                 recv(self.events) -> event => event,
                 recv(latest) -> _ => return Ok(()),
-                default(PAUSE) => return Ok(()),
+                default(DEBOUNCE) => return Ok(()),
             };
             self.note(event.map_err(|_| WatcherDropped)?);
         }
@@ -360,8 +362,8 @@ impl ReaderThread {
         Ok(true)
     }
 
-    fn note(&mut self, (number, activity): (usize, Activity)) {
-        if activity != Activity::Other {
+    fn note(&mut self, (number, activity): (usize, FileActivity)) {
+        if activity != FileActivity::Other {
             self.last[number] = activity;
         }
     }
@@ -441,6 +443,6 @@ mod tests {
         ] {
             handle(Ok(Event::new(EventKind::Access(access)).add_path(path.clone())));
         }
-        assert!(events.try_iter().eq([(0, Activity::Closed)]));
+        assert!(events.try_iter().eq([(0, FileActivity::Closed)]));
     }
 }

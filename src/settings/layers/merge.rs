@@ -1,4 +1,5 @@
-//! [`Merged`]: the result of merging all layers of settings, which also knows the [`Origin`] of each value.
+//! [`MergedLayers`]: the result of merging all layers of settings, which also knows the [`Origin`] of each
+//! value.
 
 use std::fmt;
 
@@ -10,14 +11,14 @@ use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::engine::Refusal;
 use crate::settings::convert::content::Content;
-use crate::settings::convert::de::Reading;
+use crate::settings::convert::de::Deserialized;
 use crate::settings::convert::read_error::ReadError;
 use crate::settings::convert::source::{Layer, Layers, Source, is_variable_for};
 use crate::settings::edit::first_values::is_within;
 use crate::settings::live::value::AnyValue;
 
 /// One state of the settings directory, merged with the other layers of this process.
-pub(crate) struct Merged {
+pub(crate) struct MergedLayers {
     settings_type: SettingsType,
     stored: Node,
     /// The layers besides the store, as the application has given them.
@@ -29,9 +30,9 @@ pub(crate) struct Merged {
     conflict: Option<Refusal>,
 }
 
-impl Merged {
-    /// Merges the directory `stored` with the layers in `stack`. This runs the type's `Deserialize` code, so do not
-    /// hold a lock.
+impl MergedLayers {
+    /// Merges the directory `stored` with the layers in `stack`. This runs the type's `Deserialize` code, so
+    /// do not hold a lock.
     pub(crate) fn new(settings_type: SettingsType, given: Stack, stored: &Node) -> Self {
         let mut stack = given.clone();
         let mut conflict = None;
@@ -45,7 +46,7 @@ impl Merged {
         Self { settings_type, stored: stored.clone(), given, stack, nodes, conflict }
     }
 
-    /// Returns the directory that was passed to [`Merged::new`].
+    /// Returns the directory that was passed to [`MergedLayers::new`].
     pub(crate) fn stored(&self) -> &Node {
         &self.stored
     }
@@ -65,7 +66,7 @@ impl Merged {
 
     /// Deserializes the settings, without running the application's checks. An error names the layer at
     /// fault, except for the store.
-    pub(crate) fn read(&self) -> Result<Reading<AnyValue>, Refusal> {
+    pub(crate) fn read(&self) -> Result<Deserialized<AnyValue>, Refusal> {
         if let Some(Refusal { key, reason }) = &self.conflict {
             return Err(Refusal { key: key.clone(), reason: reason.clone() });
         }
@@ -171,8 +172,8 @@ impl Merged {
     fn default_variable(&self, key: &Key) -> Option<&str> {
         let variable = self.stack.environment(Layer::EnvironmentDefault)?.variable(key)?;
 
-        // A higher layer can hide the variable without containing `key`, for example by holding a shorter list or
-        // another variant of an enum. To detect that, walk down the path as the deserializer does.
+        // A higher layer can hide the variable without containing `key`, for example by holding a shorter
+        // list or another variant of an enum. To detect that, walk down the path as the deserializer does.
         let mut source = Source::new(self.layers());
         let mut path = Vec::new();
         for part in key::parts(key::below(key, self.stored.key())?) {
@@ -205,8 +206,8 @@ pub enum Origin {
     Store(Index),
     /// The environment variable with this name, which either overrides the store or supplies a default.
     Environment(String),
-    /// The store has no key yet, so the value from [`SettingsBuilder::first_values`](crate::SettingsBuilder::first_values)
-    /// applies.
+    /// The store has no key yet, so the value from
+    /// [`SettingsBuilder::first_values`](crate::SettingsBuilder::first_values) applies.
     FirstValue,
     /// The value from [`SettingsBuilder::override_value`](crate::SettingsBuilder::override_value).
     Override,

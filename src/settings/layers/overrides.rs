@@ -17,8 +17,8 @@ pub(crate) struct Override {
 }
 
 impl Override {
-    /// Returns the layer with this `number`, or `None` if there is no value. The path is checked in either case, so
-    /// that a typo shows before somebody needs the flag.
+    /// Returns the layer with this `number`, or `None` if there is no value. The path is checked in either
+    /// case, so that a typo shows before somebody needs the flag.
     pub(crate) fn into_layer(
         self,
         number: usize,

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use serde::de::DeserializeOwned;
 
 use crate::base::model::key;
-use crate::settings::convert::de::{self, Reading};
+use crate::settings::convert::de::{self, Deserialized};
 use crate::settings::convert::read_error::ReadError;
 use crate::settings::convert::shape::{self, Shape, ShapeKind};
 use crate::settings::convert::source::Layers;
@@ -17,41 +17,41 @@ const UNKNOWN_NAME: &str = "?";
 /// Deserializes a type, and asks the type what it expects. Paths are relative, such as `/limits/rate`.
 #[derive(Clone, Copy)]
 pub(crate) struct SettingsType {
-    read: fn(Layers<'_>) -> Result<Reading<AnyValue>, ReadError>,
+    read: fn(Layers<'_>) -> Result<Deserialized<AnyValue>, ReadError>,
     trace: fn(&[&str]) -> Shape,
 }
 
 impl SettingsType {
     pub(crate) fn of<T: DeserializeOwned + Send + Sync + 'static>() -> Self {
         let read = |layers: Layers<'_>| {
-            let Reading { value, unknown, plain, secrets } = de::read_layers::<T>(layers)?;
-            Ok(Reading { value: Box::new(value) as AnyValue, unknown, plain, secrets })
+            let Deserialized { value, unknown, plain, secrets } = de::read_layers::<T>(layers)?;
+            Ok(Deserialized { value: Box::new(value) as AnyValue, unknown, plain, secrets })
         };
         Self { read, trace: shape::trace::<T> }
     }
 
     /// Deserializes the type from `layers`. A panic becomes an error.
-    pub(crate) fn read(self, layers: Layers<'_>) -> Result<Reading<AnyValue>, ReadError> {
+    pub(crate) fn read(self, layers: Layers<'_>) -> Result<Deserialized<AnyValue>, ReadError> {
         catch_unwind(AssertUnwindSafe(|| (self.read)(layers))).unwrap_or_else(|panic| {
             let reason = format!("its type panicked: {}", panic_message(&*panic));
             Err(ReadError { reason, key: None, clue: None })
         })
     }
 
-    /// Returns what the type expects at `path`. The values of settings depend on the result, so it is the same in
-    /// all builds.
+    /// Returns what the type expects at `path`. The values of settings depend on the result, so it is the
+    /// same in all builds.
     pub(super) fn shape(self, path: &str) -> Shape {
         (self.trace)(&Vec::from_iter(key::parts(path)))
     }
 
-    /// Like [`SettingsType::shape`], but learns nothing in builds where panics abort. A handwritten `Deserialize`
-    /// may unwrap the error that ends a trace, and a report is not worth a crash.
+    /// Like [`SettingsType::shape`], but learns nothing in builds where panics abort. A handwritten
+    /// `Deserialize` may unwrap the error that ends a trace, and a report is not worth a crash.
     pub(crate) fn shape_for_report(self, path: &[&str]) -> Shape {
         if cfg!(panic = "unwind") { (self.trace)(path) } else { Shape::default() }
     }
 
-    /// Identifies the field that `name` sets in the struct at `path`. A field and its aliases have the same id.
-    /// Returns `None` unless the struct itself has such a field, so also for a field behind `flatten`.
+    /// Identifies the field that `name` sets in the struct at `path`. A field and its aliases have the same
+    /// id. Returns `None` unless the struct itself has such a field, so also for a field behind `flatten`.
     pub(super) fn field_id(self, path: &str, name: &str) -> Option<u64> {
         if !matches!(self.shape(path).kind, ShapeKind::Struct(_) | ShapeKind::Flattened) {
             return None;

@@ -114,7 +114,8 @@ fn overlay(lower: Content, upper: &Content, layer: Layer) -> Content {
 
     let mut merged = Children::new();
     for (name, child) in upper {
-        // A name such as `50%` is always percent-encoded in a file's content, but may be unencoded in the store.
+        // A name such as `50%` is always percent-encoded in a file's content, but may be unencoded in the
+        // store.
         let below = lower.remove(name).or_else(|| lower.remove(&*names::encode(&names::decode(name))));
         merged.insert(name.clone(), overlay(below.unwrap_or(Content::Missing(0)), child, layer));
     }
@@ -122,7 +123,8 @@ fn overlay(lower: Content, upper: &Content, layer: Layer) -> Content {
     Content::Directory(merged)
 }
 
-/// Whether the directory `upper` of `layer` replaces single `items` of a lower list, instead of the whole list.
+/// Whether the directory `upper` of `layer` replaces single `items` of a lower list, instead of the whole
+/// list.
 pub(super) fn edits_single_items(layer: Layer, upper: &Children, items: &[Content]) -> bool {
     layer == Layer::Store && are_single_items(upper.keys().map(String::as_str), items.len())
 }

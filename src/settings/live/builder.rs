@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::handle::Live;
 use super::reader::SettingsReader;
-use super::value::ONE_TYPE;
+use super::value::SAME_TYPE;
 use crate::base::model::key::Key;
 use crate::error::Error;
 use crate::settings::Problem;
@@ -109,9 +109,9 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// application can change them, and deleting a key from the store resets the setting to its default. To
     /// reset a list, delete its whole directory, because a directory without items is an empty list.
     ///
-    /// `values` is usually `T::default()`, but may be any struct or map with some of the fields of `T`. The values of
-    /// several calls are merged, and the last call wins. Unlike with `#[serde(default)]`, setting one field of a nested
-    /// struct keeps the defaults of its other fields.
+    /// `values` is usually `T::default()`, but may be any struct or map with some of the fields of `T`. The
+    /// values of several calls are merged, and the last call wins. Unlike with `#[serde(default)]`, setting
+    /// one field of a nested struct keeps the defaults of its other fields.
     ///
     /// ```
     /// #[derive(serde::Serialize, serde::Deserialize)]
@@ -132,8 +132,9 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     ///
     /// - An empty [`Secret`](crate::Secret) does not count as a default, so another layer must supply the
     ///   secret.
-    /// - The default of an internally tagged or untagged enum is dropped once another layer sets any part of that
-    ///   enum, because the part may be meant for another variant. The other fields then have only serde's defaults.
+    /// - The default of an internally tagged or untagged enum is dropped once another layer sets any part of
+    ///   that enum, because the part may be meant for another variant. The other fields then have only
+    ///   serde's defaults.
     /// - The store cannot remove a default `Some` or map entry, so [`Live::update`]
     ///   refuses such an edit.
     pub fn defaults(mut self, values: impl Serialize) -> Self {
@@ -148,8 +149,9 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// A struct, map or list is replaced as a whole. If two calls name the same path, the last call wins. The
     /// value is never stored, and [`Live::update`] refuses to change it.
     ///
-    /// `start` fails if the path names an unknown field or leads into a list, even if `value` is `None`. Under
-    /// `flatten`, `tag` and `untagged`, serde does not reveal the fields, so the path is not checked there.
+    /// `start` fails if the path names an unknown field or leads into a list, even if `value` is `None`.
+    /// Under `flatten`, `tag` and `untagged`, serde does not reveal the fields, so the path is not checked
+    /// there.
     ///
     /// ```
     /// #[derive(serde::Deserialize)]
@@ -266,7 +268,7 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// ```
     pub fn check<E: Display>(mut self, check: impl Fn(&T) -> Result<(), E> + Send + Sync + 'static) -> Self {
         self.inner.reader.checks.push(Arc::new(move |value| {
-            check(value.downcast_ref().expect(ONE_TYPE)).map_err(|error| error.to_string())
+            check(value.downcast_ref().expect(SAME_TYPE)).map_err(|error| error.to_string())
         }));
         self
     }
@@ -294,8 +296,8 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     /// Prefer `APP` in Kubernetes, which sets variables such as `APP_PORT` for a service named `app`. After
     /// several calls, all prefixes are read, and the last prefix wins.
     ///
-    /// The variables are read once, by [`SettingsBuilder::start`]. An empty variable counts as unset. A variable
-    /// for an item of a list, such as `APP__HOSTS__0`, replaces the whole list.
+    /// The variables are read once, by [`SettingsBuilder::start`]. An empty variable counts as unset. A
+    /// variable for an item of a list, such as `APP__HOSTS__0`, replaces the whole list.
     ///
     /// Names are matched case-insensitively, and a `_` in a variable's name also matches a `-` in a key. With
     /// `flatten`, `tag` and `untagged`, serde does not reveal the names of the fields, so each spelling that
@@ -317,18 +319,18 @@ impl<T: Send + Sync + 'static> SettingsBuilder<T> {
     }
 
     /// Lets a file supply the values of keys that the store does not contain. `parse` turns the file's text
-    /// into a map or struct. For TOML, pass `str::parse::<toml::Table>`. `start` fails if the file is missing or
-    /// invalid.
+    /// into a map or struct. For TOML, pass `str::parse::<toml::Table>`. `start` fails if the file is missing
+    /// or invalid.
     ///
     /// Several files are merged in the order of the calls, and the last file wins. Structs and maps are
     /// merged, whereas values, lists, untagged enums and different variants are replaced. A `null` removes
     /// the value of an earlier file or the defaults if the field is an `Option`. For other fields, `null`
     /// sets nothing, and in a list it is an error.
     ///
-    /// A list in the store replaces the file's whole list if its items are numbered from `0` without a gap, if
-    /// it is empty, or if it is written as JSON. Otherwise, each stored item replaces the file's item with the
-    /// same number, so `hosts/1` alone replaces the second host. If the file has too few items to fill the
-    /// gaps, only the stored items count.
+    /// A list in the store replaces the file's whole list if its items are numbered from `0` without a gap,
+    /// if it is empty, or if it is written as JSON. Otherwise, each stored item replaces the file's item with
+    /// the same number, so `hosts/1` alone replaces the second host. If the file has too few items to fill
+    /// the gaps, only the stored items count.
     ///
     /// The file is reloaded when it changes, or when a symbolic link or a directory in its path is replaced.
     /// If the file becomes invalid or is deleted, the previous values stay active, and

@@ -4,7 +4,7 @@
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::settings::edit::first_values::record::RECORD_NAME;
+use crate::settings::edit::first_values::field_record::FIELD_RECORD_NAME;
 use crate::state::tree::{AdvanceIndex, Command, PutCommand, PutMode, Tree, Value};
 
 /// Builds the directory `dir` by writing `entries` in order. An entry with a value is a file, and one with
@@ -68,5 +68,5 @@ pub(crate) fn entries(node: &Node) -> Vec<(Key, Option<Value>)> {
         let value = if node.is_dir() { None } else { Some(Value::new(node.value())) };
         (node.key().clone(), value)
     };
-    std::iter::once(node).chain(node.descendants()).chain(node.child(RECORD_NAME)).map(entry).collect()
+    std::iter::once(node).chain(node.descendants()).chain(node.child(FIELD_RECORD_NAME)).map(entry).collect()
 }

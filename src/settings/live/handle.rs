@@ -16,8 +16,8 @@ use std::time::Duration;
 use crossbeam_channel::RecvTimeoutError;
 use parking_lot::Mutex;
 
-use super::shared::{FollowProgress, SharedSettings};
-use super::value::{ONE_TYPE, TypedSlot, TypedValue, ValueVersion};
+use super::shared::{ReloadState, SharedSettings};
+use super::value::{SAME_TYPE, TypedSlot, TypedValue, ValueVersion};
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::settings::{Origin, Problem};
@@ -63,13 +63,13 @@ pub struct Current<T>(arc_swap::Guard<Arc<TypedValue<T>>>);
 impl<T: Send + Sync + 'static> Live<T> {
     pub(super) fn new(shared: Arc<SharedSettings>, store: Option<Store>) -> Self {
         let slot: Arc<dyn Any + Send + Sync> = shared.current.clone();
-        Self { slot: slot.downcast().expect(ONE_TYPE), shared, store }
+        Self { slot: slot.downcast().expect(SAME_TYPE), shared, store }
     }
 
     /// Returns the active value. This call is lock-free, and costs a few nanoseconds.
     ///
-    /// An edit becomes active a moment after it is stored, so a watch of the store usually fires before `load`
-    /// returns the new value. Use [`Live::updates_of`] to react to an edit, and [`Live::update`] or
+    /// An edit becomes active a moment after it is stored, so a watch of the store usually fires before
+    /// `load` returns the new value. Use [`Live::updates_of`] to react to an edit, and [`Live::update`] or
     /// [`Live::applied`] to read your own write.
     #[must_use]
     pub fn load(&self) -> Current<T> {
@@ -141,7 +141,8 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// Like [`Live::updates`], but follows only one part of the settings. The stream yields the active value
     /// first, and then each value whose `part` has changed since the last yielded value.
     ///
-    /// `part` runs in the receiver's thread or task, without any lock. Return a tuple to follow several fields.
+    /// `part` runs in the receiver's thread or task, without any lock. Return a tuple to follow several
+    /// fields.
     ///
     /// ```
     /// #[derive(Clone, serde::Serialize, serde::Deserialize)]
@@ -182,8 +183,8 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// settings file contains an edit that this process refuses, and `None` when the edit has been corrected.
     /// A problem that already exists is yielded first.
     ///
-    /// An edit that a [guard](crate::settings::SettingsBuilder::guard) refuses does not appear here, because it
-    /// is never stored. Its writer receives the error instead.
+    /// An edit that a [guard](crate::settings::SettingsBuilder::guard) refuses does not appear here, because
+    /// it is never stored. Its writer receives the error instead.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -237,8 +238,8 @@ impl<T> fmt::Debug for Live<T> {
     }
 }
 
-/// A stream that yields the newest value of the settings whenever it changes. Created by [`Live::updates`] and
-/// [`Live::updates_of`]. A `for` loop over it blocks, and ends when the store is closed.
+/// A stream that yields the newest value of the settings whenever it changes. Created by [`Live::updates`]
+/// and [`Live::updates_of`]. A `for` loop over it blocks, and ends when the store is closed.
 pub struct Updates<T> {
     listener: SettingsListener,
     /// Dropped after `listener`, because it may be the last handle of the store.
@@ -284,8 +285,8 @@ impl<T: Send + Sync + 'static> Updates<T> {
         next.ok_or(RecvTimeoutError::Disconnected)
     }
 
-    /// Like [`Updates::recv`], but can be awaited on any runtime. It is cancel-safe: if you drop the future, as
-    /// `select!` does, the next call still returns the new value.
+    /// Like [`Updates::recv`], but can be awaited on any runtime. It is cancel-safe: if you drop the future,
+    /// as `select!` does, the next call still returns the new value.
     ///
     /// ```
     /// async fn resize(mut updates: spinney::settings::Updates<u32>) {
@@ -359,8 +360,8 @@ impl<T: Send + Sync + 'static> Problems<T> {
         next.ok_or(RecvTimeoutError::Disconnected)
     }
 
-    /// Like [`Problems::recv`], but can be awaited on any runtime. It is cancel-safe: if you drop the future, as
-    /// `select!` does, the next call still reports the change.
+    /// Like [`Problems::recv`], but can be awaited on any runtime. It is cancel-safe: if you drop the future,
+    /// as `select!` does, the next call still reports the change.
     pub async fn recv_async(&mut self) -> Option<Option<Problem>> {
         poll_fn(|context| self.poll_recv(context)).await
     }
@@ -387,7 +388,7 @@ impl<T: Send + Sync + 'static> Problems<T> {
 /// Lets one thread or task sleep until the settings have processed their next edit.
 struct SettingsListener {
     shared: Arc<SharedSettings>,
-    /// The key under which this listener registers its waker in [`FollowProgress::wakers`].
+    /// The key under which this listener registers its waker in [`ReloadState::wakers`].
     number: u64,
 }
 
@@ -403,7 +404,7 @@ impl SettingsListener {
     fn poll<I>(
         &self,
         context: &Context<'_>,
-        next_item: impl FnOnce(&FollowProgress) -> Poll<I>,
+        next_item: impl FnOnce(&ReloadState) -> Poll<I>,
     ) -> Poll<Option<I>> {
         let mut progress = self.shared.progress.lock();
         if let Poll::Ready(item) = next_item(&progress) {

@@ -11,16 +11,17 @@
 //! - [`start`] finds the value to start with, and falls back to earlier content if the current content is
 //!   bad.
 //! - [`shared`] replaces the active value after each good edit.
-//! - [`handle`] gives the application access to the active value, and lets it wait for a new value or problem.
+//! - [`handle`] gives the application access to the active value, and lets it wait for a new value or
+//!   problem.
 //!
 //! [`directory`] contains helpers for the directory nodes that all of them work on.
 
 pub(super) mod builder;
 pub(super) mod directory;
+#[cfg(feature = "tracing")]
+mod events;
 pub(super) mod handle;
 pub(super) mod reader;
 pub(super) mod shared;
 pub(super) mod start;
-#[cfg(feature = "tracing")]
-mod trace;
 pub(super) mod value;

@@ -13,11 +13,11 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::engine::Refusal;
 use crate::settings::Problem;
-use crate::settings::convert::de::Reading;
+use crate::settings::convert::de::Deserialized;
 use crate::settings::edit::first_values::FirstValues;
 #[cfg(feature = "settings-file")]
 use crate::settings::layers::file::Files;
-use crate::settings::layers::merge::Merged;
+use crate::settings::layers::merge::MergedLayers;
 use crate::settings::layers::settings_type::{SettingsType, panic_message};
 use crate::settings::layers::stack::Stack;
 
@@ -77,12 +77,12 @@ impl SettingsReader {
     }
 
     /// Merges the directory `node` with the other layers. No first values are added.
-    pub(crate) fn merge(&self, node: &Node) -> Merged {
-        Merged::new(self.settings_type, self.stack(), node)
+    pub(crate) fn merge(&self, node: &Node) -> MergedLayers {
+        MergedLayers::new(self.settings_type, self.stack(), node)
     }
 
-    /// Deserializes and validates the directory `stored`, which the store had at `index`, with the first values that
-    /// are due.
+    /// Deserializes and validates the directory `stored`, which the store had at `index`, with the first
+    /// values that are due.
     pub(crate) fn read_stored(&self, stored: Node, index: Index) -> Result<CheckedValue, Problem> {
         let completed = self.with_first_values(&stored).map_err(|Refusal { key, reason }| Problem {
             key,
@@ -98,7 +98,7 @@ impl SettingsReader {
     pub(crate) fn read_and_check(&self, node: Node, index: Index) -> Result<CheckedValue, Problem> {
         let merged = self.merge(&node);
         let problem = |key: &Key, reason| Problem { key: key.clone(), index, reason };
-        let Reading { value, unknown, plain, secrets } =
+        let Deserialized { value, unknown, plain, secrets } =
             merged.read().map_err(|Refusal { key, reason }| problem(&key, reason))?;
 
         for check in &self.checks {

@@ -7,9 +7,9 @@ use std::task::Waker;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::directory;
-use super::reader::SettingsReader;
 #[cfg(feature = "tracing")]
-use super::trace;
+use super::events;
+use super::reader::SettingsReader;
 use super::value::{CheckedValue, ValueSlot, ValueVersion};
 use crate::base::model::event::{Change, Event};
 use crate::base::model::ids::Index;
@@ -19,7 +19,7 @@ use crate::base::problem::{ProblemKind, ProblemSlot};
 use crate::engine::Pending;
 use crate::error::Error;
 use crate::settings::Problem;
-use crate::settings::edit::first_values::record::FieldRecord;
+use crate::settings::edit::first_values::field_record::FieldRecord;
 use crate::settings::guard::Guard;
 #[cfg(feature = "settings-file")]
 use crate::settings::layers::{
@@ -63,7 +63,7 @@ pub(crate) struct SharedSettings {
     /// The directory content that the application's current value was read from. It is shared with the guard
     /// that validates writes, which always allows a return to this content.
     active_content: Arc<Mutex<Node>>,
-    pub(super) progress: Mutex<FollowProgress>,
+    pub(super) progress: Mutex<ReloadState>,
     #[cfg(feature = "settings-file")]
     file_watcher: OnceLock<FileWatcher>,
     /// Rejects writes through this process that would make the settings invalid. It is `None` unless the
@@ -73,15 +73,15 @@ pub(crate) struct SharedSettings {
     record_key: OwnRecordKey,
     /// Shows a refused edit among the store's problems.
     refusal: ProblemSlot,
-    /// Shows [`FollowProgress::hiding_keys`] among the store's problems.
+    /// Shows [`ReloadState::hiding_keys`] among the store's problems.
     hidden: ProblemSlot,
     /// Watches the directory. Its callback holds only a weak reference to this struct between events,
     /// so it does not keep the settings alive.
-    follower: OnceLock<Subscription>,
+    watcher: OnceLock<Subscription>,
 }
 
 /// Tracks which edits the settings have processed, and who is waiting for the next value.
-pub(super) struct FollowProgress {
+pub(super) struct ReloadState {
     /// The newest version of the settings that this process has read, whether it was valid or not.
     seen: ValueVersion,
     /// The last store index at which the directory is known to have contained the values that the application
@@ -109,7 +109,7 @@ pub(super) struct FollowProgress {
     pub(super) has_ended: bool,
 }
 
-impl FollowProgress {
+impl ReloadState {
     /// Returns why the newest edit is not active. A problem in the store takes precedence over a problem in
     /// the settings file.
     pub(super) fn any_problem(&self) -> Option<Problem> {
@@ -122,7 +122,7 @@ impl FollowProgress {
 
 /// Unlocks `progress`, and then wakes all threads and tasks that wait for a new value or problem. The order
 /// matters, because a waker can run application code, which may need the lock.
-fn unlock_and_wake(mut progress: MutexGuard<'_, FollowProgress>) {
+fn unlock_and_wake(mut progress: MutexGuard<'_, ReloadState>) {
     let wakers = std::mem::take(&mut progress.wakers);
     drop(progress);
     wakers.into_values().for_each(Waker::wake);
@@ -143,9 +143,9 @@ impl SharedSettings {
         #[cfg(feature = "tracing")]
         {
             if let Some(problem) = &problem {
-                trace::refused(problem);
+                events::refused(problem);
             }
-            trace::applied(&dir, checked.info.version.index);
+            events::applied(&dir, checked.info.version.index);
         }
 
         let reader = Arc::new(reader);
@@ -155,7 +155,7 @@ impl SharedSettings {
             guard = Some(Guard::for_settings(store, &dir, Arc::clone(&reader), Arc::clone(&active_content))?);
         }
 
-        let progress = FollowProgress {
+        let progress = ReloadState {
             seen: ValueVersion { index, file_changes: 0 },
             active_until: checked.info.version.index,
             problem,
@@ -171,7 +171,7 @@ impl SharedSettings {
             has_ended: false,
         };
         #[cfg(feature = "tracing")]
-        trace::unknown_keys(&progress.keys, &[]);
+        events::unknown_keys(&progress.keys, &[]);
 
         // Watch from just after the content that was read, so that no edit is missed.
         let watch = store.watch(&dir).recursive().since(index.next()).start()?;
@@ -188,15 +188,15 @@ impl SharedSettings {
             record_key: own,
             refusal: store.engine().problem_slot(ProblemKind::SettingsRefused),
             hidden: store.engine().problem_slot(ProblemKind::SettingsHidden),
-            follower: OnceLock::new(),
+            watcher: OnceLock::new(),
         });
         let hiding_keys = shared.reader.hiding_first_values(&shared.current.info().node);
         shared.report_hiding_keys(&mut shared.progress.lock(), hiding_keys);
         let recorded = shared.publish(store, &shared.progress.lock());
 
-        let follower = DirectoryFollower(Arc::downgrade(&shared));
-        let subscription = watch.on_event(move |event| follower.follow(&event));
-        let _ = shared.follower.set(subscription.map_err(|source| Error::NoThread { source })?);
+        let watcher = DirectoryWatcher(Arc::downgrade(&shared));
+        let subscription = watch.on_event(move |event| watcher.handle_event(&event));
+        let _ = shared.watcher.set(subscription.map_err(|source| Error::NoThread { source })?);
 
         #[cfg(feature = "settings-file")]
         if let files @ [_, ..] = shared.reader.files.watched() {
@@ -247,7 +247,7 @@ impl SharedSettings {
         }
         self.report_hiding_keys(&mut progress, hiding_keys);
         #[cfg(feature = "tracing")]
-        trace::unknown_keys(&keys, &progress.keys);
+        events::unknown_keys(&keys, &progress.keys);
         progress.seen = version;
         progress.keys = keys;
 
@@ -258,12 +258,12 @@ impl SharedSettings {
                 *self.active_content.lock() = checked.info.merged.stored().clone();
                 self.current.replace(checked);
                 #[cfg(feature = "tracing")]
-                trace::applied(&self.dir, version.index);
+                events::applied(&self.dir, version.index);
                 None
             }
             Err(problem) => {
                 #[cfg(feature = "tracing")]
-                trace::refused(&problem);
+                events::refused(&problem);
                 Some(problem)
             }
         };
@@ -275,9 +275,9 @@ impl SharedSettings {
         self.write_missing_field_record(store);
     }
 
-    fn report_hiding_keys(&self, progress: &mut FollowProgress, keys: Vec<Key>) {
+    fn report_hiding_keys(&self, progress: &mut ReloadState, keys: Vec<Key>) {
         #[cfg(feature = "tracing")]
-        keys.iter().filter(|key| !progress.hiding_keys.contains(key)).for_each(trace::hiding_first_value);
+        keys.iter().filter(|key| !progress.hiding_keys.contains(key)).for_each(events::hiding_first_value);
         progress.hiding_keys = keys;
 
         if progress.hiding_keys.is_empty() {
@@ -299,7 +299,7 @@ impl SharedSettings {
         let is_active = stored.is_same(&self.current.info().node);
         if is_active
             && FieldRecord::read(&stored).is_none()
-            && first_values.past().may_store
+            && first_values.record_policy().may_store
             && let Some(plan) = self.reader.plan_first_values(&stored)
             && let Ok(Some(transaction)) = plan.transaction(store, &self.dir, &view)
         {
@@ -309,7 +309,7 @@ impl SharedSettings {
 
     /// Tells the store and the other replicas which value is active here, and whether an edit was refused.
     /// The caller holds the lock on `progress`, so that an older report cannot overtake a newer report.
-    fn publish(&self, store: &Store, progress: &FollowProgress) -> RecordWrite {
+    fn publish(&self, store: &Store, progress: &ReloadState) -> RecordWrite {
         let current = self.current.info();
         let has_guard = self.guard.is_some();
         let problem = progress.any_problem();
@@ -433,7 +433,7 @@ impl SharedSettings {
     fn refuse_files(
         self: &Arc<Self>,
         store: &Store,
-        mut progress: MutexGuard<'_, FollowProgress>,
+        mut progress: MutexGuard<'_, ReloadState>,
         key: Key,
         reason: String,
     ) {
@@ -444,7 +444,7 @@ impl SharedSettings {
         // in the store.
         let problem = Problem { key, index: self.current.info().version.index, reason };
         #[cfg(feature = "tracing")]
-        trace::refused(&problem);
+        events::refused(&problem);
         progress.file_problem = Some(problem);
         let recorded = self.publish(store, &progress);
         unlock_and_wake(progress);
@@ -499,12 +499,12 @@ impl Drop for SharedSettings {
 
 /// Receives the watch events of the settings directory. It is dropped when the watch ends, and then tells all
 /// listeners that no more values will come.
-struct DirectoryFollower(Weak<SharedSettings>);
+struct DirectoryWatcher(Weak<SharedSettings>);
 
-impl DirectoryFollower {
+impl DirectoryWatcher {
     /// Rereads the settings in response to `event`. A transaction produces one event per change. The read
     /// after its first event already sees the whole transaction, so its other events are skipped.
-    fn follow(&self, event: &Event) {
+    fn handle_event(&self, event: &Event) {
         let Some(shared) = self.0.upgrade() else { return };
         let Some(store) = shared.store.upgrade_in_background() else { return };
 
@@ -523,7 +523,7 @@ impl DirectoryFollower {
     }
 }
 
-impl Drop for DirectoryFollower {
+impl Drop for DirectoryWatcher {
     fn drop(&mut self) {
         if let Some(shared) = self.0.upgrade() {
             let mut progress = shared.progress.lock();

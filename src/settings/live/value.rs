@@ -13,14 +13,14 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::settings::Problem;
-use crate::settings::layers::merge::Merged;
-use crate::settings::reports::record::Record;
+use crate::settings::layers::merge::MergedLayers;
+use crate::settings::reports::record::SettingsRecord;
 
 /// A value of the type that was passed to [`Store::settings`](crate::Store::settings).
 pub(crate) type AnyValue = Box<dyn Any + Send + Sync>;
 
 /// Why a downcast cannot fail.
-pub(crate) const ONE_TYPE: &str = "a builder and its handles have the same type of settings";
+pub(crate) const SAME_TYPE: &str = "a builder and its handles have the same type of settings";
 
 /// Identifies a version of the settings by the store index and the number of reloads of the settings file at
 /// which it was read. Versions are ordered by `index` first.
@@ -44,11 +44,11 @@ pub(crate) struct ValueInfo {
     /// The directory in the store that the value was read from.
     pub(crate) node: Node,
     /// `node`, merged with the first values that were due and with all other layers.
-    pub(crate) merged: Merged,
+    pub(crate) merged: MergedLayers,
     /// The keys in the store, the file and the environment that the type does not use.
     pub(crate) unknown: Vec<Key>,
-    /// The keys that are known not to be secret. Only their values may be copied into the [`Record`] that
-    /// this member publishes in the store.
+    /// The keys that are known not to be secret. Only their values may be copied into the [`SettingsRecord`]
+    /// that this member publishes in the store.
     pub(super) plain: HashSet<Key>,
     /// The keys that the type has read as secrets.
     pub(crate) secrets: HashSet<Key>,
@@ -57,8 +57,8 @@ pub(crate) struct ValueInfo {
 impl ValueInfo {
     /// Builds the settings record of a member that runs with this value. `problem` is the member's reason for
     /// refusing a newer edit.
-    pub(crate) fn record(&self, problem: Option<Problem>, has_guard: bool) -> Record {
-        Record::new(&self.node, &self.plain, self.version.index, problem, has_guard)
+    pub(crate) fn record(&self, problem: Option<Problem>, has_guard: bool) -> SettingsRecord {
+        SettingsRecord::new(&self.node, &self.plain, self.version.index, problem, has_guard)
     }
 }
 
@@ -80,7 +80,7 @@ pub(super) struct TypedValue<T> {
 
 impl<T: 'static> TypedValue<T> {
     fn new(checked: CheckedValue) -> Self {
-        Self { value: *checked.value.downcast().expect(ONE_TYPE), info: Arc::new(checked.info) }
+        Self { value: *checked.value.downcast().expect(SAME_TYPE), info: Arc::new(checked.info) }
     }
 }
 

@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::fleet::mark::MARKS;
-use super::fleet::timeline::{DirectoryEdit, Timeline};
-use super::fleet::{Fleet, Presence};
+use super::fleet::high_water_mark::MARKS;
+use super::fleet::history::{DirectoryEdit, DirectoryHistory};
+use super::fleet::{Fleet, Liveness};
 use super::keys::key_and_ancestors;
 use super::mirror_reporter;
 use super::record::RECORDS;
-use super::verdict::{Objection, Verdict};
+use super::verdict::{RefusalReason, Verdict};
 use crate::base::collections::sort;
 use crate::base::model::edit::Edit;
 use crate::base::model::ids::Index;
@@ -21,7 +21,7 @@ use crate::state::watch::Watch;
 use crate::store::{Store, View};
 
 /// The replicas that a verdict counts: all that are not known to have stopped.
-const COUNTED: &[Presence] = &[Presence::Running, Presence::Unknown];
+const COUNTED: &[Liveness] = &[Liveness::Running, Liveness::Unknown];
 
 /// Reports whether the replicas have applied or refused a client's edit. Returns one verdict for each
 /// settings directory at, above or below `key` that the edit changed.
@@ -63,21 +63,21 @@ pub(crate) fn verdicts_with(
         // Read the reports first and the directory's history second, so that the history contains every edit
         // that the reports refer to.
         let fleet = read_fleet(&dir);
-        let mut timeline = Timeline::read(store, &dir, written.previous, store.index());
-        if timeline.known_since >= written.index && key.is_within(&dir) {
+        let mut history = DirectoryHistory::read(store, &dir, written.previous, store.index());
+        if history.known_since >= written.index && key.is_within(&dir) {
             // The client's edit is not in the store's history, which is disabled or has dropped it. Insert a
             // placeholder with its indexes, which are enough to tell which replicas have applied it.
             let edit =
                 DirectoryEdit { previous: written.previous, index: written.index, changes: Vec::new() };
-            timeline.edits.insert(0, edit);
+            history.edits.insert(0, edit);
         }
 
-        let Some(mut verdict) = judge(&dir, &written, &fleet, &timeline) else { continue };
+        let Some(mut verdict) = judge(&dir, &written, &fleet, &history) else { continue };
         verdict.last_good = verdict.last_good.and_then(|active| restorable_index(store, &dir, active));
-        add_warnings(&mut verdict, written.edits_in(&timeline), &Overview::read(store, &dir), &store.view());
+        add_warnings(&mut verdict, written.edits_in(&history), &Overview::read(store, &dir), &store.view());
 
         let mut guards = fleet.groups_that_are(COUNTED).filter(|group| group.has_guard);
-        a_guard_may_accept |= fleet.is_inexact || guards.any(|group| group.standing.active >= verdict.index);
+        a_guard_may_accept |= fleet.is_inexact || guards.any(|group| group.progress.active >= verdict.index);
         verdicts.push(verdict);
     }
 
@@ -99,11 +99,11 @@ pub(crate) fn verdicts_with(
 /// The result is the last index with that content. `active` is merely when a replica read the content, and
 /// may itself be too old for a revert.
 fn restorable_index(store: &Store, dir: &Key, active: Index) -> Option<Index> {
-    let timeline = Timeline::read(store, dir, active, store.index());
-    if active < timeline.last_earlier_write {
+    let history = DirectoryHistory::read(store, dir, active, store.index());
+    if active < history.last_earlier_write {
         return None;
     }
-    timeline.next_edit(active).map(|edit| edit.previous)
+    history.next_edit(active).map(|edit| edit.previous)
 }
 
 /// The range of changes that a client has written, and on which it requests a verdict.
@@ -147,11 +147,11 @@ impl ClientEdit {
         !is_complete || edit.changes.iter().any(|change| change.key().is_nested_with(dir))
     }
 
-    /// Returns the edits in `timeline` that overlap the range of indexes that the client has written.
-    fn edits_in<'a>(&self, timeline: &'a Timeline) -> &'a [DirectoryEdit] {
-        let start = timeline.edits.partition_point(|edit| edit.index <= self.previous);
-        let end = timeline.edits.partition_point(|edit| edit.previous < self.index);
-        timeline.edits.get(start..end).unwrap_or_default()
+    /// Returns the edits in `history` that overlap the range of indexes that the client has written.
+    fn edits_in<'a>(&self, history: &'a DirectoryHistory) -> &'a [DirectoryEdit] {
+        let start = history.edits.partition_point(|edit| edit.index <= self.previous);
+        let end = history.edits.partition_point(|edit| edit.previous < self.index);
+        history.edits.get(start..end).unwrap_or_default()
     }
 
     /// Whether these changes form a single transaction that lies entirely within `dir`, so that reverting
@@ -166,8 +166,8 @@ impl ClientEdit {
 
 /// Counts how many replicas of `dir` have applied the edit, refused it, or not responded. Returns `None` if
 /// the edit changed nothing in `dir`. This function does no I/O.
-fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, timeline: &Timeline) -> Option<Verdict> {
-    let edits = written.edits_in(timeline);
+fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, history: &DirectoryHistory) -> Option<Verdict> {
+    let edits = written.edits_in(history);
     let index = edits.last()?.index;
     let previous = written.previous.min(edits[0].previous);
     let mut verdict = Verdict {
@@ -179,7 +179,7 @@ fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, timeline: &Timeline) ->
         silent: 0,
         is_final: !fleet.awaits_report_on(index),
         refusals: Vec::new(),
-        is_superseded: timeline.last_change() > index,
+        is_superseded: history.last_change() > index,
         last_good: None,
         take_back: false,
         unknown: BTreeMap::new(),
@@ -190,16 +190,16 @@ fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, timeline: &Timeline) ->
     let mut reasons = BTreeMap::new();
     let mut a_guard_refuses = false;
     for group in fleet.groups_that_are(COUNTED) {
-        let standing = &group.standing;
-        if standing.active >= index {
+        let progress = &group.progress;
+        if progress.active >= index {
             verdict.applied += group.count;
-        } else if let Some(problem) = standing.refusal().filter(|problem| problem.index >= index) {
+        } else if let Some(problem) = progress.refusal().filter(|problem| problem.index >= index) {
             verdict.refusing += group.count;
 
             // These replicas refuse the current settings. Blame the client's edit if they had applied
             // everything before it, or if it wrote the key that they reject. Otherwise the error comes from
             // an older edit.
-            let was_up_to_date = timeline.state_number(standing.active) >= timeline.state_number(previous);
+            let was_up_to_date = history.state_number(progress.active) >= history.state_number(previous);
             let wrote_bad_key = problem.key != *dir && edits.iter().any(|edit| edit.touches(&problem.key));
             let is_older = !was_up_to_date && !wrote_bad_key;
             *reasons.entry((&problem.key, &problem.reason, is_older)).or_default() += group.count;
@@ -210,16 +210,16 @@ fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, timeline: &Timeline) ->
     }
 
     for ((key, reason, is_older), replicas) in reasons {
-        verdict.refusals.push(Objection { key: key.clone(), reason: reason.clone(), replicas, is_older });
+        verdict.refusals.push(RefusalReason { key: key.clone(), reason: reason.clone(), replicas, is_older });
     }
-    sort::by_key(&mut verdict.refusals, |objection| Reverse(objection.replicas));
+    sort::by_key(&mut verdict.refusals, |refusal| Reverse(refusal.replicas));
 
     // If this edit is refused and no replica applied the settings just before it either, undoing it may
     // restore settings that are also invalid. So tell the client the index of the newest settings that were
     // applied. Clients only suggest that index and never revert to it automatically, because the settings in
     // between may have been valid, and merely replaced before anyone read them.
     let newest_active = fleet.applied_indexes().max().unwrap_or_default();
-    if verdict.refusing > 0 && timeline.state_number(newest_active) < timeline.state_number(previous) {
+    if verdict.refusing > 0 && history.state_number(newest_active) < history.state_number(previous) {
         verdict.last_good = Some(newest_active);
     }
 
@@ -299,9 +299,9 @@ pub(crate) struct ReplicaCounts {
 pub(crate) fn replica_counts(store: &Store) -> ReplicaCounts {
     let mut counts = ReplicaCounts::default();
     for directory in directories_near(store, &Key::root()) {
-        for group in Fleet::read(store, &directory, None).groups_that_are(&[Presence::Running]) {
+        for group in Fleet::read(store, &directory, None).groups_that_are(&[Liveness::Running]) {
             counts.following += group.count;
-            if group.standing.problem.is_some() {
+            if group.progress.problem.is_some() {
                 counts.refusing += group.count;
             }
         }

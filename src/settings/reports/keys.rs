@@ -5,7 +5,8 @@
 //! it to its member when it connects, and whenever the report changes.
 //!
 //! A report is encoded as the byte [`FORMAT`], followed by the fields of [`KeyReport`]. Its lists are limited
-//! in size. If the patterns of secrets do not fit, or may be incomplete, the whole directory counts as secret.
+//! in size. If the patterns of secrets do not fit, or may be incomplete, the whole directory counts as
+//! secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 

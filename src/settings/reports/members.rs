@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::fleet::timeline::Timeline;
-use super::record::{self, Record, StoredRecord};
-use super::summary::Summary;
+use super::fleet::history::DirectoryHistory;
+use super::record::{self, SettingsRecord, StoredRecord};
+use super::summary::MirrorSummary;
 use crate::base::model::ids::{Index, MemberId};
 use crate::base::model::key::Key;
 use crate::error::Error;
@@ -69,7 +69,7 @@ impl<T: Send + Sync + 'static> Live<T> {
 
     /// Like [`Live::members`], but can be awaited.
     pub fn members_async(&self) -> Waiter<Vec<Applied>> {
-        ask_for_members(self.shared.store.clone(), self.shared.dir.clone())
+        fetch_members(self.shared.store.clone(), self.shared.dir.clone())
     }
 
     /// Waits until all reachable members that follow the settings have applied the change at `index`.
@@ -105,7 +105,7 @@ impl SharedSettings {
             let store = shared.store.upgrade().ok_or(Error::Closed)?;
             #[cfg(feature = "connect")]
             if let Some(mirror) = store.engine().mirror() {
-                return super::mirrored::applied(&store, mirror, &shared, index).await;
+                return super::mirror_requests::applied(&store, mirror, &shared, index).await;
             }
             applied(store, shared.dir.clone(), index).await
         })
@@ -114,7 +114,7 @@ impl SharedSettings {
 
 /// Implements [`Live::members_async`]. A mirror sends a request to its member, because it does not receive
 /// the reports of other replicas.
-fn ask_for_members(store: WeakStore, dir: Key) -> Waiter<Vec<Applied>> {
+fn fetch_members(store: WeakStore, dir: Key) -> Waiter<Vec<Applied>> {
     Waiter::new(async move {
         let store = store.upgrade().ok_or(Error::Closed)?;
         #[cfg(feature = "connect")]
@@ -186,7 +186,7 @@ fn records_behind(store: &Store, dir: &Key, index: Index) -> Result<Vec<StoredRe
 /// it.
 fn are_mirrors_behind(store: &Store, dir: &Key, index: Index) -> Result<bool, Error> {
     let mut is_behind = false;
-    for (member, summary) in Summary::read_all(store, dir) {
+    for (member, summary) in MirrorSummary::read_all(store, dir) {
         let Some((_, true)) = name_and_reachability(store, member) else { continue };
         if let Some(Problem { key, reason, .. }) = summary.refusal(index) {
             return Err(Error::Refused { key, reason });
@@ -199,7 +199,7 @@ fn are_mirrors_behind(store: &Store, dir: &Key, index: Index) -> Result<bool, Er
 /// Returns the index of the last change to `dir` at or before `index`. This is the index to wait for, because
 /// changes elsewhere in the store do not make replicas reread their settings or report again.
 pub(crate) fn last_change(store: &Store, dir: &Key, index: Index) -> Index {
-    Timeline::read(store, dir, index, index).last_change()
+    DirectoryHistory::read(store, dir, index, index).last_change()
 }
 
 /// Returns the status of all members that follow the settings, and then of their mirrors. A member that was
@@ -208,7 +208,7 @@ pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
     let mut members: Vec<(MemberId, Applied)> = Vec::new();
     for stored in record::read_all(store, dir).into_iter().filter(|stored| stored.is_followed(store)) {
         let Some((member, is_reachable)) = name_and_reachability(store, stored.member) else { continue };
-        let Record { index, problem, has_guard, .. } = stored.record;
+        let SettingsRecord { index, problem, has_guard, .. } = stored.record;
         match members.iter_mut().find(|(id, _)| *id == stored.member) {
             // A member writes one settings record for each `Live` value that follows the directory. Merge
             // them into one row, in which an edit counts as applied only when all of them include it.
@@ -225,10 +225,10 @@ pub(crate) fn members(store: &Store, dir: &Key) -> Vec<Applied> {
     }
 
     let mut rows: Vec<Applied> = members.into_iter().map(|(_, row)| row).collect();
-    for (id, summary) in Summary::read_all(store, dir) {
+    for (id, summary) in MirrorSummary::read_all(store, dir) {
         let Some((member, is_reachable)) = name_and_reachability(store, id) else { continue };
         let problem = summary.problem();
-        let Summary { mirrors, index, has_guard, .. } = summary;
+        let MirrorSummary { mirrors, index, has_guard, .. } = summary;
         rows.push(Applied { member, mirrors, index, problem, has_guard, is_reachable });
     }
     rows

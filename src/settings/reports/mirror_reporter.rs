@@ -2,8 +2,8 @@
 //!
 //! Each connection passes its reports through a [`MirrorReporter`] into one [`Tally`] per settings directory.
 //! The *writer thread* turns the tallies into [`MirrorWrites`], in rate-limited *rounds*. For each directory,
-//! it writes the [`mark`] of the newest applied edit, [`copies`] of the last good settings, and the mirrors'
-//! [`Summary`] and [`Counts`].
+//! it writes the [`high_water_mark`] of the newest applied edit, [`copies`] of the last good settings, and
+//! the mirrors' [`MirrorSummary`] and [`MirrorCounts`].
 //!
 //! The thread runs only while some mirror follows settings. Summaries are written with a TTL, so that they
 //! disappear if the member crashes.
@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::fleet::timeline::Timeline;
-use super::fleet::{self, copies, mark};
+use super::fleet::history::DirectoryHistory;
+use super::fleet::{self, copies, high_water_mark};
 use super::keys::KeyReport;
-use super::record::{self, EXPIRY};
-use super::summary::{Counts, Summary};
+use super::record::{self, REPORT_TTL};
+use super::summary::{MirrorCounts, MirrorSummary};
 use super::tally::{self, MirrorReport, SummaryWrite, Tally};
 use crate::base::model::codec;
 use crate::base::model::event::Change;
@@ -177,8 +177,8 @@ impl Service for SummaryService {
     fn close(&self) {
         let store = &self.0.store;
         for (dir, tally) in self.0.stop() {
-            if let Some(applied) = tally.unmarked {
-                drop(mark::submit(store, &dir, applied));
+            if let Some(applied) = tally.unsaved_applied {
+                drop(high_water_mark::submit(store, &dir, applied));
             }
             drop(delete_summary(store, &dir, store.engine().identity().member));
         }
@@ -255,14 +255,14 @@ impl SummaryWriter {
     /// The main loop of the writer thread, which exits when no directory is tracked any more.
     fn run(&self) {
         let mut table = self.table.lock();
-        let mut pause_end = Duration::ZERO;
+        let mut next_round = Duration::ZERO;
 
         // A directory that no mirror uses is removed only in the next round. Otherwise, a mirror that keeps
         // reconnecting would start a new thread each time.
         let due = |tally: &Tally| if tally.is_done() { Duration::ZERO } else { tally.due };
         while let Some(due) = table.tallies.values().map(due).min() {
             let now = self.now();
-            let left = due.max(pause_end).saturating_sub(now);
+            let left = due.max(next_round).saturating_sub(now);
             if !left.is_zero() {
                 self.changed.wait_for(&mut table, left);
                 continue;
@@ -272,9 +272,9 @@ impl SummaryWriter {
             if table.tallies.len() < DIRECTORIES_MAX {
                 MutexGuard::unlocked(&mut table, || self.limit_reached.end());
             }
-            let dirs = tally::next_turns(&table.tallies, now, WRITES_PER_ROUND_MAX);
+            let dirs = tally::due_directories(&table.tallies, now, WRITES_PER_ROUND_MAX);
             MutexGuard::unlocked(&mut table, || self.write(&dirs, now));
-            pause_end = self.now() + WRITE_INTERVAL;
+            next_round = self.now() + WRITE_INTERVAL;
         }
         if !table.is_closed {
             table.thread = None;
@@ -314,8 +314,8 @@ impl SummaryWriter {
 /// The writes of one round for one directory. They are prepared while the [`Tally`] is locked, and performed
 /// after unlocking, so that incoming reports never wait for a commit.
 pub(crate) struct MirrorWrites {
-    timeline: Timeline,
-    /// The newest index that a mirror has applied, or `None` if the watermark already covers it.
+    history: DirectoryHistory,
+    /// The newest index that a mirror has applied, or `None` if the high-water mark already covers it.
     applied: Option<Index>,
     /// The indexes of the earlier states that mirrors still run with because they refuse an edit. A copy of
     /// each state is saved, so that a mirror that restarts can use it too.
@@ -331,8 +331,8 @@ pub(crate) struct SubmittedWrites {
 
 /// The outcome of [`MirrorWrites`], which determines what has to be retried.
 pub(crate) struct WriteOutcome {
-    /// The applied index, once the watermark covers it or the directory was found to get no watermark. `None`
-    /// if there was no index to save, or if the write failed.
+    /// The applied index, once the high-water mark covers it or the directory was found to get no high-water
+    /// mark. `None` if there was no index to save, or if the write failed.
     marked: Option<Index>,
     /// False if the summary was deleted, because no mirror used the settings any more.
     had_mirrors: bool,
@@ -343,24 +343,24 @@ impl MirrorWrites {
     /// Returns the writes for `dir` that are due at `now`, and schedules the next writes in `tally`.
     pub(crate) fn prepare(store: &Store, dir: &Key, tally: &mut Tally, now: Duration) -> Self {
         let index = store.index();
-        let timeline = Timeline::read(store, dir, tally.oldest_active().unwrap_or(index), index);
-        let summary = tally.step(now, &timeline);
-        Self { timeline, applied: tally.unmarked, kept: tally.kept_states(), summary }
+        let history = DirectoryHistory::read(store, dir, tally.oldest_active().unwrap_or(index), index);
+        let summary = tally.step(now, &history);
+        Self { history, applied: tally.unsaved_applied, kept: tally.kept_states(), summary }
     }
 
     /// Submits the summary of `member`'s mirrors without waiting for it, so that the summaries of several
     /// directories can share a commit.
     ///
-    /// The call occasionally blocks first, to raise the watermark and to save copies. It also blocks to
+    /// The call occasionally blocks first, to raise the high-water mark and to save copies. It also blocks to
     /// delete the summary if no mirror is left.
     pub(crate) fn submit(self, store: &Store, dir: &Key, member: MemberId) -> SubmittedWrites {
         // Once a client has been told that mirrors have applied its edit, no starting replica may fall back
         // to before the edit. Clients are told through the summary, which expires if this member crashes. So
-        // raise the watermark first. If raising fails, the summary is still written, and both writes are
-        // retried.
+        // raise the high-water mark first. If raising fails, the summary is still written, and both writes
+        // are retried.
         let mut marked = self.applied;
         if let Some(applied) = self.applied {
-            let mut raise = std::pin::pin!(mark::raise(store, dir, applied));
+            let mut raise = std::pin::pin!(high_water_mark::raise(store, dir, applied));
             if block_on(|context| raise.as_mut().poll(context)).is_err() {
                 marked = None;
             }
@@ -369,7 +369,7 @@ impl MirrorWrites {
         for kept in self.kept {
             // An error can be ignored, because the next round retries, and the edit log retains the state for
             // much longer than a round.
-            let _ = copies::save(store, dir, &self.timeline, kept);
+            let _ = copies::save(store, dir, &self.history, kept);
         }
 
         let had_mirrors = self.summary != Some(SummaryWrite::Delete);
@@ -404,8 +404,8 @@ impl WriteOutcome {
     /// Tells `tally` what has been written to the store, and schedules a retry if a write failed. Reports
     /// that arrived during the writes remain to be written.
     pub(crate) fn record_in(self, tally: &mut Tally, now: Duration) {
-        if tally.unmarked <= self.marked {
-            tally.unmarked = None;
+        if tally.unsaved_applied <= self.marked {
+            tally.unsaved_applied = None;
         }
         if self.had_mirrors || tally.oldest_active().is_none() {
             tally.is_announced = true;
@@ -423,10 +423,10 @@ fn put_summary(
     store: &Store,
     dir: &Key,
     member: MemberId,
-    mut summary: Summary,
-    counts: Counts,
+    mut summary: MirrorSummary,
+    counts: MirrorCounts,
 ) -> Pending<Vec<Arc<Change>>> {
-    let key = Summary::key(dir, member);
+    let key = MirrorSummary::key(dir, member);
     keep_secrets(store, dir, &format!("{key}-secrets"), &summary);
 
     // If the summary exceeds the size limit of a value, drop its key reports.
@@ -436,43 +436,48 @@ fn put_summary(
     }
     let transaction = store
         .txn()
-        .put(&key, |put| put.value(summary.encode()).ttl(EXPIRY))
-        .put(Counts::key(&key), |put| put.value(counts.encode(bytes_max)).ttl(EXPIRY));
+        .put(&key, |put| put.value(summary.encode()).ttl(REPORT_TTL))
+        .put(MirrorCounts::key(&key), |put| put.value(counts.encode(bytes_max)).ttl(REPORT_TTL));
     transaction.submit()
 }
 
 fn renew_summary(store: &Store, dir: &Key, member: MemberId) -> Pending<Vec<Arc<Change>>> {
-    let key = Summary::key(dir, member);
+    let key = MirrorSummary::key(dir, member);
     let transaction = store
         .txn()
-        .put(&key, |put| put.refresh().ttl(EXPIRY))
-        .put(Counts::key(&key), |put| put.refresh().ttl(EXPIRY));
+        .put(&key, |put| put.refresh().ttl(REPORT_TTL))
+        .put(MirrorCounts::key(&key), |put| put.refresh().ttl(REPORT_TTL));
     transaction.submit()
 }
 
 /// Performs [`SummaryWrite::OnlyCounts`]: deletes the summary, and writes or renews the `counts`.
-fn put_only_counts(store: &Store, dir: &Key, member: MemberId, counts: Counts) -> Pending<Vec<Arc<Change>>> {
-    let summary_key = Summary::key(dir, member);
+fn put_only_counts(
+    store: &Store,
+    dir: &Key,
+    member: MemberId,
+    counts: MirrorCounts,
+) -> Pending<Vec<Arc<Change>>> {
+    let summary_key = MirrorSummary::key(dir, member);
     let mut transaction = store.txn();
     if store.get(&summary_key).is_ok() {
         transaction = transaction.delete(&summary_key);
     }
 
-    let key = Counts::key(&summary_key);
+    let key = MirrorCounts::key(&summary_key);
     let value = counts.encode(store.engine().config().value_bytes);
     let is_unchanged = store.get(&key).is_ok_and(|stored| stored.value() == value);
     let transaction = transaction.put(key, |put| {
         let put = if is_unchanged { put.refresh() } else { put.value(value) };
-        put.ttl(EXPIRY)
+        put.ttl(REPORT_TTL)
     });
     transaction.submit()
 }
 
 /// Submits the deletion of `member`'s summary and counts for `dir`. If the deletion fails, the keys expire.
 pub(crate) fn delete_summary(store: &Store, dir: &Key, member: MemberId) -> Pending<Arc<Change>> {
-    let key = Summary::key(dir, member);
+    let key = MirrorSummary::key(dir, member);
     drop(store.remove(&key).submit());
-    drop(store.remove(Counts::key(&key)).submit());
+    drop(store.remove(MirrorCounts::key(&key)).submit());
     // Also remove the parent directory. This fails harmlessly if the directory is not empty.
     store.remove(record::directory_of(dir)).dir().submit()
 }
@@ -481,7 +486,7 @@ pub(crate) fn delete_summary(store: &Store, dir: &Key, member: MemberId) -> Pend
 /// masked even when no mirror is running. Because that list never expires, it is written only for directories
 /// that exist, and only for a limited number of them. It is left unchanged if the merged list would be too
 /// large.
-fn keep_secrets(store: &Store, dir: &Key, key: &str, summary: &Summary) {
+fn keep_secrets(store: &Store, dir: &Key, key: &str, summary: &MirrorSummary) {
     let kept = store.get(key).map(|node| KeyReport::secrets(node.value())).unwrap_or_default();
     let mut all = kept.clone();
     for (_, keys) in &summary.keys {

@@ -14,8 +14,8 @@
 //!
 //! # Reading reports
 //!
-//! - [`members`] lets an application list the replicas, and wait until they have applied an edit. `mirrored`
-//!   does the same on a mirror.
+//! - [`members`] lets an application list the replicas, and wait until they have applied an edit.
+//!   `mirror_requests` does the same on a mirror.
 //! - `judge` computes the *verdict* on an edit: how many replicas have applied it, refused it, or not
 //!   responded. `verdict` defines the result.
 //! - `overview` shows an administrator where each value comes from.
@@ -29,7 +29,7 @@ pub(super) mod members;
 #[cfg(feature = "http")]
 pub(super) mod mirror_reporter;
 #[cfg(any(feature = "connect", feature = "http"))]
-pub(super) mod mirrored;
+pub(super) mod mirror_requests;
 #[cfg(any(feature = "http", feature = "client"))]
 pub(super) mod outline;
 #[cfg(any(feature = "http", feature = "client"))]

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::keys::{ANY, KeyReport};
 use super::record::{RECORDS, StoredRecord};
-use super::summary::Summary;
+use super::summary::MirrorSummary;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::settings::convert::names;
@@ -56,7 +56,7 @@ impl Outline {
 /// Returns the patterns of secret keys stored in `node`. The node is a member's settings record, its summary
 /// of its mirrors, or the permanent list of secrets that remains after mirrors have stopped.
 fn secrets(node: &Node) -> BTreeSet<Key> {
-    match (StoredRecord::decode(node), Summary::decode(node)) {
+    match (StoredRecord::decode(node), MirrorSummary::decode(node)) {
         (Some(stored), _) => KeyReport::secrets(stored.record.keys()),
         (_, Some((_, summary))) => {
             summary.keys.iter().flat_map(|(_, keys)| KeyReport::secrets(keys)).collect()

@@ -9,7 +9,9 @@ use crate::base::model::key::Key;
 use crate::settings::Applied;
 #[cfg(feature = "http")]
 use {
-    super::{keys::KeyReport, keys::key_and_ancestors, members, outline::Outline, record, summary::Summary},
+    super::{
+        keys::KeyReport, keys::key_and_ancestors, members, outline::Outline, record, summary::MirrorSummary,
+    },
     crate::base::collections::sort,
     crate::store::Store,
     std::collections::BTreeSet,
@@ -184,7 +186,7 @@ impl ReportingReplicas {
 #[cfg(feature = "http")]
 fn groups(store: &Store, dir: &Key) -> Vec<ReportingReplicas> {
     let records = record::read_all(store, dir);
-    let summaries = Summary::read_all(store, dir);
+    let summaries = MirrorSummary::read_all(store, dir);
 
     let mut groups = Vec::new();
     let mut add_group = |id, mirrors, keys: &[u8]| {

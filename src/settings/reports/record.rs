@@ -23,8 +23,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::fleet::timeline::file_at;
-use super::fleet::{copies, mark};
+use super::fleet::history::file_at;
+use super::fleet::{copies, high_water_mark};
 use super::keys::KeyReport;
 use crate::base::collections::sort;
 use crate::base::model::codec;
@@ -36,7 +36,7 @@ use crate::engine::Pending;
 use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::convert::names;
-use crate::settings::edit::first_values::record::RECORD_NAME;
+use crate::settings::edit::first_values::field_record::FIELD_RECORD_NAME;
 use crate::settings::live::directory;
 use crate::settings::secret::REDACTED;
 use crate::state::tree::Value;
@@ -74,12 +74,12 @@ const ROUTINE_BYTES_MAX: usize = 16 << 10;
 
 /// The TTL for reports that should disappear unless they are written again: the summary of a member's
 /// mirrors, and the record of a member that has stopped responding to edits.
-pub(crate) const EXPIRY: Duration = Duration::from_secs(30);
+pub(crate) const REPORT_TTL: Duration = Duration::from_secs(30);
 
 /// What one member publishes about the settings in one directory: its active values, and why it refuses newer
 /// values, if it does.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Record {
+pub(crate) struct SettingsRecord {
     format: u8,
     /// The store index at which the member read the settings that it runs with.
     pub(crate) index: Index,
@@ -95,7 +95,7 @@ pub(crate) struct Record {
     unredacted: Option<Node>,
 }
 
-impl Record {
+impl SettingsRecord {
     /// Creates the record of a member that runs with the settings directory `content`, read at `index`. Only
     /// the keys in `plain` keep their values. All other values are redacted, because they may be secret.
     pub(crate) fn new(
@@ -108,7 +108,7 @@ impl Record {
         let mut values = directory::entries(content);
         let mut unredacted = None;
         for (key, value) in &mut values {
-            if value.is_some() && !plain.contains(key) && key.name() != RECORD_NAME {
+            if value.is_some() && !plain.contains(key) && key.name() != FIELD_RECORD_NAME {
                 *value = Some(Value::new(REDACTED.as_bytes()));
                 unredacted = Some(content.clone());
             }
@@ -173,9 +173,10 @@ impl Record {
     /// Everything must fit into one value of the store. If necessary, the values of the settings are left
     /// out, and only the list of secret keys is attached. If that list does not fit either, it is dropped. If
     /// the record is still too large, the write deletes `key` instead, and only the applied index is saved,
-    /// in the watermark.
+    /// in the high-water mark.
     ///
-    /// If the member refuses an edit and the record omits values, a copy of the whole directory is saved first.
+    /// If the member refuses an edit and the record omits values, a copy of the whole directory is saved
+    /// first.
     pub(crate) fn submit(mut self, store: &Store, dir: &Key, key: &str, keys: &[u8]) -> Pending<Arc<Change>> {
         // A problem with a settings file has no later index than the active values.
         let refuses_edit = self.problem.as_ref().is_some_and(|problem| problem.index > self.index);
@@ -206,8 +207,8 @@ impl Record {
         let value = codec::encode(&self);
         if value.len() > limit {
             // Even without values, the record is too large to store. Delete the previous record, which is
-            // stale, and save the applied index in the watermark.
-            drop(mark::submit(store, dir, self.index));
+            // stale, and save the applied index in the high-water mark.
+            drop(high_water_mark::submit(store, dir, self.index));
             return store.remove(key).submit();
         }
         store.put(key).value(value).submit()
@@ -260,7 +261,7 @@ impl Drop for OwnRecordKey {
 pub(crate) struct StoredRecord {
     pub(crate) node: Node,
     pub(crate) member: MemberId,
-    pub(crate) record: Record,
+    pub(crate) record: SettingsRecord,
 }
 
 impl StoredRecord {
@@ -268,7 +269,7 @@ impl StoredRecord {
     pub(crate) fn decode(node: &Node) -> Option<Self> {
         let member = node.name().split('-').next()?;
         let member = MemberId::new(u64::from_str_radix(member, 16).ok()?);
-        let record: Record = codec::decode(node.value()).ok()?;
+        let record: SettingsRecord = codec::decode(node.value()).ok()?;
         let is_known = matches!(
             record.format,
             FORMAT | FORMAT_ENDED | FORMAT_WITHOUT_VALUES | FORMAT_ENDED_WITHOUT_VALUES
@@ -311,16 +312,16 @@ impl StoredRecord {
             return Ok(());
         }
 
-        // This record may be the only evidence of the newest applied edit, so raise the watermark before the
-        // record expires.
-        match mark::raise(store, dir, self.record.index).await {
+        // This record may be the only evidence of the newest applied edit, so raise the high-water mark
+        // before the record expires.
+        match high_water_mark::raise(store, dir, self.record.index).await {
             // The store is full, so the applied index cannot be saved. Let the record expire anyway, or the
             // caller would wait forever for a member that is gone.
             Ok(()) | Err(Error::NoSpace { .. }) => {}
             Err(error) => return Err(error),
         }
 
-        let renewal = store.put(self.node.key()).ttl(EXPIRY).refresh().if_index(self.node.modified());
+        let renewal = store.put(self.node.key()).ttl(REPORT_TTL).refresh().if_index(self.node.modified());
         match renewal.submit().await {
             // The condition failed because the member has rewritten its record meanwhile. So the member is
             // alive, and the record needs no TTL.

@@ -1,4 +1,4 @@
-//! [`Summary`] and [`Counts`]: the status of settings on all mirrors of one member.
+//! [`MirrorSummary`] and [`MirrorCounts`]: the status of settings on all mirrors of one member.
 //!
 //! ```text
 //!   /_spinney/settings/DIR/mirrors-MEMBER           the summary, next to the members' own records
@@ -38,7 +38,7 @@ const COUNTS_SUFFIX: &str = "-counts";
 /// What a member publishes about its mirrors that use one settings directory: how many there are, which edits
 /// all of them have applied, and why some refuse an edit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Summary {
+pub(crate) struct MirrorSummary {
     pub(crate) mirrors: u64,
     /// The store index of the oldest settings that any of the mirrors runs with. All of them have applied the
     /// edits up to this index.
@@ -62,7 +62,7 @@ pub(crate) struct MirrorProblem {
     pub(crate) problem: Problem,
 }
 
-impl Summary {
+impl MirrorSummary {
     /// Returns the key of `member`'s summary for `dir`.
     pub(crate) fn key(dir: &Key, member: MemberId) -> String {
         format!("{}/{NAME_PREFIX}{member}", record::directory_of(dir))
@@ -118,18 +118,18 @@ impl Summary {
 
 /// Counts the mirrors of one member that use one settings directory, grouped by their status.
 ///
-/// A [`Summary`] contains only the oldest active index and a few problems, and cannot be extended, because
-/// version 0.3 must still be able to read it. So the member writes the counts to a second key, in the same
-/// transaction.
+/// A [`MirrorSummary`] contains only the oldest active index and a few problems, and cannot be extended,
+/// because version 0.3 must still be able to read it. So the member writes the counts to a second key, in the
+/// same transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Counts {
+pub(crate) struct MirrorCounts {
     /// The groups, largest first. The smallest groups may be left out to save space.
     pub(crate) groups: Vec<ReplicaGroup>,
     /// The number of mirrors in the groups that were left out.
     pub(crate) others: u64,
 }
 
-impl Counts {
+impl MirrorCounts {
     /// Returns the key of the counts that belong to the summary at `summary_key`.
     pub(crate) fn key(summary_key: &str) -> String {
         format!("{summary_key}{COUNTS_SUFFIX}")
@@ -167,7 +167,7 @@ impl Counts {
         if view.get(summary_key).is_ok() {
             return None;
         }
-        Some((Summary::member_of(key::name(summary_key))?, Self::decode(node)?))
+        Some((MirrorSummary::member_of(key::name(summary_key))?, Self::decode(node)?))
     }
 
     fn decode(node: &Node) -> Option<Self> {
@@ -175,20 +175,20 @@ impl Counts {
     }
 
     /// Estimates the counts from `summary`, for a member that stores no counts, as in version 0.3.
-    pub(super) fn estimate(summary: &Summary) -> Self {
+    pub(super) fn estimate(summary: &MirrorSummary) -> Self {
         let has_guard = summary.has_guard;
         if summary.problems.is_empty() {
-            let standing = SettingsProgress { active: summary.index, problem: None };
+            let progress = SettingsProgress { active: summary.index, problem: None };
             return Self {
-                groups: vec![ReplicaGroup { count: summary.mirrors, standing, has_guard }],
+                groups: vec![ReplicaGroup { count: summary.mirrors, progress, has_guard }],
                 others: 0,
             };
         }
 
         let mut groups = Vec::new();
         for MirrorProblem { active, problem, .. } in &summary.problems {
-            let standing = SettingsProgress { active: *active, problem: Some(problem.clone()) };
-            groups.push(ReplicaGroup { count: 1, standing, has_guard });
+            let progress = SettingsProgress { active: *active, problem: Some(problem.clone()) };
+            groups.push(ReplicaGroup { count: 1, progress, has_guard });
         }
         Self { others: summary.mirrors.saturating_sub(groups.len() as u64), groups }
     }
@@ -203,17 +203,22 @@ mod tests {
         let problem =
             Problem { key: Key::parse("/a").unwrap(), index: Index::new(9), reason: "x".to_owned() };
         let problems = vec![MirrorProblem { mirror: "w".to_owned(), active: Index::new(8), problem }];
-        let summary =
-            Summary { mirrors: 2, index: Index::new(7), has_guard: true, problems, keys: vec![(2, vec![3])] };
+        let summary = MirrorSummary {
+            mirrors: 2,
+            index: Index::new(7),
+            has_guard: true,
+            problems,
+            keys: vec![(2, vec![3])],
+        };
         let bytes = b"\x02\x02\x07\x01\x01\x01w\x08\x02/a\x09\x01x\x01\x02\x01\x03";
         assert_eq!(summary.encode(), bytes);
 
         let node = |name, bytes: &[u8]| {
             Node::file(Key::parse(name).unwrap(), 1.into(), 1.into(), None, bytes.into())
         };
-        assert_eq!(Summary::decode(&node("/mirrors-1f", bytes)), Some((MemberId::new(0x1f), summary)));
-        assert_eq!(Summary::decode(&node("/1f", bytes)), None);
-        assert_eq!(Summary::decode(&node("/mirrors-1f", &[&[3], &bytes[1..]].concat())), None);
+        assert_eq!(MirrorSummary::decode(&node("/mirrors-1f", bytes)), Some((MemberId::new(0x1f), summary)));
+        assert_eq!(MirrorSummary::decode(&node("/1f", bytes)), None);
+        assert_eq!(MirrorSummary::decode(&node("/mirrors-1f", &[&[3], &bytes[1..]].concat())), None);
         assert!(
             u64::from_str_radix(NAME_PREFIX.split('-').next().unwrap(), 16).is_err(),
             "0.2 would read it"

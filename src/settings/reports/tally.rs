@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::fleet::ReplicaGroup;
-use super::fleet::timeline::Timeline;
-use super::summary::{Counts, MirrorProblem, Summary};
+use super::fleet::history::DirectoryHistory;
+use super::summary::{MirrorCounts, MirrorProblem, MirrorSummary};
 use crate::base::collections::sort;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -33,7 +33,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After one mirror has reported on an edit, wait at most this long for the others before writing the
 /// summary. Writes are rate-limited, so writing a partial summary at once would delay the complete summary.
-const GATHERING_MAX: Duration = Duration::from_millis(200);
+const BATCH_DELAY_MAX: Duration = Duration::from_millis(200);
 
 /// The maximum number of groups of mirrors with the same status that a member reports. Each version of an
 /// application typically accounts for one or two groups.
@@ -58,15 +58,15 @@ pub(crate) struct Tally {
     /// The number of mirrors that have reported since the last [`Tally::step`]. Once all have reported, the
     /// summary is due at once.
     fresh_reports: usize,
-    /// The newest index that a mirror has applied, until it is saved in the directory's watermark. The index
-    /// is kept even if the mirror disconnects.
-    pub(crate) unmarked: Option<Index>,
+    /// The newest index that a mirror has applied, until it is saved in the directory's high-water mark. The
+    /// index is kept even if the mirror disconnects.
+    pub(crate) unsaved_applied: Option<Index>,
     /// Whether the first attempt to write the summary has finished, successfully or not. Until then, readers
     /// of the store cannot know that these mirrors exist.
     pub(crate) is_announced: bool,
     /// What was last written to the store about the mirrors, which is kept to avoid rewriting it unchanged.
     /// `None` if the store contains no summary, or if its content is uncertain after a failed write.
-    stored: Option<(Summary, Counts)>,
+    stored: Option<(MirrorSummary, MirrorCounts)>,
     /// Whether the last write deleted the summary, because no mirror was left.
     is_deleted: bool,
     /// When the TTL on the summary has to be renewed.
@@ -105,19 +105,19 @@ struct TrackedMirror {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum SummaryWrite {
     /// The mirrors' status has changed, so store the new summary and counts.
-    Put(Summary, Counts),
+    Put(MirrorSummary, MirrorCounts),
     /// The mirrors' status is unchanged, so only renew the TTLs of the keys that store it.
     Renew,
     /// All mirrors have stopped reporting for a long time. Delete the summary, so that `Live::applied` stops
     /// waiting for them, but keep the counts of mirrors, so that the author of an edit still sees how many
     /// did not respond.
-    OnlyCounts(Counts),
+    OnlyCounts(MirrorCounts),
     /// No mirror uses the settings any more, so delete the summary and the counts.
     Delete,
 }
 
 /// Returns up to `count` directories whose tallies are due, longest waiting first.
-pub(crate) fn next_turns(tallies: &BTreeMap<Key, Tally>, now: Duration, count: usize) -> Vec<Key> {
+pub(crate) fn due_directories(tallies: &BTreeMap<Key, Tally>, now: Duration, count: usize) -> Vec<Key> {
     let mut due: Vec<_> = tallies.iter().filter(|(_, tally)| tally.due <= now).collect();
     sort::by_key(&mut due, |(_, tally)| tally.stepped);
     due.into_iter().take(count).map(|(dir, _)| dir.clone()).collect()
@@ -135,7 +135,7 @@ impl Tally {
         let previous = match state {
             Some(mut state) => {
                 state.keys = self.intern_keys(connection, state.keys);
-                self.unmarked = self.unmarked.max(Some(state.index));
+                self.unsaved_applied = self.unsaved_applied.max(Some(state.index));
                 self.fresh_reports += 1;
                 self.mirrors.insert(connection, TrackedMirror { state, behind_since: None, is_fresh: true })
             }
@@ -157,7 +157,7 @@ impl Tally {
         if joins_or_leaves || self.fresh_reports == self.mirrors.len() {
             self.due = Duration::ZERO;
         } else {
-            self.due = self.due.min(now + GATHERING_MAX);
+            self.due = self.due.min(now + BATCH_DELAY_MAX);
         }
     }
 
@@ -182,8 +182,8 @@ impl Tally {
     /// failed since.
     pub(crate) fn kept_states(&self) -> Vec<Index> {
         let Some((_, counts)) = &self.stored else { return Vec::new() };
-        let standings = counts.groups.iter().map(|group| &group.standing);
-        standings.filter(|standing| standing.refusal().is_some()).map(|standing| standing.active).collect()
+        let reports = counts.groups.iter().map(|group| &group.progress);
+        reports.filter(|progress| progress.refusal().is_some()).map(|progress| progress.active).collect()
     }
 
     /// Returns the store index of the oldest settings that any mirror still runs with, or `None` if there are
@@ -195,20 +195,20 @@ impl Tally {
     /// Returns true if the member can stop tracking this settings directory: no mirror uses it any more, and
     /// all writes about those mirrors have been made.
     pub(crate) fn is_done(&self) -> bool {
-        self.mirrors.is_empty() && self.is_deleted && self.unmarked.is_none()
+        self.mirrors.is_empty() && self.is_deleted && self.unsaved_applied.is_none()
     }
 
     /// Decides whether the stored summary has to be rewritten, renewed or deleted at the time `now`, and sets
     /// `self.due` to the time of the next call. Returns `None` if no write is needed.
     ///
-    /// The caller performs the write, and calls [`Tally::mark_write_failed`] if it fails. `timeline` must
+    /// The caller performs the write, and calls [`Tally::mark_write_failed`] if it fails. `history` must
     /// cover the indexes in all reports.
-    pub(crate) fn step(&mut self, now: Duration, timeline: &Timeline) -> Option<SummaryWrite> {
+    pub(crate) fn step(&mut self, now: Duration, history: &DirectoryHistory) -> Option<SummaryWrite> {
         self.stepped = now;
         self.fresh_reports = 0;
 
         // Note since when each mirror has been behind the newest edit, for `SILENCE_MAX`.
-        let edit = timeline.last_change();
+        let edit = history.last_change();
         for TrackedMirror { state, behind_since, is_fresh } in self.mirrors.values_mut() {
             *is_fresh = false;
             let read = state.problem.as_ref().map_or(state.index, |problem| problem.index.max(state.index));
@@ -217,9 +217,9 @@ impl Tally {
             }
         }
 
-        let summary = self.summary(now).map(|summary| (summary, self.counts(timeline)));
+        let summary = self.summary(now).map(|summary| (summary, self.counts(history)));
         let write = match &summary {
-            None if !self.mirrors.is_empty() => SummaryWrite::OnlyCounts(self.counts(timeline)),
+            None if !self.mirrors.is_empty() => SummaryWrite::OnlyCounts(self.counts(history)),
             None if self.is_deleted => {
                 self.due = now + RENEWAL_INTERVAL;
                 return None;
@@ -250,7 +250,7 @@ impl Tally {
     /// Groups the mirrors by their active state, their problem, and whether they have a guard. Unlike the
     /// summary, the counts include mirrors that have stopped reporting. Only the [`GROUPS_MAX`] largest
     /// groups are listed, and the remaining mirrors are just counted.
-    fn counts(&self, timeline: &Timeline) -> Counts {
+    fn counts(&self, history: &DirectoryHistory) -> MirrorCounts {
         // Mirrors that read the same content at different times report different indexes, so group them by
         // `state_number`, which changes only when the directory is edited. Each group stores its size and one
         // representative report.
@@ -258,8 +258,8 @@ impl Tally {
         for TrackedMirror { state, .. } in self.mirrors.values() {
             let problem = state.problem.as_ref();
             let problem =
-                problem.map(|problem| (timeline.state_number(problem.index), &problem.key, &problem.reason));
-            let situation = (timeline.state_number(state.index), problem, state.has_guard);
+                problem.map(|problem| (history.state_number(problem.index), &problem.key, &problem.reason));
+            let situation = (history.state_number(state.index), problem, state.has_guard);
             let (count, example) = groups.entry(situation).or_insert((0, state));
             *count += 1;
 
@@ -279,21 +279,21 @@ impl Tally {
         sort::by_key(&mut groups, |(count, _)| Reverse(*count));
         let others = groups.iter().skip(GROUPS_MAX).map(|(count, _)| count).sum();
         let largest = groups.into_iter().take(GROUPS_MAX).map(|(count, state)| {
-            let standing = SettingsProgress { active: state.index, problem: state.problem.clone() };
-            ReplicaGroup { count, standing, has_guard: state.has_guard }
+            let progress = SettingsProgress { active: state.index, problem: state.problem.clone() };
+            ReplicaGroup { count, progress, has_guard: state.has_guard }
         });
-        Counts { groups: largest.collect(), others }
+        MirrorCounts { groups: largest.collect(), others }
     }
 
     /// Combines the reports into a summary. A mirror is left out if it has neither applied nor refused an
     /// edit within [`SILENCE_MAX`]. Returns `None` if no mirror remains.
-    fn summary(&self, now: Duration) -> Option<Summary> {
+    fn summary(&self, now: Duration) -> Option<MirrorSummary> {
         let is_responsive =
             |mirror: &&TrackedMirror| mirror.behind_since.is_none_or(|since| now < since + SILENCE_MAX);
         let reports = || self.mirrors.values().filter(is_responsive).map(|mirror| &mirror.state);
 
         let oldest_active = reports().map(|report| report.index).min()?;
-        Some(Summary {
+        Some(MirrorSummary {
             mirrors: reports().count() as u64,
             index: oldest_active,
             has_guard: reports().all(|report| report.has_guard),
@@ -361,11 +361,15 @@ mod tests {
         })
     }
 
-    fn last_edit(index: u64) -> Timeline {
-        Timeline { known_since: index.into(), last_earlier_write: index.into(), ..Timeline::default() }
+    fn last_edit(index: u64) -> DirectoryHistory {
+        DirectoryHistory {
+            known_since: index.into(),
+            last_earlier_write: index.into(),
+            ..DirectoryHistory::default()
+        }
     }
 
-    fn put(tally: &mut Tally, seconds: u64, edit: u64) -> Summary {
+    fn put(tally: &mut Tally, seconds: u64, edit: u64) -> MirrorSummary {
         match tally.step(Duration::from_secs(seconds), &last_edit(edit)) {
             Some(SummaryWrite::Put(summary, _)) => summary,
             other => panic!("{other:?}"),
@@ -400,8 +404,8 @@ mod tests {
         assert_eq!(put(&mut tally, 131, 20).mirrors, 3);
     }
 
-    /// Tells `tally` that the mirror on `connection` reads the settings keys encoded in `keys`. Returns a weak
-    /// reference to the bytes that were passed in, so that a test can see whether `tally` retains them.
+    /// Tells `tally` that the mirror on `connection` reads the settings keys encoded in `keys`. Returns a
+    /// weak reference to the bytes that were passed in, so that a test can see whether `tally` retains them.
     fn report_keys(tally: &mut Tally, connection: u64, keys: &[u8]) -> std::sync::Weak<[u8]> {
         let state = MirrorReport {
             name: "web".into(),
@@ -416,14 +420,14 @@ mod tests {
     }
 
     fn summed_keys(tally: &mut Tally) -> Vec<(u64, Vec<u8>)> {
-        match tally.step(Duration::ZERO, &Timeline::default()) {
+        match tally.step(Duration::ZERO, &DirectoryHistory::default()) {
             Some(SummaryWrite::Put(summary, _)) => summary.keys,
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
-    fn equal_reports_about_keys_are_kept_once_and_only_while_a_mirror_has_them() {
+    fn key_reports_are_interned_and_freed_with_their_last_mirror() {
         let mut tally = Tally::default();
         let copies: Vec<_> = (0..10_000)
             .map(|n| report_keys(&mut tally, n, if n < 9_000 { b"old" } else { b"new" }))
@@ -449,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_summary_leaves_out_the_rarest_reports_about_keys() {
+    fn a_summary_leaves_out_the_rarest_key_reports() {
         let mut tally = Tally::default();
         for (connection, byte) in (0..).zip([1, 2, 2, 3, 3, 3]) {
             report_keys(&mut tally, connection, &vec![byte; KEYS_BYTES_MAX / 2]);
@@ -471,7 +475,7 @@ mod tests {
             // The index that each mirror last reported, and when it did so.
             let mut mirrors = BTreeMap::<u64, (u64, Duration)>::new();
             // The summary in the simulated store, and when it was last written or renewed.
-            let mut stored: Option<(Summary, Duration)> = None;
+            let mut stored: Option<(MirrorSummary, Duration)> = None;
 
             for (action, n) in actions {
                 match action {

@@ -27,7 +27,7 @@ pub(crate) struct Verdict {
     /// client need not wait any longer.
     pub(crate) is_final: bool,
     /// The reasons of the replicas that refuse, the most frequent first.
-    pub(crate) refusals: Vec<Objection>,
+    pub(crate) refusals: Vec<RefusalReason>,
     /// If this edit is refused, and no replica applied it or the content just before it, undoing it may
     /// restore content that is also bad. This is then the index to revert to in order to restore the last
     /// applied values. It is `None` otherwise, or if the history no longer reaches back to them.
@@ -53,7 +53,7 @@ pub(crate) struct Verdict {
 
 /// One reason why replicas do not apply an edit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Objection {
+pub(crate) struct RefusalReason {
     /// The key that cannot be deserialized, or the settings directory itself if the application's validation
     /// function rejected the value.
     pub(crate) key: Key,

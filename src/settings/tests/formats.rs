@@ -1,13 +1,13 @@
-//! Pins the stored encodings of watermarks, copies and counts, because later versions have to read them, and
-//! tests their size limits.
+//! Pins the stored encodings of high-water marks, copies and counts, because later versions have to read
+//! them, and tests their size limits.
 
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::SettingsProgress;
 use crate::settings::Problem;
-use crate::settings::reports::fleet::timeline::Timeline;
-use crate::settings::reports::fleet::{ReplicaGroup, copies, mark};
-use crate::settings::reports::summary::Counts;
+use crate::settings::reports::fleet::history::DirectoryHistory;
+use crate::settings::reports::fleet::{ReplicaGroup, copies, high_water_mark};
+use crate::settings::reports::summary::MirrorCounts;
 use crate::store::Store;
 
 fn dir() -> Key {
@@ -19,16 +19,16 @@ fn dir() -> Key {
 fn save_copy_of(store: &Store, value: &str) -> Index {
     let kept = store.set("/a/b", value).unwrap().index();
     let typo = store.set("/a/b", "typo").unwrap().index();
-    copies::save(store, &dir(), &Timeline::read(store, &dir(), kept, typo), kept).unwrap();
+    copies::save(store, &dir(), &DirectoryHistory::read(store, &dir(), kept, typo), kept).unwrap();
     kept
 }
 
 #[test]
-fn marks_and_copies_keep_their_bytes() {
+fn the_encodings_of_high_water_marks_and_copies_are_stable() {
     let store = Store::in_memory();
     store.txn().advance_index(8).commit().unwrap();
     let kept = save_copy_of(&store, "v");
-    mark::submit(&store, &dir(), kept).unwrap().wait().unwrap();
+    high_water_mark::submit(&store, &dir(), kept).unwrap().wait().unwrap();
 
     assert_eq!(store.get("/_spinney/applied/%2Fa").unwrap().value(), b"9");
     assert_eq!(
@@ -38,14 +38,14 @@ fn marks_and_copies_keep_their_bytes() {
 }
 
 #[test]
-fn counts_keep_their_bytes_and_leave_out_the_groups_that_do_not_fit() {
+fn the_encoding_of_counts_is_stable_and_drops_groups_beyond_the_size_limit() {
     let problem = Some(Problem { key: dir(), index: Index::new(9), reason: "x".to_owned() });
     let group = ReplicaGroup {
         count: 2,
-        standing: SettingsProgress { active: Index::new(7), problem },
+        progress: SettingsProgress { active: Index::new(7), problem },
         has_guard: true,
     };
-    let counts = Counts { groups: vec![group], others: 3 };
+    let counts = MirrorCounts { groups: vec![group], others: 3 };
     assert_eq!(counts.clone().encode(100), b"\x06\x01\x02\x07\x01\x02/a\x09\x01x\x01\x03");
     assert_eq!(counts.encode(10), b"\x06\x00\x05");
 }
@@ -72,33 +72,33 @@ fn a_copy_that_could_not_be_saved_again_waits_for_its_mirrors_to_return() {
     copies::discard(&store, &dir(), kept);
     store.put("/other").submit().wait().unwrap();
     assert!(expires());
-    copies::save(&store, &dir(), &Timeline::default(), kept).unwrap();
+    copies::save(&store, &dir(), &DirectoryHistory::default(), kept).unwrap();
     assert!(!expires());
 }
 
 #[test]
-fn at_the_limit_of_marks_only_that_of_a_deleted_directory_makes_space() {
+fn only_the_high_water_mark_of_a_deleted_directory_is_evicted() {
     let store = Store::in_memory();
     for n in 0..4_096 {
         store.txn().set(format!("/{n}"), 1).set(format!("/_spinney/applied/%2F{n}"), 1).commit().unwrap();
     }
     let applied = store.set("/a/b", 1).unwrap().index();
-    assert!(mark::submit(&store, &dir(), applied).is_none());
+    assert!(high_water_mark::submit(&store, &dir(), applied).is_none());
 
     store.delete("/7").unwrap();
-    mark::submit(&store, &dir(), applied).unwrap().wait().unwrap();
-    assert_eq!(mark::read(&store.view(), &dir()), Some(applied));
+    high_water_mark::submit(&store, &dir(), applied).unwrap().wait().unwrap();
+    assert_eq!(high_water_mark::read(&store.view(), &dir()), Some(applied));
     assert!(store.get("/_spinney/applied/%2F7").is_err());
 }
 
 #[test]
 fn a_directory_gets_a_mark_if_its_only_known_edit_is_a_later_deletion() {
     let store = Store::builder().edits(1).history(1).open().unwrap();
-    assert!(mark::submit(&store, &dir(), store.index()).is_none());
+    assert!(high_water_mark::submit(&store, &dir(), store.index()).is_none());
 
     let applied = store.set("/a/b", 1).unwrap().index();
     store.set("/other", 1).unwrap();
     store.remove("/a").recursive().submit().wait().unwrap();
-    mark::submit(&store, &dir(), applied).unwrap().wait().unwrap();
-    assert_eq!(mark::read(&store.view(), &dir()), Some(applied));
+    high_water_mark::submit(&store, &dir(), applied).unwrap().wait().unwrap();
+    assert_eq!(high_water_mark::read(&store.view(), &dir()), Some(applied));
 }

@@ -13,8 +13,8 @@
 //! values that [`plan`] finds due. The plan also stops a version whose new field may be a renamed field. A
 //! start writes the values and the field record if it can, so that operators see them.
 
+pub(crate) mod field_record;
 mod plan;
-pub(crate) mod record;
 
 use std::collections::BTreeSet;
 
@@ -35,9 +35,9 @@ use crate::settings::convert::source::Layer;
 use crate::settings::convert::{de, ser};
 use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
-use crate::settings::live::value::{AnyValue, ONE_TYPE};
+use crate::settings::live::value::{AnyValue, SAME_TYPE};
+use field_record::{FIELD_RECORD_NAME, FieldRecord};
 use plan::{FirstValuesPlan, FirstValuesPlanner, without};
-use record::{FieldRecord, RECORD_NAME};
 
 /// The path of the whole value. It counts as a field, because settings can also be one map, list or number.
 pub(crate) const WHOLE: &str = "";
@@ -49,7 +49,7 @@ pub(crate) struct FirstValues {
     /// that restarts never finds a new field.
     fields: BTreeSet<String>,
     serialize: fn(&AnyValue) -> Option<Content>,
-    past: Mutex<Past>,
+    record_policy: Mutex<MissingRecordPolicy>,
 }
 
 impl FirstValues {
@@ -63,8 +63,8 @@ impl FirstValues {
             |value: &T| ser::content_with_marked_secrets(value).map_err(|error| error.refusal(dir));
         let mut content = serialize(value)?;
 
-        // The keys need not be readable on their own, because a field that is not serialized may come from the
-        // environment. They are checked together with the other layers before they are written.
+        // The keys need not be readable on their own, because a field that is not serialized may come from
+        // the environment. They are checked together with the other layers before they are written.
         if let Ok(read_back) = de::read::<T>(&content.to_node(dir)) {
             refuse_at(dir, content.difference(&serialize(&read_back)?), READS_DIFFERENTLY)?;
         }
@@ -78,36 +78,37 @@ impl FirstValues {
             }
         }
         fields.insert(WHOLE.to_owned());
-        let serialize = |value: &AnyValue| ser::content(value.downcast_ref::<T>().expect(ONE_TYPE)).ok();
-        Ok(Self { content, fields, serialize, past: Mutex::default() })
+        let serialize = |value: &AnyValue| ser::content(value.downcast_ref::<T>().expect(SAME_TYPE)).ok();
+        Ok(Self { content, fields, serialize, record_policy: Mutex::default() })
     }
 
     pub(crate) fn fields(&self) -> &BTreeSet<String> {
         &self.fields
     }
 
-    pub(crate) fn past(&self) -> Past {
-        self.past.lock().clone()
+    pub(crate) fn record_policy(&self) -> MissingRecordPolicy {
+        self.record_policy.lock().clone()
     }
 
-    pub(crate) fn set_past(&self, past: Past) {
-        *self.past.lock() = past;
+    pub(crate) fn set_record_policy(&self, record_policy: MissingRecordPolicy) {
+        *self.record_policy.lock() = record_policy;
     }
 
-    /// Updates the [`Past`] from a current state of the directory. Call this before reading the state.
+    /// Updates the [`MissingRecordPolicy`] from a current state of the directory. Call this before reading
+    /// the state.
     pub(crate) fn observe(&self, stored: &Node) {
-        let mut past = self.past.lock();
+        let mut record_policy = self.record_policy.lock();
         if let Some(mut record) = FieldRecord::read(stored) {
             // A field that never had a key has lost nothing, so it stays without a key.
             record.fields.retain(|_, field| !field.was_set);
             record.is_reconstructed = true;
-            *past = Past { record, ..Past::lost() };
-        } else if past.created.is_some_and(|created| created != stored.created()) {
+            *record_policy = MissingRecordPolicy { record, ..MissingRecordPolicy::lost() };
+        } else if record_policy.created.is_some_and(|created| created != stored.created()) {
             // Somebody may still be filling the new directory.
-            *past = Past { may_store: false, ..Past::lost() };
+            *record_policy = MissingRecordPolicy { may_store: false, ..MissingRecordPolicy::lost() };
         }
         if !directory::is_missing(stored) {
-            past.created = Some(stored.created());
+            record_policy.created = Some(stored.created());
         }
     }
 
@@ -122,7 +123,7 @@ impl FirstValues {
 /// How a replica treats the states of its directory that have no field record, based on what it has seen of
 /// the directory so far.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Past {
+pub(crate) struct MissingRecordPolicy {
     /// Stands in for the missing record.
     pub(crate) record: FieldRecord,
     /// Whether the record was deleted or corrupted, alone or with its directory. An accidental deletion must
@@ -135,7 +136,7 @@ pub(crate) struct Past {
     pub(crate) created: Option<Index>,
 }
 
-impl Past {
+impl MissingRecordPolicy {
     pub(crate) fn lost() -> Self {
         Self { record: FieldRecord::unknown(), is_lost: true, may_store: true, created: None }
     }
@@ -162,7 +163,8 @@ impl SettingsReader {
         if !stored.is_dir() || FieldRecord::is_in_later_format(stored) {
             return None;
         }
-        let record = FieldRecord::read(stored).or_else(|| self.assumed_record(first.past(), stored))?;
+        let record =
+            FieldRecord::read(stored).or_else(|| self.assumed_record(first.record_policy(), stored))?;
         Some(FirstValuesPlanner { first, reader: self, stored, record: &record }.plan())
     }
 
@@ -185,7 +187,7 @@ impl SettingsReader {
         let fields = Vec::from_iter(first.fields.iter().filter(is_in_memory).filter(is_unedited).cloned());
         let smallest = without(&edited, &fields, stored);
         let mut with_record = smallest.clone();
-        with_record.put(RECORD_NAME, Content::untyped(plan.record.encode()));
+        with_record.put(FIELD_RECORD_NAME, Content::untyped(plan.record.encode()));
         if let Ok(completed) = self.with_first_values(&with_record.to_node(dir))
             && self.reads_the_same(first, &completed, &edited.to_node(dir))
         {
@@ -197,7 +199,8 @@ impl SettingsReader {
         without(&edited, &Vec::from_iter(plan.in_memory.iter().filter(is_unedited).cloned()), stored)
     }
 
-    /// Returns the keys in `stored` that have their first value, and hide another value in a file or a variable.
+    /// Returns the keys in `stored` that have their first value, and hide another value in a file or a
+    /// variable.
     pub(crate) fn hiding_first_values(&self, stored: &Node) -> Vec<Key> {
         let Some(first) = self.first_values.as_ref().filter(|_| self.has_files_or_default_variables) else {
             return Vec::new();
@@ -244,13 +247,13 @@ impl SettingsReader {
         value(left).zip(value(right)).is_some_and(|(left, right)| left.difference(&right).is_none())
     }
 
-    fn assumed_record(&self, past: Past, stored: &Node) -> Option<FieldRecord> {
+    fn assumed_record(&self, record_policy: MissingRecordPolicy, stored: &Node) -> Option<FieldRecord> {
         let stays = if directory::is_missing(stored) {
-            past.is_lost || past.created.is_some()
+            record_policy.is_lost || record_policy.created.is_some()
         } else {
-            past.is_lost && self.merge(stored).read().is_err()
+            record_policy.is_lost && self.merge(stored).read().is_err()
         };
-        if stays { None } else { Some(past.record) }
+        if stays { None } else { Some(record_policy.record) }
     }
 }
 

@@ -4,7 +4,7 @@
 //! The planner does no I/O. It also detects that a field may have been renamed, so that a first value does
 //! not silently replace an edited value.
 
-use super::record::{FieldRecord, RECORD_NAME};
+use super::field_record::{FIELD_RECORD_NAME, FieldRecord};
 use super::{FirstValues, WHOLE, is_within};
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
@@ -13,8 +13,8 @@ use crate::engine::Refusal;
 use crate::error::Error;
 use crate::settings::convert::content::{self, Children, Content};
 use crate::settings::convert::source::{Layer, Source, is_variable_for};
-use crate::settings::edit::write::{Changes, Depends};
-use crate::settings::layers::merge::Merged;
+use crate::settings::edit::write::{ConflictScope, DirectoryDiff};
+use crate::settings::layers::merge::MergedLayers;
 use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::value::AnyValue;
@@ -59,12 +59,12 @@ impl FirstValuesPlan {
         }
 
         let changes =
-            Changes::new(store, dir, view.root(), &without(&self.content, &self.in_memory, &stored))?;
+            DirectoryDiff::new(store, dir, view.root(), &without(&self.content, &self.in_memory, &stored))?;
         let transaction = if changes.is_empty() {
             // Other writers in a busy directory must not hold up a start that only updates the record.
             store.txn().check(dir).exists()
         } else {
-            changes.add_to(store.txn(), dir, view, Depends::OnAllKeys)
+            changes.add_to(store.txn(), dir, view, ConflictScope::AllKeys)
         };
         self.add_record_to(transaction, &stored).map(Some)
     }
@@ -78,8 +78,8 @@ impl FirstValuesPlan {
         if !self.changes_record(stored) {
             return Ok(transaction);
         }
-        let key = content::below(stored.key(), RECORD_NAME)?;
-        let modified = stored.child(RECORD_NAME).map(Node::modified).unwrap_or_default();
+        let key = content::below(stored.key(), FIELD_RECORD_NAME)?;
+        let modified = stored.child(FIELD_RECORD_NAME).map(Node::modified).unwrap_or_default();
         Ok(transaction.check(&key).at(modified).set(&key, self.record.encode()))
     }
 
@@ -90,7 +90,8 @@ impl FirstValuesPlan {
     }
 }
 
-/// Returns `content` without the values at `paths`, and without the directories that exist only for these values.
+/// Returns `content` without the values at `paths`, and without the directories that exist only for these
+/// values.
 pub(super) fn without(content: &Content, paths: &[String], stored: &Node) -> Content {
     let mut content = content.clone();
     for mut path in paths.iter().map(String::as_str) {
@@ -129,7 +130,7 @@ impl FirstValuesPlanner<'_> {
             if directory::is_missing(self.stored) { Content::Missing(0) } else { Content::of(self.stored) };
         let NewFields { with_value, without_value } = self.new_fields();
         let required = self.add_required(&mut content);
-        let mut added = self.add_fitting(&mut content, with_value);
+        let mut added = self.add_compatible(&mut content, with_value);
 
         // Even if other layers supply all fields of a struct, the record needs a directory.
         let is_struct = without_value.iter().any(|path| key::parts(path).count() == 1);
@@ -146,7 +147,7 @@ impl FirstValuesPlanner<'_> {
         new_names.sort();
         new_names.dedup();
         let mut rename = self.possible_rename(&content, &new_names);
-        if rename.is_some() && self.may_be_another_program() {
+        if rename.is_some() && self.may_be_another_application() {
             content = Content::of(self.stored);
             added.clear();
             rename = None;
@@ -167,7 +168,7 @@ impl FirstValuesPlanner<'_> {
 
     /// Whether this type may have shared the directory with the recorded types before there was a record. Its
     /// fields then only look new, and the application has to keep running with the keys as they are.
-    fn may_be_another_program(&self) -> bool {
+    fn may_be_another_application(&self) -> bool {
         self.record.is_inherited()
             && !self.record.types.contains(self.reader.type_name)
             && self.read(&Content::of(self.stored)).is_ok()
@@ -176,7 +177,7 @@ impl FirstValuesPlanner<'_> {
     fn new_fields(&self) -> NewFields {
         let missing = directory::empty(self.stored.key());
         let local = self.reader.stack().only(|layer| layer.is_file() || layer == Layer::EnvironmentDefault);
-        let local = Merged::new(self.reader.settings_type, local, &missing);
+        let local = MergedLayers::new(self.reader.settings_type, local, &missing);
         let defaults = Source::new(local.layers());
         let has_defaults = !defaults.node.is_dir() || !defaults.children(&[]).is_empty();
         let has_keys = !self.stored.is_dir() || self.stored.children().next().is_some();
@@ -193,7 +194,8 @@ impl FirstValuesPlanner<'_> {
         found
     }
 
-    /// Searches at and below `path`. `stored` and `defaults` are what the store and the layers below it have there.
+    /// Searches at and below `path`. `stored` and `defaults` are what the store and the layers below it have
+    /// there.
     fn find_new_fields(
         &self,
         path: &str,
@@ -214,7 +216,8 @@ impl FirstValuesPlanner<'_> {
         let exists = stored.or(defaults.map(|defaults| defaults.node)).is_some_and(Node::is_dir);
         let Some(Content::Directory(children)) = first.filter(|_| exists) else { return };
 
-        // Whoever has written a map or an enum has chosen its entries, unless they have only supplied its secrets.
+        // Whoever has written a map or an enum has chosen its entries, unless they have only supplied its
+        // secrets.
         let are_entries_new =
             is_new && defaults.is_none() && stored.is_some_and(|stored| only_fills_gaps(stored, children));
         let defaults = defaults.map(|defaults| defaults.children(&[])).unwrap_or_default();
@@ -228,9 +231,11 @@ impl FirstValuesPlanner<'_> {
         }
     }
 
-    /// Adds the fields that have never had a value, and without which the type cannot be read. Returns their paths.
+    /// Adds the fields that have never had a value, and without which the type cannot be read. Returns their
+    /// paths.
     fn add_required(&self, content: &mut Content) -> Vec<String> {
-        // serde reports one missing field at a time. The loop ends because each round adds another first value.
+        // serde reports one missing field at a time. The loop ends because each round adds another first
+        // value.
         let mut added = Vec::new();
         while let Some(key) = self.missing_key(content) {
             let path = format!("/{}", key::below(&key, self.stored.key()).unwrap_or_default());
@@ -251,19 +256,20 @@ impl FirstValuesPlanner<'_> {
     ///
     /// A field does not fit if it is stored under an alias, or belongs to another variant of an enum than the
     /// stored variant. serde reveals neither case, so this function deserializes the result to find out.
-    fn add_fitting(&self, content: &mut Content, mut paths: Vec<String>) -> Vec<String> {
+    fn add_compatible(&self, content: &mut Content, mut paths: Vec<String>) -> Vec<String> {
         if paths.iter().any(|path| path != WHOLE)
-            && let Some(before) = self.written_back(content)
+            && let Some(before) = self.round_trip(content)
         {
             let is_kept =
                 |path: &String| before.contains(path) && !paths.iter().any(|new| is_within(path, new));
             let kept: Vec<_> = before.parts().map(|(path, _)| path).filter(is_kept).collect();
             let try_out = |paths: &[String]| {
-                let after = self.written_back(&self.with_first_values(content, paths))?;
+                let after = self.round_trip(&self.with_first_values(content, paths))?;
                 kept.iter().all(|path| after.contains(path)).then_some(after)
             };
 
-            // A new struct that lacks its secret does fit. It stays in the plan, so that the start asks for the secret.
+            // A new struct that lacks its secret does fit. It stays in the plan, so that the start asks for
+            // the secret.
             let lacks_key =
                 |path: &String| self.missing_key(&self.with_first_values(content, [path])).is_some();
 
@@ -296,9 +302,10 @@ impl FirstValuesPlanner<'_> {
 
     fn next_record(&self, content: &Content, in_memory: &[String]) -> FieldRecord {
         let mut fields = self.record.fields.clone();
-        let used = self.written_back(content).unwrap_or(Content::Missing(0));
+        let used = self.round_trip(content).unwrap_or(Content::Missing(0));
         for (path, field) in &mut fields {
-            // A field that the first values no longer contain may still be read, for example through an alias.
+            // A field that the first values no longer contain may still be read, for example through an
+            // alias.
             field.is_current =
                 field.is_current && content.contains(path) && self.is_read(content, &used, path);
         }
@@ -316,13 +323,13 @@ impl FirstValuesPlanner<'_> {
         FieldRecord { fields, is_reconstructed: false, types }
     }
 
-    /// Reads `content` with all other layers, and serializes the value again. The result shows which keys the type
-    /// has used, even through `flatten`. Returns `None` if the content cannot be read.
-    fn written_back(&self, content: &Content) -> Option<Content> {
+    /// Reads `content` with all other layers, and serializes the value again. The result shows which keys the
+    /// type has used, even through `flatten`. Returns `None` if the content cannot be read.
+    fn round_trip(&self, content: &Content) -> Option<Content> {
         (self.first.serialize)(&self.read(content).ok()?)
     }
 
-    /// Whether the type reads the key at `path` of `content`. `used` is the result of [`Self::written_back`].
+    /// Whether the type reads the key at `path` of `content`. `used` is the result of [`Self::round_trip`].
     fn is_read(&self, content: &Content, used: &Content, path: &str) -> bool {
         if used.contains(path) {
             return true;
@@ -330,12 +337,12 @@ impl FirstValuesPlanner<'_> {
 
         // An alias or a skipped field is not written back, but the type notices if its key holds an invalid
         // value.
-        let mut spoiled = content.clone();
+        let mut poisoned = content.clone();
         match content.at(path) {
-            Some(Content::Value(_)) => spoiled.put(path, Content::numbered([Content::numbered([])])),
-            _ => spoiled.put(path, Content::untyped("?")),
+            Some(Content::Value(_)) => poisoned.put(path, Content::numbered([Content::numbered([])])),
+            _ => poisoned.put(path, Content::untyped("?")),
         }
-        self.read(&spoiled).is_err()
+        self.read(&poisoned).is_err()
     }
 
     fn missing_key(&self, content: &Content) -> Option<Key> {
@@ -344,14 +351,14 @@ impl FirstValuesPlanner<'_> {
 
     fn read(&self, content: &Content) -> Result<AnyValue, Refusal> {
         let node = content.to_node(self.stored.key());
-        self.reader.merge(&node).read().map(|reading| reading.value)
+        self.reader.merge(&node).read().map(|deserialized| deserialized.value)
     }
 
-    /// Refuses this version if it stops reading a stored key, and adds the fields `new_names`, which have no key yet.
-    /// They need not have the same parent, because a field can also move to another struct.
+    /// Refuses this version if it stops reading a stored key, and adds the fields `new_names`, which have no
+    /// key yet. They need not have the same parent, because a field can also move to another struct.
     fn possible_rename(&self, content: &Content, new_names: &[String]) -> Option<Refusal> {
         let key = content::below(self.stored.key(), new_names.first()?).ok()?;
-        let used = self.written_back(content)?;
+        let used = self.round_trip(content)?;
 
         let mut old_names: Vec<String> = Vec::new();
         for path in self.dropped_fields(content) {

@@ -52,7 +52,8 @@ pub(super) fn follow_buffered(inspector: &mut Inspector<'_>, path: &str, layers:
 
 /// Returns the name among `lower` that sets the same field as `name`, which is one of the `added` names.
 ///
-/// If serde gets `name` last, it reports a duplicate instead of reading the value, until the other name is removed.
+/// If serde gets `name` last, it reports a duplicate instead of reading the value, until the other name is
+/// removed.
 fn other_name<'a>(
     inspector: &Inspector<'_>,
     path: &str,

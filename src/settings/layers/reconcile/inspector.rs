@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::base::model::key::Key;
 use crate::settings::convert::content::Content;
 use crate::settings::convert::read_error::{ErrorClue, ReadError};
-use crate::settings::convert::refusal::Needed;
+use crate::settings::convert::rejection::ExpectedKind;
 use crate::settings::convert::shape::ShapeKind;
 use crate::settings::convert::source::{Layer, Layers, is_variable_for};
 use crate::settings::convert::trial::{Marker, Trial};
@@ -27,7 +27,7 @@ pub(super) struct Inspector<'a> {
     dir: &'a Key,
     stack: &'a mut Stack,
     /// How the type read the layers at the beginning of this round.
-    baseline: Outcome,
+    baseline: TrialOutcome,
     /// Whether a layer was edited since the beginning of this round.
     has_edited: bool,
     /// The paths of the map entries that are being visited.
@@ -40,7 +40,7 @@ impl<'a> Inspector<'a> {
             settings_type,
             dir,
             stack,
-            baseline: Outcome::default(),
+            baseline: TrialOutcome::default(),
             has_edited: false,
             entries: Vec::new(),
         }
@@ -71,8 +71,8 @@ impl<'a> Inspector<'a> {
         self.has_edited
     }
 
-    /// Runs `visit` for the map entry at `path`. Trials leave out the other entries meanwhile, because the time for a
-    /// map would otherwise grow with the square of its size.
+    /// Runs `visit` for the map entry at `path`. Trials leave out the other entries meanwhile, because the
+    /// time for a map would otherwise grow with the square of its size.
     pub(super) fn within_entry<R>(&mut self, path: &str, visit: impl FnOnce(&mut Self) -> R) -> R {
         self.entries.push(path.to_owned());
         let result = visit(self);
@@ -81,25 +81,25 @@ impl<'a> Inspector<'a> {
     }
 
     /// Returns what the type expects at the buffered `path`, once for each time that it reads the path.
-    pub(super) fn expected_at(&self, path: &str) -> Vec<Needed> {
+    pub(super) fn expected_at(&self, path: &str) -> Vec<ExpectedKind> {
         self.with_marker(path).trial.rejections()
     }
 
-    pub(super) fn with_marker(&self, path: &str) -> Outcome {
+    pub(super) fn with_marker(&self, path: &str) -> TrialOutcome {
         self.quick_trial(&|stack| stack.mark(path, Marker::Invalid))
     }
 
     /// Reads a copy of the layers after `edit`.
-    pub(super) fn trial(&self, edit: &dyn Fn(&mut Stack)) -> Outcome {
+    pub(super) fn trial(&self, edit: &dyn Fn(&mut Stack)) -> TrialOutcome {
         self.run(Trial::default(), edit)
     }
 
     /// Like [`Self::trial`], for an edit that leaves the types of all other values as they are.
-    pub(super) fn quick_trial(&self, edit: &dyn Fn(&mut Stack)) -> Outcome {
+    pub(super) fn quick_trial(&self, edit: &dyn Fn(&mut Stack)) -> TrialOutcome {
         self.run(self.baseline.trial.with_same_choices(), edit)
     }
 
-    fn run(&self, trial: Trial, edit: &dyn Fn(&mut Stack)) -> Outcome {
+    fn run(&self, trial: Trial, edit: &dyn Fn(&mut Stack)) -> TrialOutcome {
         let mut stack = self.stack.clone();
         for entry in &self.entries {
             stack.iter_mut().for_each(|values| values.remove_siblings(entry));
@@ -107,7 +107,7 @@ impl<'a> Inspector<'a> {
         edit(&mut stack);
         let nodes = StackNodes::new(&stack, self.dir);
         let error = self.settings_type.read(Layers { trial: Some(&trial), ..nodes.layers() }).err();
-        Outcome { trial, error }
+        TrialOutcome { trial, error }
     }
 
     /// Lists all layers, lowest first.
@@ -148,8 +148,8 @@ impl<'a> Inspector<'a> {
         found
     }
 
-    /// Returns the names that `layers` set in the directory at `path`. The name of a variable is spelt as in the type
-    /// or in another layer, if possible.
+    /// Returns the names that `layers` set in the directory at `path`. The name of a variable is spelt as in
+    /// the type or in another layer, if possible.
     pub(super) fn names(&self, path: &str, layers: &[Layer]) -> NameSet {
         let mut names = NameSet::new();
         for layer in layers {
@@ -207,12 +207,12 @@ impl<'a> Inspector<'a> {
 
 /// The result of a trial.
 #[derive(Default)]
-pub(super) struct Outcome {
+pub(super) struct TrialOutcome {
     trial: Trial,
     error: Option<ReadError>,
 }
 
-impl Outcome {
+impl TrialOutcome {
     pub(super) fn has_read_marker(&self) -> bool {
         self.trial.has_read_marker()
     }

@@ -24,7 +24,7 @@ use crate::base::model::key::{self, Key};
 use crate::engine::Refusal;
 use crate::settings::convert::content::Content;
 use crate::settings::convert::de::DEPTH_MAX;
-use crate::settings::convert::refusal::Needed;
+use crate::settings::convert::rejection::ExpectedKind;
 use crate::settings::convert::shape::ShapeKind;
 use crate::settings::convert::source::Layer;
 use crate::settings::convert::trial::Marker;
@@ -50,7 +50,8 @@ pub(super) fn reconcile(settings_type: SettingsType, dir: &Key, stack: &mut Stac
 
 fn apply_overrides(inspector: &mut Inspector<'_>) {
     for layer in inspector.layers() {
-        // A single value hides the lower values anyway. They stay, because they may be tags that have to be compared.
+        // A single value hides the lower values anyway. They stay, because they may be tags that have to be
+        // compared.
         if let Some(path) = inspector.values(layer).overridden_path().map(str::to_owned)
             && !matches!(inspector.at(layer, &path), Some(Content::Value(_)))
         {
@@ -114,7 +115,7 @@ fn visit(inspector: &mut Inspector<'_>, path: &str, layers: &[Layer]) -> Result<
         ShapeKind::Struct(_) if !shape.may_be_tagged => aliases::follow(inspector, path, layers),
         ShapeKind::Struct(_) | ShapeKind::Flattened | ShapeKind::Opaque | ShapeKind::Secret => {
             let expected = inspector.expected_at(path);
-            is_map = expected == [Needed::Map];
+            is_map = expected == [ExpectedKind::Map];
             if !is_map {
                 result = visit_buffered(inspector, path, layers, &expected);
             }
@@ -133,14 +134,15 @@ fn visit(inspector: &mut Inspector<'_>, path: &str, layers: &[Layer]) -> Result<
     result
 }
 
-/// Applies the rules for a directory whose keys serde buffers. `expected` is what the type expects of the directory.
+/// Applies the rules for a directory whose keys serde buffers. `expected` is what the type expects of the
+/// directory.
 fn visit_buffered(
     inspector: &mut Inspector<'_>,
     path: &str,
     layers: &[Layer],
-    expected: &[Needed],
+    expected: &[ExpectedKind],
 ) -> Result<(), Refusal> {
-    let is_struct = expected == [Needed::Struct];
+    let is_struct = expected == [ExpectedKind::Struct];
     aliases::follow(inspector, path, layers);
     untagged::replace(inspector, path, layers, expected);
     let result = tags::compare(inspector, path, layers, is_struct);

@@ -11,13 +11,13 @@ use crate::engine::Refusal;
 use crate::settings::convert::content::{self, Content};
 use crate::settings::convert::names;
 use crate::settings::convert::read_error::ErrorClue;
-use crate::settings::convert::refusal::Needed;
+use crate::settings::convert::rejection::ExpectedKind;
 use crate::settings::convert::source::{Layer, is_variable_for};
 use crate::settings::convert::trial::Marker;
 use crate::settings::layers::stack::{Stack, path_of};
 
-/// Finds the tags in the directory at `path` on which the layers disagree, and removes the old variants. If the
-/// directory `is_struct`, any enum in it is flattened.
+/// Finds the tags in the directory at `path` on which the layers disagree, and removes the old variants. If
+/// the directory `is_struct`, any enum in it is flattened.
 pub(super) fn compare(
     inspector: &mut Inspector<'_>,
     path: &str,
@@ -30,12 +30,13 @@ pub(super) fn compare(
         if values.windows(2).all(|pair| pair[0].1 == pair[1].1) {
             continue;
         }
-        let [needed @ (Needed::Tag | Needed::Variant)] = inspector.expected_at(&tag_path)[..] else {
+        let [expected @ (ExpectedKind::Tag | ExpectedKind::Variant)] = inspector.expected_at(&tag_path)[..]
+        else {
             continue;
         };
         let Some((old, new)) = split(inspector, &tag_path, layers) else { continue };
 
-        if needed == Needed::Variant {
+        if expected == ExpectedKind::Variant {
             // This is an ordinary enum, unless it is the tag of some adjacent content.
             let mut names = inspector.names(path, old).into_iter();
             if let Some(name) = names.find(|name| is_adjacent_content(inspector, path, &tag, name)) {
@@ -62,7 +63,8 @@ fn values_at<'a>(inspector: &'a Inspector<'_>, path: &str, layers: &[Layer]) -> 
 
 /// Splits `layers` into the old and the new layers. Returns `None` if they name only one variant.
 ///
-/// A layer without a tag stays with the layer below it, for whose variant it was written. Overrides stay together.
+/// A layer without a tag stays with the layer below it, for whose variant it was written. Overrides stay
+/// together.
 fn split<'a>(
     inspector: &Inspector<'_>,
     tag_path: &str,
@@ -78,7 +80,8 @@ fn split<'a>(
     Some(layers.split_at(first_new))
 }
 
-/// Whether the tag accepts `value`. A file may contain a placeholder instead, and leave the choice to a variable.
+/// Whether the tag accepts `value`. A file may contain a placeholder instead, and leave the choice to a
+/// variable.
 fn is_variant(inspector: &Inspector<'_>, tag_path: &str, value: &[u8]) -> bool {
     let outcome = inspector.quick_trial(&|stack| stack.replace(tag_path, &Content::untyped(value)));
     let bad_key = outcome.error().and_then(|error| error.key.as_ref());
@@ -87,8 +90,9 @@ fn is_variant(inspector: &Inspector<'_>, tag_path: &str, value: &[u8]) -> bool {
 
 /// Whether `tag` and `name` are the two keys of an adjacently tagged enum.
 ///
-/// While the tag is missing, serde notes such content but cannot read it. So a marker in `name` goes unrejected, unlike
-/// in a field of the same struct. And a second `name` is a duplicate, unlike a field of a later flattened struct.
+/// While the tag is missing, serde notes such content but cannot read it. So a marker in `name` goes
+/// unrejected, unlike in a field of the same struct. And a second `name` is a duplicate, unlike a field of a
+/// later flattened struct.
 fn is_adjacent_content(inspector: &Inspector<'_>, path: &str, tag: &str, name: &str) -> bool {
     let once = |stack: &mut Stack| {
         stack.remove_children(path, [tag]);
@@ -107,8 +111,8 @@ fn is_adjacent_content(inspector: &Inspector<'_>, path: &str, tag: &str, name: &
 
 /// Fails if the new variant of a flattened enum would inherit a value that the old variant reads, too.
 ///
-/// Removing that value would not be safe. If neither variant has a required field, the trials cannot tell their fields
-/// from those of a struct that is flattened after the enum.
+/// Removing that value would not be safe. If neither variant has a required field, the trials cannot tell
+/// their fields from those of a struct that is flattened after the enum.
 fn check_flattened(
     inspector: &Inspector<'_>,
     path: &str,
@@ -116,7 +120,8 @@ fn check_flattened(
     old: &[Layer],
     new: &[Layer],
 ) -> Result<(), Refusal> {
-    // serde reads flattened fields in order. So a key that it reads without the tag belongs to an earlier struct.
+    // serde reads flattened fields in order. So a key that it reads without the tag belongs to an earlier
+    // struct.
     let mut suspects = inspector.buffered_names(path, &[old, new].concat());
     suspects.retain(|name| {
         let outcome = inspector.quick_trial(&|stack| {
@@ -146,8 +151,8 @@ fn check_flattened(
     Ok(())
 }
 
-/// Whether the variant that `layers` choose reads the key `name`. The trial removes the other `suspects`, so that the
-/// variant lacks its required fields, and serde never gets to a later struct.
+/// Whether the variant that `layers` choose reads the key `name`. The trial removes the other `suspects`, so
+/// that the variant lacks its required fields, and serde never gets to a later struct.
 fn variant_reads(
     inspector: &Inspector<'_>,
     path: &str,
@@ -168,7 +173,8 @@ fn variant_reads(
     outcome.has_read_marker()
 }
 
-/// Returns the path of a value that `lower` sets at or below `path`, and that none of the `upper` layers hides.
+/// Returns the path of a value that `lower` sets at or below `path`, and that none of the `upper` layers
+/// hides.
 fn inherited(inspector: &Inspector<'_>, lower: Layer, path: &str, upper: &[Layer]) -> Option<String> {
     let is_directory = inspector.at(lower, path)?.as_directory().is_some();
     let names = inspector.values(lower).names(path);

@@ -6,25 +6,31 @@
 //! ```
 //! Merged by key, this would be `Disk`, and the file would be ignored.
 
-use super::inspector::{Inspector, NameSet, Outcome};
+use super::inspector::{Inspector, NameSet, TrialOutcome};
 use crate::settings::convert::read_error::ErrorClue;
-use crate::settings::convert::refusal::Needed;
+use crate::settings::convert::rejection::ExpectedKind;
 use crate::settings::convert::source::Layer;
 use crate::settings::convert::trial::Marker;
 
-/// Whether an untagged enum in `upper` replaces the enum in `lower`. A stored key or a variable is a single value, so
-/// it is taken for an edit of the variant in a file.
+/// Whether an untagged enum in `upper` replaces the enum in `lower`. A stored key or a variable is a single
+/// value, so it is taken for an edit of the variant in a file.
 fn replaces(upper: Layer, lower: Layer) -> bool {
     upper > lower && (matches!(lower, Layer::Defaults(_)) || upper.is_file())
 }
 
 /// Handles an enum that occupies the whole directory at `path`. `expected` is what the type expects there.
-pub(super) fn replace(inspector: &mut Inspector<'_>, path: &str, layers: &[Layer], expected: &[Needed]) {
+pub(super) fn replace(
+    inspector: &mut Inspector<'_>,
+    path: &str,
+    layers: &[Layer],
+    expected: &[ExpectedKind],
+) {
     // Each variant of an untagged enum rejects the marker.
     let is_untagged = expected.len() > 1;
     for &lower in layers {
         // Operators do not see the defaults, so they cannot have meant to complete the default variant.
-        let is_tagged_default = expected == [Needed::InternallyTagged] && matches!(lower, Layer::Defaults(_));
+        let is_tagged_default =
+            expected == [ExpectedKind::InternallyTagged] && matches!(lower, Layer::Defaults(_));
         let sets_part =
             |upper: &Layer| replaces(*upper, lower) && !inspector.values(*upper).names(path).is_empty();
         if (is_untagged || is_tagged_default) && layers.iter().any(sets_part) {
@@ -33,8 +39,8 @@ pub(super) fn replace(inspector: &mut Inspector<'_>, path: &str, layers: &[Layer
     }
 }
 
-/// Handles the enums that the struct at `path` has flattened. If a layer adds a key of such an enum, the lower layers
-/// lose the keys of that enum, but not those of its neighbors.
+/// Handles the enums that the struct at `path` has flattened. If a layer adds a key of such an enum, the
+/// lower layers lose the keys of that enum, but not those of its neighbors.
 pub(super) fn replace_flattened(inspector: &mut Inspector<'_>, path: &str, layers: &[Layer]) {
     for &upper in layers {
         let lower_layers = Vec::from_iter(layers.iter().copied().filter(|lower| replaces(upper, *lower)));
@@ -55,7 +61,8 @@ pub(super) fn replace_flattened(inspector: &mut Inspector<'_>, path: &str, layer
     }
 }
 
-/// A marker in an ordinary field is the final error, whereas an enum ignores the key or tries its next variant.
+/// A marker in an ordinary field is the final error, whereas an enum ignores the key or tries its next
+/// variant.
 fn is_ordinary_field(inspector: &Inspector<'_>, path: &str, name: &str) -> bool {
     inspector.with_marker(&format!("{path}/{name}")).clue() == Some(&ErrorClue::Marker)
 }
@@ -79,7 +86,8 @@ fn keys_of_enum(inspector: &Inspector<'_>, path: &str, lower: &NameSet, added: &
         let added_and_required = added | &NameSet::from([required.clone()]);
         let broken = inspector.trial(&|stack| stack.remove_children(path, &added_and_required));
         let Some(no_variant) = broken.error().filter(|error| error.clue.is_none()) else { continue };
-        let is_in_enum = |outcome: Outcome| outcome.has_read_marker() && outcome.error() == Some(no_variant);
+        let is_in_enum =
+            |outcome: TrialOutcome| outcome.has_read_marker() && outcome.error() == Some(no_variant);
 
         if added.iter().any(|name| is_in_enum(mark(name, &added_and_required))) {
             return Some(candidates.iter().filter(|name| is_in_enum(mark(name, added))).cloned().collect());

@@ -33,7 +33,7 @@ use crate::engine::Refusal;
 use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::convert::bad_keys::BadKeys;
-use crate::settings::reports::fleet::{self, mark};
+use crate::settings::reports::fleet::{self, high_water_mark};
 use crate::settings::reports::members;
 use crate::settings::reports::record::{OwnRecordKey, StoredRecord};
 use crate::store::{Store, Waiter};
@@ -64,14 +64,14 @@ impl UntypedBuilder {
             };
 
             // The settings record of this member's previous run is about to be overwritten. If the record is
-            // newer than the starting values, save its index in the watermark, so that the floor does not
-            // drop.
+            // newer than the starting values, save its index in the high-water mark, so that the floor does
+            // not drop.
             if let Some(lost) = newer_recorded_index(&store, &own_record, first.checked.info.version.index) {
                 if has_leader {
                     // Ignore an error: if the store accepts no writes, the record is not overwritten either.
-                    let _ = mark::raise(&store, &dir, lost).await;
+                    let _ = high_water_mark::raise(&store, &dir, lost).await;
                 } else {
-                    drop(mark::submit(&store, &dir, lost));
+                    drop(high_water_mark::submit(&store, &dir, lost));
                 }
             }
 
@@ -114,7 +114,7 @@ impl UntypedBuilder {
                 let search =
                     StartSearch { store: &store, dir: &dir, reader: &reader, cached, has_leader: true };
                 // A dry run is not a replica, so it has no settings record of its own.
-                search.find_out_past("", first_values, &view).await?;
+                search.choose_record_policy("", first_values, &view).await?;
             }
             let content = match reader.with_first_values(&directory::find(view.root(), &dir)) {
                 Ok(content) => content,

@@ -1,37 +1,37 @@
 //! Plans a fallback from a member's own store, when the member or one of its mirrors starts and cannot read
 //! the current state. The [parent module](super) defines *state* and *floor*.
 
-use super::plan::{Starter, plan};
+use super::plan::{ReplicaKind, plan};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::{FallbackPlan, FallbackQuestion, SavedState};
 use crate::base::node::Node;
-use crate::settings::reports::fleet::timeline::{Timeline, file_at, files};
-use crate::settings::reports::fleet::{Fleet, copies, mark};
+use crate::settings::reports::fleet::history::{DirectoryHistory, file_at, files};
+use crate::settings::reports::fleet::{Fleet, copies, high_water_mark};
 use crate::settings::reports::keys::{FIRST_VALUE, KeyReport};
 use crate::settings::reports::record::{self, StoredRecord};
-use crate::settings::reports::summary::Summary;
+use crate::settings::reports::summary::MirrorSummary;
 use crate::store::Store;
 
 /// The reason that marks a request as a query for whether a directory was used without first values. The
 /// floor of any plan shows such use, so members of earlier versions need not recognize this reason.
-pub(super) const QUESTION_OF_USE: &str = "was this directory used?";
+pub(super) const USAGE_QUERY_REASON: &str = "was this directory used?";
 
 /// Handles a mirror's request for a fallback plan.
 #[cfg(feature = "http")]
-pub(crate) fn plan_for_mirror(store: &Store, question: &FallbackQuestion) -> FallbackPlan {
-    read_plan(store, question, Starter::Mirror, None)
+pub(crate) fn plan_for_mirror(store: &Store, request: &FallbackQuestion) -> FallbackPlan {
+    read_plan(store, request, ReplicaKind::Mirror, None)
 }
 
 /// Plans a fallback from the reports in the store. A starting member passes the key of its settings record as
 /// `own_record`, so that the record is attributed to its previous run.
 pub(super) fn read_plan(
     store: &Store,
-    question: &FallbackQuestion,
-    starter: Starter,
+    request: &FallbackQuestion,
+    kind: ReplicaKind,
     own_record: Option<&str>,
 ) -> FallbackPlan {
-    if question.problem.reason == QUESTION_OF_USE && uses_first_values(store, &question.directory) {
+    if request.problem.reason == USAGE_QUERY_REASON && uses_first_values(store, &request.directory) {
         return FallbackPlan { floor: Some(Index::default()), awaits_reports: false, candidates: Vec::new() };
     }
 
@@ -40,12 +40,12 @@ pub(super) fn read_plan(
     // missed by both.
     #[cfg(feature = "http")]
     let is_pending =
-        crate::settings::reports::mirror_reporter::pending_directories(store).contains(&question.directory);
+        crate::settings::reports::mirror_reporter::pending_directories(store).contains(&request.directory);
     #[cfg(not(feature = "http"))]
     let is_pending = false;
 
-    let fleet = Fleet::read(store, &question.directory, own_record);
-    let mut plan = plan_with(store, question, starter, &fleet);
+    let fleet = Fleet::read(store, &request.directory, own_record);
+    let mut plan = plan_with(store, request, kind, &fleet);
     plan.awaits_reports |= is_pending;
     plan
 }
@@ -57,10 +57,10 @@ pub(super) fn is_single_process(store: &Store, dir: &Key) -> bool {
     if store.cluster().is_some() {
         return false;
     }
-    if store.engine().is_mirror() || !Summary::read_all(store, dir).is_empty() {
+    if store.engine().is_mirror() || !MirrorSummary::read_all(store, dir).is_empty() {
         return false;
     }
-    let applied_by_anyone = mark::read(&store.view(), dir);
+    let applied_by_anyone = high_water_mark::read(&store.view(), dir);
     let applied_here = record::read_all(store, dir).iter().map(|stored| stored.record.index).max();
     applied_by_anyone <= applied_here
 }
@@ -70,7 +70,7 @@ fn uses_first_values(store: &Store, dir: &Key) -> bool {
     let has_one = |bytes: &[u8]| {
         KeyReport::decode_all(bytes).any(|report| report.origins.values().any(|origin| origin == FIRST_VALUE))
     };
-    let summaries = Summary::read_all(store, dir);
+    let summaries = MirrorSummary::read_all(store, dir);
     summaries.iter().flat_map(|(_, summary)| &summary.keys).any(|(_, bytes)| has_one(bytes))
         || record::read_all(store, dir).iter().any(|stored| has_one(stored.record.keys()))
 }
@@ -79,20 +79,20 @@ fn uses_first_values(store: &Store, dir: &Key) -> bool {
 /// `fleet` or a starting mirror's cache mentions.
 pub(in crate::settings) fn plan_with(
     store: &Store,
-    question: &FallbackQuestion,
-    starter: Starter,
+    request: &FallbackQuestion,
+    kind: ReplicaKind,
     fleet: &Fleet,
 ) -> FallbackPlan {
-    let cached = question.cached.iter().map(|standing| standing.active);
+    let cached = request.cached.iter().map(|progress| progress.active);
     let oldest = fleet.applied_indexes().chain(cached).min().unwrap_or_default();
-    let mut timeline = Timeline::read(store, &question.directory, oldest, question.problem.index);
+    let mut history = DirectoryHistory::read(store, &request.directory, oldest, request.problem.index);
 
     // A key that expired before the watch history begins is left only in the states that replicas have saved.
-    let mut older = fleet.saved.iter().filter(|saved| saved.index < timeline.watched_since);
-    if !timeline.has_ttl_keys && older.any(|saved| has_unlogged_key(store, &question.directory, saved)) {
-        timeline.has_ttl_keys = true;
+    let mut older = fleet.saved.iter().filter(|saved| saved.index < history.watched_since);
+    if !history.has_ttl_keys && older.any(|saved| has_unlogged_key(store, &request.directory, saved)) {
+        history.has_ttl_keys = true;
     }
-    plan(question, starter, fleet, &timeline)
+    plan(request, kind, fleet, &history)
 }
 
 /// Whether the state `saved` has a key that is missing when the edit log rebuilds that state.

@@ -1,7 +1,7 @@
 //! Plans a fallback for a mirror that starts and cannot read the current state. A mirror does not receive the
 //! reports of other replicas, so it requests the plan from its member.
 
-use super::plan::{Starter, plan};
+use super::plan::{ReplicaKind, plan};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::{
@@ -12,27 +12,27 @@ use crate::engine::MirrorEngine;
 use crate::engine::mirror::protocol::{MemberState, REASON_CHARS_MAX};
 use crate::error::Error;
 use crate::settings::live::directory;
-use crate::settings::reports::fleet::timeline::Timeline;
-use crate::settings::reports::fleet::{Fleet, Presence, ReplicaGroup};
+use crate::settings::reports::fleet::history::DirectoryHistory;
+use crate::settings::reports::fleet::{Fleet, Liveness, ReplicaGroup};
 use crate::store::Store;
 
 /// Requests a fallback plan from the mirror's member.
-pub(super) async fn ask_for_plan(
+pub(super) async fn request_plan(
     store: &Store,
     mirror: &MirrorEngine,
-    question: &FallbackQuestion,
+    request: &FallbackQuestion,
 ) -> Result<FallbackPlan, Error> {
     // Truncate the error messages in the request, because the application's validation can return a message
     // of any length, and the size of a request is limited.
-    let mut question = question.clone();
-    let cached = question.cached.iter_mut().filter_map(|standing| standing.problem.as_mut());
-    for problem in cached.chain([&mut question.problem]) {
+    let mut request = request.clone();
+    let cached = request.cached.iter_mut().filter_map(|progress| progress.problem.as_mut());
+    for problem in cached.chain([&mut request.problem]) {
         problem.reason = problem.reason.chars().take(REASON_CHARS_MAX).collect();
     }
 
-    match mirror.fallback_plan(question.clone()).await {
+    match mirror.fallback_plan(request.clone()).await {
         Ok(plan) => Ok(plan),
-        Err(Error::NotUpgraded { .. }) => plan_with_old_member(store, mirror, &question).await,
+        Err(Error::NotUpgraded { .. }) => plan_with_old_member(store, mirror, &request).await,
         Err(error) => Err(error),
     }
 }
@@ -42,9 +42,9 @@ pub(super) async fn ask_for_plan(
 async fn plan_with_old_member(
     store: &Store,
     mirror: &MirrorEngine,
-    question: &FallbackQuestion,
+    request: &FallbackQuestion,
 ) -> Result<FallbackPlan, Error> {
-    let FallbackQuestion { directory, problem: own_problem, .. } = question;
+    let FallbackQuestion { directory, problem: own_problem, .. } = request;
     let rows = mirror.member_states(directory.clone()).await?;
 
     let mut fleet = Fleet::default();
@@ -58,22 +58,22 @@ async fn plan_with_old_member(
         {
             problem.reason.clone_from(&own_problem.reason);
         }
-        let presence = if is_reachable { Presence::Running } else { Presence::Unknown };
-        let standing = SettingsProgress { active: state.index, problem: state.problem };
-        let group = ReplicaGroup { count: mirrors.max(1), standing, has_guard: state.has_guard };
-        fleet.groups.push((presence, group));
+        let liveness = if is_reachable { Liveness::Running } else { Liveness::Unknown };
+        let progress = SettingsProgress { active: state.index, problem: state.problem };
+        let group = ReplicaGroup { count: mirrors.max(1), progress, has_guard: state.has_guard };
+        fleet.groups.push((liveness, group));
     }
 
     let edits = store.edits(directory).await?;
     let logged_since = edits.first().map_or(own_problem.index, |edit| edit.previous);
-    let timeline = Timeline::with_edits(store, directory, edits, logged_since, own_problem.index);
-    Ok(plan(question, Starter::Mirror, &fleet, &timeline))
+    let history = DirectoryHistory::with_edits(store, directory, edits, logged_since, own_problem.index);
+    Ok(plan(request, ReplicaKind::Mirror, &fleet, &history))
 }
 
 /// Plans a fallback from the mirror's own cache and history, when no member responds.
-pub(in crate::settings) fn plan_without_member(store: &Store, question: &FallbackQuestion) -> FallbackPlan {
-    let timeline = Timeline::read(store, &question.directory, Index::default(), question.problem.index);
-    let mut plan = plan(question, Starter::Mirror, &Fleet::default(), &timeline);
+pub(in crate::settings) fn plan_without_member(store: &Store, request: &FallbackQuestion) -> FallbackPlan {
+    let history = DirectoryHistory::read(store, &request.directory, Index::default(), request.problem.index);
+    let mut plan = plan(request, ReplicaKind::Mirror, &Fleet::default(), &history);
 
     // No member is reachable, so the application should start with the cached settings that it last ran with.
     // Allow this even if the settings directory did not exist then, and the application ran with its

@@ -10,8 +10,8 @@ use crate::base::model::settings_fallback::{
     Candidate, FallbackPlan, FallbackQuestion, SettingsProgress, StateSource,
 };
 use crate::settings::Problem;
-use crate::settings::reports::fleet::timeline::{DirectoryEdit, Timeline};
-use crate::settings::reports::fleet::{Fleet, Presence};
+use crate::settings::reports::fleet::history::{DirectoryEdit, DirectoryHistory};
+use crate::settings::reports::fleet::{Fleet, Liveness};
 
 /// The maximum number of edits that a starting replica steps back through in search of readable settings. On
 /// a mirror, each step can cost a round trip.
@@ -23,57 +23,56 @@ const COMPARED_REASON_BYTES: usize = 1_000;
 
 /// The kind of replica that is starting its settings. A store without a cluster counts as a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::settings) enum Starter {
+pub(in crate::settings) enum ReplicaKind {
     Member,
     Mirror,
 }
 
-/// Lists the earlier states that a starting replica may use, newest first. `timeline` must end at the index
+/// Lists the earlier states that a starting replica may use, newest first. `history` must end at the index
 /// at which the invalid content was read.
 pub(in crate::settings) fn plan(
-    question: &FallbackQuestion,
-    starter: Starter,
+    request: &FallbackQuestion,
+    kind: ReplicaKind,
     fleet: &Fleet,
-    timeline: &Timeline,
+    history: &DirectoryHistory,
 ) -> FallbackPlan {
-    let floor = floor(question, fleet, timeline);
+    let floor = floor(request, fleet, history);
     let candidates = match floor {
-        Some(floor) => states_down_to(floor, question, fleet, timeline),
+        Some(floor) => states_down_to(floor, request, fleet, history),
         // No replica is known to have used this directory, so a mirror can start with the values from before
-        // the bad edit without falling behind anyone. The number of watermarks is limited, so a missing
-        // watermark is evidence only below the limit.
-        None if starter == Starter::Mirror && !fleet.are_marks_full => {
-            states_before_the_bad_key(question, timeline)
+        // the bad edit without falling behind anyone. The number of high-water marks is limited, so a missing
+        // high-water mark is evidence only below the limit.
+        None if kind == ReplicaKind::Mirror && !fleet.are_marks_full => {
+            states_before_the_bad_key(request, history)
         }
         None => Vec::new(),
     };
-    FallbackPlan { floor, awaits_reports: fleet.awaits_report_on(timeline.last_change()), candidates }
+    FallbackPlan { floor, awaits_reports: fleet.awaits_report_on(history.last_change()), candidates }
 }
 
 /// Returns the floor, or `None` if no replica is known to have used the directory.
-fn floor(question: &FallbackQuestion, fleet: &Fleet, timeline: &Timeline) -> Option<Index> {
+fn floor(request: &FallbackQuestion, fleet: &Fleet, history: &DirectoryHistory) -> Option<Index> {
     // If other replicas refuse the current settings for the same reason, this replica may start with the
     // earlier values that they still use, even if somebody has applied newer values. Otherwise an old version
     // of the application could not restart in the middle of a deploy. And after a typo, a single tool that
     // accepts any content would keep all other applications from starting.
-    let shares_the_problem = |standing: &&SettingsProgress| {
-        standing.refusal().is_some_and(|problem| {
-            problem.index >= timeline.last_change() && is_same_problem(problem, &question.problem)
+    let shares_the_problem = |progress: &&SettingsProgress| {
+        progress.refusal().is_some_and(|problem| {
+            problem.index >= history.last_change() && is_same_problem(problem, &request.problem)
         })
     };
     let others =
-        fleet.groups_that_are(&[Presence::Running, Presence::Predecessor]).map(|group| &group.standing);
-    let kept =
-        others.chain(&question.cached).filter(shares_the_problem).map(|standing| standing.active).min();
+        fleet.groups_that_are(&[Liveness::Running, Liveness::PreviousRun]).map(|group| &group.progress);
+    let kept = others.chain(&request.cached).filter(shares_the_problem).map(|progress| progress.active).min();
     if kept.is_some() {
         return kept;
     }
 
-    newest_applied(question, fleet)
+    newest_applied(request, fleet)
 }
 
-fn newest_applied(question: &FallbackQuestion, fleet: &Fleet) -> Option<Index> {
-    let cached = question.cached.iter().map(|standing| standing.active);
+fn newest_applied(request: &FallbackQuestion, fleet: &Fleet) -> Option<Index> {
+    let cached = request.cached.iter().map(|progress| progress.active);
     fleet.applied_indexes().chain(cached).max()
 }
 
@@ -87,19 +86,19 @@ fn is_same_problem(one: &Problem, other: &Problem) -> bool {
 /// listed.
 fn states_down_to(
     floor: Index,
-    question: &FallbackQuestion,
+    request: &FallbackQuestion,
     fleet: &Fleet,
-    timeline: &Timeline,
+    history: &DirectoryHistory,
 ) -> Vec<Candidate> {
     // A replica that has fallen back without the edit log, or in version 0.5, may report an index inside a
     // transaction.
-    let floor = timeline.next_edit(floor).map_or(floor, |edit| floor.min(edit.previous));
+    let floor = history.next_edit(floor).map_or(floor, |edit| floor.min(edit.previous));
     let mut states = Vec::new();
 
     // The oldest allowed state must be tried no matter how many edits have followed it.
     let mut oldest_beyond_limit = None;
-    for edit in timeline.edits.iter().rev() {
-        if edit.previous < floor.max(timeline.whole_since()) {
+    for edit in history.edits.iter().rev() {
+        if edit.previous < floor.max(history.rebuildable_since()) {
             break;
         }
         if states.len() < UNDONE_EDITS_MAX {
@@ -115,10 +114,10 @@ fn states_down_to(
     // Add the states in the mirror's cache, in copies and in settings records, which the history may already
     // have dropped.
     let cached =
-        question.cached.iter().enumerate().map(|(n, standing)| (standing.active, StateSource::Cache(n)));
+        request.cached.iter().enumerate().map(|(n, progress)| (progress.active, StateSource::Cache(n)));
     let saved = fleet.saved.iter().map(|saved| (saved.index, StateSource::Saved(saved.clone())));
     for (index, source) in cached.chain(saved) {
-        if let Some(end) = timeline.end_of_state(index)
+        if let Some(end) = history.end_of_state(index)
             && end >= floor
         {
             states.push((end, source));
@@ -129,12 +128,12 @@ fn states_down_to(
     // reach unless they are still in use. The same goes for a deleted directory that nobody has used. While
     // the directory exists, a mirror checks its cache itself, because only the mirror knows whether the
     // cached state is empty.
-    let is_deleted = timeline.edits.last().is_some_and(|edit| edit.deletes(&question.directory));
-    let is_unused = is_deleted && newest_applied(question, fleet) < Some(timeline.created);
+    let is_deleted = history.edits.last().is_some_and(|edit| edit.deletes(&request.directory));
+    let is_unused = is_deleted && newest_applied(request, fleet) < Some(history.created);
     states.retain(|(index, source)| match source {
         StateSource::Cache(_) if !is_deleted => true,
         StateSource::Saved(saved) if fleet.empty.contains(saved) => true,
-        _ => *index >= timeline.created && !is_unused || is_running_with(*index, fleet, timeline),
+        _ => *index >= history.created && !is_unused || is_running_with(*index, fleet, history),
     });
 
     // If a state is available from several sources, a settings record should be tried last, because it omits
@@ -143,7 +142,7 @@ fn states_down_to(
     let candidate = |(index, source)| Candidate {
         index,
         source,
-        may_be_missing: is_in_use(index, question, fleet, timeline),
+        may_be_missing: is_in_use(index, request, fleet, history),
     };
     states.into_iter().map(candidate).collect()
 }
@@ -153,39 +152,36 @@ fn states_down_to(
 ///
 /// A replica may fall back to a time before the directory existed only if that state is in use. Otherwise, a
 /// typo in the very first edit would make the application start with its defaults.
-fn is_in_use(index: Index, question: &FallbackQuestion, fleet: &Fleet, timeline: &Timeline) -> bool {
+fn is_in_use(index: Index, request: &FallbackQuestion, fleet: &Fleet, history: &DirectoryHistory) -> bool {
     let recorded = fleet.saved.iter().filter(|saved| saved.record.is_some()).map(|saved| saved.index);
-    let kept = question.cached.iter().filter(|cached| cached.refusal().is_some()).map(|cached| cached.active);
-    let running = fleet.groups_that_are(&[Presence::Running]).map(|group| group.standing.active);
-    running
-        .chain(recorded)
-        .chain(kept)
-        .any(|used| timeline.state_number(used) == timeline.state_number(index))
+    let kept = request.cached.iter().filter(|cached| cached.refusal().is_some()).map(|cached| cached.active);
+    let running = fleet.groups_that_are(&[Liveness::Running]).map(|group| group.progress.active);
+    running.chain(recorded).chain(kept).any(|used| history.state_number(used) == history.state_number(index))
 }
 
 /// Whether a running replica is known to use the state at `index`.
-fn is_running_with(index: Index, fleet: &Fleet, timeline: &Timeline) -> bool {
+fn is_running_with(index: Index, fleet: &Fleet, history: &DirectoryHistory) -> bool {
     // A deletion before the known history leaves no trace, so an earlier index may mean any state.
-    let state = if index < timeline.whole_since() { None } else { Some(timeline.state_number(index)) };
-    let is_same = |active| active == index || Some(timeline.state_number(active)) == state;
+    let state = if index < history.rebuildable_since() { None } else { Some(history.state_number(index)) };
+    let is_same = |active| active == index || Some(history.state_number(active)) == state;
     fleet.copies_in_use.contains(&index)
-        || fleet.groups_that_are(&[Presence::Running]).any(|group| is_same(group.standing.active))
+        || fleet.groups_that_are(&[Liveness::Running]).any(|group| is_same(group.progress.active))
 }
 
 /// Lists the states that a mirror may start with if there is no floor. The search steps back through the
 /// newest edits only as long as they wrote the unreadable key, so that no unrelated edit and no deletion is
 /// undone. It goes back at most [`UNDONE_EDITS_MAX`] edits, or just one if the error blames the whole
 /// directory.
-fn states_before_the_bad_key(question: &FallbackQuestion, timeline: &Timeline) -> Vec<Candidate> {
-    let bad_key = &question.problem.key;
+fn states_before_the_bad_key(request: &FallbackQuestion, history: &DirectoryHistory) -> Vec<Candidate> {
+    let bad_key = &request.problem.key;
     // An error from the application's validation function names the whole directory as the bad key, so every
     // edit would look like its cause. In that case, go back by only one edit.
-    let edits_max = if *bad_key == question.directory { 1 } else { UNDONE_EDITS_MAX };
+    let edits_max = if *bad_key == request.directory { 1 } else { UNDONE_EDITS_MAX };
     let may_undo = |edit: &&DirectoryEdit| {
         let deletes = edit.changes.iter().any(|change| change.action.is_removal());
-        edit.touches(bad_key) && !deletes && edit.previous >= timeline.created.max(timeline.whole_since())
+        edit.touches(bad_key) && !deletes && edit.previous >= history.created.max(history.rebuildable_since())
     };
-    let edits = timeline.edits.iter().rev().take_while(may_undo).take(edits_max);
+    let edits = history.edits.iter().rev().take_while(may_undo).take(edits_max);
     edits
         .map(|edit| Candidate { index: edit.previous, source: StateSource::History, may_be_missing: false })
         .collect()
@@ -200,9 +196,9 @@ mod tests {
         let [previous, inside, index] = [10, 11, 12].map(Index::new);
         let directory = crate::base::model::key::Key::from_canonical("/app");
         let problem = Problem { key: directory.clone(), index, reason: String::new() };
-        let question = FallbackQuestion { directory, problem, cached: Vec::new() };
+        let request = FallbackQuestion { directory, problem, cached: Vec::new() };
         let edits = vec![DirectoryEdit { previous, index, changes: Vec::new() }];
-        let timeline = Timeline { edits, ..Timeline::default() };
-        assert_eq!(states_down_to(inside, &question, &Fleet::default(), &timeline)[0].index, previous);
+        let history = DirectoryHistory { edits, ..DirectoryHistory::default() };
+        assert_eq!(states_down_to(inside, &request, &Fleet::default(), &history)[0].index, previous);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::on_member;
 #[cfg(feature = "connect")]
 use super::on_mirror;
-use super::plan::Starter;
+use super::plan::ReplicaKind;
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::model::settings_fallback::{
@@ -18,13 +18,13 @@ use crate::base::node::Node;
 use crate::engine::{Clock, Refusal};
 use crate::error::Error;
 use crate::settings::convert::content;
-use crate::settings::edit::first_values::record::{FieldRecord, RECORD_NAME, RecordedField};
-use crate::settings::edit::first_values::{FirstValues, Past, WHOLE, is_within};
+use crate::settings::edit::first_values::field_record::{FIELD_RECORD_NAME, FieldRecord, RecordedField};
+use crate::settings::edit::first_values::{FirstValues, MissingRecordPolicy, WHOLE, is_within};
 use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::shared::StartingValue;
 use crate::settings::live::value::CheckedValue;
-use crate::settings::reports::fleet::timeline::{file_at, files};
+use crate::settings::reports::fleet::history::{file_at, files};
 use crate::settings::{Origin, Problem};
 use crate::state::tree::is_permanent;
 use crate::store::{Store, View};
@@ -35,7 +35,7 @@ const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The first delay between two polls for the reports. It doubles each time, so that many starting mirrors do
 /// not flood their member.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 
 /// Maximum number of retries of a failed search during which the directory was edited.
 const SEARCH_RETRIES_MAX: usize = 10;
@@ -62,7 +62,7 @@ impl StartSearch<'_> {
     /// start with. Fails if no state is usable. `own_record` is the key of this member's settings record.
     pub(super) async fn run(&self, own_record: &str) -> Result<StartingValue, Error> {
         let deadline = Clock::deadline(REPORT_WAIT_MAX);
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = INITIAL_BACKOFF;
         let mut retries = 0;
         loop {
             let (content, index) = self.current_content();
@@ -74,11 +74,11 @@ impl StartSearch<'_> {
             // Right after an edit, the other replicas' reports may still be in flight, so wait for them. If
             // the others applied the edit, this replica must not fall back to older values. If they refuse it
             // too, it may.
-            let plan = self.plan(&self.question(problem.clone()), own_record).await?;
+            let plan = self.plan(&self.request(problem.clone()), own_record).await?;
             let time_left = Clock::until(deadline);
             if plan.awaits_reports && self.has_leader && !time_left.is_zero() {
-                self.store.engine().alarms().sleep(pause.min(time_left)).await?;
-                pause *= 2;
+                self.store.engine().alarms().sleep(backoff.min(time_left)).await?;
+                backoff *= 2;
                 continue;
             }
 
@@ -135,13 +135,14 @@ impl StartSearch<'_> {
     /// Whether any replica, running or stopped, has used this directory without first values since it was
     /// `created`. `index` is the store's index.
     async fn was_used(&self, index: Index, created: Index) -> Result<bool, Error> {
-        let problem = Problem { key: self.dir.clone(), index, reason: on_member::QUESTION_OF_USE.to_owned() };
-        let question = FallbackQuestion { directory: self.dir.clone(), problem, cached: Vec::new() };
+        let problem =
+            Problem { key: self.dir.clone(), index, reason: on_member::USAGE_QUERY_REASON.to_owned() };
+        let request = FallbackQuestion { directory: self.dir.clone(), problem, cached: Vec::new() };
         let shows_use = |plan: FallbackPlan| plan.floor >= Some(created) || plan.awaits_reports;
 
         #[cfg(feature = "connect")]
         if let Some(mirror) = self.store.engine().mirror() {
-            return match mirror.fallback_plan(question).await {
+            return match mirror.fallback_plan(request).await {
                 Ok(plan) if plan.floor.is_some() => Ok(shows_use(plan)),
                 Ok(plan) => {
                     Ok(plan.awaits_reports || self.cached.iter().any(|(cached, _)| cached.active >= created))
@@ -151,7 +152,7 @@ impl StartSearch<'_> {
                 Err(error) => Err(error),
             };
         }
-        Ok(shows_use(on_member::read_plan(self.store, &question, Starter::Member, None)))
+        Ok(shows_use(on_member::read_plan(self.store, &request, ReplicaKind::Member, None)))
     }
 
     fn current_content(&self) -> (Node, Index) {
@@ -159,28 +160,28 @@ impl StartSearch<'_> {
         (directory::find(view.root(), self.dir), view.index())
     }
 
-    fn question(&self, problem: Problem) -> FallbackQuestion {
-        let cached = self.cached.iter().map(|(standing, _)| standing.clone()).collect();
+    fn request(&self, problem: Problem) -> FallbackQuestion {
+        let cached = self.cached.iter().map(|(progress, _)| progress.clone()).collect();
         FallbackQuestion { directory: self.dir.clone(), problem, cached }
     }
 
     /// Returns the fallback plan. A mirror requests the plan from its member if it can.
-    async fn plan(&self, question: &FallbackQuestion, own_record: &str) -> Result<FallbackPlan, Error> {
+    async fn plan(&self, request: &FallbackQuestion, own_record: &str) -> Result<FallbackPlan, Error> {
         #[cfg(feature = "connect")]
         if let Some(mirror) = self.store.engine().mirror() {
             if self.has_leader {
-                return on_mirror::ask_for_plan(self.store, mirror, question).await;
+                return on_mirror::request_plan(self.store, mirror, request).await;
             }
             // The cluster has no leader, but the mirror may still reach its member, which knows more than the
             // mirror's cache.
             if self.store.engine().can_read_edits()
-                && let Ok(plan) = on_mirror::ask_for_plan(self.store, mirror, question).await
+                && let Ok(plan) = on_mirror::request_plan(self.store, mirror, request).await
             {
                 return Ok(plan);
             }
-            return Ok(on_mirror::plan_without_member(self.store, question));
+            return Ok(on_mirror::plan_without_member(self.store, request));
         }
-        Ok(on_member::read_plan(self.store, question, Starter::Member, Some(own_record)))
+        Ok(on_member::read_plan(self.store, request, ReplicaKind::Member, Some(own_record)))
     }
 
     /// Returns the first state in `plan` that deserializes and passes the application's checks, if any. Skips
@@ -222,8 +223,8 @@ impl StartSearch<'_> {
                 Err(error) => Err(error),
             },
             StateSource::Cache(position) => {
-                let Some((standing, content)) = self.cached.get(*position) else { return Ok(None) };
-                let is_deleted = is_made_again(content, standing.active, &self.current_content().0);
+                let Some((progress, content)) = self.cached.get(*position) else { return Ok(None) };
+                let is_deleted = is_recreated(content, progress.active, &self.current_content().0);
                 Ok((!is_deleted).then(|| content.clone()))
             }
             StateSource::Saved(saved) => {
@@ -245,7 +246,7 @@ impl StartSearch<'_> {
     ) -> Result<StartingValue, Error> {
         for _ in 0..WRITE_ATTEMPTS_MAX {
             let view = self.store.view();
-            self.find_out_past(own_record, first, &view).await?;
+            self.choose_record_policy(own_record, first, &view).await?;
             let Err(error) = self.write_first_values(&view).await else { break };
             if !matches!(error, Error::CompareFailed { .. } | Error::NotUpgraded { .. })
                 || self.store.latest().await.is_err()
@@ -256,30 +257,41 @@ impl StartSearch<'_> {
 
         // Only a stored field record withholds first values. A process that cannot write the record would
         // otherwise mistake its own earlier runs for runs of version 0.4.
-        let past = first.past();
-        if past.record.is_inherited() {
-            first.set_past(Past { record: FieldRecord::unknown(), may_store: false, ..past });
+        let record_policy = first.record_policy();
+        if record_policy.record.is_inherited() {
+            first.set_record_policy(MissingRecordPolicy {
+                record: FieldRecord::unknown(),
+                may_store: false,
+                ..record_policy
+            });
         }
         first.observe(&self.current_content().0);
-        self.run(own_record).await.map_err(|error| self.with_way_out(error, first))
+        self.run(own_record).await.map_err(|error| self.with_advice(error, first))
     }
 
     /// Tells `first` what to assume if the directory in `view` has no field record.
-    pub(super) async fn find_out_past(
+    pub(super) async fn choose_record_policy(
         &self,
         own_record: &str,
         first: &FirstValues,
         view: &View,
     ) -> Result<(), Error> {
         let stored = directory::find(view.root(), self.dir);
-        first.set_past(Past::lost());
+        first.set_record_policy(MissingRecordPolicy::lost());
         if FieldRecord::read(&stored).is_none() && stored.is_dir() {
             if self.store.engine().is_mirror() && !self.has_leader {
-                first.set_past(Past { record: FieldRecord::unknown(), ..Past::default() });
+                first.set_record_policy(MissingRecordPolicy {
+                    record: FieldRecord::unknown(),
+                    ..MissingRecordPolicy::default()
+                });
                 self.cached.iter().for_each(|(_, content)| first.observe(content));
             } else if !self.has_lost_record(own_record, &stored).await? {
                 let record = self.reconstruct_record(first, &stored, view).await?;
-                first.set_past(Past { record, may_store: true, ..Past::default() });
+                first.set_record_policy(MissingRecordPolicy {
+                    record,
+                    may_store: true,
+                    ..MissingRecordPolicy::default()
+                });
             }
         }
         first.observe(&stored);
@@ -290,10 +302,14 @@ impl StartSearch<'_> {
     /// deleted directory of the same name counts too.
     async fn has_lost_record(&self, own_record: &str, stored: &Node) -> Result<bool, Error> {
         if !directory::is_missing(stored) {
-            return Ok(stored.child(RECORD_NAME).is_some()
+            return Ok(stored.child(FIELD_RECORD_NAME).is_some()
                 || has_existed(self.store, self.dir, stored.created()).await?
-                || has_existed(self.store, &content::below(self.dir, RECORD_NAME)?, self.store.index())
-                    .await?);
+                || has_existed(
+                    self.store,
+                    &content::below(self.dir, FIELD_RECORD_NAME)?,
+                    self.store.index(),
+                )
+                .await?);
         }
         if has_existed(self.store, self.dir, self.store.index()).await? {
             return Ok(true);
@@ -352,7 +368,7 @@ impl StartSearch<'_> {
                 transaction.submit().await?;
                 #[cfg(feature = "tracing")]
                 if let written @ [_, ..] = &plan.written()[..] {
-                    crate::settings::live::trace::first_values(self.dir, written);
+                    crate::settings::live::events::first_values(self.dir, written);
                 }
             }
             return Ok(());
@@ -362,9 +378,9 @@ impl StartSearch<'_> {
         // nothing may start first, which would make the directory look used. So record now that its first
         // values are still due.
         let lacks_key = !plan.added.is_empty() && self.reader.merge(&completed).missing_key().is_some();
-        let needs_record = stored.child(RECORD_NAME).is_none() && plan.content.children().is_some();
+        let needs_record = stored.child(FIELD_RECORD_NAME).is_none() && plan.content.children().is_some();
         if lacks_key && needs_record && !plan.record_before.is_inherited() {
-            let key = content::below(self.dir, RECORD_NAME)?;
+            let key = content::below(self.dir, FIELD_RECORD_NAME)?;
             let transaction = self.store.txn().check(&key).at(Index::default());
             transaction.set(&key, plan.record_before.encode()).submit().await?;
         }
@@ -372,7 +388,7 @@ impl StartSearch<'_> {
     }
 
     /// Appends advice on how to correct the `error` of a start.
-    fn with_way_out(&self, error: Error, first: &FirstValues) -> Error {
+    fn with_advice(&self, error: Error, first: &FirstValues) -> Error {
         let Error::Unreadable { key, reason } = error else { return error };
         let (stored, index) = self.current_content();
         let dir = self.dir;
@@ -383,20 +399,22 @@ impl StartSearch<'_> {
 
         let plan = self.reader.plan_first_values(&stored);
         let Some(plan) = plan.filter(|plan| !plan.added.is_empty() || plan.rename.is_some()) else {
-            let way_out = match self.reader.merge(&stored).origin(&key) {
+            let advice = match self.reader.merge(&stored).origin(&key) {
                 Origin::Default
-                    if first.past().is_lost && FieldRecord::read(&stored).is_none() && stored.is_dir() =>
+                    if first.record_policy().is_lost
+                        && FieldRecord::read(&stored).is_none()
+                        && stored.is_dir() =>
                 {
                     format!(
-                        "; the directory or its `{RECORD_NAME}` was deleted, so to start afresh with the first values, run \
-                     `spinney set {dir}/{RECORD_NAME} ''`; {without_a_server}"
+                        "; the directory or its `{FIELD_RECORD_NAME}` was deleted, so to start afresh with the first values, run \
+                     `spinney set {dir}/{FIELD_RECORD_NAME} ''`; {without_a_server}"
                     )
                 }
                 Origin::Default | Origin::Store(_) => format!("; {without_a_server}"),
                 // Any other layer is named already.
                 _ => String::new(),
             };
-            return Error::Unreadable { key, reason: reason + &way_out };
+            return Error::Unreadable { key, reason: reason + &advice };
         };
         if let Some(Refusal { key, reason }) = plan.rename {
             return Error::Unreadable { key, reason };
@@ -434,7 +452,7 @@ fn lacks_a_key(earlier: &Node, index: Index, current: &Node) -> bool {
 }
 
 /// Whether the directory `earlier`, which was read at `index`, was deleted, and `current` has taken its name.
-fn is_made_again(earlier: &Node, index: Index, current: &Node) -> bool {
+fn is_recreated(earlier: &Node, index: Index, current: &Node) -> bool {
     // The indexes in `earlier` say nothing if it was rebuilt from a member's record.
     let exists = |node: &Node| node.is_dir() && !directory::is_missing(node);
     exists(earlier) && exists(current) && index < current.created()

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::timeline::Timeline;
+use super::history::DirectoryHistory;
 use crate::base::model::codec;
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
@@ -20,7 +20,7 @@ use crate::base::node::Node;
 use crate::engine::Pending;
 use crate::settings::convert::names;
 use crate::settings::live::directory;
-use crate::settings::reports::record::EXPIRY;
+use crate::settings::reports::record::REPORT_TTL;
 use crate::state::tree::Value;
 use crate::store::{Store, View};
 #[cfg(feature = "http")]
@@ -29,7 +29,7 @@ use {crate::error::Error, crate::settings::reports::record};
 /// The directory that holds all copies.
 pub(super) const COPIES: &str = "/_spinney/copies";
 
-/// The first byte of a copy, which identifies its format. The [`Period`] and the [`Entries`] follow.
+/// The first byte of a copy, which identifies its format. The [`IndexRange`] and the [`Entries`] follow.
 const FORMAT: u8 = 1;
 
 /// The maximum number of copies that are saved for the mirrors of one directory. Several can be needed during
@@ -46,31 +46,31 @@ type Entries = Vec<(Key, Option<Value>)>;
 
 /// The inclusive range of store indexes during which a copy was the directory's current content.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Period {
+pub(crate) struct IndexRange {
     from: Index,
     pub(crate) until: Index,
 }
 
-impl Period {
+impl IndexRange {
     pub(crate) fn contains(self, index: Index) -> bool {
         self.from <= index && index <= self.until
     }
 }
 
 /// Lists the copies of `dir`, each identified by its range of indexes.
-pub(crate) fn list(view: &View, dir: &Key) -> Vec<Period> {
-    let period = |node: &Node| {
+pub(crate) fn list(view: &View, dir: &Key) -> Vec<IndexRange> {
+    let range = |node: &Node| {
         let encoded = node.value().strip_prefix(&[FORMAT])?;
-        let (period, _length) = codec::decode_prefix(encoded).ok()?;
-        Some(period)
+        let (range, _length) = codec::decode_prefix(encoded).ok()?;
+        Some(range)
     };
-    view.list(directory_of(dir)).unwrap_or_default().iter().filter_map(period).collect()
+    view.list(directory_of(dir)).unwrap_or_default().iter().filter_map(range).collect()
 }
 
 /// Loads the copy of `dir` whose range ends at `until`, if there is such a copy.
 pub(crate) fn load(view: &View, dir: &Key, until: Index) -> Option<Node> {
     let node = view.get(key_of(dir, until)).ok()?;
-    let (_, entries): (Period, Entries) = codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()?;
+    let (_, entries): (IndexRange, Entries) = codec::decode(node.value().strip_prefix(&[FORMAT])?).ok()?;
     Some(if entries.is_empty() { directory::empty(dir) } else { directory::build(dir, entries, until) })
 }
 
@@ -78,28 +78,28 @@ pub(crate) fn load(view: &View, dir: &Key, until: Index) -> Option<Node> {
 /// exists already, only removes its TTL, if any. Does nothing if the edit log is disabled, the history no
 /// longer reaches back to `kept`, `dir` has not been edited since, or the copy would exceed a limit.
 #[cfg(feature = "http")]
-pub(crate) fn save(store: &Store, dir: &Key, timeline: &Timeline, kept: Index) -> Result<(), Error> {
+pub(crate) fn save(store: &Store, dir: &Key, history: &DirectoryHistory, kept: Index) -> Result<(), Error> {
     let existing = list(&store.view(), dir);
     if let Some(copy) = existing.iter().find(|copy| copy.contains(kept)) {
         return cancel_expiry(store, &key_of(dir, copy.until));
     }
 
     let records = record::read_all(store, dir);
-    let is_for_mirrors = |copy: &&Period| records.iter().all(|stored| stored.record.index != copy.until);
+    let is_for_mirrors = |copy: &&IndexRange| records.iter().all(|stored| stored.record.index != copy.until);
     if existing.iter().filter(is_for_mirrors).count() >= COPIES_PER_DIRECTORY_MAX {
         return Ok(());
     }
 
-    let Some(edit) = timeline.next_edit(kept) else { return Ok(()) };
-    if kept < timeline.last_earlier_write || edit.previous < timeline.whole_since() {
+    let Some(edit) = history.next_edit(kept) else { return Ok(()) };
+    if kept < history.last_earlier_write || edit.previous < history.rebuildable_since() {
         return Ok(());
     }
 
-    let from = timeline.previous_edit(kept).map_or(timeline.last_earlier_write, |edit| edit.index);
+    let from = history.previous_edit(kept).map_or(history.last_earlier_write, |edit| edit.index);
     let Ok(content) = store.get_at(dir, edit.previous) else { return Ok(()) };
     let until = edit.previous.max(kept);
     let entries: Entries = content.as_ref().map(directory::entries).unwrap_or_default();
-    submit(store, dir, Period { from, until }, entries).map_or(Ok(()), |write| write.wait().map(drop))
+    submit(store, dir, IndexRange { from, until }, entries).map_or(Ok(()), |write| write.wait().map(drop))
 }
 
 /// Saves `content`, which this member read at `index` and still runs with. Does not wait for the write. A
@@ -108,19 +108,19 @@ pub(crate) fn save_own(store: &Store, content: &Node, index: Index) {
     if store.get(key_of(content.key(), index)).is_ok_and(|copy| copy.deadline().is_none()) {
         return;
     }
-    drop(submit(store, content.key(), Period { from: index, until: index }, directory::entries(content)));
+    drop(submit(store, content.key(), IndexRange { from: index, until: index }, directory::entries(content)));
 }
 
 /// Submits the write of a copy, which also clears any TTL from [`discard`]. Returns `None` if the copy would
 /// exceed a size limit, or if the edit log is disabled, which an operator may have done to keep old secrets
 /// off the disk.
-fn submit(store: &Store, dir: &Key, mut period: Period, entries: Entries) -> Option<Pending<Arc<Change>>> {
+fn submit(store: &Store, dir: &Key, mut range: IndexRange, entries: Entries) -> Option<Pending<Arc<Change>>> {
     // A copy that ends at the same index has the same content. Keep its range, which other replicas rely on.
-    if let Some(same) = list(&store.view(), dir).iter().find(|copy| copy.until == period.until) {
-        period.from = period.from.min(same.from);
+    if let Some(same) = list(&store.view(), dir).iter().find(|copy| copy.until == range.until) {
+        range.from = range.from.min(same.from);
     }
-    let key = key_of(dir, period.until);
-    let copy = (FORMAT, period, entries);
+    let key = key_of(dir, range.until);
+    let copy = (FORMAT, range, entries);
 
     let config = store.engine().config();
     let bytes = codec::encoded_len(&copy);
@@ -150,11 +150,11 @@ pub(crate) fn discard(store: &Store, dir: &Key, until: Index) {
 
     // The copy may look unused only because its replicas are restarting or reconnecting. If the copy could
     // not be saved again, a TTL leaves the replicas time to return.
-    let whole_since = Timeline::read(store, dir, until, store.index()).whole_since();
-    let is_irreplaceable = until < whole_since.max(store.engine().state().edits().oldest());
+    let rebuildable_since = DirectoryHistory::read(store, dir, until, store.index()).rebuildable_since();
+    let is_irreplaceable = until < rebuildable_since.max(store.engine().state().edits().oldest());
     if is_irreplaceable {
         if store.get(&key).is_ok_and(|copy| copy.deadline().is_none()) {
-            drop(store.put(key).refresh().ttl(EXPIRY).submit());
+            drop(store.put(key).refresh().ttl(REPORT_TTL).submit());
         }
         return;
     }

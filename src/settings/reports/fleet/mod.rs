@@ -8,18 +8,18 @@
 //!   /_spinney/settings/DIR/MEMBER                  `record`: a member's active values and its problem
 //!   /_spinney/settings/DIR/mirrors-MEMBER          `summary` of a member's mirrors, with a TTL
 //!   /_spinney/settings/DIR/mirrors-MEMBER-counts   counts of those mirrors by their state, with a TTL
-//!   /_spinney/applied/DIR                          `mark`: the newest applied edit; outlasts the replicas
+//!   /_spinney/applied/DIR                          `high_water_mark`: the newest edit ever applied
 //!   /_spinney/copies/DIR/INDEX                     `copies` of the states that replicas keep during a bad edit
 //! ```
 //!
-//! Start reading at [`Fleet::read`], which collects these keys. [`timeline`] relates the indexes in them to
+//! Start reading at [`Fleet::read`], which collects these keys. [`history`] relates the indexes in them to
 //! the directory's edits. The result decides which earlier values a replica may start with
 //! (`live::start::plan`), and whether the replicas have accepted an edit (`reports::judge`).
 //! docs/design/settings.md gives the reasons.
 
 pub(crate) mod copies;
-pub(crate) mod mark;
-pub(crate) mod timeline;
+pub(crate) mod high_water_mark;
+pub(crate) mod history;
 
 use std::time::Duration;
 
@@ -27,29 +27,29 @@ use serde::{Deserialize, Serialize};
 
 use super::members;
 use super::record::{self, RECORDS, StoredRecord};
-use super::summary::{Counts, Summary};
+use super::summary::{MirrorCounts, MirrorSummary};
 use crate::base::model::ids::{Index, MemberId};
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::{SavedState, SettingsProgress};
 use crate::settings::convert::names;
 use crate::store::{Store, View};
 use copies::COPIES;
-use timeline::Timeline;
+use history::DirectoryHistory;
 
-/// How long the last good values of a deleted directory are kept after its last replica has stopped. If the deletion was
-/// an accident, a restart of that replica must still find them.
-const RETIREMENT: Duration = Duration::from_secs(24 * 3600);
+/// How long the last good values of a deleted directory are kept after its last replica has stopped. If the
+/// deletion was an accident, a restart of that replica must still find them.
+const RETIRED_REPORT_TTL: Duration = Duration::from_secs(24 * 3600);
 
 /// What all replicas of one settings directory have reported, as of one moment: which edit each has applied,
 /// and why it refuses a newer edit, if it does.
 #[derive(Debug, Default)]
 pub(crate) struct Fleet {
     /// The index of the newest applied edit, which remains known after all replicas have stopped.
-    mark: Option<Index>,
-    /// Whether the store has reached its limit of watermarks. If so, a missing watermark does not prove that
-    /// no mirror has ever used the directory.
+    high_water_mark: Option<Index>,
+    /// Whether the store has reached its limit of high-water marks. If so, a missing high-water mark does not
+    /// prove that no mirror has ever used the directory.
     pub(crate) are_marks_full: bool,
-    pub(crate) groups: Vec<(Presence, ReplicaGroup)>,
+    pub(crate) groups: Vec<(Liveness, ReplicaGroup)>,
     /// The earlier states that are stored outside the history: first the copies, and then the settings
     /// records, which omit values that may be secret.
     pub(crate) saved: Vec<SavedState>,
@@ -65,18 +65,18 @@ pub(crate) struct Fleet {
 
 /// Replicas that report the same status: the same active settings, the same problem (if any), and the same
 /// use of a guard. A group is either one member, or several mirrors of one member.
-// Do not reorder the fields. This struct is stored as part of `Counts`, whose encoding depends on their
+// Do not reorder the fields. This struct is stored as part of `MirrorCounts`, whose encoding depends on their
 // order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReplicaGroup {
     pub(crate) count: u64,
-    pub(crate) standing: SettingsProgress,
+    pub(crate) progress: SettingsProgress,
     pub(crate) has_guard: bool,
 }
 
 /// Whether the replicas that a report describes are still running. A report can outlast its replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Presence {
+pub(crate) enum Liveness {
     /// The replicas are running, and will report on each edit.
     Running,
     /// The replicas may be running, but no report can be expected from them, for example because their member
@@ -85,7 +85,7 @@ pub(crate) enum Presence {
     /// The replicas no longer follow the settings, or their member has left the cluster.
     Stopped,
     /// The member that is now starting wrote this report itself, before it restarted.
-    Predecessor,
+    PreviousRun,
 }
 
 impl Fleet {
@@ -93,17 +93,17 @@ impl Fleet {
     /// so that its previous run is not mistaken for a running replica.
     pub(crate) fn read(store: &Store, dir: &Key, own_record: Option<&str>) -> Self {
         let of_member = |member| match members::name_and_reachability(store, member) {
-            Some((_, true)) => Presence::Running,
-            Some((_, false)) => Presence::Unknown,
-            None => Presence::Stopped,
+            Some((_, true)) => Liveness::Running,
+            Some((_, false)) => Liveness::Unknown,
+            None => Liveness::Stopped,
         };
         let of_record = |stored: &StoredRecord| {
             if own_record == Some(stored.node.key().as_str()) {
-                Presence::Predecessor
+                Liveness::PreviousRun
             } else if stored.is_followed(store) {
                 of_member(stored.member)
             } else {
-                Presence::Stopped
+                Liveness::Stopped
             }
         };
         Self::from_view(&store.view(), dir, of_record, of_member)
@@ -114,37 +114,40 @@ impl Fleet {
     pub(crate) fn from_view(
         view: &View,
         dir: &Key,
-        of_record: impl Fn(&StoredRecord) -> Presence,
-        of_member: impl Fn(MemberId) -> Presence,
+        of_record: impl Fn(&StoredRecord) -> Liveness,
+        of_member: impl Fn(MemberId) -> Liveness,
     ) -> Self {
-        let mut fleet =
-            Self { mark: mark::read(view, dir), are_marks_full: mark::are_full(view), ..Self::default() };
+        let mut fleet = Self {
+            high_water_mark: high_water_mark::read(view, dir),
+            are_marks_full: high_water_mark::are_full(view),
+            ..Self::default()
+        };
         let copies = copies::list(view, dir);
         fleet.saved.extend(copies.iter().map(|copy| SavedState { index: copy.until, record: None }));
 
         for node in view.list(record::directory_of(dir)).unwrap_or_default() {
             if let Some(stored) = StoredRecord::decode(&node) {
                 fleet.add_member(of_record(&stored), stored);
-            } else if let Some((member, summary)) = Summary::decode(&node) {
-                fleet.add_mirrors(of_member(member), summary, Counts::read(view, &node));
-            } else if let Some((member, counts)) = Counts::without_summary(view, &node) {
+            } else if let Some((member, summary)) = MirrorSummary::decode(&node) {
+                fleet.add_mirrors(of_member(member), summary, MirrorCounts::read(view, &node));
+            } else if let Some((member, counts)) = MirrorCounts::without_summary(view, &node) {
                 fleet.groups.extend(counts.groups.into_iter().map(|group| (of_member(member), group)));
             }
         }
 
         // Ignore replicas that claim to have applied settings at an index that the store has not reached.
         // Such claims can exist because a member of version 0.3 stores whatever index a mirror sends.
-        fleet.groups.retain(|(_, group)| group.standing.active <= view.index());
+        fleet.groups.retain(|(_, group)| group.progress.active <= view.index());
         fleet.copies_in_use =
             copies.iter().filter(|copy| fleet.runs_with(**copy)).map(|copy| copy.until).collect();
         fleet
     }
 
-    fn runs_with(&self, copy: copies::Period) -> bool {
-        self.groups_that_are(&[Presence::Running]).any(|group| copy.contains(group.standing.active))
+    fn runs_with(&self, copy: copies::IndexRange) -> bool {
+        self.groups_that_are(&[Liveness::Running]).any(|group| copy.contains(group.progress.active))
     }
 
-    fn add_member(&mut self, presence: Presence, StoredRecord { node, record, .. }: StoredRecord) {
+    fn add_member(&mut self, liveness: Liveness, StoredRecord { node, record, .. }: StoredRecord) {
         if record.has_values() {
             let saved = SavedState { index: record.index, record: Some(node.name().to_owned()) };
             if record.is_empty() {
@@ -152,38 +155,38 @@ impl Fleet {
             }
             self.saved.push(saved);
         }
-        let standing = SettingsProgress { active: record.index, problem: record.problem };
-        self.groups.push((presence, ReplicaGroup { count: 1, standing, has_guard: record.has_guard }));
+        let progress = SettingsProgress { active: record.index, problem: record.problem };
+        self.groups.push((liveness, ReplicaGroup { count: 1, progress, has_guard: record.has_guard }));
     }
 
-    fn add_mirrors(&mut self, presence: Presence, summary: Summary, counts: Option<Counts>) {
+    fn add_mirrors(&mut self, liveness: Liveness, summary: MirrorSummary, counts: Option<MirrorCounts>) {
         self.is_inexact |= counts.as_ref().is_none_or(|counts| counts.others > 0);
-        let Counts { groups, others } = counts.unwrap_or_else(|| Counts::estimate(&summary));
-        self.groups.extend(groups.into_iter().map(|group| (presence, group)));
+        let MirrorCounts { groups, others } = counts.unwrap_or_else(|| MirrorCounts::estimate(&summary));
+        self.groups.extend(groups.into_iter().map(|group| (liveness, group)));
 
         if others > 0 {
             // The counts leave these mirrors out to save space. Assume that they run with the oldest settings
             // in the summary.
-            let standing = SettingsProgress { active: summary.index, problem: None };
-            let presence = if presence == Presence::Running { Presence::Unknown } else { presence };
-            self.groups.push((presence, ReplicaGroup { count: others, standing, has_guard: false }));
+            let progress = SettingsProgress { active: summary.index, problem: None };
+            let liveness = if liveness == Liveness::Running { Liveness::Unknown } else { liveness };
+            self.groups.push((liveness, ReplicaGroup { count: others, progress, has_guard: false }));
         }
     }
 
     /// Iterates over the indexes that replicas are known to have applied, including replicas that have since
     /// stopped.
     pub(crate) fn applied_indexes(&self) -> impl Iterator<Item = Index> {
-        self.groups.iter().map(|(_, group)| group.standing.active).chain(self.mark)
+        self.groups.iter().map(|(_, group)| group.progress.active).chain(self.high_water_mark)
     }
 
     /// Iterates over the groups whose liveness is one of `wanted`.
-    pub(crate) fn groups_that_are(&self, wanted: &[Presence]) -> impl Iterator<Item = &ReplicaGroup> {
-        self.groups.iter().filter(|(presence, _)| wanted.contains(presence)).map(|(_, group)| group)
+    pub(crate) fn groups_that_are(&self, wanted: &[Liveness]) -> impl Iterator<Item = &ReplicaGroup> {
+        self.groups.iter().filter(|(liveness, _)| wanted.contains(liveness)).map(|(_, group)| group)
     }
 
     /// Returns true if some running replica has not yet reported on the edit at `index`.
     pub(crate) fn awaits_report_on(&self, index: Index) -> bool {
-        self.groups_that_are(&[Presence::Running]).any(|group| !group.standing.has_read(index))
+        self.groups_that_are(&[Liveness::Running]).any(|group| !group.progress.has_read(index))
     }
 
     /// [Discards](copies::discard) each copy of `dir` that no running replica uses, once newer settings have
@@ -221,7 +224,14 @@ pub(crate) fn let_reports_expire(store: &Store) {
             drop(store.remove(reports.key()).dir().submit());
         }
         for report in reports.children().filter(|report| report.deadline().is_none()) {
-            drop(store.put(report.key()).refresh().ttl(RETIREMENT).if_index(report.modified()).submit());
+            drop(
+                store
+                    .put(report.key())
+                    .refresh()
+                    .ttl(RETIRED_REPORT_TTL)
+                    .if_index(report.modified())
+                    .submit(),
+            );
         }
     }
 }
@@ -231,9 +241,9 @@ fn is_retired(store: &Store, dir: &Key) -> bool {
         return false;
     }
     let is_followed = Fleet::read(store, dir, None)
-        .groups_that_are(&[Presence::Running, Presence::Unknown])
+        .groups_that_are(&[Liveness::Running, Liveness::Unknown])
         .next()
         .is_some();
     // While the history shows the directory's values, the records have to say which of them are secret.
-    !is_followed && Timeline::read(store, dir, store.index(), store.index()).edits.is_empty()
+    !is_followed && DirectoryHistory::read(store, dir, store.index(), store.index()).edits.is_empty()
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::programs::{HOST_OF_THE_FILE, Version};
+use super::applications::{HOST_OF_THE_FILE, Version};
 use super::world::{Process, REPLICAS, SERVERS, WATCHED_CHANGES, World, dir};
 use crate::base::model::ids::Index;
 use crate::base::node::Node;
@@ -63,7 +63,8 @@ impl World<'_> {
         transaction
     }
 
-    /// Waits for the clock to advance in runs that rely on the watch history, which tells edits apart by their times.
+    /// Waits for the clock to advance in runs that rely on the watch history, which tells edits apart by
+    /// their times.
     fn separate_edits(&self) {
         let before = self.store.now();
         while (!self.has_edit_log || self.uses_ttl_key) && self.store.now() == before {
@@ -155,13 +156,16 @@ impl World<'_> {
     /// Returns whether the guard of `process` accepts `edit`, and asserts that this decision is correct.
     fn check_guard(&mut self, process: &Process, edit: &Edit) -> bool {
         let Process { version, ref active, .. } = *process;
-        let program = self.programs.of(version);
+        let application = self.applications.of(version);
         let before = self.content();
         let after = directory::find(&self.transaction(edit).preview_operations().unwrap().1, &dir());
-        let is_accepted = program.guard_accepts(&before, &after, &active.content);
+        let is_accepted = application.guard_accepts(&before, &after, &active.content);
         self.note(format!("the guard of {version:?} accepts {edit:?}: {is_accepted}"));
 
-        assert!(program.guard_accepts(&before, &active.content, &active.content), "the way back is refused");
+        assert!(
+            application.guard_accepts(&before, &active.content, &active.content),
+            "a return to the active state is refused"
+        );
         let bad_before = version.bad_keys(&before);
         let bad_after = version.bad_keys(&after);
         if bad_after.iter().any(|key| !bad_before.contains(key)) {
@@ -182,13 +186,13 @@ impl World<'_> {
         }
 
         assert!(
-            program.accepts(&after) || !program.accepts(&before),
+            application.accepts(&after) || !application.accepts(&before),
             "the guard lets good content become bad"
         );
-        let is_way_back = directory::entries(&after) == directory::entries(&active.content);
+        let restores_active = directory::entries(&after) == directory::entries(&active.content);
         if before.descendant("hosts/0").is_some()
-            && !is_way_back
-            && let Ok(result) = program.load(&after, Index::default())
+            && !restores_active
+            && let Ok(result) = application.load(&after, Index::default())
         {
             assert!(
                 result.hosts.iter().all(|host| host != HOST_OF_THE_FILE),
@@ -230,7 +234,7 @@ impl World<'_> {
         };
         self.check_verdict(&verdict, index);
         if verdict.take_back {
-            self.take_back(&verdict, &before);
+            self.revert(&verdict, &before);
         }
     }
 
@@ -242,9 +246,9 @@ impl World<'_> {
         let mut silent = 0;
         for replica in &self.replicas {
             let Some(report) = &replica.committed else { continue };
-            if report.standing.active >= index {
+            if report.progress.active >= index {
                 applied.push(report);
-            } else if report.standing.problem.as_ref().is_some_and(|problem| problem.index >= index) {
+            } else if report.progress.problem.as_ref().is_some_and(|problem| problem.index >= index) {
                 refusing.push(report);
             } else {
                 silent += 1;
@@ -264,26 +268,26 @@ impl World<'_> {
         // An edit may be undone only if it is still the newest one, and no replica with a guard has applied
         // it.
         let state = self.state_at(index);
-        let may_take_back = state == self.current_state() && applied.iter().all(|report| !report.has_guard);
+        let may_revert = state == self.current_state() && applied.iter().all(|report| !report.has_guard);
         let mut guards = refusing.iter().filter(|report| report.has_guard);
         if verdict.take_back {
-            assert!(may_take_back && guards.count() > 0, "an edit is taken back that has to stay");
-        } else if may_take_back && self.has_edit_log {
-            let was_up_to_date = guards.any(|report| self.state_at(report.standing.active) == state - 1);
+            assert!(may_revert && guards.count() > 0, "an edit is reverted that has to stay");
+        } else if may_revert && self.has_edit_log {
+            let was_up_to_date = guards.any(|report| self.state_at(report.progress.active) == state - 1);
             assert!(!was_up_to_date, "an edit stays that the guards refuse");
         }
     }
 
     /// Undoes a refused edit as a client would, and asserts that this restores the content `before`.
-    fn take_back(&mut self, verdict: &Verdict, before: &Node) {
+    fn revert(&mut self, verdict: &Verdict, before: &Node) {
         self.separate_edits();
         if !self.store.revert(&verdict.directory, verdict.previous).wait().unwrap().is_empty() {
-            self.add_state("taken back");
+            self.add_state("reverted");
         }
         assert!(
             directory::entries(&self.content()) == directory::entries(before),
             "another state is restored"
         );
-        self.reached.insert("an edit is taken back");
+        self.reached.insert("an edit is reverted");
     }
 }

@@ -1,4 +1,5 @@
-//! Simulates the releases of a service with first values, and checks invariants 10 to 13 of the parent module.
+//! Simulates the releases of a service with first values, and checks invariants 10 to 13 of the parent
+//! module.
 //!
 //! This service has a store of its own, because a restore replaces it. Its replicas use the real `start`.
 
@@ -76,7 +77,7 @@ struct Listener {
 
 /// The expected state of the directory, computed without the code under test.
 #[derive(Clone, Default)]
-struct Truth {
+struct Oracle {
     values: BTreeMap<&'static str, String>,
     /// The fields of all releases that have run and could write.
     known: BTreeSet<&'static str>,
@@ -86,7 +87,7 @@ struct Truth {
     is_upgraded: bool,
 }
 
-impl Truth {
+impl Oracle {
     fn note_start(&mut self, fields: &'static [&'static str]) {
         self.known.extend(fields);
         self.current = fields;
@@ -96,10 +97,10 @@ impl Truth {
 
 /// What keeps a start from writing.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Obstacle {
+enum WriteFault {
     None,
     /// The store refuses the replica's writes, as for a mirror without write permission.
-    NoRight,
+    NoPermission,
     Outage,
 }
 
@@ -113,9 +114,9 @@ struct Running {
 struct Service<'w, 'p> {
     world: &'w mut World<'p>,
     store: Store,
-    truth: Truth,
+    oracle: Oracle,
     /// The oracle after each step, with the store's index.
-    earlier: Vec<(Index, Truth)>,
+    earlier: Vec<(Index, Oracle)>,
     /// The fields that an operator has deleted at some time.
     deleted: BTreeSet<&'static str>,
     running: Vec<Running>,
@@ -132,7 +133,7 @@ pub(super) fn run(world: &mut World<'_>) {
     let mut service = Service {
         world,
         store,
-        truth: Truth::default(),
+        oracle: Oracle::default(),
         earlier: Vec::new(),
         deleted: BTreeSet::new(),
         running: Vec::new(),
@@ -141,22 +142,22 @@ pub(super) fn run(world: &mut World<'_>) {
 
     let mut backup = service.backup();
     for step in 0..STEPS {
-        service.earlier.push((service.store.index(), service.truth.clone()));
+        service.earlier.push((service.store.index(), service.oracle.clone()));
         let release = service.world.random_below(RELEASES.len());
         let field = RELEASES[release][service.world.random_below(RELEASES[release].len())];
         match service.world.random_below(28) {
-            0..7 => service.start(release, Obstacle::None),
-            7..9 => service.start(release, Obstacle::NoRight),
+            0..7 => service.start(release, WriteFault::None),
+            7..9 => service.start(release, WriteFault::NoPermission),
             9..12 => service.set(field, &(100 + step).to_string()),
             12 => service.deploy_with_typo(release, field),
-            13 if service.truth.known.contains(field) => service.set(field, TYPO),
+            13 if service.oracle.known.contains(field) => service.set(field, TYPO),
             13 | 14 => service.set("wrokers", "8"),
             15..18 => service.delete(field),
             18 => backup = service.backup(),
             19 => service.restore(&backup),
-            20..22 => service.start(release, Obstacle::Outage),
+            20..22 => service.start(release, WriteFault::Outage),
             22..25 => service.revert(),
-            25 => service.delete_and_make_again(release),
+            25 => service.delete_and_recreate(release),
             _ => service.stop_all(),
         }
         service.check_values();
@@ -170,83 +171,84 @@ impl Service<'_, '_> {
         if self.world.random_below(2) == 0 {
             self.store.put("/app/leader").value("web-1").ttl(Duration::from_secs(3600)).send().unwrap();
         }
-        self.truth.is_upgraded = self.world.random_below(3) == 0;
-        if !self.truth.is_upgraded && self.world.random_below(2) == 0 {
-            self.start(0, Obstacle::None);
+        self.oracle.is_upgraded = self.world.random_below(3) == 0;
+        if !self.oracle.is_upgraded && self.world.random_below(2) == 0 {
+            self.start(0, WriteFault::None);
         }
         self.set("password", "hunter2");
 
-        if self.truth.is_upgraded {
+        if self.oracle.is_upgraded {
             self.set("workers", "2");
             self.set("legacy", "3");
             drop(self.store.settings::<Original>("/app").start().wait().unwrap());
-            self.truth.note_start(RELEASES[0]);
+            self.oracle.note_start(RELEASES[0]);
             self.deleted.extend(RELEASES.concat());
             self.world.reached.insert("an upgrade finds an optional key absent");
         }
-        self.start(0, Obstacle::None);
+        self.start(0, WriteFault::None);
     }
 
     /// Sets all keys of a release by hand, so that only the typo in `field` stands in its way, and then
     /// corrects the typo.
     fn deploy_with_typo(&mut self, release: usize, field: &'static str) {
         for name in RELEASES[release] {
-            self.set(name, &(1_000 + self.world.log.len()).to_string());
+            self.set(name, &(1_000 + self.world.trace.len()).to_string());
         }
-        let correct = self.truth.values[field].clone();
+        let correct = self.oracle.values[field].clone();
         for value in [TYPO, &correct] {
             self.set(field, value);
-            self.start(release, Obstacle::None);
+            self.start(release, WriteFault::None);
         }
     }
 
     fn set(&mut self, name: &'static str, value: &str) {
-        self.world.log.push(format!("{name} is set to {value}"));
+        self.world.trace.push(format!("{name} is set to {value}"));
         self.store.set(format!("/app/{name}"), value).unwrap();
-        self.truth.values.insert(name, value.to_owned());
+        self.oracle.values.insert(name, value.to_owned());
     }
 
     fn delete(&mut self, name: &'static str) {
-        if self.truth.values.remove(name).is_some() {
-            self.world.log.push(format!("{name} is deleted"));
+        if self.oracle.values.remove(name).is_some() {
+            self.world.trace.push(format!("{name} is deleted"));
             self.store.delete(format!("/app/{name}")).unwrap();
             self.deleted.insert(name);
         }
     }
 
-    fn backup(&mut self) -> (Node, Truth) {
-        self.world.log.push("a backup is made".to_owned());
-        (self.store.get("/app").unwrap(), self.truth.clone())
+    fn backup(&mut self) -> (Node, Oracle) {
+        self.world.trace.push("a backup is made".to_owned());
+        (self.store.get("/app").unwrap(), self.oracle.clone())
     }
 
-    /// Restores the directory alone, so that the new store has neither its history nor the reports of its replicas.
-    fn restore(&mut self, (directory, truth): &(Node, Truth)) {
-        self.world.log.push("the backup is restored".to_owned());
+    /// Restores the directory alone, so that the new store has neither its history nor the reports of its
+    /// replicas.
+    fn restore(&mut self, (directory, oracle): &(Node, Oracle)) {
+        self.world.trace.push("the backup is restored".to_owned());
         self.stop_all();
         self.earlier.clear();
         self.store = new_store(self.world);
         for node in directory.descendants_with_hidden().filter(|node| node.deadline().is_none()) {
             self.store.set(node.key(), node.text().unwrap()).unwrap();
         }
-        self.truth = truth.clone();
+        self.oracle = oracle.clone();
     }
 
     fn revert(&mut self) {
         let steps_back = self.world.random_below(self.earlier.len().min(6));
-        let (index, truth) = self.earlier[self.earlier.len() - 1 - steps_back].clone();
+        let (index, oracle) = self.earlier[self.earlier.len() - 1 - steps_back].clone();
         if self.store.revert("/app", index).wait().is_ok() {
-            self.world.log.push(format!("the last {steps_back} steps are reverted"));
-            self.truth = truth;
+            self.world.trace.push(format!("the last {steps_back} steps are reverted"));
+            self.oracle = oracle;
         }
     }
 
     /// The directory is deleted, and then filled for somebody else.
-    fn delete_and_make_again(&mut self, release: usize) {
-        self.world.log.push("the directory is deleted".to_owned());
+    fn delete_and_recreate(&mut self, release: usize) {
+        self.world.trace.push("the directory is deleted".to_owned());
         self.store.remove("/app").recursive().send().unwrap();
-        self.truth = Truth::default();
+        self.oracle = Oracle::default();
         self.earlier.clear();
-        self.start(release, Obstacle::None);
+        self.start(release, WriteFault::None);
         if self.world.random_below(2) == 0 {
             self.stop_all();
         }
@@ -263,12 +265,12 @@ impl Service<'_, '_> {
         for field in RELEASES[release].iter().filter(|field| REQUIRED.contains(field)) {
             self.set(field, "7");
         }
-        self.start(release, Obstacle::None);
-        self.world.reached.insert("a directory is made again");
+        self.start(release, WriteFault::None);
+        self.world.reached.insert("a directory is recreated");
     }
 
     fn stop_all(&mut self) {
-        self.world.log.push("all replicas stop".to_owned());
+        self.world.trace.push("all replicas stop".to_owned());
         self.running.clear();
         // A replica that is handling an event stops only after the event.
         while !self.store.engine().settings_records().lock().is_empty() {
@@ -276,33 +278,33 @@ impl Service<'_, '_> {
         }
     }
 
-    fn start(&mut self, release: usize, obstacle: Obstacle) {
-        self.world.log.push(format!("release {release} starts, with the obstacle {obstacle:?}"));
+    fn start(&mut self, release: usize, fault: WriteFault) {
+        self.world.trace.push(format!("release {release} starts, with the fault {fault:?}"));
         let due = self.due_fields(RELEASES[release]);
-        self.start_release(release, obstacle, due);
+        self.start_release(release, fault, due);
     }
 
     /// Starts a release that has to refuse the directory.
     fn try_to_start(&mut self, release: usize) {
-        self.world.log.push(format!("release {release} tries to start"));
-        self.start_release(release, Obstacle::None, None);
+        self.world.trace.push(format!("release {release} tries to start"));
+        self.start_release(release, WriteFault::None, None);
     }
 
-    fn start_release(&mut self, release: usize, obstacle: Obstacle, due: Option<Vec<&'static str>>) {
+    fn start_release(&mut self, release: usize, fault: WriteFault, due: Option<Vec<&'static str>>) {
         let start = [
             Self::start_as::<Original>,
             Self::start_as::<Reduced>,
             Self::start_as::<Extended>,
             Self::start_as::<Renamed>,
         ];
-        start[release](self, RELEASES[release], obstacle, due);
+        start[release](self, RELEASES[release], fault, due);
         self.check_values();
     }
 
     fn start_as<T>(
         &mut self,
         fields: &'static [&'static str],
-        obstacle: Obstacle,
+        fault: WriteFault,
         due: Option<Vec<&'static str>>,
     ) where
         T: Serialize + DeserializeOwned + Send + Sync + 'static,
@@ -316,7 +318,7 @@ impl Service<'_, '_> {
 
         let problems = builder().dry_run().wait().unwrap();
         assert_eq!(problems.is_empty(), due.is_some(), "the dry run finds {problems:?}");
-        if obstacle == Obstacle::Outage {
+        if fault == WriteFault::Outage {
             let active = start_without_leader(builder());
             assert_eq!(active.as_ref().is_some_and(|(_, refuses)| !refuses), due.is_some(), "{active:?}");
             active.inspect(|active| self.check_active(fields, active));
@@ -330,11 +332,11 @@ impl Service<'_, '_> {
             }
             return;
         };
-        if obstacle == Obstacle::NoRight {
+        if fault == WriteFault::NoPermission {
             // A guard lets any edit of a bad directory pass, so this guard must accept the present content.
             let present = store.get("/app").ok();
             let guard = store.guard("/app", move |app| {
-                if app == present.as_ref() { Ok(()) } else { Err("no right".to_owned()) }
+                if app == present.as_ref() { Ok(()) } else { Err("no permission".to_owned()) }
             });
             let _guard = guard.wait().unwrap();
             if !due.is_empty() {
@@ -343,16 +345,17 @@ impl Service<'_, '_> {
             return self.keep_running(fields, builder().start().wait().unwrap());
         }
 
-        self.truth.values.extend(due.iter().map(|field| (*field, FIRST.to_string())));
-        self.truth.note_start(fields);
+        self.oracle.values.extend(due.iter().map(|field| (*field, FIRST.to_string())));
+        self.oracle.note_start(fields);
 
-        // The check sees a first value just before it is written, which is the worst moment for another writer.
+        // The check sees a first value just before it is written, which is the worst moment for another
+        // writer.
         let mut builder = builder();
         if let Some(&field) = due.first()
             && self.world.random_below(3) == 0
         {
-            let value = (1_000 + self.world.log.len()).to_string();
-            self.truth.values.insert(field, value.clone());
+            let value = (1_000 + self.world.trace.len()).to_string();
+            self.oracle.values.insert(field, value.clone());
             self.world.reached.insert("another writer overtakes a first value");
             let once = Once::new();
             builder = builder.check(move |app| {
@@ -385,12 +388,12 @@ impl Service<'_, '_> {
     /// Checks that each active value of a replica is the stored value or a first value that is due. A type's
     /// default is allowed only for a field without a key.
     fn check_active(&self, fields: &'static [&'static str], (active, refuses): &(Value, bool)) {
-        let Truth { values, known, started, is_upgraded, .. } = &self.truth;
+        let Oracle { values, known, started, is_upgraded, .. } = &self.oracle;
         for field in fields {
             let value = active[field].as_u64().unwrap_or(0) as u32;
-            let may_be_another_program =
+            let may_be_another_application =
                 *is_upgraded && !started.contains(fields) && !values.contains_key(field);
-            if *refuses || may_be_another_program {
+            if *refuses || may_be_another_application {
                 assert!(value != 0 || self.deleted.contains(field), "{field} has the default of its type");
                 continue;
             }
@@ -400,9 +403,10 @@ impl Service<'_, '_> {
         }
     }
 
-    /// Returns the fields that have to get their first value, or `None` if the release has to refuse the directory.
+    /// Returns the fields that have to get their first value, or `None` if the release has to refuse the
+    /// directory.
     fn due_fields(&mut self, fields: &'static [&'static str]) -> Option<Vec<&'static str>> {
-        let Truth { values, known, current, started, is_upgraded } = &self.truth;
+        let Oracle { values, known, current, started, is_upgraded } = &self.oracle;
         let absent = fields.iter().copied().filter(|field| !values.contains_key(field));
         let (deleted, due): (Vec<_>, Vec<_>) = absent.partition(|field| known.contains(field));
 
@@ -437,7 +441,7 @@ impl Service<'_, '_> {
         let permanent = nodes.iter().filter(|node| node.deadline().is_none());
         let stored: BTreeMap<_, _> =
             permanent.map(|node| (node.name(), node.text().unwrap().to_owned())).collect();
-        assert_eq!(stored, self.truth.values);
+        assert_eq!(stored, self.oracle.values);
         for Running { fields, read } in &self.running {
             self.check_active(fields, &read());
         }

@@ -17,15 +17,15 @@
 //!    a replica that reports the same problem.
 //! 4. Once all reports have arrived, a replica can start if another replica with the same application is
 //!    running.
-//! 5. The watermark (the newest applied index) never decreases. Idle replicas write nothing but TTL renewals.
-//!    Saved copies are discarded once all replicas have applied a repair.
+//! 5. The high-water mark (the newest applied index) never decreases. Idle replicas write nothing but TTL
+//!    renewals. Saved copies are discarded once all replicas have applied a repair.
 //! 6. A mirror that reaches no member starts with values at least as new as those in its cache.
 //! 7. A verdict counts each replica according to its report. Undoing a refused edit restores the previous
 //!    state, and loses no other edit.
 //! 8. A guard never lets a good key become bad. It accepts every repair, and a return to its active state.
 //! 9. A guard never lets an item from the settings file slip into a list in the store.
-//! 10. Each field gets its first value exactly once, through releases, rollbacks, restores and races with other
-//!     writers. An upgrade of Spinney adds no optional key.
+//! 10. Each field gets its first value exactly once, through releases, rollbacks, restores and races with
+//!     other writers. An upgrade of Spinney adds no optional key.
 //! 11. A release is refused exactly if it cannot read the values, or may have renamed a field. A dry run
 //!     predicts the outcome.
 //! 12. Every active value comes from the store or from the first values, unless its key was deleted. This
@@ -35,9 +35,9 @@
 //!
 //! Set `SPINNEY_SEED` to choose the first seed, and `SPINNEY_SEEDS` to choose how many seeds to run.
 
+mod applications;
 mod edits;
 mod first_values;
-mod programs;
 mod starts;
 mod world;
 
@@ -45,46 +45,47 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::test_sizes::quick_and_long;
-use programs::Programs;
+use applications::Applications;
 use world::{REPLICAS, SERVERS, WATCHED_CHANGES, World};
 
 const STEPS: usize = 150;
 
 /// Coverage points, each of which at least one seed must reach. Otherwise, the assertions about them would
 /// pass without ever having run.
-const SITUATIONS: &[&str] = &[
-    "a start goes back",
+const COVERAGE_POINTS: &[&str] = &[
+    "a start falls back",
     "a start fails although an older state is readable",
     "a start joins replicas behind the floor",
     "a start takes a state that the history has lost",
     "a start takes a secret that the history has lost",
     "a start takes a state of which the edits lack a key",
-    "a mirror goes back without a member",
+    "a mirror falls back without a member",
     "a guard refuses a typo while another key is bad",
     "a guard accepts one step of a repair",
-    "an edit is taken back",
+    "an edit is reverted",
     "an upgrade finds an optional key absent",
     "another writer overtakes a first value",
     "a start finds a required key deleted",
     "a field may have been renamed",
     "a field is added beside the key of a former one",
     "a first value cannot be written",
-    "a directory is made again",
+    "a directory is recreated",
     "a start fails rather than take a deleted directory",
 ];
 
-/// Number of seeds from 0 that have to reach all [`SITUATIONS`]. Other seeds may miss a rare point by chance.
-const SEEDS_FOR_ALL_SITUATIONS: u64 = 100;
+/// Number of seeds from 0 that have to reach all [`COVERAGE_POINTS`]. Other seeds may miss a rare point by
+/// chance.
+const SEEDS_FOR_FULL_COVERAGE: u64 = 100;
 
 /// Returns the coverage points that the run has reached.
-fn run_seed(seed: u64, uses_ttl_key: bool, programs: &Programs) -> BTreeSet<&'static str> {
-    let mut world = World::new(seed, uses_ttl_key, programs);
+fn run_seed(seed: u64, uses_ttl_key: bool, applications: &Applications) -> BTreeSet<&'static str> {
+    let mut world = World::new(seed, uses_ttl_key, applications);
     let result = catch_unwind(AssertUnwindSafe(|| {
         run(&mut world);
         first_values::run(&mut world);
         run_outage(&mut world);
     }));
-    assert!(result.is_ok(), "{}\nrepeat it with SPINNEY_SEED={seed} SPINNEY_SEEDS=1", world.log.join("\n"));
+    assert!(result.is_ok(), "{}\nrepeat it with SPINNEY_SEED={seed} SPINNEY_SEEDS=1", world.trace.join("\n"));
     world.reached
 }
 
@@ -92,20 +93,20 @@ fn run_seed(seed: u64, uses_ttl_key: bool, programs: &Programs) -> BTreeSet<&'st
 #[test]
 #[ignore = "long"]
 fn rare_deletions_keep_the_invariants() {
-    let programs = Programs::new();
+    let applications = Applications::new();
     for seed in [1_250_404, 1_251_067, 1_252_010, 1_260_457, 1_260_625, 1_320_260, 1_332_741, 1_341_333] {
-        run_seed(seed, false, &programs);
+        run_seed(seed, false, &applications);
     }
     // Here, the only mirror runs while the directory is deleted, so the next edit needs no verdict.
-    run_seed(179_870_161_900_637, false, &programs);
+    run_seed(179_870_161_900_637, false, &applications);
     // Here, a stopped member's record has the values from before a deletion that the edit log has dropped.
-    run_seed(179_873_604_900_433, false, &programs);
+    run_seed(179_873_604_900_433, false, &applications);
 }
 
 /// In this seed, a mirror starts from a member's record, and later needs its cache to start without a member.
 #[test]
 fn a_cache_of_values_from_a_record_serves_the_next_start() {
-    run_seed(1_320_391, false, &Programs::new());
+    run_seed(1_320_391, false, &Applications::new());
 }
 
 fn a_fleet_keeps_the_invariants(default_seeds: u64) {
@@ -113,14 +114,14 @@ fn a_fleet_keeps_the_invariants(default_seeds: u64) {
     let first = variable("SPINNEY_SEED").unwrap_or(0);
     let seeds = variable("SPINNEY_SEEDS").unwrap_or(default_seeds);
 
-    let programs = Programs::new();
+    let applications = Applications::new();
     let mut reached = BTreeSet::new();
     for seed in first..first + seeds {
         let uses_ttl_key = seed % 2 == 1;
-        reached.extend(run_seed(seed, uses_ttl_key, &programs));
+        reached.extend(run_seed(seed, uses_ttl_key, &applications));
     }
-    if first == 0 && seeds >= SEEDS_FOR_ALL_SITUATIONS {
-        let missed: Vec<_> = SITUATIONS.iter().filter(|situation| !reached.contains(**situation)).collect();
+    if first == 0 && seeds >= SEEDS_FOR_FULL_COVERAGE {
+        let missed: Vec<_> = COVERAGE_POINTS.iter().filter(|point| !reached.contains(**point)).collect();
         assert!(missed.is_empty(), "no seed has reached {missed:?}");
     }
 }

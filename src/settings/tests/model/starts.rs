@@ -1,15 +1,15 @@
 //! Simulates replicas that start, and checks which values they start with (invariants 1 to 4 and 6 in the
 //! parent module).
 
-use super::programs::{Active, Version};
+use super::applications::{Active, Version};
 use super::world::{Process, World, dir};
 use crate::base::model::settings_fallback::{FallbackQuestion, SettingsProgress};
 use crate::base::node::Node;
 use crate::settings::Problem;
 use crate::settings::live::directory;
-use crate::settings::live::start::plan::Starter;
+use crate::settings::live::start::plan::ReplicaKind;
 use crate::settings::live::start::{newer_recorded_index, on_member, on_mirror};
-use crate::settings::reports::fleet::mark;
+use crate::settings::reports::fleet::high_water_mark;
 
 impl World<'_> {
     /// Restarts a replica with a random version of the application, as a deploy or a rollback does.
@@ -52,11 +52,11 @@ impl World<'_> {
         if self.state_at(cache.active.index) < self.last_creation() {
             return;
         }
-        let (question, cached) = self.question(replica, problem);
-        let plan = on_mirror::plan_without_member(&self.store, &question);
-        let active = self.programs.of(cache.version).go_back(&self.store, cached, &plan);
+        let (request, cached) = self.request(replica, problem);
+        let plan = on_mirror::plan_without_member(&self.store, &request);
+        let active = self.applications.of(cache.version).fall_back(&self.store, cached, &plan);
         assert!(active.is_some_and(|active| active.index >= cache.active.index), "the cache is of no use");
-        self.reached.insert("a mirror goes back without a member");
+        self.reached.insert("a mirror falls back without a member");
     }
 
     fn any_version(&mut self) -> Version {
@@ -66,9 +66,10 @@ impl World<'_> {
 
     /// Starts a replica. Returns `None` on success, and otherwise the problem that prevented the start.
     fn start(&mut self, replica: usize, version: Version) -> Option<Problem> {
-        let (active, problem) = match self.programs.of(version).load(&self.content(), self.store.index()) {
+        let (active, problem) = match self.applications.of(version).load(&self.content(), self.store.index())
+        {
             Ok(active) => (active, None),
-            Err(problem) => match self.go_back(replica, version, &problem) {
+            Err(problem) => match self.fall_back(replica, version, &problem) {
                 Some(active) => (active, Some(problem)),
                 None => return Some(problem),
             },
@@ -76,7 +77,7 @@ impl World<'_> {
         self.note(format!("replica {replica} starts as {version:?} with index {}", active.index));
 
         let lost = newer_recorded_index(&self.store, &Self::record_key(replica), active.index);
-        if let Some(write) = lost.and_then(|lost| mark::submit(&self.store, &dir(), lost)) {
+        if let Some(write) = lost.and_then(|lost| high_water_mark::submit(&self.store, &dir(), lost)) {
             write.wait().unwrap();
         }
 
@@ -92,33 +93,35 @@ impl World<'_> {
 
     /// Returns the fallback request of `replica`, after the current settings failed with `problem`. Also
     /// returns the states in the replica's cache.
-    fn question(
+    fn request(
         &self,
         replica: usize,
         problem: &Problem,
     ) -> (FallbackQuestion, Vec<(SettingsProgress, Node)>) {
         let cache = self.replicas[replica].cache.iter();
-        let cached = cache.clone().map(Process::standing).collect();
-        let contents = cache.map(|cache| (cache.standing(), cache.active.content.clone())).collect();
+        let cached = cache.clone().map(Process::progress).collect();
+        let contents = cache.map(|cache| (cache.progress(), cache.active.content.clone())).collect();
         (FallbackQuestion { directory: dir(), problem: problem.clone(), cached }, contents)
     }
 
     /// Runs the production code that falls back to an earlier state, and checks its choice against the
     /// invariants. Returns `None` if it finds no usable state.
-    fn go_back(&mut self, replica: usize, version: Version, problem: &Problem) -> Option<Active> {
-        let program = self.programs.of(version);
-        let starter = if self.replicas[replica].server.is_some() { Starter::Mirror } else { Starter::Member };
-        let (question, cached) = self.question(replica, problem);
-        let plan = on_member::plan_with(&self.store, &question, starter, &self.fleet(Some(replica)));
+    fn fall_back(&mut self, replica: usize, version: Version, problem: &Problem) -> Option<Active> {
+        let application = self.applications.of(version);
+        let kind =
+            if self.replicas[replica].server.is_some() { ReplicaKind::Mirror } else { ReplicaKind::Member };
+        let (request, cached) = self.request(replica, problem);
+        let plan = on_member::plan_with(&self.store, &request, kind, &self.fleet(Some(replica)));
         self.note(format!("replica {replica} cannot read as {version:?}: {problem}; {plan:?}"));
-        let active = program.go_back(&self.store, cached, &plan);
+        let active = application.fall_back(&self.store, cached, &plan);
 
-        let floor = question.cached.iter().map(|cached| self.state_at(cached.active)).max().max(self.floor);
+        let floor = request.cached.iter().map(|cached| self.state_at(cached.active)).max().max(self.floor);
         // Find the newest earlier settings that the application can read and the history still contains. The
         // settings of an earlier directory, and of a deleted directory that nobody has used, are not always
         // allowed.
         let created = self.last_creation();
-        let is_readable = |state: &usize| self.can_rebuild(*state) && program.accepts(&self.states[*state].1);
+        let is_readable =
+            |state: &usize| self.can_rebuild(*state) && application.accepts(&self.states[*state].1);
         let is_unused = directory::is_missing(&self.content()) && floor < Some(created);
         let newest_readable =
             (created.max(1)..self.current_state()).rfind(is_readable).filter(|_| !is_unused);
@@ -136,7 +139,7 @@ impl World<'_> {
         };
 
         let taken = self.state_at(active.index);
-        self.reached.insert("a start goes back");
+        self.reached.insert("a start falls back");
         self.check_content(&active, taken);
         assert!(Some(taken) >= newest_readable, "the start takes state {taken}, and not {newest_readable:?}");
         if Some(taken) < floor {
@@ -152,8 +155,9 @@ impl World<'_> {
         Some(active)
     }
 
-    /// Whether the store can tell when the directory was last created. It cannot if the directory has been deleted again,
-    /// and the history has dropped that deletion. The store is then as after a single deletion, and nobody owns the name.
+    /// Whether the store can tell when the directory was last created. It cannot if the directory has been
+    /// deleted again, and the history has dropped that deletion. The store is then as after a single
+    /// deletion, and nobody owns the name.
     fn is_creation_known(&self) -> bool {
         let is_missing = |state: &usize| directory::is_missing(&self.states[*state].1);
         let deletion = (self.last_creation()..self.states.len()).find(is_missing);
@@ -169,7 +173,7 @@ impl World<'_> {
             |used: usize| used <= state && entries(state).iter().all(|it| entries(used).contains(it));
         self.replicas.iter().enumerate().any(|(number, replica)| {
             let seems_to_run = replica.server.is_some() || replica.process.is_some() && number != starting;
-            let reported = replica.committed.as_ref().map(|report| self.state_at(report.standing.active));
+            let reported = replica.committed.as_ref().map(|report| self.state_at(report.progress.active));
             seems_to_run && reported.is_some_and(has_all)
         })
     }
@@ -196,13 +200,13 @@ impl World<'_> {
     /// Returns the earlier settings that they still run with, as positions in `states`. The starting replica
     /// may fall back to these states.
     fn states_kept_for(&self, starting: usize, problem: &Problem) -> Vec<usize> {
-        let mut standings = Vec::from_iter(self.replicas[starting].cache.iter().map(Process::standing));
+        let mut reports = Vec::from_iter(self.replicas[starting].cache.iter().map(Process::progress));
         for (number, replica) in self.replicas.iter().enumerate() {
             // Collect the stored status of the running replicas and of the starting replica. Include stopped
             // mirrors, because they appear to be running until their server next publishes its mirrors'
             // status.
             if replica.process.is_some() || replica.server.is_some() || number == starting {
-                standings.extend(replica.committed.iter().map(|report| report.standing.clone()));
+                reports.extend(replica.committed.iter().map(|report| report.progress.clone()));
             }
         }
 
@@ -223,7 +227,7 @@ impl World<'_> {
         let is_same = |other: &Problem| {
             other.key == problem.key && other.reason == problem.reason && other.index >= last_change
         };
-        standings.retain(|standing| standing.problem.as_ref().is_some_and(is_same));
-        standings.iter().map(|standing| self.state_at(standing.active)).collect()
+        reports.retain(|progress| progress.problem.as_ref().is_some_and(is_same));
+        reports.iter().map(|progress| self.state_at(progress.active)).collect()
     }
 }

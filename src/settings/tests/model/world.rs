@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::programs::{Active, Programs, Version};
+use super::applications::{Active, Applications, Version};
 use crate::base::model::ids::{Index, MemberId};
 use crate::base::model::key::Key;
 use crate::base::model::random::Random;
@@ -11,7 +11,7 @@ use crate::base::model::settings_fallback::SettingsProgress;
 use crate::base::node::Node;
 use crate::settings::Problem;
 use crate::settings::live::directory;
-use crate::settings::reports::fleet::{Fleet, Presence, ReplicaGroup, copies, mark};
+use crate::settings::reports::fleet::{Fleet, Liveness, ReplicaGroup, copies, high_water_mark};
 use crate::settings::reports::mirror_reporter::{self, MirrorWrites};
 use crate::settings::reports::record::{self, StoredRecord};
 use crate::settings::reports::tally::{MirrorReport, Tally};
@@ -25,8 +25,8 @@ pub(super) const SERVERS: usize = 2;
 /// The number of edits that the store's edit log retains.
 const EDITS: usize = 8;
 
-/// The length of the watch history in runs that have an edit log and a key with a TTL. One step of the model makes
-/// fewer than half as many changes.
+/// The length of the watch history in runs that have an edit log and a key with a TTL. One step of the model
+/// makes fewer than half as many changes.
 pub(super) const WATCHED_CHANGES: usize = 80;
 
 pub(super) fn dir() -> Key {
@@ -37,7 +37,7 @@ pub(super) fn dir() -> Key {
 /// to check them against.
 pub(super) struct World<'a> {
     random: Random,
-    pub(super) programs: &'a Programs,
+    pub(super) applications: &'a Applications,
     /// The versions of the application that replicas can be started with in this run of the simulation.
     pub(super) versions: Vec<Version>,
     pub(super) store: Store,
@@ -54,7 +54,7 @@ pub(super) struct World<'a> {
     servers: Vec<Server>,
     last_mark: Option<Index>,
     /// The events so far, which are printed if the run fails.
-    pub(super) log: Vec<String>,
+    pub(super) trace: Vec<String>,
     /// The coverage points that this run has reached.
     pub(super) reached: BTreeSet<&'static str>,
 }
@@ -84,7 +84,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    pub(super) fn standing(&self) -> SettingsProgress {
+    pub(super) fn progress(&self) -> SettingsProgress {
         SettingsProgress { active: self.active.index, problem: self.problem.clone() }
     }
 }
@@ -100,7 +100,7 @@ struct Server {
 }
 
 impl<'a> World<'a> {
-    pub(super) fn new(seed: u64, uses_ttl_key: bool, programs: &'a Programs) -> Self {
+    pub(super) fn new(seed: u64, uses_ttl_key: bool, applications: &'a Applications) -> Self {
         let mut random = Random::new(seed);
         let has_edit_log = random.between(0, 9) > 0;
         let edits = if has_edit_log { EDITS } else { 0 };
@@ -124,7 +124,7 @@ impl<'a> World<'a> {
         let replica = |n| Replica { server: (n >= members).then_some(n % SERVERS), ..Replica::default() };
         Self {
             random,
-            programs,
+            applications,
             versions,
             store: Store::builder().edits(edits).history(history).open().unwrap(),
             has_edit_log,
@@ -135,7 +135,9 @@ impl<'a> World<'a> {
             replicas: (0..REPLICAS).map(replica).collect(),
             servers: (0..SERVERS).map(|_| Server::default()).collect(),
             last_mark: None,
-            log: vec![format!("{members} members, edit log: {has_edit_log}, key with a TTL: {uses_ttl_key}")],
+            trace: vec![format!(
+                "{members} members, edit log: {has_edit_log}, key with a TTL: {uses_ttl_key}"
+            )],
             reached: BTreeSet::new(),
         }
     }
@@ -145,7 +147,7 @@ impl<'a> World<'a> {
     }
 
     pub(super) fn note(&mut self, text: String) {
-        self.log.push(format!("index {}: {text}", self.store.index()));
+        self.trace.push(format!("index {}: {text}", self.store.index()));
     }
 
     pub(super) fn current_state(&self) -> usize {
@@ -166,8 +168,8 @@ impl<'a> World<'a> {
         (1..self.states.len()).rfind(|state| is_missing(state - 1) && !is_missing(*state)).unwrap_or(0)
     }
 
-    /// Whether the store's history can still rebuild `state` with all its keys. Once the directory has had a key with a
-    /// TTL, the watch history must reach back to a change before the edit that replaced the state.
+    /// Whether the store's history can still rebuild `state` with all its keys. Once the directory has had a
+    /// key with a TTL, the watch history must reach back to a change before the edit that replaced the state.
     pub(super) fn can_rebuild(&self, state: usize) -> bool {
         if !self.has_edit_log || self.last_state_with_ttl_key().is_none() {
             return self.is_in_history(state);
@@ -191,11 +193,11 @@ impl<'a> World<'a> {
     /// replica, if any, is treated as left over from before its restart.
     pub(super) fn fleet(&self, starting: Option<usize>) -> Fleet {
         let of_record = |stored: &StoredRecord| match stored.member.get() as usize {
-            replica if starting == Some(replica) => Presence::Predecessor,
-            replica if self.replicas[replica].process.is_some() => Presence::Running,
-            _ => Presence::Unknown,
+            replica if starting == Some(replica) => Liveness::PreviousRun,
+            replica if self.replicas[replica].process.is_some() => Liveness::Running,
+            _ => Liveness::Unknown,
         };
-        Fleet::from_view(&self.store.view(), &dir(), of_record, |_| Presence::Running)
+        Fleet::from_view(&self.store.view(), &dir(), of_record, |_| Liveness::Running)
     }
 
     /// Makes `replica` read the current settings, and apply or refuse them. It may have skipped any number of
@@ -203,17 +205,17 @@ impl<'a> World<'a> {
     pub(super) fn follow(&mut self, replica: usize) {
         let (began, content) = &self.states[self.current_state()];
         let Some(process) = &mut self.replicas[replica].process else { return };
-        if process.standing().has_read(*began) {
+        if process.progress().has_read(*began) {
             return;
         }
-        match self.programs.of(process.version).load(content, self.store.index()) {
+        match self.applications.of(process.version).load(content, self.store.index()) {
             Ok(active) => {
                 process.active = active;
                 process.problem = None;
             }
             Err(problem) => process.problem = Some(problem),
         }
-        let text = format!("replica {replica} follows: {:?}", process.standing());
+        let text = format!("replica {replica} follows: {:?}", process.progress());
         self.note(text);
     }
 
@@ -222,7 +224,7 @@ impl<'a> World<'a> {
     pub(super) fn deliver_report(&mut self, replica: usize) {
         let Some(process) = self.replicas[replica].process.clone() else { return };
         let report =
-            Some(ReplicaGroup { count: 1, standing: process.standing(), has_guard: process.has_guard });
+            Some(ReplicaGroup { count: 1, progress: process.progress(), has_guard: process.has_guard });
         if self.replicas[replica].delivered == report {
             return;
         }
@@ -280,7 +282,7 @@ impl<'a> World<'a> {
         let has_space = for_mirrors.len() < 3;
         for replica in self.mirrors_of(number) {
             let report = self.replicas[replica].delivered.clone();
-            if let Some(ReplicaGroup { standing: SettingsProgress { active, problem: Some(_) }, .. }) =
+            if let Some(ReplicaGroup { progress: SettingsProgress { active, problem: Some(_) }, .. }) =
                 &report
                 && has_space
                 && self.can_rebuild(self.state_at(*active))
@@ -366,9 +368,9 @@ impl<'a> World<'a> {
     }
 
     pub(super) fn check_mark(&mut self) {
-        let mark = mark::read(&self.store.view(), &dir());
-        assert!(mark >= self.last_mark, "the mark has decreased");
-        self.last_mark = mark;
+        let high_water_mark = high_water_mark::read(&self.store.view(), &dir());
+        assert!(high_water_mark >= self.last_mark, "the mark has decreased");
+        self.last_mark = high_water_mark;
     }
 
     /// Asserts that every fallback copy of earlier settings is deleted or set to expire, and that idle

@@ -1,19 +1,19 @@
-//! The *watermark* of a directory: a permanent key with the index of the newest edit that a replica has
+//! The *high-water mark* of a directory: a permanent key with the index of the newest edit that a replica has
 //! applied. It limits how far a replica may fall back if it [starts](crate::settings::live::start) during a
 //! bad edit.
 //!
-//! The reports of mirrors disappear when the mirrors stop. Without the watermark, a deploy that stops all old
+//! The reports of mirrors disappear when the mirrors stop. Without the mark, a deploy that stops all old
 //! replicas first would leave no trace of their values, and the new version could start with much older
 //! values.
 //!
 //! A member's settings record normally outlives its process. So a member's index needs to be saved in the
-//! watermark only if its record is about to expire, or to be replaced by a record with older values.
+//! mark only if its record is about to expire, or to be replaced by a record with older values.
 //!
 //! The value is the index as decimal text. It never decreases.
 
 use std::sync::Arc;
 
-use super::timeline::Timeline;
+use super::history::DirectoryHistory;
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -22,33 +22,33 @@ use crate::error::Error;
 use crate::settings::convert::names;
 use crate::store::{Store, View};
 
-/// The directory that holds one watermark per settings directory.
+/// The directory that holds one mark per settings directory.
 pub(crate) const MARKS: &str = "/_spinney/applied";
 
-/// The maximum number of watermarks. A limit is needed because watermarks never expire, and even a read-only
+/// The maximum number of marks. A limit is needed because marks never expire, and even a read-only
 /// user can cause them to be written.
 const MARKS_MAX: usize = 4_096;
 
-/// The maximum number of attempts to raise a watermark that other members update concurrently. Few attempts
+/// The maximum number of attempts to raise a mark that other members update concurrently. Few attempts
 /// are needed, because the members nearly always write the same index.
-const TRIES_MAX: usize = 10;
+const ATTEMPTS_MAX: usize = 10;
 
-/// Returns the watermark of `dir`, or `None` if its key is missing or holds no number.
+/// Returns the mark of `dir`, or `None` if its key is missing or holds no number.
 pub(crate) fn read(view: &View, dir: &Key) -> Option<Index> {
     view.get(key_of(dir)).ok()?.parse().map(Index::new)
 }
 
-/// Raises the watermark of `dir` to the state at the index `applied`, unless it is already at least as high.
+/// Raises the mark of `dir` to the state at the index `applied`, unless it is already at least as high.
 ///
 /// Also returns `Ok` without writing if `dir` is not known to have existed, its path is too long, or there
-/// are too many watermarks. Fails with [`Error::Busy`] if concurrent writes defeat every attempt.
+/// are too many marks. Fails with [`Error::Busy`] if concurrent writes defeat every attempt.
 pub(crate) async fn raise(store: &Store, dir: &Key, applied: Index) -> Result<(), Error> {
-    for _ in 0..TRIES_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let Some(write) = submit(store, dir, applied) else { return Ok(()) };
         match write.await {
-            // Another writer has just updated the watermark. Read it again and retry.
+            // Another writer has just updated the mark. Read it again and retry.
             Err(Error::CompareFailed { .. } | Error::KeyExists { .. }) => {}
-            // The watermark's key includes the path of the settings directory, and exceeds the store's size
+            // The mark's key includes the path of the settings directory, and exceeds the store's size
             // limit. Retrying would not help.
             Err(Error::TooLarge { .. }) => return Ok(()),
             result => return result.map(drop),
@@ -57,16 +57,16 @@ pub(crate) async fn raise(store: &Store, dir: &Key, applied: Index) -> Result<()
     Err(Error::Busy)
 }
 
-/// Like [`raise`], but does not wait or retry. Returns `None` if the watermark is already high enough, or if
+/// Like [`raise`], but does not wait or retry. Returns `None` if the mark is already high enough, or if
 /// `dir` is not known to have existed.
 ///
-/// At [`MARKS_MAX`], this evicts the watermark of a deleted directory, or returns `None` if there is no such
-/// watermark.
+/// At [`MARKS_MAX`], this evicts the mark of a deleted directory, or returns `None` if there is no such
+/// mark.
 pub(crate) fn submit(store: &Store, dir: &Key, applied: Index) -> Option<Pending<Arc<Change>>> {
     // `applied` is an index of the whole store, which also grows with unrelated writes. Use the index of the
     // directory's last edit up to then instead, or each mirror that starts would cause a write.
-    let timeline = Timeline::read(store, dir, applied, applied);
-    let edit = timeline.start_of_state(applied);
+    let history = DirectoryHistory::read(store, dir, applied, applied);
+    let edit = history.start_of_state(applied);
 
     let view = store.view();
     let put = store.put(key_of(dir)).value(edit.get());
@@ -75,10 +75,11 @@ pub(crate) fn submit(store: &Store, dir: &Key, applied: Index) -> Option<Pending
         Ok(mark) => Some(put.if_index(mark.modified()).submit()),
         Err(_) => {
             // Watermarks are limited, and a directory that has never existed has nothing to fall back to.
-            // `timeline` cannot tell whether the directory has existed, because it ends at `applied`, and the
+            // `history` cannot tell whether the directory has existed, because it ends at `applied`, and the
             // only known edit may be a later deletion.
             let now = store.index();
-            let has_existed = view.get(dir).is_ok() || !Timeline::read(store, dir, now, now).edits.is_empty();
+            let has_existed =
+                view.get(dir).is_ok() || !DirectoryHistory::read(store, dir, now, now).edits.is_empty();
             if !has_existed {
                 return None;
             }
@@ -91,12 +92,12 @@ pub(crate) fn submit(store: &Store, dir: &Key, applied: Index) -> Option<Pending
     }
 }
 
-/// Whether the number of watermarks has reached [`MARKS_MAX`].
+/// Whether the number of marks has reached [`MARKS_MAX`].
 pub(crate) fn are_full(view: &View) -> bool {
     view.get(MARKS).is_ok_and(|all| all.children().count() >= MARKS_MAX)
 }
 
-/// Returns the least recently written watermark whose directory has been deleted, so that the caller can
+/// Returns the least recently written mark whose directory has been deleted, so that the caller can
 /// evict it.
 fn mark_of_deleted_directory(view: &View) -> Option<Key> {
     let all = view.get(MARKS).ok()?;

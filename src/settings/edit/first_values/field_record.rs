@@ -1,7 +1,8 @@
 //! [`FieldRecord`]: which fields a settings directory has had.
 //!
-//! The record is a hidden key in the directory itself. So it needs no further permission and no new server, earlier
-//! versions ignore it, and a backup or a revert keeps it in step with the values. It is text, with one line per field:
+//! The record is a hidden key in the directory itself. So it needs no further permission and no new server,
+//! earlier versions ignore it, and a backup or a revert keeps it in step with the values. It is text, with
+//! one line per field:
 //!
 //! ```text
 //!   format 1
@@ -20,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::base::node::Node;
 
 /// Name of the key that contains the record.
-pub(crate) const RECORD_NAME: &str = "_first_values";
+pub(crate) const FIELD_RECORD_NAME: &str = "_first_values";
 
 const FIRST_LINE: &str = "format 1";
 const RECONSTRUCTED_LINE: &str = "reconstructed";
@@ -36,7 +37,8 @@ pub(crate) struct FieldRecord {
     /// True if no version has recorded its fields yet, so that it is not known which fields the previous
     /// version has read.
     pub(crate) is_reconstructed: bool,
-    /// The names of the Rust types that have started. Empty unless replicas used the directory before it had a record.
+    /// The names of the Rust types that have started. Empty unless replicas used the directory before it had
+    /// a record.
     pub(crate) types: BTreeSet<String>,
 }
 
@@ -51,7 +53,7 @@ pub(crate) struct RecordedField {
 impl FieldRecord {
     /// Returns the record of `directory`, or `None` if the record is missing, corrupt, or in a later format.
     pub(crate) fn read(directory: &Node) -> Option<Self> {
-        let node = directory.child(RECORD_NAME).filter(|node| !node.is_dir())?;
+        let node = directory.child(FIELD_RECORD_NAME).filter(|node| !node.is_dir())?;
         let mut lines = node.text()?.split('\n').filter(|line| !line.trim().is_empty());
         if lines.next().is_some_and(|line| line != FIRST_LINE) {
             return None;
@@ -79,7 +81,7 @@ impl FieldRecord {
 
     /// Whether the record of `directory` is in a later format, which this version must leave alone.
     pub(crate) fn is_in_later_format(directory: &Node) -> bool {
-        let first_line = directory.child(RECORD_NAME).and_then(|node| node.text()?.lines().next());
+        let first_line = directory.child(FIELD_RECORD_NAME).and_then(|node| node.text()?.lines().next());
         let format = first_line.and_then(|line| line.strip_prefix("format ")?.parse::<u32>().ok());
         format > Some(1)
     }

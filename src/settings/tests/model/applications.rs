@@ -16,7 +16,7 @@ use crate::settings::layers::stack::LayerValues;
 use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::start::search::StartSearch;
 use crate::settings::live::value::{AnyValue, CheckedValue};
-use crate::settings::reports::record::Record;
+use crate::settings::reports::record::SettingsRecord;
 use crate::settings::{Problem, Secret, SettingsBuilder};
 use crate::store::{Store, block_on};
 
@@ -71,17 +71,17 @@ pub(super) struct Active {
     pub(super) content: Node,
     pub(super) hosts: Vec<String>,
     /// The settings record that a member would publish if it ran with these settings and refused no edit.
-    pub(super) record: Record,
+    pub(super) record: SettingsRecord,
 }
 
 /// One version of the application.
-pub(super) struct Program {
+pub(super) struct Application {
     reader: SettingsReader,
     /// Returns the field `hosts` of this version's type.
     hosts: fn(&AnyValue) -> Vec<String>,
 }
 
-impl Program {
+impl Application {
     fn new<Pool: 'static, Timeout: 'static>(builder: SettingsBuilder<App<Pool, Timeout>>) -> Self {
         Self {
             reader: builder.inner.prepare().unwrap().reader,
@@ -109,7 +109,7 @@ impl Program {
 
     /// Tries the earlier settings that `plan` lists, and returns the first that this version of the
     /// application can read, if any.
-    pub(super) fn go_back(
+    pub(super) fn fall_back(
         &self,
         store: &Store,
         cached: Vec<(SettingsProgress, Node)>,
@@ -129,16 +129,16 @@ impl Program {
     }
 }
 
-pub(super) struct Programs {
-    old: Program,
-    new: Program,
-    strict: Program,
-    demanding: Program,
-    lax: Program,
-    with_variable: Program,
+pub(super) struct Applications {
+    old: Application,
+    new: Application,
+    strict: Application,
+    demanding: Application,
+    lax: Application,
+    with_variable: Application,
 }
 
-impl Programs {
+impl Applications {
     pub(super) fn new() -> Self {
         let store = Store::in_memory();
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -147,16 +147,17 @@ impl Programs {
         let demand = |app: &App<u32, u32>| if app.database.is_empty() { Err("no database") } else { Ok(()) };
 
         Self {
-            old: Program::new::<u32, u32>(store.settings(dir()).file(file.path(), parse)),
-            new: Program::new::<u32, Duration>(store.settings(dir())),
-            strict: Program::new::<u32, u32>(store.settings(dir()).check(check)),
-            demanding: Program::new::<u32, u32>(store.settings(dir()).check(demand)),
-            lax: Program::new::<String, String>(store.settings(dir())),
-            with_variable: Program::new::<u32, u32>(store.settings(dir())).with_variable("APP__POOL", "5"),
+            old: Application::new::<u32, u32>(store.settings(dir()).file(file.path(), parse)),
+            new: Application::new::<u32, Duration>(store.settings(dir())),
+            strict: Application::new::<u32, u32>(store.settings(dir()).check(check)),
+            demanding: Application::new::<u32, u32>(store.settings(dir()).check(demand)),
+            lax: Application::new::<String, String>(store.settings(dir())),
+            with_variable: Application::new::<u32, u32>(store.settings(dir()))
+                .with_variable("APP__POOL", "5"),
         }
     }
 
-    pub(super) fn of(&self, version: Version) -> &Program {
+    pub(super) fn of(&self, version: Version) -> &Application {
         match version {
             Version::Old => &self.old,
             Version::New => &self.new,

@@ -1,4 +1,4 @@
-//! [`Timeline`]: the edits of one directory, as far as the store still knows them.
+//! [`DirectoryHistory`]: the edits of one directory, as far as the store still knows them.
 //!
 //! Between two edits, a directory is in one *state*. Replicas report the index of the whole store at which
 //! they have read the directory, so two replicas in the same state usually report different indexes. The
@@ -23,11 +23,12 @@ use crate::store::Store;
 
 /// The edits of one directory in a range of indexes.
 #[derive(Debug, Default)]
-pub(crate) struct Timeline {
+pub(crate) struct DirectoryHistory {
     /// `edits` lists all edits of permanent keys after this store index. Earlier edits were not loaded, or
     /// the store's history no longer contains them.
     pub(crate) known_since: Index,
-    /// The oldest index whose state the watch history can rebuild. Unlike the edit log, it covers keys with a TTL.
+    /// The oldest index whose state the watch history can rebuild. Unlike the edit log, it covers keys with a
+    /// TTL.
     pub(crate) watched_since: Index,
     /// Whether the directory is known to have, or to have had, a key with a TTL or a lease.
     pub(crate) has_ttl_keys: bool,
@@ -66,7 +67,7 @@ impl DirectoryEdit {
     }
 }
 
-impl Timeline {
+impl DirectoryHistory {
     /// Reads the edits of `dir` up to the index `until`. It goes back far enough to include the last edit at
     /// or before the index `from`, if the store still knows that edit.
     pub(crate) fn read(store: &Store, dir: &Key, from: Index, until: Index) -> Self {
@@ -146,7 +147,7 @@ impl Timeline {
     }
 
     /// Returns the oldest index from which the store knows every state of the directory, with all its keys.
-    pub(crate) fn whole_since(&self) -> Index {
+    pub(crate) fn rebuildable_since(&self) -> Index {
         if self.has_ttl_keys { self.watched_since } else { self.known_since }
     }
 
@@ -165,15 +166,15 @@ impl Timeline {
 
     /// Returns the first index at which the directory certainly had the same content as at `index`.
     pub(crate) fn start_of_state(&self, index: Index) -> Index {
-        let earliest = index.min(self.whole_since());
+        let earliest = index.min(self.rebuildable_since());
         self.previous_edit(index).map_or(earliest, |edit| edit.index.max(earliest))
     }
 
     /// Returns the last index at which the directory certainly had the same content as at `index`. Returns
-    /// `None` if it has not been edited since. If `index` is before [`Self::whole_since`], the next edit is
-    /// unknown, so `index` itself is returned.
+    /// `None` if it has not been edited since. If `index` is before [`Self::rebuildable_since`], the next
+    /// edit is unknown, so `index` itself is returned.
     pub(crate) fn end_of_state(&self, index: Index) -> Option<Index> {
-        if index < self.whole_since() {
+        if index < self.rebuildable_since() {
             return Some(index);
         }
         self.next_edit(index).map(|edit| edit.previous.max(index))
@@ -255,8 +256,8 @@ pub(crate) fn file_at<'a>(top: &'a Node, key: &Key) -> Option<&'a Node> {
     (!node.is_dir()).then_some(node)
 }
 
-/// Groups changes into one edit per transaction. Each change is paired with the index before its edit, or with
-/// `None` if the edit log does not contain it.
+/// Groups changes into one edit per transaction. Each change is paired with the index before its edit, or
+/// with `None` if the edit log does not contain it.
 fn group_into_edits(changes: &[(Arc<Change>, Option<Index>)]) -> Vec<DirectoryEdit> {
     let groups = changes.chunk_by(|(one, one_edit), (next, next_edit)| match (one_edit, next_edit) {
         (Some(one_edit), Some(next_edit)) => one_edit == next_edit,

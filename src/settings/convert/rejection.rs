@@ -1,4 +1,4 @@
-//! Records each value that the target type rejects during deserialization, as a [`Refusal`].
+//! Records each value that the target type rejects during deserialization, as a [`Rejection`].
 //! [`hints`](super::hints) uses the rejections of one deserialization attempt, or *pass*, to prepare the next
 //! pass.
 //!
@@ -20,55 +20,55 @@ thread_local! {
     ///
     /// `ManuallyDrop` avoids a destructor, so that the list stays usable while other thread-local values are
     /// being destroyed. Nothing leaks, because each pass removes its list when it ends.
-    static REFUSALS: RefCell<ManuallyDrop<Option<Vec<Refusal>>>> = RefCell::default();
+    static REJECTIONS: RefCell<ManuallyDrop<Option<Vec<Rejection>>>> = RefCell::default();
 }
 
 /// Replaces this thread's list of rejections, and returns the previous list.
-fn replace_refusals(new: Option<Vec<Refusal>>) -> Option<Vec<Refusal>> {
-    REFUSALS.with_borrow_mut(|refusals| mem::replace(&mut **refusals, new))
+fn replace_rejections(new: Option<Vec<Rejection>>) -> Option<Vec<Rejection>> {
+    REJECTIONS.with_borrow_mut(|rejections| mem::replace(&mut **rejections, new))
 }
 
 /// Holds the rejections of an outer pass while a nested pass runs, and restores them when dropped, even after
 /// a panic.
-struct OuterRefusals(Option<Vec<Refusal>>);
+struct OuterRejections(Option<Vec<Rejection>>);
 
-impl Drop for OuterRefusals {
+impl Drop for OuterRejections {
     fn drop(&mut self) {
-        replace_refusals(self.0.take());
+        replace_rejections(self.0.take());
     }
 }
 
 /// A value or name that the type being deserialized did not accept.
-pub(crate) enum Refusal {
+pub(crate) enum Rejection {
     /// Any error but a missing field. It is recorded in addition to the other variants.
     Error(ReadError),
     /// A rejected string. Holds the string's memory address, which identifies its node, and what the type
     /// expected instead.
-    Text(usize, Needed),
+    Text(usize, ExpectedKind),
     /// A rejected [`Probe`](super::probe::Probe). Holds the probe's number, and what the type expected.
-    Probe(usize, Needed),
+    Probe(usize, ExpectedKind),
     /// An unknown field or variant name. Holds the name's memory address, and the names that the type
     /// accepts.
     Name(usize, &'static [&'static str]),
     /// The type rejected the [`Marker`](super::trial::Marker) of a trial. Holds what the type expected.
-    Marker(Needed),
+    Marker(ExpectedKind),
 }
 
-impl Refusal {
+impl Rejection {
     /// Runs `pass`, and returns its result along with its rejections.
     pub(crate) fn during<T>(pass: impl FnOnce() -> T) -> (T, Vec<Self>) {
-        let _outer = OuterRefusals(replace_refusals(Some(Vec::new())));
+        let _outer = OuterRejections(replace_rejections(Some(Vec::new())));
         let result = pass();
-        (result, replace_refusals(None).unwrap_or_default())
+        (result, replace_rejections(None).unwrap_or_default())
     }
 
-    /// Adds this rejection to the list that [`Refusal::during`] returns.
+    /// Adds this rejection to the list that [`Rejection::during`] returns.
     ///
     /// Outside a pass, the rejection is discarded, because nothing would ever remove it from the list.
     pub(crate) fn report(self) {
-        REFUSALS.with_borrow_mut(|refusals| {
-            if let Some(refusals) = &mut **refusals {
-                refusals.push(self);
+        REJECTIONS.with_borrow_mut(|rejections| {
+            if let Some(rejections) = &mut **rejections {
+                rejections.push(self);
             }
         });
     }
@@ -76,7 +76,7 @@ impl Refusal {
 
 /// The kind of value that the type being deserialized expects.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Needed {
+pub(crate) enum ExpectedKind {
     /// A unit type or unit variant.
     Unit,
     Bool,
@@ -94,7 +94,7 @@ pub(crate) enum Needed {
     Other,
 }
 
-impl Needed {
+impl ExpectedKind {
     /// Infers which kind of value a type expects from its serde visitor's "expecting" message, such as "a
     /// boolean", because serde offers no other description of a type.
     pub(crate) fn new(expected: &dyn Expected) -> Self {
@@ -119,16 +119,16 @@ mod tests {
     use crate::settings::convert::shape::trace;
 
     #[test]
-    fn no_refusal_is_kept_outside_of_an_attempt() {
+    fn no_rejection_is_kept_outside_a_pass() {
         let trace_unknown_variant = || trace::<Result<u8, u8>>(&["Unknown"]);
-        let (_, refusals) = Refusal::during(trace_unknown_variant);
-        assert!(matches!(refusals[..], [Refusal::Name(..), Refusal::Error(_)]));
+        let (_, rejections) = Rejection::during(trace_unknown_variant);
+        assert!(matches!(rejections[..], [Rejection::Name(..), Rejection::Error(_)]));
 
         trace_unknown_variant();
-        assert!(replace_refusals(None).is_none());
+        assert!(replace_rejections(None).is_none());
 
-        let panicked = std::panic::catch_unwind(|| Refusal::during::<()>(|| panic!("a faulty type")));
+        let panicked = std::panic::catch_unwind(|| Rejection::during::<()>(|| panic!("a faulty type")));
         assert!(panicked.is_err());
-        assert!(replace_refusals(None).is_none());
+        assert!(replace_rejections(None).is_none());
     }
 }
