@@ -36,12 +36,12 @@ const BACKUPS_MAX: usize = 4;
 /// threads while new requests keep arriving, so their number would otherwise grow without bound.
 const STATUS_THREADS_MAX: usize = 64;
 
-/// Maximum number of v3 reads at earlier revisions that run at the same time. They all block while one of them
-/// indexes the history, so they must not be able to occupy all of the [`Threads`].
+/// Maximum number of v3 reads at earlier revisions that run at the same time. They all block while one of
+/// them indexes the history, so they must not be able to occupy all of the [`Threads`].
 #[cfg(feature = "v3")]
 const PAST_READS_MAX: usize = 8;
 
-/// Counts an open watch against the server's limit, [`Limits::waits`]. Dropping the permit makes room for
+/// Counts an open watch against the server's limit, [`Limits::waits`]. Dropping the permit frees capacity for
 /// another watch.
 pub(crate) type WatchPermit = OwnedSemaphorePermit;
 
@@ -51,7 +51,8 @@ pub(crate) struct ServerInfo {
     pub(crate) name: String,
     pub(crate) client_urls: Vec<String>,
     pub(crate) peer_urls: Vec<String>,
-    /// Writes a line to the log of the program that runs the server. `None` if that program keeps no log.
+    /// Writes a line to the log of the application that runs the server. `None` if the application keeps no
+    /// log.
     pub(crate) log: Option<fn(&str)>,
     /// True if the server serves the web page at `/ui/`.
     #[cfg(feature = "ui")]
@@ -91,7 +92,7 @@ pub(crate) struct ApiContext {
     /// Set once the store's index was seen to be above 0, so that later requests can skip the initialization
     /// in [`Self::ensure_store_initialized`].
     has_begun: AtomicBool,
-    /// These add the problems of this server to those of its store.
+    /// These finders add the problems of this server to those of its store.
     _problem_finders: Vec<ProblemFinder>,
 }
 
@@ -196,8 +197,8 @@ impl ApiContext {
         self.read_state(Store::status).await
     }
 
-    /// Calls `read` on a separate thread and returns its result. Reading the store's state may block until a
-    /// disk sync completes, which must not stall the other connections of the current thread.
+    /// Calls `read` on a separate thread and returns its result. Reading the store's state may block until an
+    /// fsync completes, which must not stall the other connections of the current thread.
     pub(crate) async fn read_state<T: Send + 'static>(
         &self,
         read: impl Fn(&Store) -> T + Clone + Send + 'static,
@@ -209,8 +210,8 @@ impl ApiContext {
         run_on_own_thread(move || read(&held.0)).await
     }
 
-    /// If the store is new, advances its index with [`Command::begin`] and waits for that, so that no client
-    /// sees index 0. If the initialization fails, the next call tries again.
+    /// If the store is new, advances its index with [`Command::begin`] and waits until the command is
+    /// applied, so that no client sees index 0. If the initialization fails, the next call tries again.
     pub(crate) async fn ensure_store_initialized(&self) {
         if self.has_begun.load(Ordering::Relaxed) {
             return;
@@ -233,7 +234,7 @@ impl ApiContext {
         self.has_begun.store(!is_new(), Ordering::Relaxed);
     }
 
-    /// Reserves room for one more open watch. Fails with status 503 if the server's limit is reached.
+    /// Acquires a permit for one more open watch. Fails with status 503 if the server's limit is reached.
     pub(crate) fn watch_permit(&self) -> Result<WatchPermit, ApiError> {
         Arc::clone(&self.watch_permits).try_acquire_owned().map_err(|_| {
             ApiError::without_index(300, "too many watches are waiting")
@@ -254,14 +255,16 @@ impl ApiContext {
         Some(permits)
     }
 
-    /// Reserves room for one more watch of gRPC's health service. A client needs one per connection. They are
-    /// counted apart from other watches, so that clients without a user cannot crowd those out.
+    /// Acquires a permit for one more watch of gRPC's health service. A client needs one health watch per
+    /// connection. Health watches have their own limit, so that unauthenticated clients cannot crowd out key
+    /// watches.
     #[cfg(feature = "v3")]
     pub(crate) fn health_watch_permit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.health_watch_permits).try_acquire_owned().ok()
     }
 
-    /// Reserves room for sending one more backup. Fails with status 503 if [`BACKUPS_MAX`] are in progress.
+    /// Acquires a permit for sending one more backup. Fails with status 503 if [`BACKUPS_MAX`] are in
+    /// progress.
     pub(crate) fn backup_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         Arc::clone(&self.backup_permits).try_acquire_owned().map_err(|_| {
             ApiError::without_index(300, format!("{BACKUPS_MAX} backups are being sent already"))

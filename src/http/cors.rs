@@ -19,11 +19,11 @@ const ANY: HeaderValue = HeaderValue::from_static("*");
 const METHODS: HeaderValue = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
 const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, authorization");
 
-/// The header with which the server's own web page marks its requests. A browser lets a page of another origin
-/// send only the headers in [`HEADERS`], so this one must never be added there.
+/// The header with which the server's own web page marks its requests. A browser lets a page of another
+/// origin send only the headers in [`HEADERS`], so this header must never be added there.
 const SAME_ORIGIN_MARK: &str = "x-spinney-same-origin";
 
-/// Web pages that may use the API from a browser. Other programs are not affected.
+/// Web pages that may use the API from a browser. Other clients are not affected.
 ///
 /// `Cors::default()` is [`Cors::Any`], as in etcd. That is more permissive than the default of
 /// [`Server::new`](crate::http::Server::new), which allows only the server's own origin.
@@ -112,8 +112,9 @@ impl Cors {
 
 /// Returns true if `origin` is this server's own origin.
 fn is_own_origin(origin: &HeaderValue, headers: &HeaderMap) -> bool {
-    // A reverse proxy may have replaced `Host`, so the mark counts as proof, unless the browser contradicts it.
-    // `Sec-Fetch-Site` alone would not do, because browsers omit it for most URLs with plain HTTP.
+    // A reverse proxy may have replaced `Host`, so the marker header counts as proof, unless the browser
+    // contradicts it. `Sec-Fetch-Site` alone would not do, because browsers omit it for most URLs with plain
+    // HTTP.
     if headers.contains_key(SAME_ORIGIN_MARK)
         && headers.get("sec-fetch-site").is_none_or(|site| site == "same-origin")
     {

@@ -31,8 +31,8 @@
 // `transport/` passes each request to an implementation of its `Handler` trait, and knows nothing about
 // routes. Both the router and the proxy use `metrics/`, and serve the files of `ui/`.
 //
-// `server.rs` starts the threads. `startup.rs` lets `spinney serve` answer requests before its store is open.
-// `routes/mod.rs` explains how to add a route.
+// `server.rs` starts the threads. `startup.rs` lets `spinney serve` respond to requests before its store is
+// open. `routes/mod.rs` explains how to add a route.
 
 mod auth;
 mod context;
@@ -72,7 +72,7 @@ pub use transport::tls::Tls;
 #[cfg(unix)]
 pub(crate) use transport::unix_socket::check_path as check_socket_path;
 
-/// The version of etcd that the server reports, in all APIs. Clients compare it with a minimum: kubeadm requires
-/// 3.5.24, and kube-apiserver asks for the progress of watches only from 3.5.13 on. Patroni parses it as three
-/// numbers, so it cannot have a suffix.
+/// The version of etcd that the server reports, in all APIs. Clients compare it with a minimum: kubeadm
+/// requires 3.5.24, and kube-apiserver sends watch progress requests only from 3.5.13 on. Patroni parses it
+/// as three numbers, so it cannot have a suffix.
 const ETCD_VERSION: &str = "3.6.0";

@@ -33,8 +33,8 @@ use crate::http::ui;
 
 const CLOSE: HeaderValue = HeaderValue::from_static("close");
 
-/// By default, nginx holds a response back until its buffer is full, so the events of a stream would not arrive.
-/// This header turns that off for one response.
+/// By default, nginx holds a response back until its buffer is full, so the events of a stream would not
+/// arrive. This header turns the buffering off for one response.
 const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// Handler of all requests to the API.
@@ -140,8 +140,8 @@ impl Handler for ApiRouter {
     }
 }
 
-/// Calls the handler of `route`. Each handler's future is boxed, so that a request allocates and copies only the state
-/// of its own route.
+/// Calls the handler of `route`. Each handler's future is boxed, so that a request allocates and copies only
+/// the state of its own route.
 async fn dispatch(
     context: &Arc<ApiContext>,
     parts: &Arc<Parts>,
@@ -188,8 +188,8 @@ async fn dispatch(
     }
 }
 
-/// Response to a path of the v2 API while that is turned off. The status is etcd's, and a header lets the
-/// program `spinney` tell this from a missing key or user.
+/// Response to a path of the v2 API while that API is disabled. The status is etcd's, and a header lets the
+/// CLI tell this response from a missing key or user.
 fn v2_is_off(context: &ApiContext) -> ApiResponse {
     let mut response =
         response::error_text(StatusCode::NOT_FOUND, "the v2 API is turned off (--enable-v2=false)\n");

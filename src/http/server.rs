@@ -31,9 +31,9 @@ use crate::store::{Store, Waiter};
 /// member).
 const NO_MIRROR: &str = "a mirror cannot serve the HTTP API, because it has no users and would serve all clients: use a member or a proxy";
 
-/// HTTP server for a [`Store`], with etcd's APIs and Spinney's own routes. [`start`](Server::start) runs it on
-/// threads of its own, and [`run`](Server::run) on the caller's runtime. [`router`](Server::router) returns the
-/// API for an existing server.
+/// HTTP server for a [`Store`], with etcd's APIs and Spinney's own routes. [`start`](Server::start) runs it
+/// on threads of its own, and [`run`](Server::run) on the caller's runtime. [`router`](Server::router)
+/// returns the API for an existing server.
 ///
 /// ```
 /// use std::net::TcpListener;
@@ -101,7 +101,8 @@ impl Server {
         self
     }
 
-    /// Adds a listener that accepts both TLS and plain HTTP on one port, for use while clients migrate to TLS.
+    /// Adds a listener that accepts both TLS and plain HTTP on one port, for use while clients migrate to
+    /// TLS.
     #[cfg(feature = "tls")]
     pub fn listen_both(mut self, listener: TcpListener, tls: super::Tls) -> Self {
         self.listeners.push(Listener::tcp(listener, Protocol::Either(tls)));
@@ -118,7 +119,7 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// Fails if another program listens at `path`, if `path` exists and is not a socket, if it is longer than
+    /// Fails if another process listens at `path`, if `path` exists and is not a socket, if it is longer than
     /// about 100 bytes, or if its directory is missing or not writable.
     ///
     /// ```no_run
@@ -143,7 +144,7 @@ impl Server {
         self
     }
 
-    /// Sets a function that writes a line to the program's log.
+    /// Sets a function that writes a line to the CLI's log.
     #[cfg(feature = "cli")]
     pub(crate) fn log(mut self, log: fn(&str)) -> Self {
         self.log = Some(log);
@@ -178,8 +179,8 @@ impl Server {
     }
 
     /// Sets the host names and IP addresses by which clients may address this server without TLS, as etcd's
-    /// `--host-whitelist` does. Other requests get status 421. Ports are ignored. Default: all hosts, as with `*` or
-    /// an empty list.
+    /// `--host-whitelist` does. Other requests get status 421. Ports are ignored. Default: all hosts, as with
+    /// `*` or an empty list.
     ///
     /// Set this if a browser can reach a listener without TLS. Otherwise a malicious site can make its own
     /// name resolve to this server (DNS rebinding), and the [`cors`](Self::cors) check then mistakes the
@@ -223,8 +224,8 @@ impl Server {
         self
     }
 
-    /// Starts the server in the background: one thread accepts connections, and one thread per processor
-    /// serves them. The server runs until the returned handle is stopped or dropped.
+    /// Starts the server in the background: one thread accepts connections, and one thread per CPU serves
+    /// them. The server runs until the returned handle is stopped or dropped.
     ///
     /// This way of running the server gives a single client the lowest latency, because the thread that
     /// serves it polls for the next request for about 30 µs before it sleeps.
@@ -239,7 +240,7 @@ impl Server {
     }
 
     /// Runs the server on the caller's tokio runtime, which needs I/O and time enabled. When `until`
-    /// completes, the server answers the requests in progress, aborts watches, and returns.
+    /// completes, the server finishes the requests in progress, aborts watches, and returns.
     ///
     /// # Errors
     ///
@@ -262,14 +263,16 @@ impl Server {
 
     /// Returns the API as an axum router, to nest or merge into another application. The API is installed as
     /// the fallback, so it receives every path that no other route matches. The listeners and the limits for
-    /// connections are ignored. Mirrors can connect only if your server supports HTTP upgrades, as `axum::serve` does.
+    /// connections are ignored. Mirrors can connect only if your server supports HTTP upgrades, as
+    /// `axum::serve` does.
     ///
-    /// axum's graceful shutdown waits for clients that watch a key. [`Store::close`] ends their watches. If the
-    /// store has to stay open, serve the API by [`start`](Self::start) or [`run`](Self::run), which abort watches,
-    /// or give the shutdown a time limit.
+    /// axum's graceful shutdown waits for clients that watch a key. [`Store::close`] ends their watches. If
+    /// the store has to stay open, serve the API by [`start`](Self::start) or [`run`](Self::run), which abort
+    /// watches, or give the shutdown a time limit.
     ///
-    /// A member that has fallen behind because of its disk refuses new requests. But it cannot close the connections of
-    /// your server, so watches that are already open stay silent until the member has recovered.
+    /// A member that has fallen behind because of its disk refuses new requests. But it cannot close the
+    /// connections of your server, so watches that are already open stay silent until the member has
+    /// recovered.
     ///
     /// ```
     /// use spinney::{Store, http::Server};
@@ -417,7 +420,7 @@ impl BoundServer {
         Ok(Self { listeners, context, workers, pool })
     }
 
-    /// Serves on the current runtime until `until` completes and the requests in progress are answered.
+    /// Serves on the current runtime until `until` completes and the requests in progress have finished.
     pub(super) async fn run(self, stop: watch::Sender<bool>, until: impl Future<Output = ()>) {
         let Self { listeners, context, workers, pool } = self;
         let accepting = listener::accept_all(listeners, context.clone(), pool);
@@ -440,7 +443,7 @@ impl BoundServer {
     }
 }
 
-/// Returns the number of workers of a server: one for each processor, and at least two. While a stalled disk blocks
+/// Returns the number of workers of a server: one for each CPU, and at least two. While a stalled disk blocks
 /// one of them, the other serves reads.
 pub(super) fn threads() -> usize {
     thread::available_parallelism().map_or(1, NonZero::get).max(2)
@@ -497,8 +500,8 @@ impl Running {
         self.stop.clone()
     }
 
-    /// Stops the server: it closes the listeners, aborts watches and answers the requests in progress.
-    /// Returns when the threads have ended.
+    /// Stops the server: it closes the listeners, aborts watches and finishes the requests in progress.
+    /// Returns when the threads have exited.
     pub fn stop(self) {
         drop(self);
     }
@@ -508,7 +511,7 @@ impl Running {
         Waiter::blocking(move || self.stop())
     }
 
-    /// Waits until a [`Stopper`] stops the server. A task awaits [`Server::run`] instead.
+    /// Waits until a [`Stopper`] stops the server. In async code, await [`Server::run`] instead.
     pub fn wait(mut self) {
         self.join();
     }

@@ -1,8 +1,8 @@
-//! Sends the clients of a member away while it is *left behind*: its disk is full or stalls, and the cluster commits
-//! without it. The member itself decides that, in `engine/cluster/driver/shedding.rs`.
+//! Sheds the clients of a member while the member is *left behind*: its disk is full or stalls, and the
+//! cluster commits without it. The member itself detects this state, in `engine/cluster/driver/shedding.rs`.
 //!
-//! The server resets all open connections once, as if the process had exited. From then on it refuses HTTP/2, and
-//! answers requests for data with status 503. Monitoring and the web page keep working.
+//! The server resets all open connections once, as if the process had exited. From then on it refuses HTTP/2,
+//! and responds to requests for data with status 503. Monitoring and the web page keep working.
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ use crate::store::Store;
 
 pub(super) const REASON: &str = "this member has fallen behind because its disk is full, slow or broken, so clients must use another member";
 
-/// Short beside the seconds that a member needs to find that it is left behind.
+/// The polling interval. It is short compared with the seconds that a member needs to detect that it is left
+/// behind.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Resets all `sockets` each time that `store` is left behind. Returns at once if the store has no cluster.

@@ -1,13 +1,13 @@
-//! A server that starts before its store is open, so that monitoring gets answers from the first moment.
+//! A server that starts before its store is open, so that monitoring gets responses from the first moment.
 //!
 //! ```text
 //!   phase        /livez   /health, /readyz   /metrics    gRPC            other requests
 //!   Opening      ok       fail               no leader   no connection   wait
-//!   CatchingUp   ok       fail               all         no connection   wait: the data may be old
-//!   Ready        the router answers
+//!   CatchingUp   ok       fail               all         no connection   wait: the data may be stale
+//!   Ready        the router responds
 //! ```
 //! The optional metrics listeners serve only the four paths above. They use their own threads and their own
-//! connection limit, so they still answer when clients have used up all regular connections.
+//! connection limit, so they still respond when clients have used up all regular connections.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,18 +40,19 @@ use super::v2::error::ApiError;
 use super::v2::members::asks_for_roles;
 
 /// How long a monitoring request waits for the server to finish starting. Most starts are faster, so a script
-/// that launches a server and immediately asks for `/health` gets `true` without having to retry.
+/// that launches a server and immediately requests `/health` gets `true` without having to retry.
 const MONITORING_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Maximum number of connections to the metrics listeners. They use file descriptors that the program keeps
-/// in reserve, so they do not compete with client connections.
+/// Maximum number of connections to the metrics listeners. They use file descriptors that `spinney serve`
+/// keeps in reserve, so they do not compete with client connections.
 const METRICS_CONNECTIONS_MAX: usize = 64;
 
 /// How long a connection to a metrics listener may stay idle. Without this limit, a few idle clients could
 /// occupy all connections and lock out monitoring.
 const METRICS_IDLE_MAX: Duration = Duration::from_secs(3);
 
-/// Handle of a server whose store may not be ready yet. Dropping it stops the server and waits for its threads.
+/// Handle of a server whose store may not be ready yet. Dropping it stops the server and waits for its
+/// threads.
 pub(crate) struct Startup {
     gate: Arc<StartupGate>,
     protocols: Vec<Protocol>,
@@ -112,7 +113,7 @@ impl Startup {
         self.gate.reason.clone()
     }
 
-    /// Signals that the store is open. From now on, `server` answers requests for metrics and for the
+    /// Signals that the store is open. From now on, `server` handles requests for metrics and for the
     /// member's status. `server` needs no listeners, because this `Startup` already runs them.
     pub(crate) fn opened(&self, server: Server) {
         self.gate.router.get_or_init(|| server.api_router(&self.protocols));
@@ -129,7 +130,7 @@ impl Startup {
 
 impl Drop for Startup {
     fn drop(&mut self) {
-        // The threads only end once all requests are answered, so first wake the requests that are still
+        // The threads exit only once all requests have finished, so first wake the requests that are still
         // waiting for the server to become ready.
         self.gate.phase.send_replace(StartupPhase::Stopping);
         for running in &self.running {
@@ -147,11 +148,11 @@ enum StartupPhase {
     Stopping,
 }
 
-/// Delays each request until the server's start has progressed far enough to answer it.
+/// Delays each request until the server's start has progressed far enough to serve the request.
 struct StartupGate {
     phase: watch::Sender<StartupPhase>,
-    /// Set once the server has reached [`StartupPhase::Ready`]. Requests check this flag because, unlike `phase`, it
-    /// can be read without a lock.
+    /// Set once the server has reached [`StartupPhase::Ready`]. Requests check this flag because, unlike
+    /// `phase`, it can be read without a lock.
     is_ready: AtomicBool,
     router: OnceLock<ApiRouter>,
     reason: NotReadyReason,
@@ -185,7 +186,7 @@ impl StartupGate {
         if self.is_ready.load(Ordering::Acquire) { self.router.get() } else { None }
     }
 
-    /// Waits until the starting server can answer the request, and returns the router that will do so. If the
+    /// Waits until the starting server can serve the request, and returns the router that will do so. If the
     /// request cannot wait that long, or the server stops, `Err` contains the response to send instead.
     async fn admit(&self, method: Method, uri: Uri) -> Result<&ApiRouter, ApiResponse> {
         match Route::of(&method, uri.path().as_bytes()) {
@@ -208,11 +209,12 @@ impl StartupGate {
                 self.router.get().ok_or_else(metrics_without_store)
             }
             Route::Status(StatusRoute::MemberStatus) => self.opened_router().await,
-            // A member without a majority never becomes ready, and the roles show which voters it lacks.
+            // A member without a quorum never becomes ready, and the roles show which voters it lacks.
             Route::Members(_) if method == Method::GET && asks_for_roles(uri.query()) => {
                 self.opened_router().await
             }
-            // A member that has restarted on a full disk may never become ready. Its clients need the member list.
+            // A member that has restarted on a full disk may never become ready. Its clients need the member
+            // list.
             Route::Members(_) if method == Method::GET && self.is_left_behind() => self.opened_router().await,
             _ if self.is_left_behind() => Err(shedding::unavailable()),
             _ => {
@@ -223,7 +225,8 @@ impl StartupGate {
         }
     }
 
-    /// Returns the router once the store is open, even if it has not caught up. Waits only briefly for that.
+    /// Returns the router once the store is open, even if it has not caught up. Waits for at most
+    /// [`MONITORING_WAIT_MAX`].
     async fn opened_router(&self) -> Result<&ApiRouter, ApiResponse> {
         let _ = timeout(MONITORING_WAIT_MAX, self.reached(StartupPhase::CatchingUp)).await;
         self.router.get().ok_or_else(|| self.unavailable())
@@ -290,8 +293,9 @@ impl Handler for ClientHandler {
         }
     }
 
-    /// A gRPC client spreads its calls over all endpoints that have answered its handshake, and does not retry
-    /// a write. So a member that is not ready must not answer: the client then uses the other members.
+    /// A gRPC client spreads its calls over all endpoints that have completed its handshake, and does not
+    /// retry a write. So a member that is not ready must refuse the handshake: the client then uses the other
+    /// members.
     fn accepts_http2(&self) -> HandlerFuture<'_, bool> {
         Box::pin(async { self.0.router_if_soon_ready().await.is_some_and(|router| !router.is_left_behind()) })
     }

@@ -1,4 +1,4 @@
-//! Checks rights at the right moment. A member may lag behind its cluster, so its users and roles may be
+//! Decides when permissions are checked. A member may lag behind its cluster, so its users and roles may be
 //! stale.
 //!
 //! | request | is checked |
@@ -7,8 +7,8 @@
 //! | a write | at once, and is applied only if the rights still hold: [`Rights::write_conditions`] |
 //! | a watch, or a read in several steps | again before its data is sent: [`Rights::refresh`] |
 //!
-//! An allowed write therefore costs no further round trip. Only before it refuses a write does a member catch
-//! up, because the right may just have been granted through another member.
+//! An allowed write therefore costs no further round trip. A member catches up only before it refuses a
+//! write, because the permission may just have been granted through another member.
 
 use axum::http::request::Parts;
 
@@ -23,7 +23,7 @@ use crate::http::context::ApiContext;
 use crate::state::tree::Check;
 use crate::store::Store;
 
-/// Maximum number of times that a write is repeated because its sender's user or roles have changed.
+/// Maximum number of times that a write is retried because its sender's user or roles have changed.
 const WRITE_RETRIES_MAX: usize = 10;
 
 /// Maximum total size of the keys in the conditions of a write. The conditions must fit into the spare space
@@ -88,7 +88,7 @@ impl<'a> Requester<'a> {
     /// Updates `rights` to the users and roles in `registry`. Returns false if those have not changed.
     pub(in crate::http) async fn renew_in(self, registry: Registry, rights: &mut Rights) -> bool {
         let has_changed = rights.move_to(registry);
-        // A login that still holds is not verified again, so that an open stream outlives its token.
+        // A login that is still valid is not verified again, so that an open stream outlives its token.
         if has_changed && rights.check_credentials().is_err() {
             *rights = Box::pin(self.rights_in(rights.registry().clone())).await;
         }
@@ -96,7 +96,7 @@ impl<'a> Requester<'a> {
     }
 
     /// Runs `check` on `rights`. If it fails, catches up with the leader and runs it once more, so that a
-    /// right counts as soon as any member has acknowledged it.
+    /// grant takes effect as soon as any member has acknowledged it.
     pub(in crate::http) async fn admit<T, E: From<Error>>(
         self,
         rights: &mut Rights,
@@ -144,8 +144,9 @@ impl Rights {
             key_bytes <= CONDITION_KEY_BYTES_MAX
         });
 
-        // If the user holds too many roles to list, require that no record changes at all. The oldest members
-        // cannot check that, so until they are upgraded, only the user and its first roles count.
+        // If the user holds too many roles to list, require that no record changes at all. Members of the
+        // oldest versions cannot evaluate this condition, so until they are upgraded, only the user and its
+        // first roles count.
         if key_bytes > CONDITION_KEY_BYTES_MAX && store.engine().knows_version(VERSION_WITH_UNCHANGED) {
             return vec![self.registry().all_is_unchanged()];
         }
@@ -162,7 +163,7 @@ pub(in crate::http) fn hide_failed_condition(error: Error) -> Error {
     }
 }
 
-/// Counts how often a write was repeated because users or roles had changed.
+/// Counts how often a write was retried because users or roles had changed.
 #[derive(Default)]
 pub(in crate::http) struct WriteRetries(usize);
 

@@ -16,10 +16,10 @@ use crate::state::tree::{Command, Delete, Operation, PutCommand, PutMode, Transa
 use crate::store::Store;
 
 /// Maximum number of attempts to change a record. Some clients send all grants of a role at once, and only
-/// one of those succeeds in each round.
+/// one grant succeeds in each round of attempts.
 const ATTEMPTS_MAX: usize = 100;
 
-/// The error of a change that other requests have overtaken in each attempt.
+/// The error of a change that has conflicted with a concurrent request in every attempt.
 pub(in crate::http) struct RecordContended;
 
 /// A request whose sender has been found to hold the role `root`.
@@ -29,7 +29,7 @@ pub(in crate::http) struct Administrator<'a> {
 }
 
 impl<'a> Administrator<'a> {
-    /// Fails unless `rights`, which are those of `requester`, allow managing users and roles.
+    /// Fails unless the `rights` of `requester` allow managing users and roles.
     pub(in crate::http) fn new(requester: Requester<'a>, rights: Rights) -> Result<Self, Denial> {
         rights.check_root()?;
         Ok(Self { requester, rights })
@@ -40,8 +40,9 @@ impl<'a> Administrator<'a> {
         self.rights.registry()
     }
 
-    /// Returns the hash to store as the password of the user `name`. If the password is the current one, so is the
-    /// hash. Deployment tools set passwords at each run, and a new hash would end all tokens of the user.
+    /// Returns the hash to store as the password of the user `name`. If the password is unchanged, returns
+    /// the stored hash. Deployment tools set passwords at each run, and a new hash would invalidate all
+    /// tokens of the user.
     pub(in crate::http) async fn hash_password(&self, name: &str, password: &str) -> String {
         let passwords = self.requester.context.passwords();
         if let Some(user) = self.registry().user(name.as_bytes()) {
@@ -127,7 +128,8 @@ impl RecordChanges {
         self.set(Key::from_canonical(AUTH_ENABLED), is_enabled.to_string().into_bytes());
     }
 
-    /// Enables authentication so that requests without a user get no rights, even if the role `guest` exists.
+    /// Enables authentication so that unauthenticated requests get no permissions, even if the role `guest`
+    /// exists.
     #[cfg(feature = "v3")]
     pub(in crate::http) fn enable_without_guests(&mut self) {
         self.set_enabled(true);

@@ -42,7 +42,7 @@ pub(super) async fn identify(context: &ApiContext, parts: &Parts, registry: &Reg
     }
 }
 
-/// Returns the sender that the client's certificate names. Unlike etcd, this ignores the names of the CAs
+/// Returns the principal that the client's certificate names. Unlike etcd, this ignores the names of the CAs
 /// that signed the certificate, because all clients of a CA could otherwise gain the rights of one user.
 fn certified_sender(parts: &Parts) -> Sender {
     let Some(CertificateUser(name)) = parts.extensions.get() else { return Sender::Anonymous };

@@ -7,7 +7,7 @@ use super::administration::RecordChanges;
 use super::failure::AuthError;
 use super::registry::{RecordKind, Registry};
 
-/// Creates a record. Fails if there is one with the same name.
+/// Creates a record. Fails if a record with the same name exists.
 pub(super) fn add(
     registry: &Registry,
     changes: &mut RecordChanges,

@@ -149,8 +149,8 @@ impl Passwords {
                 let is_correct = PasswordHash::new(&hash)
                     .is_ok_and(|hash| Argon2::default().verify_password(&password, &hash).is_ok());
                 // Cache the result on the hashing thread, which keeps running if the request is cancelled.
-                // When the queue is long, many clients time out just as their turn comes, and their retries
-                // then find the result.
+                // When the queue is long, many clients time out just as they reach its head, and their
+                // retries then find the result.
                 cache.lock().insert(&user, fingerprint, is_correct);
                 is_correct
             })
@@ -167,8 +167,9 @@ impl Passwords {
         is_correct
     }
 
-    /// Waits for this request's turn to verify a password, and returns whether the password is correct.
-    /// `verify` is called only if the result is still not cached by then, and must add it to the cache.
+    /// Waits until this request is at the head of all three queues, and returns whether the password is
+    /// correct. `verify` is called only if the result is still not cached by then, and must add it to the
+    /// cache.
     async fn verify_in_turn<F: Future<Output = bool>>(
         &self,
         client: Option<&Client>,

@@ -59,7 +59,7 @@ pub(in crate::http) fn pattern_of(range: &KeyRange) -> Option<String> {
         return None;
     }
 
-    // Translating back rules out everything that means something else as a pattern: a range that is no
+    // Translating back rules out everything that means something else as a pattern: a range that is not a
     // prefix, a key that ends in `*` or begins with `/~/`, and the prefix `/~`.
     if ranges_of(&pattern) == std::slice::from_ref(range) { Some(pattern) } else { None }
 }

@@ -23,8 +23,8 @@ use crate::store::Store;
 /// The directory that stores the users, the roles, and the flag that enables authentication.
 pub(in crate::http) const AUTH_DIRECTORY: &str = "/_spinney/auth";
 
-/// The marker that the v3 API writes right after it has enabled authentication. It counts only until the flag
-/// is written again, so that members of earlier versions do not have to remove it.
+/// The marker that the v3 API writes right after it has enabled authentication. The marker applies only until
+/// the flag `enabled` is written again, so that members of earlier versions do not have to remove it.
 pub(super) const NO_GUESTS: &str = "/_spinney/auth/no-guests";
 
 #[derive(Clone, Copy)]
@@ -68,7 +68,7 @@ impl Registry {
         Self(root.descendant(AUTH_DIRECTORY).cloned())
     }
 
-    /// Whether no record has changed between the two moments. Nodes are copy-on-write, so it is enough to
+    /// Whether no record differs between the two registries. Nodes are copy-on-write, so it is enough to
     /// compare their addresses.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
@@ -84,7 +84,7 @@ impl Registry {
     }
 
     /// Whether authentication was enabled through the v3 API. The rules of that API then apply everywhere:
-    /// requests without a user get no role, and the right to a key gives no right to the keys below it.
+    /// unauthenticated requests get no role, and a permission on a key does not extend to the keys below it.
     pub(in crate::http) fn is_enabled_through_v3(&self) -> bool {
         self.index_of(NO_GUESTS) > self.index_of(AUTH_ENABLED)
     }
@@ -132,7 +132,8 @@ impl Registry {
         kind.key(name).map_or(Index::default(), |key| self.index_of(&key))
     }
 
-    /// Returns the condition that authentication has been neither enabled nor disabled since this moment.
+    /// Returns the condition that authentication has been neither enabled nor disabled since this registry
+    /// was read.
     pub(super) fn enabled_is_unchanged(&self) -> Check {
         self.key_is_unchanged(Key::from_canonical(AUTH_ENABLED))
     }
@@ -143,7 +144,8 @@ impl Registry {
         Some(self.key_is_unchanged(kind.key(name).ok()?))
     }
 
-    /// Returns the condition that no record has changed since this moment. Evaluating it visits all records.
+    /// Returns the condition that no record has changed since this registry was read. Evaluating it visits
+    /// all records.
     pub(super) fn all_is_unchanged(&self) -> Check {
         let (since, nodes) = self.0.as_ref().map(newest_and_count).unwrap_or_default();
         Check { key: Key::from_canonical(AUTH_DIRECTORY), expect: Expect::Unchanged { since, nodes } }

@@ -1,8 +1,8 @@
 //! [`Rights`]: the one place that decides what a client may do, whichever API it uses.
 //!
 //! The decision is a pure function of a [`Sender`] and one state of the users and roles. `access.rs` chooses
-//! that state, and the handlers only say which keys a request touches. `v3_rules.rs` adds the stricter rules that
-//! apply if the v3 API has enabled authentication.
+//! that state, and the handlers only say which keys a request touches. `v3_rules.rs` adds the stricter rules
+//! that apply if the v3 API has enabled authentication.
 
 use super::record::{GUEST, ROOT, Role, User, names};
 use super::registry::{RecordKind, Registry};
@@ -13,8 +13,8 @@ use crate::state::tree::Check;
 #[cfg(feature = "v3")]
 use crate::state::tree::v3::KeyRange;
 
-/// A user name is cut to this many characters when it is recorded as the author of an edit. A longer name
-/// might not fit into a log record together with the write.
+/// A user name is truncated to this many characters when it is recorded as the author of an edit. A longer
+/// name might not fit into a log record together with the write.
 const AUTHOR_CHARACTERS_MAX: usize = 256;
 
 /// The kind of access to a key that a request requires.
@@ -54,7 +54,7 @@ pub(in crate::http) enum Denial {
     WrongPassword,
     /// A token, or the login of an open stream, is not valid now. The client has to log in again.
     InvalidLogin,
-    /// The request names no user, and guests lack the right.
+    /// The request names no user, and guests lack the permission.
     GuestLacksRight,
     UserLacksRight,
 }
@@ -73,7 +73,7 @@ pub(super) enum Sender {
 }
 
 impl Sender {
-    /// Looks up the sender's user. Returns `None` for a guest.
+    /// Looks up the principal's user. Returns `None` for a guest.
     pub(super) fn user(&self, registry: &Registry) -> Result<Option<User>, Denial> {
         match self {
             Self::Anonymous => Ok(None),
@@ -84,7 +84,7 @@ impl Sender {
             },
             Self::Certified { name, forwarded } => {
                 let Some(owner) = registry.user(name) else { return Ok(None) };
-                // Only a proxy with the role `root` may speak for other users than its own.
+                // Only a proxy with the role `root` may act on behalf of other users.
                 Ok(match forwarded {
                     None => Some(owner),
                     Some(client) if client == name => Some(owner),
@@ -96,7 +96,7 @@ impl Sender {
     }
 }
 
-/// The outcome of looking up a sender among the users and roles.
+/// The outcome of looking up a principal among the users and roles.
 #[derive(Clone)]
 enum Grant {
     /// Authentication is disabled, so every request is allowed.
@@ -107,7 +107,8 @@ enum Grant {
     Nothing(Denial),
 }
 
-/// The rights of one sender, according to one state of the users and roles.
+/// The permissions that one principal has through all its roles, according to one state of the users and
+/// roles.
 #[derive(Clone)]
 pub(in crate::http) struct Rights {
     sender: Sender,
@@ -140,7 +141,8 @@ impl Rights {
         Self { sender: Sender::Anonymous, registry: Registry::default(), grant }
     }
 
-    /// Decides again for another state of the users and roles. Returns false if the state is the same.
+    /// Recomputes the permissions for another state of the users and roles. Returns false if the state is the
+    /// same.
     pub(super) fn move_to(&mut self, registry: Registry) -> bool {
         if self.registry.is_same(&registry) {
             return false;
@@ -197,7 +199,7 @@ impl Rights {
         Some(Author::User(self.user()?.user.chars().take(AUTHOR_CHARACTERS_MAX).collect()))
     }
 
-    /// Fails with the fitting reason if the credentials are wrong, or if `is_allowed` is false.
+    /// Fails with the appropriate [`Denial`] if the credentials are wrong, or if `is_allowed` is false.
     pub(in crate::http) fn require(&self, is_allowed: bool) -> Result<(), Denial> {
         match &self.grant {
             Grant::Nothing(denial) => Err(*denial),
@@ -242,7 +244,8 @@ impl Rights {
         let path = key_encoding::to_wire(key);
         let path = if key_encoding::to_tree(&path) == key.as_str() { &*path } else { key.as_bytes() };
 
-        // As in `/v2/keys`, a path may end with a slash. So the pattern `/app/*` includes the directory `/app`.
+        // As in `/v2/keys`, a path may end with a slash. So the pattern `/app/*` includes the directory
+        // `/app`.
         self.allows_path(access, path) || (!key.is_root() && self.allows_path(access, &[path, b"/"].concat()))
     }
 
@@ -266,7 +269,7 @@ impl Rights {
     }
 }
 
-/// The questions of etcd's v3 API, whose keys are bytes and whose requests cover ranges.
+/// The permission checks of etcd's v3 API, whose keys are bytes and whose requests cover ranges.
 #[cfg(feature = "v3")]
 impl Rights {
     /// Returns the ranges of v3 keys to which the sender has `access`, or `None` if that includes all keys.

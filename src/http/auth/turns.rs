@@ -17,7 +17,7 @@ struct TurnQueue {
     tasks: usize,
 }
 
-/// Place of a task in a queue. Dropping it gives the turn to the next task.
+/// A task's position in the queue of one key. Dropping the guard passes the lock to the next task.
 pub(super) struct Turn<'a, K: Hash + Eq> {
     turns: &'a Turns<K>,
     key: K,
@@ -30,7 +30,7 @@ impl<K: Hash + Eq + Clone> Turns<K> {
         Self(Mutex::default())
     }
 
-    /// Waits until the tasks that came earlier with the same key have had their turns.
+    /// Acquires the lock for `key`, after all tasks that requested it earlier.
     pub(super) async fn wait(&self, key: K) -> Turn<'_, K> {
         let permit = {
             let mut queues = self.0.lock();

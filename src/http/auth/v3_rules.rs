@@ -1,9 +1,10 @@
-//! Applies the rules of the v3 API to the other routes and to mirrors, if that API has enabled authentication.
-//! Otherwise, everything in this file allows all requests and hides nothing.
+//! Applies the rules of the v3 API to the other routes and to mirrors, if that API has enabled
+//! authentication. Otherwise, everything in this file allows all requests and hides nothing.
 //!
-//! Those routes check the path of a request, as etcd's v2 API does. That alone would give more than v3:
+//! Those routes check the path of a request, as etcd's v2 API does. The path check alone would allow more
+//! than v3 does:
 //!
-//! | right | would also allow | prevented by |
+//! | permission | would also allow | prevented by |
 //! | --- | --- | --- |
 //! | to write a key | reading it, in `prevNode` or with a condition | [`Rights::redact`], [`Rights::confine`] |
 //! | to the key `/app` | using the keys below it | [`Rights::allows_content`] |
@@ -30,17 +31,17 @@ impl Rights {
         !self.is_unchecked() && self.registry().is_enabled_through_v3()
     }
 
-    /// Whether a request that has the right to its path also has `access` to a file at `key`.
+    /// Whether a request that is authorized for its path also has `access` to a file at `key`.
     pub(in crate::http) fn allows_file(&self, access: Access, key: &str) -> bool {
         !self.follows_v3() || self.allows_path(access, &key_encoding::to_wire(owner_of(key)))
     }
 
-    /// Like [`Rights::allows_file`], but fails with an error that names the missing right.
+    /// Like [`Rights::allows_file`], but fails with an error that names the missing permission.
     pub(in crate::http) fn check_file(&self, access: Access, key: &str) -> Result<(), Error> {
         if self.allows_file(access, key) { Ok(()) } else { Err(missing_right(access, key)) }
     }
 
-    /// Whether a request that has the right to `path` also has `access` to the keys in that directory.
+    /// Whether a request that is authorized for `path` also has `access` to the keys in that directory.
     pub(in crate::http) fn allows_content(&self, access: Access, path: &[u8]) -> bool {
         let directory = path.strip_suffix(b"/").unwrap_or(path);
         !self.follows_v3() || self.allows_path(access, &[directory, b"/"].concat())
@@ -51,15 +52,17 @@ impl Rights {
         !node.is_dir() && !self.allows_file(Access::Read, node.key())
     }
 
-    /// Returns what a read may show of the `node` that it has found at its path, or `None` to refuse the read.
+    /// Returns what a read may show of the `node` that it has found at its path, or `None` to refuse the
+    /// read.
     pub(in crate::http) fn readable_node(&self, node: Node) -> Option<Node> {
         let hides_content =
             node.is_dir() && !self.allows_content(Access::ReadAll, &key_encoding::to_wire(node.key()));
         if hides_content || self.hides(&node) { None } else { Some(self.hide_own_value(node)) }
     }
 
-    /// Removes the own value from the directory `node`, unless the sender may read it. The own values of deeper
-    /// directories need no check, because their v3 keys have the same prefix as the other keys in `node`.
+    /// Removes the own value from the directory `node`, unless the sender may read it. The own values of
+    /// deeper directories need no check, because their v3 keys have the same prefix as the other keys in
+    /// `node`.
     pub(in crate::http) fn hide_own_value(&self, mut node: Node) -> Node {
         if self.follows_v3()
             && node.child(OWN_VALUE).is_some_and(|own| self.hides(own))
@@ -93,8 +96,8 @@ impl Rights {
         !edit.changes.is_empty()
     }
 
-    /// Empties the old value in the result of a write, unless the sender may read it. The previous node itself
-    /// stays, because clients expect one after an update or a deletion.
+    /// Empties the old value in the result of a write, unless the sender may read it. The previous node
+    /// itself stays, because clients expect `prevNode` after an update or a deletion.
     pub(in crate::http) fn redact(&self, change: &mut Arc<Change>) {
         if change.prev_node.as_ref().is_some_and(|previous| self.hides(previous)) {
             let change = Arc::make_mut(change);
@@ -112,12 +115,12 @@ impl Rights {
         }
     }
 
-    /// Checks a write whose paths the sender may write. Returns conditions that must be attached to it, so that
-    /// it cannot affect a key that is created in the meantime.
+    /// Checks a write whose paths the sender may write. Returns conditions that must be attached to it, so
+    /// that it cannot affect a key that is created in the meantime.
     ///
     /// # Errors
     ///
-    /// [`Error::Unauthorized`], with the key and the missing right.
+    /// [`Error::Unauthorized`], with the key and the missing permission.
     pub(in crate::http) fn confine(&self, store: &Store, command: &Command) -> Result<Vec<Check>, Error> {
         self.confine_with(command, |key| store.read(key).node.ok())
     }
@@ -159,8 +162,9 @@ impl Rights {
     }
 }
 
-/// Returns the path whose rights apply to a file at `key`. For an own value, that is the path of its directory.
-/// The same goes for paths below an own value, because a directory in its place would block the v3 key.
+/// Returns the path whose rights apply to a file at `key`. For an own value, that is the path of its
+/// directory. The same goes for paths below an own value, because a directory in its place would block the v3
+/// key.
 fn owner_of(key: &str) -> &str {
     let mut names = key.match_indices(OWN_VALUE).map(|(at, name)| (&key[..at], &key[at + name.len()..]));
     let own_value =
@@ -191,7 +195,7 @@ fn reaches_below(operation: OperationRef<'_>) -> bool {
 }
 
 /// Returns the conditions under which `operation` affects only a directory, and not the v3 key of the same
-/// name. Returns `None` if it would affect that key. `node` is what the operation's key leads to now.
+/// name. Returns `None` if it would affect that key. `node` is the current node at the operation's key.
 fn conditions_to_spare_key(operation: OperationRef<'_>, node: Option<&Node>) -> Option<Vec<Check>> {
     let key = operation.key();
     match operation {

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::text::MetricsText;
 
-/// Clock ticks per second in `/proc`. Linux reports 100 to programs on all common machines.
+/// Clock ticks per second in `/proc`. Linux reports 100 to user space on all common machines.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Writes the memory, file descriptors, CPU time and start time of this process. A metric that cannot be read

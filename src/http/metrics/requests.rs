@@ -1,4 +1,4 @@
-//! Metrics that the server records while it answers requests.
+//! Metrics that the server records while it serves requests.
 
 use std::ops::Range;
 use std::sync::atomic::AtomicU64;
@@ -22,7 +22,7 @@ const STATUSES: Range<u16> = 100..1000;
 /// each further one is twice the previous.
 const BUCKETS: usize = 13;
 
-/// Metrics that the server records while it answers requests.
+/// Metrics that the server records while it serves requests.
 pub(in crate::http) struct RequestMetrics {
     /// Number of responses, indexed by status and then by method.
     responses: Box<[[AtomicU64; METHODS.len()]]>,

@@ -55,7 +55,8 @@ impl MetricsText {
         }
     }
 
-    /// Writes the earliest expiry time and warning time of each certificate file. Writes nothing without `expiries`.
+    /// Writes the earliest expiry time and warning time of each certificate file. Writes nothing without
+    /// `expiries`.
     #[cfg(feature = "tls")]
     pub(in crate::http) fn certificate_expiries(&mut self, expiries: impl Iterator<Item = Expiry>) {
         let mut ends = BTreeMap::new();
@@ -77,7 +78,7 @@ impl MetricsText {
         self.gauges("spinney_certificate_warning_timestamp_seconds", help, warnings);
     }
 
-    /// Writes a histogram of the durations of disk syncs.
+    /// Writes a histogram of fsync or commit durations.
     pub(in crate::http) fn sync_times(&mut self, name: &str, help: &str, times: &SyncTimes) {
         self.write_header(name, help, "histogram");
         let bounds = (0..).map(|bucket| SyncTimes::upper_bound(bucket).as_secs_f64());

@@ -1,8 +1,8 @@
 //! Converts the deadline of a mirror's request into the time that remains. The caller reads the clocks.
 //!
 //! A mirror states deadlines in *log time*, the cluster-wide clock that members learn from their leader. On a
-//! member, that clock can jump backwards: after a pause, the member processes old heartbeats. A write from a
-//! mirror that disconnected long ago would then appear to have time left, and could be applied after the
+//! member, that clock can jump backwards: after a pause, the member processes stale heartbeats. A write from
+//! a mirror that disconnected long ago would then appear to have time left, and could be applied after the
 //! fence that should block it has expired.
 //!
 //! To prevent this, each connection remembers the log times it has seen, and advances them with the monotonic

@@ -44,8 +44,8 @@ pub(super) enum FeedOutcome {
     Changes(Vec<Arc<Change>>, Position),
     /// At least one watch has not reached the requested index yet. Try again later.
     Behind,
-    /// A change has dropped out of the history, or is too large for a frame. The mirror needs an image (a
-    /// full copy of its prefixes), followed by a new feed.
+    /// A change has dropped out of the history, or is too large for a frame. The mirror needs an image,
+    /// followed by a new feed.
     Gap,
     /// The store is closed.
     Closed,

@@ -1,4 +1,4 @@
-//! The handshake: what a member does between receiving a mirror's `Hello` and replying with `Welcome`.
+//! The handshake: what a member does between receiving a mirror's `Hello` and responding with `Welcome`.
 
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ use crate::http::v2::members::MembersAndLeader;
 use crate::state::tree::{Command, PutCommand, PutMode, Value};
 use crate::store::Store;
 
-/// Upper limit on how long a handshake waits for a leader, whatever timeout the mirror asks for.
+/// Upper limit on how long a handshake waits for a leader, whatever timeout the mirror requests.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Maximum TTL of a fence, the key that blocks late writes from a mirror's previous connection. If a mirror
-/// asks for more, no fence is created, and the mirror has to wait until those writes have timed out.
+/// requests a longer TTL, no fence is created, and the mirror has to wait until those writes have timed out.
 const FENCE_TTL_MAX: Duration = Duration::from_secs(600);
 
 /// A fence key lives this much longer than the mirror requested, because this member's estimate of the
@@ -82,7 +82,8 @@ pub(super) async fn greet(
         MemberProgress { cluster: store.identity().cluster, index: history.last, is_confirmed, newest };
     let start = choose_start(hello.position, member);
 
-    // If the mirror's previous connection broke with writes in flight, it asks for a fence to block them.
+    // If the mirror's previous connection broke with writes in flight, the mirror requests a fence to block
+    // them.
     let is_fenced = match hello.fence {
         Some(fence)
             if is_confirmed && start != InitialSync::Nothing && login.rights().check_writer().is_ok() =>

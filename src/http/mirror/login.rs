@@ -77,7 +77,7 @@ impl MirrorLogin {
     ///
     /// [`Error::Unauthorized`] if the credentials are wrong now.
     pub(super) async fn renew(&mut self, context: &ApiContext) -> Result<(), Error> {
-        // Replace the watch, because the old one may still have to deliver changes that the new rights
+        // Replace the watch, because the old watch may still have to deliver changes that the new rights
         // include.
         self.changes = watch_users(context.store());
         self.has_changed = false;

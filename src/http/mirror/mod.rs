@@ -5,10 +5,10 @@
 //! [protocol]. Start reading at [`handle`], and continue in `session.rs`.
 //!
 //! ```text
-//!   upgrade ─► Hello ─► greeting: linearizable read, rights, fence, resume or image ─► session
+//!   upgrade ─► Hello ─► handshake: linearizable read, rights, fence, resume or image ─► session
 //!
 //!   session   mirror ─► socket ─► rights ─► requests ─► engine
-//!                          ▲                   │ answers    │ changes
+//!                          ▲                   │ responses  │ changes
 //!                          └───────────────────┴── feed ◄───┘ one watch for each prefix
 //! ```
 //!
@@ -27,11 +27,12 @@
 //! # Invariants
 //!
 //! - A position never lies in the middle of a command, and is sent after all changes up to it.
-//! - Before a request is answered, the mirror is sent all changes that the store had applied when the request
-//!   finished. A mirror can therefore read its own writes.
-//! - Once a right is revoked, no later content is sent and no later write is applied on the basis of that right.
+//! - Before the response to a request, the mirror is sent all changes that the store had applied when the
+//!   request finished. A mirror can therefore read its own writes.
+//! - Once a permission is revoked, no later content is sent and no later write is applied on the basis of
+//!   that permission.
 //! - A write is applied only before its deadline, and only while its connection is not fenced.
-//! - `Goodbye` is sent only if every write that was started has been answered.
+//! - `Goodbye` is sent only after the responses to all writes that were started.
 
 mod announcer;
 mod deadlines;
@@ -63,9 +64,9 @@ use login::{MirrorLogin, WRONG_CREDENTIALS};
 use refusals::Refusals;
 use socket::SharedFrames;
 
-/// Maximum number of images (full copies of a mirror's data) that are sent at the same time. The limit exists
-/// because all mirrors may need an image after a cluster restart, and each image keeps a view of the tree in
-/// memory. A mirror with a pending request bypasses the limit.
+/// Maximum number of images that are sent at the same time. The limit exists because all mirrors may need an
+/// image after a cluster restart, and each image keeps a view of the tree in memory. A mirror with a pending
+/// request bypasses the limit.
 const IMAGES_MAX: usize = 8;
 
 /// State shared by all mirror connections of a server.

@@ -1,8 +1,8 @@
-//! Removes from the data for a mirror the values that its user may not read. `auth/v3_rules.rs` explains when
-//! there are any.
+//! Redacts the values that a mirror's user may not read. Such values exist only under the v3 rules, which
+//! `auth/v3_rules.rs` explains.
 //!
-//! The own value of a directory is sent as an empty file instead of being left out. A mirror counts the nodes of
-//! a directory for the condition that it is unchanged, and must arrive at the same number as its member.
+//! The own value of a directory is sent as an empty file instead of being left out. A mirror counts the nodes
+//! of a directory for the condition that it is unchanged, and must arrive at the same number as its member.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use crate::error::Error;
 use crate::http::auth::{Access, Rights};
 use crate::state::tree::{self, v3::OWN_VALUE};
 
-/// Tells for each prefix whether the user may read the key of that name. All else in a prefix is always readable.
+/// Tells for each prefix whether the user may read the key of that name. All else in a prefix is always
+/// readable.
 pub(super) fn readable_prefix_keys(rights: &Rights, prefixes: &Prefixes) -> Vec<bool> {
     prefixes.keys().iter().map(|prefix| rights.allows_file(Access::Read, prefix)).collect()
 }
@@ -29,7 +30,7 @@ pub(super) fn tree(rights: &Rights, prefixes: &Prefixes, root: &Node) -> Node {
     tree::graft(&nodes, RESERVED)
 }
 
-/// Returns the changes that keep such a tree up to date.
+/// Redacts the changes that keep a redacted tree up to date.
 pub(super) fn changes(rights: &Rights, changes: Vec<Arc<Change>>) -> Vec<Arc<Change>> {
     let redact = |mut change: Arc<Change>| {
         if change.node.name() != OWN_VALUE {

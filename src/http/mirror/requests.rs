@@ -1,8 +1,9 @@
-//! Executes the reads and writes that a mirror sends, and holds their results until they are answered.
+//! Executes the reads and writes that a mirror sends, and holds their results until the responses are sent.
 //!
-//! A request normally starts as soon as it arrives. It waits in a queue while this member catches up before
-//! refusing it, and a write returns to that queue if the user's rights have changed before it was applied.
-//! Later requests wait behind it, so that writes are still applied in the order in which the mirror sent them.
+//! A request normally starts as soon as it arrives. Before refusing a request, this member catches up with
+//! the leader, and the request waits in a queue meanwhile. A write returns to that queue if the user's rights
+//! have changed before it was applied. Later requests wait behind it, so that writes are still applied in the
+//! order in which the mirror sent them.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -28,12 +29,12 @@ use crate::settings;
 use crate::state::tree::{Check, Command, Expect, Signed};
 use crate::store::{Store, Waiter};
 
-/// The member stops reading from a mirror's connection while this many of its requests are unanswered.
+/// The member stops reading from a mirror's connection while this many of its requests are in flight.
 const REQUESTS_MAX: usize = 1_024;
 /// The member stops reading from a mirror's connection while its running requests add up to this size.
 const REQUEST_BYTES_MAX: usize = 8 << 20;
 
-/// The requests that one mirror has sent and that have not been answered yet.
+/// The requests that one mirror has sent and that await a response.
 pub(super) struct MirrorRequests<'a> {
     context: &'a ApiContext,
     connection: ConnectionId,
@@ -90,7 +91,7 @@ pub(super) struct FinishedRequest {
     pub(super) number: u64,
     pub(super) is_write: bool,
     pub(super) result: Result<Reply, Error>,
-    /// The request, if it is a read. Its rights are checked again before it is answered.
+    /// The request, if it is a read. Its rights are checked again before the response is sent.
     read: Option<Ask>,
 }
 
@@ -137,7 +138,7 @@ impl<'a> MirrorRequests<'a> {
             || self.bytes >= REQUEST_BYTES_MAX
     }
 
-    /// Whether a request that may change the tree has started, and has no answer yet.
+    /// Whether a request that may change the tree has started, and still awaits its response.
     pub(super) fn has_writes(&self) -> bool {
         self.has_running_writes() || self.finished.iter().any(|request| request.is_write)
     }
@@ -146,8 +147,8 @@ impl<'a> MirrorRequests<'a> {
         self.running.iter().any(|running| running.request.is_write())
     }
 
-    /// Whether several requests have started and are unanswered, including a write that is still running.
-    /// Returns true at most once for each batch of writes.
+    /// Whether several requests are in flight, including a write that is still running. Returns true at most
+    /// once for each batch of writes.
     pub(super) fn take_incomplete_batch(&mut self) -> bool {
         let is_new = std::mem::take(&mut self.has_new_batch);
         is_new && self.running.len() + self.finished.len() > 1 && self.has_running_writes()
@@ -163,8 +164,8 @@ impl<'a> MirrorRequests<'a> {
 
     /// Starts a request, unless it has to wait. `bytes` is the size of the frame in which it arrived.
     ///
-    /// A write is only queued, so that writes which arrive together share a sync. To have them replicated, call
-    /// [`Self::flush_writes`] or [`Self::poll_finished`] once no more requests can be read.
+    /// A write is only queued, so that writes which arrive together share an fsync. To have them replicated,
+    /// call [`Self::flush_writes`] or [`Self::poll_finished`] once no more requests can be read.
     pub(super) fn start(&mut self, number: u64, ask: Ask, bytes: usize, timing: TimeLimit, rights: &Rights) {
         self.arrivals += 1;
         self.bytes += bytes;
@@ -180,9 +181,11 @@ impl<'a> MirrorRequests<'a> {
         self.start_waiting(rights);
     }
 
-    /// Starts or refuses the waiting requests in order, as far as possible. Returns true if anything happened.
+    /// Starts or refuses the waiting requests in order, as far as possible. Returns true if anything
+    /// happened.
     fn start_waiting(&mut self, rights: &Rights) -> bool {
-        // If the rights are stale, the session is about to renew them, and polls the requests again afterwards.
+        // If the rights are stale, the session is about to renew them, and polls the requests again
+        // afterwards.
         let store = self.context.store();
         if self.waiting.is_empty() || self.catching_up.is_some() || !rights.is_current(store) {
             return false;
@@ -204,7 +207,7 @@ impl<'a> MirrorRequests<'a> {
                 _ => Ok(Vec::new()),
             });
 
-            // The missing right may just have been granted through another member.
+            // The missing permission may just have been granted through another member.
             if matches!(verdict, Err(Error::Unauthorized { .. }))
                 && request.arrival > self.caught_up_arrivals
                 && let Some(read) = store.linearizable_read()
@@ -224,7 +227,7 @@ impl<'a> MirrorRequests<'a> {
         true
     }
 
-    /// Answers a request that has not started.
+    /// Fails a request that has not started.
     fn refuse(&mut self, request: &ReceivedRequest, error: Error) {
         self.bytes -= request.bytes;
         self.finished.push(FinishedRequest {
@@ -235,8 +238,8 @@ impl<'a> MirrorRequests<'a> {
         });
     }
 
-    /// Checks the deadline of a request, and returns the future that produces its reply. A write is submitted
-    /// before this returns, with the additional conditions in `confining`.
+    /// Checks the deadline of a request, and returns the future that produces its response. A write is
+    /// submitted before this returns, with the additional conditions in `confining`.
     fn prepare(
         &mut self,
         ask: Ask,
@@ -373,8 +376,8 @@ impl<'a> MirrorRequests<'a> {
         self.catching_up = None;
     }
 
-    /// Takes the results that [`MirrorRequests::poll_finished`] has found. The caller has to answer them.
-    /// `rights` must be at least as new as those results.
+    /// Takes the results that [`MirrorRequests::poll_finished`] has found. The caller has to send the
+    /// responses. `rights` must be at least as new as those results.
     pub(super) fn take_finished(&mut self, rights: &Rights) -> Vec<FinishedRequest> {
         for finished in &mut self.finished {
             if let Err(refusal) = finished.check_read(rights) {
@@ -390,7 +393,8 @@ impl FinishedRequest {
     /// Checks that the user may see the result of a read.
     fn check_read(&self, rights: &Rights) -> Result<(), Error> {
         match (&self.read, &self.result) {
-            // Reading a directory requires more rights, but only the read shows whether the key is one.
+            // Reading a directory requires more rights, but only the read shows whether the key is a
+            // directory.
             (Some(Ask::Node(key)), Ok(Reply::Node(node))) if node.is_dir() => {
                 rights::check_key(rights, key, Access::ReadAll)
             }
@@ -460,9 +464,10 @@ impl FencedWriter {
     }
 
     /// Queues `command` with an added condition: the fence key of this connection must not exist. A mirror
-    /// that has lost the connection uses that key to keep its unanswered writes from being applied late.
+    /// that has lost the connection uses that key to keep its in-flight writes from being applied late.
     ///
-    /// The write stays queued until someone calls the engine's `start_deferred`, or until the member's next tick.
+    /// The write stays queued until someone calls the engine's `start_deferred`, or until the member's next
+    /// tick.
     fn defer(&self, command: Command) -> Waiter<Vec<Arc<Change>>> {
         let fence = self.connection.fence_key();
         let mut signed = Signed::from(command);

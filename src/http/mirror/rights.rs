@@ -1,4 +1,4 @@
-//! Names the rights that a mirror needs for its prefixes and its requests, and words the refusals.
+//! Checks that a mirror's user has the permissions for its prefixes and its requests.
 //!
 //! A mirror sends raw tree commands, which can express more than an HTTP request to `/spinney/v1/txn`. Their
 //! keys are not escaped, so they could address the store's internal directory `/_spinney`. Every key is
@@ -27,7 +27,7 @@ pub(super) fn check_request(rights: &Rights, ask: &Ask) -> Result<(), Error> {
         Ask::Write(command) => check_command(rights, command),
         Ask::Latest => Ok(()),
         Ask::Node(key) => check_key(rights, key, Access::Read),
-        // A revert also requires read access, because its answer contains the old values.
+        // A revert also requires read access, because its response contains the old values.
         Ask::Revert(key, ..) => {
             check_key(rights, key, Access::WriteAll).and(check_key(rights, key, Access::ReadAll))
         }
@@ -39,8 +39,8 @@ pub(super) fn check_request(rights: &Rights, ask: &Ask) -> Result<(), Error> {
     }
 }
 
-/// Checks that the user may read the keys within `prefixes` that `command` renews. These may belong to a lease,
-/// which would take an unreadable key for lost, or write it again with an empty value.
+/// Checks that the user may read the keys within `prefixes` that `command` renews. These keys may belong to a
+/// lease, which would treat an unreadable key as lost, or write it again with an empty value.
 pub(super) fn check_renewals(rights: &Rights, prefixes: &Prefixes, command: &Command) -> Result<(), Error> {
     for operation in command.operations() {
         if matches!(operation, OperationRef::Put(put) if put.refresh && !put.dir && prefixes.contains(&put.key))
@@ -118,7 +118,7 @@ fn check_condition(rights: &Rights, Check { key, expect }: &Check) -> Result<(),
 ///
 /// # Errors
 ///
-/// [`Error::Unauthorized`], with the key and the missing right.
+/// [`Error::Unauthorized`], with the key and the missing permission.
 pub(super) fn check_key(rights: &Rights, key: &Key, access: Access) -> Result<(), Error> {
     let refuse = |reason| Err(Error::Unauthorized { reason });
     if key_encoding::is_reserved_key(key) {

@@ -1,7 +1,7 @@
 //! The task that serves one mirror.
 //!
 //! [`serve`] performs the handshake. [`MirrorSession::run`] then alternates between two steps: it sends the
-//! mirror the latest changes and answers, and it receives requests until there is something new to send.
+//! mirror the latest changes and responses, and it receives requests until there is something new to send.
 
 use std::future::poll_fn;
 use std::io;
@@ -70,7 +70,7 @@ impl From<Error> for SessionEnd {
     }
 }
 
-/// Serves a mirror until its connection ends.
+/// Serves a mirror until its connection closes.
 pub(super) async fn serve(
     context: &ApiContext,
     protocol: &str,
@@ -130,7 +130,8 @@ async fn receive_hello(context: &ApiContext, socket: &mut MirrorSocket<'_>) -> R
 /// Whether a session still accepts requests from its mirror.
 enum SessionPhase {
     Serving,
-    /// The session reads no more requests. Once all writes are answered, it sends `Goodbye` with `reason`.
+    /// The session reads no more requests. Once it has responded to all writes, it sends `Goodbye` with
+    /// `reason`.
     Draining {
         reason: Option<Error>,
     },
@@ -143,8 +144,8 @@ struct MirrorSession<'a, 'b> {
     socket: &'a mut MirrorSocket<'b>,
     login: &'a mut MirrorLogin,
     announcer: LineageAnnouncer,
-    /// The source of the changes to send. `None` while the mirror needs an image (a full copy), either at the
-    /// start or because changes were missed.
+    /// The source of the changes to send. `None` while the mirror needs an image, either at the start or
+    /// because changes were missed.
     feed: Option<Feed<'a>>,
     requests: MirrorRequests<'a>,
     reports: MirrorReporter<'a>,
@@ -196,8 +197,8 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         let Err(end) = self.run().await;
         self.requests.flush_writes();
 
-        // A mirror takes `Goodbye` to mean that its unanswered writes were not applied. If any write is still
-        // unanswered, that may be untrue, so drop the connection instead.
+        // A mirror takes `Goodbye` to mean that the writes without a response were not applied. A write that
+        // is still in flight may be applied, so drop the connection instead.
         if self.requests.has_writes() { SessionEnd::Broken } else { end }
     }
 
@@ -214,7 +215,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         }
     }
 
-    /// Starts incoming requests. Returns `Ready` when changes, answers or a heartbeat should be sent.
+    /// Starts incoming requests. Returns `Ready` when changes, responses or a heartbeat should be sent.
     fn poll_updates(&mut self, task: &mut Context<'_>) -> Poll<Result<(), SessionEnd>> {
         let is_interrupted = self.receive_frames(task)?;
         let has_answers = self.requests.poll_finished(task, self.login.rights()).is_ready();
@@ -239,9 +240,9 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             return Poll::Pending;
         }
 
-        // This thread is woken by the first write of a batch, and often takes the core from the thread that is
-        // still applying the rest. Give the core back once, so that the mirror receives all results together,
-        // and its callers' next writes form one batch again.
+        // This thread is woken by the first write of a batch, and often preempts the thread that is still
+        // applying the rest. Yield the CPU once, so that the mirror receives all results together, and its
+        // callers' next writes form one batch again.
         if self.requests.take_incomplete_batch() {
             std::thread::yield_now();
             let _ = self.requests.poll_finished(task, self.login.rights());
@@ -257,7 +258,8 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         self.phase = SessionPhase::Draining { reason };
     }
 
-    /// Ends the session by returning `Err`, if it has stopped reading requests and all writes are answered.
+    /// Ends the session by returning `Err`, if it has stopped reading requests and has responded to all
+    /// writes.
     fn end_if_drained(&mut self) -> Result<(), SessionEnd> {
         if let SessionPhase::Draining { reason } = &mut self.phase
             && !self.requests.has_writes()
@@ -319,7 +321,8 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         ClockReading { running: self.began.elapsed(), log_time: self.context.store().now() }
     }
 
-    /// Brings the mirror to the current index of the store, and then answers the requests that have finished.
+    /// Brings the mirror to the current index of the store, and then responds to the requests that have
+    /// finished.
     async fn send_updates(&mut self) -> Result<(), SessionEnd> {
         let index = self.context.store().index();
         let (changes, position) = match self.take_changes(index).await? {
@@ -331,7 +334,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             self.announcer.announce(self.context.store(), self.socket).await?;
         }
 
-        // Changes go before answers, so that the mirror has applied a write by the time it sees the result.
+        // Changes go before responses, so that the mirror has applied a write by the time it sees the result.
         self.send_changes(redaction::changes(self.login.rights(), changes), position).await?;
         for finished in self.requests.take_finished(self.login.rights()) {
             self.send_answer(finished).await?;
@@ -343,7 +346,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         Ok(())
     }
 
-    /// Returns true if the mirror needs frequent heartbeats. It does while it waits for an answer (even if
+    /// Returns true if the mirror needs frequent heartbeats. It does while it waits for a response (even if
     /// its request has only partly arrived), and while this member has no leader, because the mirror should
     /// then move to another member soon.
     fn is_busy(&self) -> bool {
@@ -351,7 +354,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
     }
 
     /// Waits for all changes up to `index`, and returns them with the position to which they bring the
-    /// mirror. Returns `None` if the mirror needs an image (a full copy) instead.
+    /// mirror. Returns `None` if the mirror needs an image instead.
     async fn take_changes(
         &mut self,
         index: Index,
@@ -385,9 +388,9 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         Ok(rights::check_prefixes(self.login.rights(), &self.hello.prefixes)?)
     }
 
-    /// Waits for a permit to send an image (a full copy). Meanwhile, sends heartbeats and starts requests.
+    /// Waits for a permit to send an image. Meanwhile, sends heartbeats and starts requests.
     ///
-    /// If the mirror has a pending request, returns `None`, and the image is sent without a permit. Answers
+    /// If the mirror has a pending request, returns `None`, and the image is sent without a permit. Responses
     /// can only be sent after the image, so a lock could expire if its renewal had to wait for the images of
     /// all other mirrors. Reads count too, because a renewal may be queued behind them.
     async fn wait_for_image_permit(&mut self) -> Result<Option<SemaphorePermit<'a>>, SessionEnd> {
@@ -409,8 +412,8 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         }
     }
 
-    /// Waits for this mirror's turn, sends it an image (a full copy of its prefixes), and starts a feed of
-    /// the changes that follow. Returns the position at which the image was taken.
+    /// Waits for a permit, sends the mirror an image, and starts a feed of the changes that follow. Returns
+    /// the position at which the image was taken.
     async fn send_image(&mut self) -> Result<Position, SessionEnd> {
         let store = self.context.store();
         let prefixes = &self.hello.prefixes;

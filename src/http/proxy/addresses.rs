@@ -14,7 +14,8 @@ use tokio::time::{Instant, timeout};
 
 use crate::base::os::names::CachedName;
 
-/// Maximum time to wait for a lookup if no address is known. The system tries three name servers for 5 s each.
+/// Maximum time to wait for a lookup if no address is known. The system tries three name servers for 5 s
+/// each.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Maximum time to wait for a DNS lookup before falling back to the cached addresses. A working name server

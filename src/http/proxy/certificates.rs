@@ -48,8 +48,8 @@ impl Certificates {
     fn problems(&self) -> Vec<HealthProblem> {
         let mut problems: Vec<_> = self.for_clients.iter().filter_map(Tls::certificate_problem).collect();
         if let Some(tls) = &self.for_members {
-            // The files are normally reloaded for a new connection. But connections are reused, so the
-            // files may have been replaced since the last one was opened.
+            // The files are normally reloaded for a new connection. But connections are reused, so the files
+            // may have been replaced since the last connection was opened.
             tls.config().reload_or_report();
             problems.extend(tls.config().current().validity.problem());
         }

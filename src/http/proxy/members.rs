@@ -3,7 +3,7 @@
 //! A member may advertise a URL that does not work from the proxy's host. `http://localhost:2379` may even
 //! lead back to the proxy. So the configured endpoints are kept as a last resort, and a request that loops
 //! back counts as a failure of the member to which it was sent. An advertised URL may also lead to another
-//! cluster, so the proxy compares the cluster id before it first uses one.
+//! cluster, so the proxy compares the cluster id before it first uses such a URL.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
@@ -43,8 +43,9 @@ pub(super) enum RequestKind {
     Read,
     /// A request that may change data. It is retried only if the failed member cannot have executed it.
     Write,
-    /// A mirror's request to upgrade its connection. The mirror may just have left a member that is frozen or
-    /// has no leader. So the proxy tries the members in random order, and does not wait long for any of them.
+    /// A mirror's request to upgrade its connection. The mirror may just have left a member that is stalled
+    /// or has no leader. So the proxy tries the members in random order, and does not wait long for any of
+    /// them.
     Upgrade,
 }
 
@@ -145,8 +146,8 @@ impl Members {
         self.update_now.notify_one();
     }
 
-    /// Sends a request to `member`, if that belongs to the cluster. Logs a message if the member has recovered from a
-    /// failure.
+    /// Sends a request to `member`, after verifying that the member belongs to the cluster. Logs a message if
+    /// the member has recovered from a failure.
     async fn ask(
         &self,
         member: &Arc<Upstream>,
@@ -177,8 +178,8 @@ impl Members {
         Ok(())
     }
 
-    /// Sends a request to `member`. It is an error if the request loops back to a proxy, or the member sheds its
-    /// clients.
+    /// Sends a request to `member`. It is an error if the request loops back to a proxy, or the member sheds
+    /// its clients.
     async fn exchange(
         &self,
         member: &Arc<Upstream>,
@@ -235,7 +236,8 @@ impl Members {
         Err(members.len())
     }
 
-    /// Sends a request to the first of `members`, and to the next one if that fails or is slow. Returns the first response.
+    /// Sends a request to the first of `members`, and to the next member if the first fails or is slow.
+    /// Returns the first response.
     fn hedge<'a>(
         &'a self,
         members: &'a [Arc<Upstream>],
@@ -301,7 +303,8 @@ impl Members {
                 is_first = false;
                 interval = self.refresh_interval;
 
-                // Verify idle members too. One of them may be the only survivor of a recovery, and have a new id then.
+                // Verify idle members too. One of them may be the only survivor of a recovery, and have a new
+                // id then.
                 for member in self.all().iter().filter(|member| !member.is_verified()) {
                     let _ = tokio::time::timeout(self.dial_timeout, self.verify(member)).await;
                 }
@@ -313,8 +316,8 @@ impl Members {
         }
     }
 
-    /// Asks one member after the other for the cluster's client URLs, and returns the first non-empty list.
-    /// Members that are suspended after a failure are asked last.
+    /// Requests the cluster's client URLs from one member after the other, and returns the first non-empty
+    /// list. Members that are suspended after a failure are tried last.
     async fn fetch_urls(&self) -> Option<Vec<String>> {
         let mut upstreams = self.all();
         upstreams.sort_by_key(|member| member.is_suspended());

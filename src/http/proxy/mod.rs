@@ -106,7 +106,8 @@ pub(crate) struct Proxy {
     certificates: Certificates,
 }
 
-/// Runs a proxy on `listeners` until `until` completes. `log` receives messages about the members and certificates.
+/// Runs a proxy on `listeners` until `until` completes. `log` receives messages about the members and
+/// certificates.
 pub(crate) async fn run(
     config: ProxyConfig,
     limits: Limits,
@@ -177,7 +178,7 @@ impl Proxy {
         response
     }
 
-    /// Decides whether to refuse a request, answer it locally, or forward it to a member.
+    /// Decides whether to refuse a request, serve it locally, or forward it to a member.
     async fn respond(&self, parts: &Parts, body: Body, tunnel: Option<Tunnel>) -> ApiResponse {
         if self.members.via_request.is_in(&parts.headers) {
             return response::message(
@@ -318,7 +319,7 @@ fn buffers_full() -> ApiResponse {
     response::message(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
-/// Converts a member's response to the one that the client gets.
+/// Converts a member's response to the response for the client.
 fn client_response(response: Response<Incoming>, is_watch: bool) -> ApiResponse {
     let (mut parts, body) = response.into_parts();
     remove_hop_by_hop(&mut parts.headers);
@@ -335,7 +336,7 @@ fn is_watch(parts: &Parts) -> bool {
     parts.method == Method::GET && (waits || parts.uri.path() == "/spinney/v1/changes")
 }
 
-/// Converts a client's request to the one that a member gets.
+/// Converts a client's request to the request for a member.
 fn upstream_request(parts: &Parts, body: Bytes) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::new(body));
     *request.method_mut() = parts.method.clone();

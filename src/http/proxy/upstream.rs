@@ -20,7 +20,7 @@ use crate::dial;
 use crate::dial::reuse::{self, HttpConnection, HttpSendError};
 use crate::tls::member_tls::ProxyTls;
 
-/// Maximum time until a member sends the head of a response. Members answer requests sooner, and send the
+/// Maximum time until a member sends the head of a response. Members respond to requests sooner, and send the
 /// head of a watch at once.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 

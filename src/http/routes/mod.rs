@@ -4,8 +4,8 @@
 //! | --- | --- |
 //! | [`transaction`] | changes several keys atomically |
 //! | [`snapshot`] | sends a backup |
-//! | [`settings`] | describes the typed settings that programs read from a directory |
-//! | [`verdict`] | tells a writer whether those programs have accepted its edit |
+//! | [`settings`] | describes the typed settings that applications read from a directory |
+//! | [`verdict`] | tells a writer whether those applications have accepted its edit |
 //! | [`status`] | reports health, version and statistics |
 //! | [`probes`] | serves `/livez` and `/readyz` |
 //! | [`store_metrics`] | serves `/metrics` |
@@ -21,14 +21,14 @@
 //! # Adding a route
 //!
 //! 1. Add a variant to [`Route`](super::route::Route) in `src/http/route.rs`. Choose a path below
-//!    `/spinney/v1/`, because `/v2/` belongs to etcd. List the path in `ROUTES_WITH_ARGUMENT` if a key follows it,
-//!    and in `EXACT_ROUTES` otherwise. If the response contains the store's indexes, also list the variant
-//!    in `Route::shows_indexes`. Do not list it in `Route::is_open_to_all_pages`. Update
+//!    `/spinney/v1/`, because `/v2/` belongs to etcd. List the path in `ROUTES_WITH_ARGUMENT` if a key
+//!    follows it, and in `EXACT_ROUTES` otherwise. If the response contains the store's indexes, also list
+//!    the variant in `Route::shows_indexes`. Do not list it in `Route::is_open_to_all_pages`. Update
 //!    `tests/surface/routes.txt` as its failing test says.
 //! 2. Write the handler in a new file in this folder, and declare its module below. `settings.rs` is a short
 //!    example to copy. The handler must check the HTTP method and the user's permissions, because the router
-//!    checks neither. Run anything that blocks through `context.threads().run(..)`, because the handler shares
-//!    its thread with other connections.
+//!    checks neither. Run anything that blocks through `context.threads().run(..)`, because the handler
+//!    shares its thread with other connections.
 //! 3. Call the handler from a new arm of `dispatch` in [`router`](super::router).
 //! 4. Add a test to `tests/http/`. Three existing tests list their requests, and do not notice a missing one.
 //!    Add yours to `tests/http/permissions.rs` if it needs a permission, to `tests/http/v3/lagging_rights.rs`
@@ -39,7 +39,8 @@
 //! permissions differently, as `src/http/auth/access.rs` explains. For a response that waits for events, copy
 //! `src/http/ui/browse/changes.rs`, and add the path to `is_watch` in `src/http/proxy/mod.rs`.
 //!
-//! During an upgrade, older members answer the new path with status 404, so its clients have to handle that.
+//! During an upgrade, older members respond to the new path with status 404, so the route's clients have to
+//! handle that status.
 
 pub(super) mod probes;
 pub(super) mod settings;

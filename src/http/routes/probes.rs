@@ -38,7 +38,7 @@ const READINESS_CHECKS: &[(&str, ProbeCheck)] = &[
     ("non_learner", ProbeCheck::NonLearner),
 ];
 
-/// Answers a probe. `rest` is the path after `/livez` or `/readyz`, which may select a single check.
+/// Handles a probe. `rest` is the path after `/livez` or `/readyz`, which may select a single check.
 pub(crate) async fn handle(
     member: ProbedMember<'_>,
     method: &Method,

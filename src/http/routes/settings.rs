@@ -1,9 +1,9 @@
-//! `GET /spinney/v1/settings/DIR`: returns the [`Overview`] of the typed settings that programs read from a
-//! directory. The user needs read permission for the whole directory. The response contains no values, unless
-//! a program's validation quotes one in its reason for rejecting it.
+//! `GET /spinney/v1/settings/DIR`: returns the [`Overview`] of the typed settings that applications read from
+//! a directory. The user needs read permission for the whole directory. The response contains no values,
+//! unless an application's validation quotes a value in its rejection message.
 //!
 //! With `outline=true`, the response is the key's [`Outline`] instead, which tells, among other things, which
-//! values are secret. That only requires read permission for the key itself.
+//! values are secret. The outline requires only read permission for the key itself.
 
 use std::collections::BTreeSet;
 

@@ -3,7 +3,7 @@
 //! ```text
 //!   request ─► linearizable read ─► authorization ─► thread: Store::backup ─► bounded channel ─► body
 //! ```
-//! The channel gives backpressure: the thread waits for a slow client. The thread ends when the client
+//! The channel gives backpressure: the thread waits for a slow client. The thread exits when the client
 //! disconnects or the server stops.
 
 use std::io::{self, Write};
@@ -64,8 +64,8 @@ async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse
     Ok(response)
 }
 
-/// Starts a thread that writes a backup, and returns the channel on which its chunks arrive. The thread ends,
-/// and releases `permit`, when the backup is complete or the receiver is dropped.
+/// Starts a thread that writes a backup, and returns the channel on which its chunks arrive. The thread
+/// exits, and releases `permit`, when the backup is complete or the receiver is dropped.
 pub(in crate::http) fn spawn_backup(
     context: &ApiContext,
     permit: OwnedSemaphorePermit,

@@ -23,7 +23,7 @@ use crate::store::Store;
 /// `/health` reports this member as unhealthy if the leader takes longer than this to confirm a read.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A member with a slow disk gets at most this much more time for that read.
+/// Maximum time that is added to [`HEALTH_TIMEOUT`] for the fsyncs of a member with a slow disk.
 const SYNC_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Handles a request to the monitoring endpoint that `report` selects.
@@ -75,7 +75,7 @@ pub(super) fn query_values(uri: &Uri, name: &str) -> Vec<String> {
 }
 
 /// Whether a request to `/health` asks about this member alone, regardless of its cluster. Liveness probes
-/// that were written for etcd 3.5 do that.
+/// that were written for etcd 3.5 send such requests.
 pub(crate) fn is_serializable(uri: &Uri) -> bool {
     query_values(uri, "serializable").first().is_some_and(|value| value == "true")
 }
@@ -123,9 +123,9 @@ pub(super) async fn why_no_linearizable_read(context: &ApiContext) -> Option<Str
     if context.store().is_left_behind() {
         return Some(shedding::REASON.to_owned());
     }
-    // A store without a cluster has no leader to ask.
+    // A store without a cluster has no leader to contact.
     let read = context.store().linearizable_read()?;
-    // The read waits until this member has stored the committed entries, which can take two syncs.
+    // The read waits until this member has stored the committed entries, which can take two fsyncs.
     let limit = HEALTH_TIMEOUT + (2 * context.store().engine().sync_time()).min(SYNC_WAIT_MAX);
     match timeout(limit, read).await {
         Ok(Ok(())) => None,

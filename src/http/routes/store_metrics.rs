@@ -125,11 +125,11 @@ fn write_members(text: &mut MetricsText, MembersAndLeader { members, leader, .. 
     text.gauges("spinney_member_lag_entries", help, lags);
 }
 
-/// Writes how many replicas (running instances of an application) follow settings in this cluster, and how
-/// many of them reject the current values.
+/// Writes how many service replicas (running instances of an application) follow settings in this cluster,
+/// and how many of them reject the current values.
 ///
-/// There is no label for the directory. `/metrics` requires no permission, so it must not reveal the names of keys,
-/// and any client that follows many directories could otherwise create as many time series.
+/// There is no label for the directory. `/metrics` requires no permission, so it must not reveal the names of
+/// keys, and any client that follows many directories could otherwise create as many time series.
 async fn write_settings(text: &mut MetricsText, context: &ApiContext) {
     let replicas = context.read_state(settings::replica_counts).await;
 

@@ -1,9 +1,9 @@
-//! `GET /spinney/v1/verdict/KEY`: tells a writer whether the replicas have applied its edit of their
+//! `GET /spinney/v1/verdict/KEY`: tells a writer whether the service replicas have applied its edit of their
 //! settings. A *replica* is a running instance of an application that follows a directory of settings. Each
 //! replica reports whether it has accepted an edit, and the *verdict* sums up these reports.
 //!
-//! Most writes do not concern any settings, and should not pay for a second request. So a client can ask for a *hint*
-//! with its write. The hint is either `none`, or the query with which to request the verdict:
+//! Most writes do not concern any settings, and should not pay for a second request. So a client can request
+//! a *hint* with its write. The hint is either `none`, or the query with which to request the verdict:
 //!
 //! ```text
 //!   PUT /v2/keys/app/pool, X-Spinney-Verdict: ask         ──►  X-Spinney-Verdict: previous=8&index=9
@@ -36,11 +36,11 @@ use crate::store::Store;
 const X_SPINNEY_VERDICT: HeaderName = HeaderName::from_static("x-spinney-verdict");
 
 /// How long a request waits for applications to report whether they accept an edit. It is short, because the
-/// person who made the edit is waiting for the answer.
+/// person who made the edit is waiting for the response.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Interval between checks while no report arrives. A verdict also becomes final when a silent replica turns out to be
-/// unreachable, and no event announces that.
+/// Interval between checks while no report arrives. A verdict also becomes final when a silent replica turns
+/// out to be unreachable, and no event announces that.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Adds the `X-Spinney-Verdict` header to the response of a write. It tells the client whether `changes`
@@ -109,8 +109,8 @@ async fn respond(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<Ver
     rights.check_credentials()?;
     caught_up?;
 
-    // A user who may read none of the directories gets the same error whether or not there are any. Otherwise the route
-    // would tell strangers where the settings are, and when they were edited.
+    // A user who may read none of the directories gets the same error whether or not there are any. Otherwise
+    // the route would tell unauthorized clients where the settings are, and when they were edited.
     let directories = settings::directories_near(context.store(), &query.key);
     let may_ask = may_read_all(&rights, &query.key)
         || directories.iter().any(|directory| may_read_all(&rights, directory));
@@ -138,7 +138,8 @@ fn parse_query(parts: &Parts, path: &[u8]) -> Result<VerdictQuery, ApiError> {
     Ok(VerdictQuery { key: parse_key(path)?, previous, index })
 }
 
-/// Waits until this member has applied the change `index`. The client may have made it through another member.
+/// Waits until this member has applied the change `index`. The client may have made it through another
+/// member.
 async fn catch_up(store: &Store, index: Index) -> Result<(), ApiError> {
     if store.index() < index
         && let Some(latest) = store.linearizable_read()

@@ -1,9 +1,9 @@
 //! Busy polling for a single client.
 //!
-//! If one client sends one request after the other, most of its time goes to waking threads: the one that
-//! serves the connection, the one that syncs the log, and the first one again. So while a single client is
+//! If one client sends one request after the other, most of its time goes to waking threads: the connection's
+//! thread, the thread that fsyncs the log, and the connection's thread again. So while a single client is
 //! active, the thread of its connection executes writes itself, and polls for the next request before it
-//! sleeps. The first request of another client ends this.
+//! sleeps. The first request of another client ends this mode.
 //!
 //! To measure the gain, make `on_request` always return `Load::Shared`, and run
 //! `benches/compare HEAD --all v2-get v2-put`. If the gain for one connection falls below 10 %,
@@ -19,13 +19,14 @@ use tokio::task::yield_now;
 const SINGLE_CLIENT_STREAK: u32 = 4;
 
 /// After a thread has seen requests from different connections, it assumes for this many requests that
-/// several clients are active, without checking. This keeps the threads from contending for [`BusyPollShared::last`].
+/// several clients are active, without checking. This keeps the threads from contending for
+/// [`BusyPollShared::last`].
 const SHARED_REQUESTS: u32 = 64;
 
 /// How often a thread polls for the next request before it sleeps. Together, these polls take about 30 us.
 const POLLS_MAX: u32 = 64;
 
-/// After this many rounds of polling in a row that end without a new request, the thread backs off: it polls
+/// After this many consecutive polling rounds that end without a new request, the thread backs off: it polls
 /// only once every [`RETRY_RESPONSES`] responses.
 const FRUITLESS_MAX: u32 = 4;
 const RETRY_RESPONSES: u32 = 64;
@@ -34,7 +35,7 @@ const RETRY_RESPONSES: u32 = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Load {
     /// The sender is the only active client, and the current thread belongs to the server. So the handler may
-    /// block the thread while it syncs a write to disk.
+    /// block the thread while it fsyncs a write.
     SingleClient,
     /// Other clients or tasks may need the current thread, so the handler must not block it.
     Shared,
@@ -58,7 +59,7 @@ pub(crate) struct BusyPollShared {
 #[derive(Debug)]
 pub(crate) struct BusyPoll {
     shared: Arc<BusyPollShared>,
-    /// Number of requests in a row from one connection.
+    /// Number of consecutive requests from one connection.
     streak: AtomicU32,
     /// Number of upcoming requests that count as [`Load::Shared`] without a check of who sent them.
     unchecked: AtomicU32,
@@ -127,7 +128,7 @@ impl BusyPoll {
             }
             seen = received;
 
-            // If polling keeps finding nothing, try it only now and then.
+            // If polling keeps finding nothing, back off.
             if fruitless >= FRUITLESS_MAX {
                 skipped += 1;
                 if skipped % RETRY_RESPONSES != 0 {

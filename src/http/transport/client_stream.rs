@@ -344,7 +344,7 @@ impl ClientStream {
         }
     }
 
-    /// Discards input until the client closes its side, within the limits of time and size.
+    /// Discards input until the client closes its side, within the time and size limits.
     fn poll_linger(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let deadline = self.linger_deadline.get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT)));
         if deadline.as_mut().poll(context).is_ready() {

@@ -58,14 +58,15 @@ pub(crate) trait Handler: Send + Sync + 'static {
         None
     }
 
-    /// Decides whether to answer the handshake of a new HTTP/2 connection. If not, the connection is closed.
+    /// Decides whether to complete the handshake of a new HTTP/2 connection. If not, the connection is
+    /// closed.
     #[cfg(feature = "v3")]
     fn accepts_http2(&self) -> HandlerFuture<'_, bool> {
         Box::pin(async { true })
     }
 
-    /// Resets the `sockets` whenever their clients should move to another server. Runs until it is cancelled, and
-    /// returns only if that can never happen.
+    /// Resets the `sockets` whenever their clients should move to another server. Runs until it is cancelled,
+    /// and returns only if that can never happen.
     fn shed_clients<'a>(&'a self, _sockets: &'a OpenSockets) -> HandlerFuture<'a, ()> {
         Box::pin(async {})
     }
@@ -123,7 +124,7 @@ pub(crate) async fn wait_for_stop(stopped: &mut watch::Receiver<bool>) {
     let _ = stopped.wait_for(|is_stopped| *is_stopped).await;
 }
 
-/// Serves a connection until it ends.
+/// Serves a connection until it closes.
 pub(super) async fn serve(
     connection: AcceptedConnection,
     context: ServerContext,
@@ -267,8 +268,8 @@ async fn serve_http(
 
 /// Updates the connection's state for a response that is about to be sent, such as an upgrade.
 ///
-/// While memory is scarce, it also keeps a slow or idle client from holding on to it: an [`Urgent`] response
-/// gets a single deadline, and a connection with a large request head is closed.
+/// While memory is scarce, it also keeps a slow or idle client from holding on to memory: an [`Urgent`]
+/// response gets a single deadline, and a connection with a large request head is closed.
 fn prepare_response(mut response: ApiResponse, state: &ConnectionState) -> ApiResponse {
     if response.extensions().get::<Urgent>().is_some() {
         state.set_urgent();

@@ -14,10 +14,10 @@
 //!
 //! Both timeouts are checked periodically, so they can take up to twice as long to fire.
 //!
-//! A response that waits for events may stay unread indefinitely, as in etcd. etcd's Go client does not resume a
-//! watch whose stream was canceled, and closing the connection would interrupt the renewals of its leases.
-//! [`Limits::waits`] bounds the number of these responses, and each produces data only as fast as its client reads.
-//! The exception is a response that [`HoldsSharedMemory`].
+//! A response that waits for events may stay unread indefinitely, as in etcd. etcd's Go client does not
+//! resume a watch whose stream was canceled, and closing the connection would interrupt the renewals of its
+//! leases. [`Limits::waits`] bounds the number of these responses, and each produces data only as fast as its
+//! client reads. The exception is a response that [`HoldsSharedMemory`].
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -295,8 +295,8 @@ fn wrap_body(
         .map(|body| Body::new(TimedBody { body, activity, permit, rest: Bytes::new(), piece_bytes, next }))
 }
 
-/// A body that is subject to the write timeout. It cuts the data into pieces and attaches a [`SendTicket`] to each,
-/// so that the connection notices a client that stops reading.
+/// A body that is subject to the write timeout. It cuts the data into pieces and attaches a [`SendTicket`] to
+/// each, so that the connection notices a client that stops reading.
 struct TimedBody {
     body: Body,
     activity: Arc<ConnectionActivity>,

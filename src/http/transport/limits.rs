@@ -33,7 +33,8 @@ pub struct Limits {
     /// When it is used up, a large request waits for up to a tenth of `body_timeout`, and then fails with
     /// status 503. A single request that needs more than the limit is served alone. Watches, and requests and
     /// responses of up to 16 KiB, are not counted, because `waits` and `connections` already bound their
-    /// memory. The large messages that v3 watches share are counted, and are sent in pieces if they do not fit.
+    /// memory. The large messages that v3 watches share are counted, and are sent in pieces if they do not
+    /// fit.
     pub buffer_bytes: usize,
     /// Maximum number of headers of a request. Default: 100.
     pub headers: usize,
@@ -43,8 +44,8 @@ pub struct Limits {
     /// Maximum time to receive the body of a request. Default: 30 seconds.
     pub body_timeout: Duration,
     /// Maximum time for which sending a response may be blocked because the client is not reading. A watch
-    /// without events sends nothing, so it does not time out. Nor does a watch that its client pauses with the
-    /// flow control of HTTP/2. Default: 30 seconds.
+    /// without events sends nothing, so it does not time out. Nor does a watch that its client pauses with
+    /// the flow control of HTTP/2. Default: 30 seconds.
     ///
     /// The rule is stricter when memory is scarce. `buffer_bytes` is divided into pools. While more than half
     /// of a pool is in use, a response that holds on to a large request body or contains a large error must
@@ -63,11 +64,12 @@ pub struct Limits {
     /// Maximum size of a v3 request that writes keys, in bytes of protobuf. Default: `None`, so that only
     /// `body_bytes` and the limits of the store apply.
     pub v3_write_bytes: Option<usize>,
-    /// Interval at which an idle v3 watch is told the current revision, if it has asked for that. A value
-    /// below 100 ms or above a year counts as that bound. Default: 10 minutes, as in etcd.
+    /// Interval at which an idle v3 watch is told the current revision, if it has requested progress
+    /// notifications. A value below 100 ms or above a year counts as that bound. Default: 10 minutes, as in
+    /// etcd.
     pub v3_progress_interval: Duration,
-    /// How long a token of the v3 API stays valid without being used. Default: 24 hours, which is generous because
-    /// some clients never request a second token.
+    /// How long a token of the v3 API stays valid without being used. Default: 24 hours, which is generous
+    /// because some clients never request a second token.
     pub v3_token_lifetime: Duration,
     /// Whether each use of a token restarts its lifetime on this server, as with etcd's simple tokens.
     /// Default: `true`.

@@ -20,11 +20,11 @@ use super::workers::WorkerPool;
 /// is `net.core.somaxconn` on Linux.
 pub(super) const BACKLOG: i32 = i32::MAX;
 
-/// Interval between the keep-alive probes of an idle connection. After several without a reply, the system
-/// closes the connection. So the server notices a client that has lost its power or its network.
+/// Interval between the keep-alive probes of an idle connection. After several unacknowledged probes, the
+/// system closes the connection. So the server notices a client's power loss or network failure.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How long to pause after `accept` fails with a system error, such as running out of file descriptors.
+/// Backoff after `accept` fails with a system error, such as running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Whether the connections of a listener use TLS.
@@ -77,8 +77,8 @@ enum BoundSocket {
     },
 }
 
-/// An accepted connection. It counts towards [`Limits::connections`](crate::http::Limits::connections) until it is
-/// dropped.
+/// An accepted connection. It counts towards [`Limits::connections`](crate::http::Limits::connections) until
+/// it is dropped.
 pub(crate) struct AcceptedConnection {
     /// The client's socket. A Unix socket is stored as a `TcpStream` too: reads and writes use the same
     /// system calls, and a second type would compile all the generic connection code once more.
@@ -89,8 +89,8 @@ pub(crate) struct AcceptedConnection {
     pub(crate) _permit: OwnedSemaphorePermit,
 }
 
-/// Sets the backlog of `listener` to the maximum of the system. With the 128 of the standard library, a burst
-/// of clients finds the queue full, and those clients try again after a second or more.
+/// Sets the backlog of `listener` to the maximum of the system. With the standard library's backlog of 128, a
+/// burst of clients finds the queue full, and those clients retry after a second or more.
 pub(crate) fn widen_backlog<'a>(listener: impl Into<SockRef<'a>>) {
     // An error is ignored, because the listener also works with the shorter queue, only more slowly.
     let _ = listener.into().listen(BACKLOG);

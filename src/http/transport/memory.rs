@@ -11,19 +11,20 @@
 //!   commands    2/8     before that body is parsed        when the handler returns     waits, then status 503
 //!   responses   3/8     before a large response is sent   with its last byte           waits, then status 503
 //! ```
-//! - Small requests and responses reserve nothing: they take no lock, and are served while the pools are empty.
-//!   [`Limits::connections`] bounds their memory.
+//! - Small requests and responses reserve nothing: they take no lock, and are served while the pools are
+//!   empty. [`Limits::connections`] bounds their memory.
 //! - The pools are separate, so clients that send slowly cannot block clients that read. No client can hold
 //!   on to the `commands` pool, which is reserved only after the whole body has arrived.
 //! - A request waits for the pools in the order of the table, so there is no deadlock.
 //! - A reservation is capped at the size of its pool. So every permitted request can be served, alone if
 //!   necessary.
-//! - Two kinds of v3 output can be huge and slow to read, so each has a *quota* within `responses`: 5/8 for bulk
-//!   responses, and 2/8 for the messages of streams. Ordinary responses therefore never wait for them.
-//! - Paused streams can hold their quota indefinitely, so no response asks for more than the rest of `responses`.
-//! - A pool is *tight* while more than half of it is reserved. A client then cannot keep a large reservation
-//!   by idling or by reading slowly: a connection with a large head closes after its response, and a large
-//!   response is marked [`Urgent`].
+//! - Two kinds of v3 output can be huge and slow to read, so each has a *quota* within `responses`: 5/8 for
+//!   bulk responses, and 2/8 for the messages of streams. Ordinary responses therefore never wait for them.
+//! - Paused streams can hold their quota indefinitely, so no response reserves more than the rest of
+//!   `responses`.
+//! - A pool is *under pressure* while more than half of it is reserved. A client then cannot keep a large
+//!   reservation by idling or by reading slowly: a connection with a large head closes after its response,
+//!   and a large response is marked [`Urgent`].
 
 use std::fmt;
 use std::pin::Pin;
@@ -293,7 +294,7 @@ impl MemoryBudget {
             return Ok(());
         }
 
-        // A bulk response first queues for its quota, where it is not in the way of ordinary responses.
+        // A bulk response first queues for its quota, where it does not block ordinary responses.
         let started = tokio::time::Instant::now();
         let mut quota = Reservation::default();
         if bytes > self.responses.capacity_bytes() / 16 {
@@ -353,7 +354,8 @@ pub(crate) fn is_small(body: &Body) -> bool {
 /// Future of [`Pool::reserve`].
 type PendingReservation = Pin<Box<dyn Future<Output = Result<Reservation, BuffersFull>> + Send>>;
 
-/// Request body that reserves its memory before it reads. Without a `Content-Length`, it reserves as it reads.
+/// Request body that reserves its memory before it reads. Without a `Content-Length`, it reserves as it
+/// reads.
 struct MeteredBody {
     body: Body,
     budget: MemoryBudget,

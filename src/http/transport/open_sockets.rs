@@ -1,7 +1,8 @@
 //! Lets one thread reset all client connections of a server, so that the clients move to other members.
 //!
-//! The task of a connection cannot do that itself, because a write to a frozen disk may be blocking its worker thread.
-//! So each socket is behind a lock, which the task holds only during a non-blocking read or write.
+//! A connection's task cannot reset its own socket, because a write to a stalled disk may be blocking its
+//! worker thread. So each socket is behind a lock, which the task holds only during a non-blocking read or
+//! write.
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
@@ -76,7 +77,8 @@ impl SocketSlot {
     }
 }
 
-/// The socket of one client. Reads and writes fail once it has been reset. Only one task at a time may poll it.
+/// The socket of one client. Reads and writes fail once it has been reset. Only one task at a time may poll
+/// it.
 pub(crate) struct ClientSocket {
     slot: Arc<SocketSlot>,
     is_tls: bool,
@@ -136,7 +138,7 @@ impl AsyncWrite for ClientSocket {
     }
 
     fn is_write_vectored(&self) -> bool {
-        // Both kinds of transport are.
+        // Both plain TCP and TLS support vectored writes.
         true
     }
 

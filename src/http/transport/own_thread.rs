@@ -1,7 +1,7 @@
 //! Runs blocking work on separate threads, so that it does not stall the threads that serve connections.
 //!
 //! Each job starts a new thread. tokio's `spawn_blocking` is not suitable: when the process has reached its
-//! thread limit, it either panics, or queues the job behind a long one such as a backup.
+//! thread limit, it either panics, or queues the job behind a long job such as a backup.
 
 use std::sync::Arc;
 use std::{fmt, io, thread};

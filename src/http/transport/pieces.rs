@@ -27,8 +27,8 @@ pub(crate) const PIECE_BYTES: usize = 32 << 10;
 /// A large value is escaped in parts of this many bytes. Escaping can make a part up to six times as long.
 const PART_BYTES: usize = 4 << 10;
 
-/// Maximum number of encoder steps in one go. A limit on bytes alone would not bound the work, because steps
-/// that skip hidden nodes produce no output.
+/// Maximum number of encoder steps without yielding. A limit on bytes alone would not bound the work, because
+/// steps that skip hidden nodes produce no output.
 const STEPS_MAX: usize = 1_024;
 
 /// Produces a JSON text incrementally, one item at a time.
@@ -183,8 +183,8 @@ impl<E: Encoder + Unpin> HttpBody for PiecesBody<E> {
     }
 }
 
-/// Wakes the task after the runtime has looked for I/O and has run other tasks. A plain wake would let a long response
-/// delay the requests that arrive meanwhile.
+/// Wakes the task after the runtime has polled for I/O and has run other tasks. A plain wake would let a long
+/// response delay the requests that arrive meanwhile.
 pub(crate) fn wake_after_other_tasks(context: &mut Context<'_>) {
     let _ = pin!(tokio::task::yield_now()).poll(context);
 }

@@ -1,4 +1,4 @@
-//! Reads whole request bodies, within the limits of size and time.
+//! Reads whole request bodies, within the size and time limits.
 
 use std::fmt;
 use std::time::Duration;
@@ -92,8 +92,8 @@ async fn collect(body: &mut Body, limit: usize) -> Result<Bytes, BodyError> {
     Ok(all.into())
 }
 
-/// Discards the rest of a body that the handler has not read. Returns whether the connection can serve another
-/// request.
+/// Discards the rest of a body that the handler has not read. Returns whether the connection can serve
+/// another request.
 pub(crate) async fn discard(mut body: Body, limits: &Limits) -> bool {
     let limits = Limits { body_bytes: DISCARDED_BYTES_MAX, body_timeout: DISCARD_TIMEOUT, ..limits.clone() };
     body.is_end_stream() || read(&mut body, &limits).await.is_ok()

@@ -1,7 +1,7 @@
 //! TLS for listeners: the server's certificate, and the CAs of client certificates.
 //!
 //! The files are read again for new connections, so a renewed certificate needs no restart. While the new
-//! files are invalid, such as a certificate whose key is not replaced yet, the previous ones stay in use.
+//! files are invalid, such as a certificate whose key is not replaced yet, the previous files stay in use.
 
 use std::fmt;
 use std::io;
@@ -51,8 +51,9 @@ const PLAIN_HTTP_RESPONSE: &[u8] =
 /// are supported.
 ///
 /// If the certificate files are replaced, new connections use the new files, without a restart. If a renewed
-/// certificate is out of date, is not for servers, or has lost the host of an advertised URL, the previous files stay in
-/// use until their certificate expires, and [`Status::problems`](crate::Status::problems) says why.
+/// certificate is out of date, is not for servers, or has lost the host of an advertised URL, the previous
+/// files stay in use until their certificate expires, and [`Status::problems`](crate::Status::problems) says
+/// why.
 #[derive(Clone)]
 pub struct Tls(Arc<TlsShared>);
 
@@ -131,7 +132,7 @@ impl Tls {
         ca_file: Option<&Path>,
         versions: &[&'static SupportedProtocolVersion],
     ) -> io::Result<Self> {
-        // Store absolute paths, so that they stay valid if the program changes its working directory.
+        // Store absolute paths, so that they stay valid if the process changes its working directory.
         let files = TlsFiles {
             certificate: std::path::absolute(certificate)?,
             key: std::path::absolute(key)?,
@@ -163,8 +164,8 @@ impl Tls {
         self.0.config.set_hosts(urls.iter().filter_map(|url| remote_https_host(url)).collect());
     }
 
-    /// Returns a problem if a renewal is bad, or a certificate in use has expired or expires soon. This may block
-    /// to reload the certificate files.
+    /// Returns a problem if a renewal is bad, or a certificate in use has expired or expires soon. This may
+    /// block to reload the certificate files.
     pub(crate) fn certificate_problem(&self) -> Option<HealthProblem> {
         self.0.config.reload_for_status();
         self.0.config.problem()

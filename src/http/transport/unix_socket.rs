@@ -24,7 +24,7 @@ use super::listener::BACKLOG;
 /// listener is closed.
 #[derive(Debug)]
 pub(crate) struct SocketFile {
-    /// Absolute, in case the program changes its working directory.
+    /// Absolute, in case the process changes its working directory.
     path: PathBuf,
     created: Metadata,
 }

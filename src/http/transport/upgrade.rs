@@ -52,15 +52,15 @@ pub(crate) struct Upgrade {
 }
 
 impl Upgrade {
-    /// Returns the upgrade that a request asks for. `None` if it asks for none, or if the server or the HTTP
-    /// version does not support upgrades.
+    /// Returns the requested upgrade. `None` if the request is not an upgrade request, or if the server or
+    /// the HTTP version does not support upgrades.
     pub(crate) fn of(parts: &Parts) -> Option<Self> {
         let stream = parts.extensions.get::<OnUpgrade>()?.clone();
         Some(Self { stream, upgrade_slot: parts.extensions.get().cloned() })
     }
 
-    /// Accepts the upgrade, and returns the response with status 101. Once that has been sent, `serve` is
-    /// called with the connection.
+    /// Accepts the upgrade, and returns the response with status 101. Once the response has been sent,
+    /// `serve` is called with the connection.
     pub(crate) fn accept<F: Future<Output = ()> + Send + 'static>(
         self,
         protocol: HeaderValue,

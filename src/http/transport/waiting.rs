@@ -30,8 +30,8 @@ const PROBE_INTERVALS: [Duration; 3] =
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WaitsForEvents;
 
-/// Response extension that marks a watch whose unread events hold memory that other watches wait for, as in the
-/// proxy. The write timeout applies to these events even with HTTP/2.
+/// Response extension that marks a watch whose unread events hold memory that other watches wait for, as in
+/// the proxy. The write timeout applies to these events even with HTTP/2.
 #[cfg(feature = "v3")]
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only the proxy has such watches"))]

@@ -3,9 +3,9 @@
 //! ```text
 //!   writer ─► BatchedWaker ─► WakeBatch ─► worker thread, woken once ─► all tasks in the batch
 //! ```
-//! To wake a task of another thread takes a system call. One change may concern a thousand clients, and one
-//! sync may complete the writes of many. So the thread that publishes it adds their tasks to the batch of
-//! each worker, and wakes each worker once.
+//! Waking a task of another thread takes a system call. One change may concern a thousand clients, and one
+//! fsync may complete the writes of many clients. So the thread that publishes the result adds the clients'
+//! tasks to the batch of each worker, and wakes each worker once.
 
 use std::future::poll_fn;
 use std::sync::Arc;

@@ -4,10 +4,10 @@
 //!   listener ─► connection ─► the least loaded worker ─┬─► worker: a runtime with a task per connection
 //!                                                      └─► worker: …
 //! ```
-//! [`Server::start`](crate::http::Server::start) creates one thread with a runtime for each worker. Workers share
-//! nothing, and a connection stays with its worker. So a request is served on one thread, and wakes no other.
-//! If the server runs on the caller's runtime instead, there is a single worker, whose tasks run on the
-//! threads of that runtime.
+//! [`Server::start`](crate::http::Server::start) creates one thread with a runtime for each worker. Workers
+//! share nothing, and a connection stays with its worker. So a request is served on one thread, and wakes no
+//! other. If the server runs on the caller's runtime instead, there is a single worker, whose tasks run on
+//! the threads of that runtime.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,19 +22,20 @@ use super::connection::{self, ServerContext};
 use super::listener::AcceptedConnection;
 use super::wake_batch::WakeBatch;
 
-/// Time after which a connection that no worker has taken is offered to another one. A write to a stalled disk can
-/// block the thread of a worker for minutes.
+/// Time after which a connection that no worker has taken is offered to another worker. A write to a stalled
+/// disk can block the thread of a worker for minutes.
 const OFFER_TIME: Duration = Duration::from_millis(100);
 
 /// An accepted connection that is offered to one or more workers. The first worker to see the offer takes the
 /// connection, and leaves `None`.
 type ConnectionOffer = Arc<Mutex<Option<AcceptedConnection>>>;
 
-/// Handles of all workers. When the pool is dropped, the workers finish their connections and end.
+/// Handles of all workers. When the pool is dropped, the workers finish their connections and exit.
 pub(crate) struct WorkerPool(Vec<WorkerHandle>);
 
 struct WorkerHandle {
-    /// Unbounded, since [`Limits::connections`](crate::http::Limits::connections) bounds the number of connections.
+    /// Unbounded, since [`Limits::connections`](crate::http::Limits::connections) bounds the number of
+    /// connections.
     connections: UnboundedSender<ConnectionOffer>,
     counts: Arc<ConnectionCounts>,
 }
@@ -93,8 +94,8 @@ impl WorkerPool {
             let WorkerHandle { connections, counts } = &self.0[chosen];
             counts.open.fetch_add(1, Ordering::Relaxed);
             counts.offered.fetch_add(1, Ordering::Relaxed);
-            // Sending fails only if the worker and its runtime have ended. Dropping the offer then closes the
-            // connection.
+            // Sending fails only if the worker and its runtime have shut down. Dropping the offer then closes
+            // the connection.
             let _ = connections.send(Arc::clone(offer));
         }
     }
@@ -113,8 +114,8 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    /// Runs the worker until the pool is dropped and the connections have ended. Pass `busy_poll` only if the
-    /// worker has the current thread to itself.
+    /// Runs the worker until the pool is dropped and the connections have closed. Pass `busy_poll` only if
+    /// the worker has the current thread to itself.
     pub(crate) async fn run(mut self, context: ServerContext, busy_poll: Option<BusyPoll>) {
         let busy_poll = busy_poll.map(Arc::new);
         let mut background = JoinSet::new();

@@ -28,7 +28,8 @@ impl<S> WriteTimeout<S> {
         Self { stream, limit, deadline: None, shared_by: None }
     }
 
-    /// Lets all writes of the response with this number share one deadline. With `None`, each write has its own.
+    /// Lets all writes of the response with this number share one deadline. With `None`, each write has its
+    /// own.
     pub(super) fn share_deadline(&mut self, response: Option<u64>) -> &mut Self {
         if self.shared_by != response {
             self.shared_by = response;

@@ -1,8 +1,8 @@
 //! Serves the web page at `/ui/`. Its files are in `page/`, and are embedded in the binary unchanged.
 //!
 //! The files contain no data from the store, so anyone may fetch them. The page loads its data from the API
-//! through relative URLs. [`browse`] contains the routes that exist for this purpose. `README.md` in this folder
-//! describes them, and explains how to work on the page.
+//! through relative URLs. [`browse`] contains the routes that exist for this purpose. `README.md` in this
+//! folder describes them, and explains how to work on the page.
 
 pub(super) mod browse;
 
@@ -37,7 +37,8 @@ const HEADERS: [(HeaderName, &str); 6] = [
     (header::CACHE_CONTROL, "no-cache"),
 ];
 
-/// Whether a request is for a file of the page, or comes from a browser that should be led there.
+/// Whether a request is for a file of the page, or comes from a browser that should be redirected to the
+/// page.
 pub(super) fn is_for_page(parts: &Parts) -> bool {
     let path = parts.uri.path();
     path == "/ui" || path.starts_with("/ui/") || (path == "/" && is_from_browser(parts))
@@ -48,7 +49,7 @@ fn is_from_browser(parts: &Parts) -> bool {
     let text_of =
         |name: HeaderName| parts.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
 
-    // Java's HTTP client asks for HTML unless the program says otherwise.
+    // Java's HTTP client accepts HTML by default.
     parts.method == Method::GET
         && text_of(header::ACCEPT).contains("text/html")
         && !text_of(header::USER_AGENT).starts_with("Java")

@@ -1,7 +1,7 @@
 //! Encodes nodes and changes in the JSON format of etcd's v2 API.
 //!
 //! The JSON is written by hand, because etcd's field order and escapes are part of the API. Most functions
-//! return [`Pieces`], which produces a large response bit by bit while the client receives it.
+//! return [`Pieces`], which produces a large response incrementally while the client receives it.
 
 use std::io::Write;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! A handler is cancelled by dropping its future. That happens when the client disconnects or its timeout
 //! expires. Handlers that can wait indefinitely, such as locks and streams, are also cancelled when the
-//! server shuts down, and when the member loses its leader although the client has required one.
+//! server shuts down, and when the member loses its leader although the client has set `hasleader`.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -32,8 +32,8 @@ const LARGE_RESPONSE_BYTES: usize = 256 << 10;
 
 /// How often a long-running call checks that the member has a leader, if its client requires one.
 const LEADER_INTERVAL: Duration = Duration::from_secs(1);
-/// As in etcd, a call fails only after this many checks in a row have found no leader, so that it survives an
-/// ordinary election.
+/// As in etcd, a call fails only after this many consecutive checks have found no leader, so that it survives
+/// an ordinary election.
 const LEADER_CHECKS: u32 = 3;
 
 /// Future of the response to a call.
@@ -79,8 +79,8 @@ impl Call {
         self.context.memory().prepay(&self.prepaid, bytes).await
     }
 
-    /// Whether the client has set etcd's metadata `hasleader`, which asks that the call fail while this
-    /// member has no leader.
+    /// Whether the client has set etcd's metadata `hasleader`, which makes the call fail while this member
+    /// has no leader.
     pub(super) fn requires_leader(&self) -> bool {
         static NAMES: [HeaderName; 2] =
             [HeaderName::from_static("hasleader"), HeaderName::from_static("grpc-metadata-hasleader")];
@@ -112,7 +112,7 @@ impl Call {
     }
 }
 
-/// Completes when `event` does, and never if there is none.
+/// Awaits `event`. Never completes if `event` is `None`.
 async fn if_any(event: Option<impl Future<Output = ()>>) {
     match event {
         Some(event) => event.await,
@@ -126,7 +126,7 @@ pub(super) struct IncomingCall {
     pub(super) encoding: Encoding,
     pub(super) body: Body,
     /// Whether the handler may wait indefinitely. If so, only a small request is accepted, because a large
-    /// one would hold on to its memory reservation for the whole wait.
+    /// request would hold on to its memory reservation for the whole wait.
     pub(super) waits: bool,
 }
 
@@ -280,7 +280,7 @@ async fn respond(
     message: Box<dyn Message>,
 ) -> Result<ApiResponse, Status> {
     let bytes = wire::estimated_bytes(&*message);
-    // The estimate can be slightly too low, so leave some room in the buffer.
+    // The estimate can be slightly too low, so give the buffer some spare capacity.
     let capacity = bytes + bytes / 16 + 16;
     let encode = move || encoding.response(wire::response_body(encoding, &*message, capacity));
     if bytes < LARGE_RESPONSE_BYTES {
@@ -291,7 +291,7 @@ async fn respond(
     context.threads().run(encode).await.map_err(|error| Status::new(Code::Internal, error))
 }
 
-/// Completes once the member has been without a leader for [`LEADER_CHECKS`] checks in a row.
+/// Completes once the member has been without a leader for [`LEADER_CHECKS`] consecutive checks.
 async fn leader_lost(store: Store) {
     let mut failed = 0;
     while failed < LEADER_CHECKS {

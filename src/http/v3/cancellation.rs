@@ -9,7 +9,8 @@ use crate::http::v3::wire::{Code, Status};
 #[derive(Default)]
 pub(super) struct CancelOnDrop(Arc<()>);
 
-/// Tells the work whether the [`CancelOnDrop`] has been dropped. Asking is cheap enough to do for each key.
+/// Tells offloaded work whether the [`CancelOnDrop`] has been dropped. The check is cheap enough to run for
+/// each key.
 pub(super) struct Cancellation(Weak<()>);
 
 impl CancelOnDrop {

@@ -12,7 +12,7 @@ impl From<Error> for Status {
         let cause = error.root_cause();
         match (cause, cause.kind()) {
             _ if error.may_have_applied() => Self::TIMEOUT,
-            // etcd has no limit on keys, and its message would point to the limit on requests.
+            // etcd has no key size limit, and its message would point to the request size limit.
             (Error::TooLarge { setting: "key_bytes", .. }, _) => Self::new(Code::InvalidArgument, cause),
             (Error::TooLarge { .. }, _) => Self::REQUEST_TOO_LARGE,
             (Error::Busy, _) => Self::TOO_MANY_REQUESTS,

@@ -1,7 +1,8 @@
 //! gRPC's standard health service, `grpc.health.v1.Health`, which probes and load balancers call.
 //!
-//! As in etcd, it knows only the empty service name, which stands for the whole server, and reports it as
-//! serving even without a leader. It requires no user, and also answers while the v3 API is off.
+//! As in etcd, only the empty service name is known. It stands for the whole server, which is reported as
+//! serving even without a leader. The service requires no authentication, and also responds while the v3 API
+//! is off.
 
 use std::future::pending;
 
@@ -10,7 +11,7 @@ use super::wire::messages::{HealthCheckRequest, HealthCheckResponse, ServingStat
 use super::wire::{self, Code, Requests, Responses, Status};
 use crate::http::transport::waiting::WaitsForEvents;
 
-/// The common start of the paths of this service's methods.
+/// The common path prefix of this service's methods.
 pub(super) const PATH_PREFIX: &str = "/grpc.health.v1.Health/";
 
 pub(super) async fn check(_: Call, request: HealthCheckRequest) -> Result<HealthCheckResponse, Status> {
@@ -22,7 +23,7 @@ pub(super) async fn check(_: Call, request: HealthCheckRequest) -> Result<Health
 
 /// Sends the status, and keeps the stream open until the server stops.
 ///
-/// This does not use [`IncomingCall::stream`], because that ends the streams of clients without a user.
+/// This does not use [`IncomingCall::stream`], which closes the streams of unauthenticated clients.
 pub(super) fn watch(incoming: IncomingCall) -> ResponseFuture {
     let IncomingCall { call, encoding, body, .. } = incoming;
     Box::pin(async move {

@@ -40,7 +40,8 @@ pub(super) async fn create(
     let id = if request.id == 0 { random_id() } else { request.id };
     let ttl = request.ttl.max(ttl_min).max(1);
     let reply = submit(call, rights, |rights| {
-        // Only clients that may write can create a lease, because it takes space and is useless without a key.
+        // Only clients that may write can create a lease, because it takes space and is useless without a
+        // key.
         rights.check_writer()?;
         if ttl > TTL_SECONDS_MAX {
             return Err(Status::LEASE_TTL_TOO_LARGE);
@@ -51,10 +52,11 @@ pub(super) async fn create(
     Ok(LeaseGrantResponse { header: header(&call.context, reply.revision), id, ttl })
 }
 
-/// Returns the minimum TTL, with which a lease survives a change of leader. `longest_election` is twice the
-/// flag `--election-timeout`, so the minimum is three times that flag.
+/// Returns the minimum TTL, with which a lease survives a leader change. `longest_election` is twice the flag
+/// `--election-timeout`, so the minimum is three times that flag.
 fn shortest_ttl(longest_election: Duration) -> Duration {
-    // Short timeouts leave a client little time to reconnect, so they get up to twice as much.
+    // A short election timeout leaves a client little time to reconnect, so the minimum is raised towards
+    // etcd's, by up to a factor of two.
     TTL_MIN_OF_ETCD.clamp(longest_election * 3 / 2, longest_election * 3)
 }
 
@@ -69,7 +71,7 @@ pub(super) async fn revoke(call: Call, LeaseId { id }: LeaseId) -> Result<Header
 }
 
 /// Renews leases until the client closes its side of the stream. Renewals that arrive together are written
-/// with a single disk sync.
+/// with a single fsync.
 pub(super) async fn keep_alive(
     call: Call,
     mut requests: Requests<LeaseId>,
@@ -82,7 +84,7 @@ pub(super) async fn keep_alive(
         let accepts = is_open && renewals.len() < RENEWALS_MAX;
         let oldest = renewals.front_mut().map(|(_, pending)| pending);
 
-        // Answer renewals in the order of their arrival, and accept new ones in the meantime.
+        // Respond to renewals in arrival order, and accept new ones in the meantime.
         tokio::select! {
             biased;
             Some(reply) = async { Some(oldest?.await) } => {

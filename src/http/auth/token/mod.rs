@@ -31,8 +31,9 @@ const KEY_CONTEXT: &str = "spinney v3 token 1";
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::http) enum TokenAge {
     WithinLifetime,
-    /// The token may have expired. This is only for renewing leases: some clients, such as Patroni, do not log in
-    /// again when a renewal is refused. They would lose their leases at a member that has not seen the token in use.
+    /// The token may have expired. This is only for renewing leases: some clients, such as Patroni, do not
+    /// log in again when a renewal is refused. They would lose their leases at a member that has not seen the
+    /// token in use.
     Any,
 }
 
@@ -72,7 +73,7 @@ pub(in crate::http) async fn issue(
 /// Extracts the token from the gRPC metadata `token` or from the `Authorization` header, with or without the
 /// prefix `Bearer`. Returns `None` if there is no token, or the header uses another scheme such as `Basic`.
 fn token_of(parts: &Parts) -> Option<&[u8]> {
-    // The JSON gateway of etcd passes the second header on as the first.
+    // etcd's JSON gateway forwards the header `grpc-metadata-token` as `token`.
     static NAMES: [HeaderName; 3] =
         [HeaderName::from_static("token"), HeaderName::from_static("grpc-metadata-token"), AUTHORIZATION];
     let value = NAMES.iter().find_map(|name| parts.headers.get(name))?.as_bytes();
@@ -107,7 +108,7 @@ fn verify(token: &[u8], now: Timestamp, find: impl FnOnce(&[u8]) -> Option<User>
     let (name, expiry) = claim.split_once('.')?;
     let user = find(&URL_SAFE_NO_PAD.decode(name).ok()?)?;
 
-    // The MAC key is derived from the password hash. If that is empty, anyone could forge a token.
+    // The MAC key is derived from the password hash. If the hash is empty, anyone could forge a token.
     if user.password.is_empty() {
         return None;
     }

@@ -76,7 +76,7 @@ fn any_command() -> impl Strategy<Value = Command> {
 }
 
 /// Applies `command` to a tree that contains `/app/x`, `/other/y` and `secret` (a path and a value). Returns
-/// the answer that a mirror would receive, the changed keys, and the tree's new index.
+/// the response that a mirror would receive, the changed keys, and the tree's new index.
 fn run(command: &Command, secret: (&str, &str)) -> (Result<String, SentError>, Vec<Key>, Index) {
     let mut tree = Tree::new();
     let time = Timestamp::new(1);

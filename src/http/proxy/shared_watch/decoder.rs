@@ -1,7 +1,7 @@
 //! Splits the body of a streaming watch into events.
 //!
-//! An event is a line of JSON, and a frame of the body may end anywhere. Each byte is searched once and parsed once,
-//! so the time is linear in the size of the body.
+//! An event is a line of JSON, and a frame of the body may end anywhere. Each byte is searched once and
+//! parsed once, so the time is linear in the size of the body.
 
 use bytes::Bytes;
 use serde::Deserialize;

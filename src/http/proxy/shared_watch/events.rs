@@ -1,4 +1,5 @@
-//! [`SharedWatch`]: the recent events of a watch at a member, and the response bodies of the clients that share it.
+//! [`SharedWatch`]: the recent events of a watch at a member, and the response bodies of the clients that
+//! share it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -21,7 +22,7 @@ use super::memory::EventMemory;
 use crate::http::transport::response::X_ETCD_INDEX;
 use crate::http::transport::waiting::connection_aborted;
 
-/// Maximum number of recent events that a shared watch buffers for clients that have yet to ask for them.
+/// Maximum number of recent events that a shared watch buffers for clients that have yet to request them.
 const EVENTS_MAX: usize = 1_000;
 
 /// Maximum total size of the events that a shared watch buffers. A single event may exceed it.
@@ -31,7 +32,7 @@ const EVENT_BYTES_MAX: usize = 4 << 20;
 /// long-polling client is absent for a moment after each event.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// Time for which an event is kept even if memory is tight, so that the clients that wait can take it.
+/// Time for which an event is kept even under memory pressure, so that the waiting clients can read it.
 pub(super) const EVENT_AGE_MIN: Duration = Duration::from_secs(1);
 
 /// One watch that the proxy keeps open at a member on behalf of many clients, with a buffer of its recent

@@ -8,8 +8,8 @@
 //!
 //! A watch that uses little memory always continues, so that large events never delay the small events of
 //! other keys. In addition, one watch at a time may exceed the limit until its current event is complete.
-//! This is called an *overdraft*. Without it, the watches could take turns at giving up halfway through an
-//! event, forever.
+//! This is called an *overdraft*. Without overdrafts, the watches could livelock, each giving up halfway
+//! through an event.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -6,8 +6,8 @@
 //!   client ─► WatchBody ─┼─► SharedWatch: recent events ◄── follow ◄── one streaming watch ── member
 //!   client ─► WatchBody ─┘
 //! ```
-//! Each client gets each event once, in order, from its own index on. If the member fails, the watch continues
-//! at another one, and the clients do not notice.
+//! Each client gets each event once, in order, from its own index on. If the member fails, the watch
+//! continues at another member, and the clients do not notice.
 //!
 //! A client without a `waitIndex` expects only changes that happen after its request. But an event that is
 //! still on its way from the member may be older than the request, so the proxy first asks a member for its
@@ -16,9 +16,9 @@
 //! Clients share a watch only if they have the same *subject*: the same key, `recursive` flag and
 //! [`DECIDING_HEADERS`]. So each client gets the response that a member would have sent to it.
 //!
-//! A member authorizes a watch when it begins. Clients that join later have the same credentials, but these may
-//! have lost their rights meanwhile. So the proxy asks a member again, at most once in
-//! [`AUTHORIZATION_MAX_AGE`].
+//! A member authorizes a watch when it begins. Clients that join later have the same credentials, but the
+//! user may have lost its permissions meanwhile. So the proxy has a member authorize the watch again, at most
+//! once in [`AUTHORIZATION_MAX_AGE`].
 
 pub(super) mod decoder;
 mod events;
@@ -51,7 +51,7 @@ use memory::EventMemory;
 /// without a new check.
 const AUTHORIZATION_MAX_AGE: Duration = Duration::from_secs(1);
 
-/// Pause between attempts to reopen a broken watch.
+/// Backoff between attempts to reopen a broken watch.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Maximum number of attempts to reopen a broken watch.
@@ -209,7 +209,7 @@ impl SharedWatches {
         }
         let mut body = watch.as_ref().and_then(|watch| watch.body(since, is_stream));
 
-        // Open a new watch if none is running, or if the running one lacks events that this client needs.
+        // Open a new watch if none is running, or if the running watch lacks events that this client needs.
         if body.is_none() {
             if current.is_none() {
                 // Check that the member is not etcd, which lacks the status route. An etcd stream that starts
@@ -263,8 +263,8 @@ impl SharedWatches {
         self.members.read(&Method::GET, &target, headers).await.ok()
     }
 
-    /// Whether the credentials in `subject` still permit the watch. Asks a member, unless one has confirmed
-    /// them within [`AUTHORIZATION_MAX_AGE`].
+    /// Whether the credentials in `subject` still permit the watch. Checks with a member, unless a member has
+    /// confirmed the credentials within [`AUTHORIZATION_MAX_AGE`].
     async fn is_authorized(&self, watch: &SharedWatch, subject: &WatchSubject) -> bool {
         let asked = Instant::now();
         if asked - watch.events.lock().authorized < AUTHORIZATION_MAX_AGE {
@@ -288,7 +288,7 @@ impl SharedWatches {
     /// member refuses the watch, or if the retries run out.
     async fn reopen(&self, subject: &WatchSubject, since: u64) -> Option<ApiResponse> {
         for _ in 0..RETRIES_MAX {
-            // Ask for the index first, because that request either reaches a real member or reveals a loop.
+            // Request the index first, because that request either reaches a real member or reveals a loop.
             // The watch alone proves nothing: another proxy accepts it even while that proxy has lost its
             // member too.
             if self.index().await.is_some()

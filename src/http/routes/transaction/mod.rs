@@ -128,7 +128,7 @@ async fn transact(
 /// apply, so that a client can validate a large change at once before splitting it into several transactions.
 async fn dry_run(context: &ApiContext, body: Bytes, to_path: ToPath) -> Result<(), ApiError> {
     let store = context.store().clone();
-    // Use a separate thread, because guards (validation callbacks of the embedding program) may be slow.
+    // Use a separate thread, because guards (validation callbacks of the embedding application) may be slow.
     let check = move || prepare(&store, &body, to_path)?.dry_run_of_any_size().wait().map_err(to_api_error);
     context.threads().run(check).await?
 }
@@ -215,7 +215,8 @@ fn add(transaction: Transaction<'_>, item: TxnItem, to_path: ToPath) -> Result<T
             }
         },
         TxnAction::Unchanged(since) => {
-            // Check for edits up to now. The transaction then checks that nothing changes until it is applied.
+            // Check for edits up to now. The transaction then checks that nothing changes until it is
+            // applied.
             let store = transaction.store();
             let Some(view) = store.view_without_edits(&parse_key(&path)?, Index::new(since)) else {
                 return Err(ApiError::new(101, &*path, store.index()));

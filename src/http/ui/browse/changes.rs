@@ -42,7 +42,8 @@ const LIFETIME: Duration = Duration::from_secs(30);
 /// reload its data, which is cheaper for it.
 const CHANGES_MAX: usize = 1_000;
 
-/// Maximum total size of the keys in one line of the stream. Beyond it, the client is told to reload its data.
+/// Maximum total size of the keys in one line of the stream. Beyond it, the client is told to reload its
+/// data.
 const KEY_BYTES_MAX: usize = 64 << 10;
 
 /// A response body that polls the store periodically, and sends a line of JSON with the keys that have

@@ -15,7 +15,7 @@ pub(super) async fn describe(context: &ApiContext) -> Value {
     let problems = problems.into_iter().filter(|problem| !problem.kind.is_warning());
     let problem = |HealthProblem { kind, text, .. }| json!({"text": text, "remedy": kind.remedy()});
 
-    // Ask the other members for what only they know: their progress, and their number of mirrors.
+    // Fetch from the other members what only they know: their progress, and their number of mirrors.
     let store = context.store();
     let MembersAndLeader { members, leader, .. } = MembersAndLeader::of(context);
     let others = members.iter().filter(|entry| entry.id != context.member_id());
@@ -23,7 +23,7 @@ pub(super) async fn describe(context: &ApiContext) -> Value {
     let cluster = store.identity().cluster.to_string();
     let answers = context.peers.ask(urls.cloned().collect()).await;
 
-    // Ignore answers from other clusters, because a URL such as `http://localhost:2379` can lead to any
+    // Ignore responses from foreign clusters, because a URL such as `http://localhost:2379` can lead to any
     // server.
     let ours = || answers.iter().filter(|answer| answer.cluster == cluster);
     let answer_of = |id: MemberId| ours().find(|answer| answer.member == id.to_string());
@@ -80,7 +80,7 @@ fn role_and_reachability(store: &Store, id: MemberId) -> Option<(&'static str, b
     None
 }
 
-/// Reads the counters for the web page's charts. This may block until a disk sync completes.
+/// Reads the counters for the web page's charts. This may block until an fsync completes.
 fn counters(store: &Store) -> Value {
     let status = store.status();
     let disk = store.disk_space();

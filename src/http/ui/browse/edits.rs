@@ -1,7 +1,7 @@
 //! `GET /spinney/v1/edits/KEY`: a page of the edits at and below a key, each with a page of its changes.
 //!
-//! Unlike `/spinney/v1/history`, this route keeps all bytes, marks secrets, and shows a user the readable part of
-//! any directory.
+//! Unlike `/spinney/v1/history`, this route keeps all bytes, marks secrets, and shows a user the readable
+//! part of any directory.
 
 use std::sync::Arc;
 
@@ -94,8 +94,8 @@ fn heading(edit: &Edit) -> Value {
     })
 }
 
-/// If `edit` has also changed keys beside `viewed`, as a rename does, returns the deepest key that contains all
-/// its changes. Only those that the user may see count.
+/// If `edit` has also changed keys beside `viewed`, as a rename does, returns the deepest key that contains
+/// all its changes. Only the changes that the user may see count.
 fn whole_scope(store: &Store, viewed: &Key, edit: &Edit, visible: &Visible) -> Option<Key> {
     let is_visible = |change: &Change| visible.contains(&change.node);
     let whole = store.engine().state().edits().edits(edit.index, is_visible).next()?;

@@ -118,7 +118,7 @@ async fn read(
         let parameters = &ParameterReader(&parameters);
         let limit = read_limit(parameters.number("limit", 209)?)?;
 
-        // The parameter `index` asks for the node as it was after that change.
+        // The parameter `index` selects the node as it was after that change.
         let ReadResult { node, index, now } = store.read(&key);
         let (node, index) = match parameters.number("index", 203)?.map(Index::new) {
             Some(index) => (store.get_at(&key, index)?, index),

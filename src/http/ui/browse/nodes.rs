@@ -1,4 +1,5 @@
-//! `GET /spinney/v1/nodes/KEY`: a node and a page of its children. Other routes describe nodes in the same way.
+//! `GET /spinney/v1/nodes/KEY`: a node and a page of its children. Other routes describe nodes in the same
+//! way.
 
 use std::ops::Range;
 
@@ -22,7 +23,8 @@ use crate::state::tree::v3;
 /// show.
 pub(super) const PREVIEW_BYTES: usize = 200;
 
-/// Maximum total size of the whole values in a list of changes. Further values are truncated as in a list of nodes.
+/// Maximum total size of the whole values in a list of changes. Further values are truncated as in a list of
+/// nodes.
 const CHANGED_BYTES_MAX: usize = 16 << 20;
 
 /// The largest directory that is put into list order. Each request has to sort all its children, whereas a
@@ -59,7 +61,8 @@ pub(super) fn page(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
         ));
     }
 
-    // The page starts at the name in `from`, or at `offset`. Offsets count only the children that the user sees.
+    // The page starts at the name in `from`, or at `offset`. Offsets count only the children that the user
+    // sees.
     let from = parameters.0.first("from").map(key_encoding::to_tree);
     let from = from.as_deref();
     let order = list_order(visible, children, filter, from)
@@ -80,13 +83,13 @@ pub(super) fn page(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
 
 /// The children that a request can list, in the order in which they are shown.
 struct ListingOrder {
-    /// Their positions in the directory.
+    /// The children's positions in the directory.
     ranges: Vec<Range<usize>>,
-    /// How many of them come before the name `from`, if the request has one.
+    /// How many of the children come before the name `from`, if the request has that parameter.
     offset: Option<usize>,
 }
 
-/// Orders the children by number. Returns `None` unless those that the user sees are a list.
+/// Orders the children by number. Returns `None` unless the children that the user sees form a list.
 fn list_order(
     visible: &Visible,
     children: &Children<Node>,
@@ -151,8 +154,8 @@ fn visible_ranges(
     vec![all]
 }
 
-/// Whether the name of `node` contains `filter`, ignoring ASCII case. For an escaped name, the v3 key counts too,
-/// because the page shows that instead.
+/// Whether the name of `node` contains `filter`, ignoring ASCII case. For an escaped name, the v3 key counts
+/// too, because the page shows the v3 key instead.
 fn matches_filter(node: &Node, filter: &[u8]) -> bool {
     let is_in = |text: &[u8]| text.windows(filter.len()).any(|window| window.eq_ignore_ascii_case(filter));
     filter.is_empty()

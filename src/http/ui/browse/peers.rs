@@ -44,14 +44,14 @@ pub(crate) struct Peers(Mutex<StatusCache>);
 
 #[derive(Default)]
 struct StatusCache {
-    /// When the members were last asked. `None` before the first request.
+    /// When the statuses were last fetched. `None` before the first request.
     asked: Option<Instant>,
     answers: Vec<PeerProgress>,
 }
 
 impl Peers {
     /// Returns the statuses of the members at `urls` in any order, from the cache if it is fresh. Members
-    /// that fail to answer in time are left out.
+    /// that fail to respond in time are left out.
     pub(super) async fn ask(&self, urls: Vec<String>) -> Vec<PeerProgress> {
         let StatusCache { asked, answers } = &mut *self.0.lock().await;
         if asked.is_none_or(|asked| asked.elapsed() >= CACHE_LIFETIME) {

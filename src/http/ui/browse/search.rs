@@ -8,7 +8,8 @@ use super::nodes::{PREVIEW_BYTES, preview};
 use crate::base::node::Node;
 use crate::http::v2::error::ApiError;
 
-/// Maximum number of nodes that one request searches. With [`BYTES_MAX`], it keeps a search below about a second.
+/// Maximum number of nodes that one request searches. With [`BYTES_MAX`], it keeps a search below about a
+/// second.
 pub(super) const NODES_MAX: usize = 2_000_000;
 
 /// Maximum size of the keys and values that one request searches.

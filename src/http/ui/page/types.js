@@ -19,7 +19,7 @@
  * @property {number} [count] The number of a directory's direct children, if the user may read them all.
  * @property {number} [size] The size of the whole value in bytes.
  * @property {boolean} [cut] Whether the value was truncated for a list.
- * @property {boolean} [secret] Whether a program has declared the value as a secret.
+ * @property {boolean} [secret] Whether an application has declared the value as a secret.
  * @property {boolean} [leased] Whether the key exists only as long as a process renews it.
  * @property {string} [lease] The ID of the key's v3 lease, in hex.
  * @property {number} [lease_expires] When that lease ends unless it is renewed.
@@ -113,8 +113,9 @@
  */
 
 /**
- * A running program that uses typed settings. It is the cluster member `member`, unless `mirrors` is set. In
- * that case, this stands for that many mirrors, which are programs that copy their data from the member.
+ * A service replica: a process that uses typed settings. It is the cluster member `member`, unless `mirrors`
+ * is set. In that case, this stands for that many mirrors, which are processes that copy their data from the
+ * member.
  * @typedef {{member: string, mirrors?: number}} Replica
  */
 
@@ -153,7 +154,7 @@
  * @property {number} previous The store's index before the edit.
  * @property {number} applied The number of replicas that use the new settings.
  * @property {number} refusing The number of replicas that refuse them.
- * @property {number} silent The number of replicas that have not answered.
+ * @property {number} silent The number of replicas that have not reported.
  * @property {{key: string, reason: string, is_older: boolean}[]} refusals
  * @property {boolean} take_back Whether the page should revert the edit.
  * @property {Record<string, string | null>} unknown Maps each key that no replica reads to a similar one.
@@ -190,7 +191,7 @@
  * The state of the cluster, as one member sees it.
  * @typedef {object} Cluster
  * @property {number} now
- * @property {string} member The ID of the member that has answered.
+ * @property {string} member The ID of the member that has responded.
  * @property {string} [leader] The ID of the leader, if there is one.
  * @property {number} term
  * @property {Member[]} members

@@ -181,7 +181,8 @@ async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<
     Ok(response)
 }
 
-/// Checks the rights for a revert. Its response reveals the old content, so the user must also be allowed to read.
+/// Checks the rights for a revert. Its response reveals the old content, so the user must also be allowed to
+/// read.
 fn check_revert(rights: &Rights, path: &[u8]) -> Result<(), Denial> {
     rights.check_v2_path(Access::WriteAll, path)?;
     rights.check_v2_path(Access::ReadAll, path)
@@ -223,9 +224,9 @@ impl RevertRequest {
                     Ok(confining) => command.only_if(confining).only_if(conditions.clone()),
                     Err(refusal) => return std::future::ready(Err(refusal)),
                 };
-                // This check finds edits between `unchanged_since` and now. Later edits are caught by the command
-                // itself, which fails if the key has changed since the command was built. The earlier parts of a
-                // large revert are edits too, so only the first part of each attempt is checked.
+                // This check finds edits between `unchanged_since` and now. Later edits are caught by the
+                // command itself, which fails if the key has changed since the command was built. The earlier
+                // parts of a large revert are edits too, so only the first part of each attempt is checked.
                 let result = if !follows_own_part.get() && self.is_outdated(&writer) {
                     Err(Error::Busy)
                 } else if self.is_dry_run {

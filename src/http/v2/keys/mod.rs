@@ -71,7 +71,7 @@ pub(crate) async fn handle(
 
     let mut response = result.unwrap_or_else(ApiError::into_response);
     response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
-    // The lineage identifies the history that this member's data belongs to. It is sent only on request, so
+    // The lineage identifies the timeline that this member's data belongs to. It is sent only on request, so
     // that all other responses remain identical to etcd's.
     if parts.headers.contains_key(X_SPINNEY_LINEAGE)
         && let Some(lineage) = context.store().served_lineage()
@@ -206,8 +206,8 @@ async fn write(
     Ok(response)
 }
 
-/// Submits a write on the condition that its sender keeps its rights, and returns the store's result. If users
-/// or roles have changed, checks the rights again, and retries or fails with the outer error.
+/// Submits a write on the condition that its sender keeps its rights, and returns the store's result. If
+/// users or roles have changed, checks the rights again, and retries or fails with the outer error.
 async fn submit(
     context: &ApiContext,
     parts: &Parts,
@@ -236,7 +236,7 @@ async fn submit(
         let author = permission.rights.author();
         let mut conditions = permission.rights.write_conditions(store);
         conditions.append(&mut confining);
-        // A write without conditions is never repeated, so its value does not have to be copied.
+        // A write without conditions is never retried, so its value does not have to be copied.
         if conditions.is_empty() {
             return Ok(send(command, author, conditions).await);
         }

@@ -27,8 +27,8 @@ impl<'a> PathPermission<'a> {
         Ok(permission)
     }
 
-    /// Checks the rights. A read is refused without asking the leader, because it must work without a quorum.
-    /// For a linearizable read, the member has caught up already.
+    /// Checks the rights. A read is refused without contacting the leader, because it must work without a
+    /// quorum. For a linearizable read, the member has caught up already.
     pub(super) async fn admit(&mut self, requester: Requester<'_>) -> Result<(), ApiError> {
         let check = |rights: &Rights| Ok(rights.check_v2_path(self.access, &self.path)?);
         if self.access.is_write() {
@@ -45,7 +45,7 @@ impl<'a> PathPermission<'a> {
         store: &Store,
         command: &Command,
     ) -> Result<Vec<Check>, ApiError> {
-        // If the sender may write only a directory of this name, the verdict depends on the current node.
+        // If the sender may write only a directory of this name, the decision depends on the current node.
         if let Command::Put(PutCommand { key, .. }) | Command::Delete(Delete { key, .. }) = command
             && !self.rights.allows_file(Access::Write, key)
         {
@@ -60,7 +60,7 @@ impl<'a> PathPermission<'a> {
         requester.admit(&mut self.rights, check).await
     }
 
-    /// Checks that the sender still has the right. Call this between reading data and sending it.
+    /// Checks that the sender still has the permission. Call this between reading data and sending it.
     pub(super) fn confirm(&mut self, store: &Store) -> Result<(), Denial> {
         self.rights.refresh(store).check_v2_path(self.access, &self.path)
     }

@@ -36,7 +36,7 @@ const STREAM_BUFFER: usize = 100;
 
 /// Result of starting a watch.
 pub(super) enum WatchStart {
-    /// The client asked for a single change, and the history already contains a match. It can be sent at
+    /// The client requested a single change, and the history already contains a match. It can be sent at
     /// once.
     Found(Arc<Change>),
     /// The response has to wait for events.
@@ -84,7 +84,7 @@ pub(super) fn start(
 /// stream, the search stops at the first match.
 ///
 /// Returns the matches, and the first index that was not searched. That index is `None` if the client did not
-/// ask for past changes.
+/// request past changes.
 fn search_history(
     store: &Store,
     index: Index,

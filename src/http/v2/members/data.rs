@@ -161,8 +161,8 @@ pub(in crate::http) async fn change_members(
     Ok(Err(Error::Alone))
 }
 
-/// Returns two counters of the port on which members talk to each other: the rejected connections, and the
-/// invalid messages. Returns `None` for a store without a cluster.
+/// Returns two counters of the peer port: the rejected connections, and the invalid messages. Returns `None`
+/// for a store without a cluster.
 #[cfg(feature = "cluster")]
 pub(in crate::http) fn rejected_connections(store: &Store) -> Option<(u64, u64)> {
     let rejected = store.cluster()?.rejected_connections();

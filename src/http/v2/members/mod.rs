@@ -31,7 +31,7 @@ pub(in crate::http) use data::{
     MemberChange, MemberEntry, MembersAndLeader, change_members, is_member, rejected_connections,
 };
 
-/// Returns the error message for a change of members in a store without a cluster.
+/// Returns the error message for a membership change in a store without a cluster.
 pub(in crate::http) fn not_a_cluster() -> String {
     format!("this store is not a member of a cluster: start it with {LISTEN} to make it one")
 }
@@ -60,7 +60,7 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8], bod
 /// users and roles, so this member catches up before it checks them.
 async fn refuse_unless_root(context: &ApiContext, parts: &Parts) -> Option<ApiResponse> {
     /// How long the request waits for an election. A client should learn that the cluster has no leader
-    /// before its own timeout ends.
+    /// before its own timeout expires.
     const LEADER_WAIT: Duration = Duration::from_secs(1);
 
     let mut latest_rights = pin!(Requester::new(context, parts).latest_rights());

@@ -21,10 +21,10 @@ pub(in crate::http::v3) async fn hash(call: Call, _: Empty) -> Result<HashRespon
     Ok(HashResponse { header, hash })
 }
 
-/// Returns the checksum of the keys at the requested revision, or of the current keys if that is 0.
+/// Returns the checksum of the keys at the requested revision, or of the current keys if the revision is 0.
 ///
-/// This reads the member's own copy without asking the leader, so that an operator can also compare the
-/// members of a cluster that has lost its majority.
+/// This reads the member's own copy without contacting the leader, so that an operator can also compare the
+/// members of a cluster that has lost its quorum.
 pub(in crate::http::v3) async fn hash_kv(
     call: Call,
     request: HashKvRequest,
@@ -41,7 +41,8 @@ pub(in crate::http::v3) async fn hash_kv(
     let reads_past = hash_revision < view.revision;
     let permit = if reads_past { Some(call.context.past_read_permit().await) } else { None };
 
-    // Reading all values can take seconds, so it always happens on another thread, and stops if the call ends.
+    // Reading all values can take seconds, so it always happens on another thread, and stops if the call
+    // ends.
     let cancel_on_drop = CancelOnDrop::default();
     let cancellation = cancel_on_drop.cancellation();
     let hash = run_or_offload(&call, true, move |context| {

@@ -1,6 +1,6 @@
 //! Lists and changes the members of the cluster, and transfers leadership.
 //!
-//! Every new member of a Spinney cluster starts as a learner, and gets its vote automatically once it has
+//! Every new member of a Spinney cluster starts as a learner, and is promoted automatically once it has
 //! caught up. So the flag `isLearner` of `MemberAdd` makes no difference, and a script that calls
 //! `MemberPromote` often finds that the promotion has already happened.
 
@@ -77,7 +77,7 @@ pub(in crate::http::v3) async fn remove(
     Ok(response)
 }
 
-/// Transfers leadership. Unlike in etcd, any member accepts this call, and passes it on to the leader.
+/// Transfers leadership. Unlike in etcd, any member accepts this call, and forwards it to the leader.
 pub(in crate::http::v3) async fn move_leader(
     call: Call,
     request: MoveLeaderRequest,
@@ -109,7 +109,7 @@ fn existing_member(call: &Call, id: u64) -> Result<MemberId, Status> {
     if members::is_member(&call.context, member) { Ok(member) } else { Err(Status::MEMBER_NOT_FOUND) }
 }
 
-/// Makes `change`, and waits until it is complete. Returns the id of the new member, if one was added.
+/// Applies `change`, and waits until it is complete. Returns the id of the new member, if one was added.
 async fn apply_change(call: &Call, change: MemberChange) -> Result<Option<MemberId>, Status> {
     let outcome = members::change_members(&call.context, change.clone()).await;
     match outcome.map_err(|no_thread| Status::new(Code::Unavailable, no_thread))? {

@@ -20,7 +20,7 @@ use crate::http::v3::wire::{Code, Requests, Responses, Status};
 const SECTOR_BYTES: usize = 512;
 
 /// Maximum size of the data in one message, as in etcd. Such a message fits into the memory that the server
-/// reserves for each streamed response, so a download that has begun never waits for more.
+/// reserves for each streamed response, so a download that has begun never waits for memory.
 const BLOB_BYTES_MAX: usize = 32 << 10;
 
 /// Size of a SHA-256 digest.
@@ -37,8 +37,8 @@ pub(in crate::http::v3) async fn snapshot(
     let mut pieces =
         spawn_backup(&call.context, permit).map_err(|error| Status::new(Code::Unavailable, error))?;
 
-    // Once the first piece is there, the backup has taken its view. That may be newer than the check above, so
-    // check again.
+    // Once the first chunk has arrived, the backup has taken its view. The view may be newer than the
+    // permission check above, so check again.
     let mut next_piece = pieces.recv().await;
     require_root(&call).await?;
 

@@ -47,8 +47,9 @@ pub(in crate::http::v3) async fn alarm(call: Call, request: AlarmRequest) -> Res
     match request.action {
         AlarmAction::Get if request.alarm == AlarmType::Corrupt => {}
         AlarmAction::Get => alarms.extend(no_space_alarm(&call).await),
-        // etcd's procedure for a full database frees space, and then disarms the alarm. Here, the alarm ends
-        // by itself once there is space, so the call succeeds, and reports that it has disarmed nothing.
+        // etcd's procedure for a full database frees space, and then disarms the alarm. Here, the alarm
+        // clears by itself once there is space, so the call succeeds, and reports that it has disarmed
+        // nothing.
         AlarmAction::Deactivate => require_root(&call).await?,
         AlarmAction::Activate => {
             let message = "alarms are raised and cleared automatically: see `spinney cluster-health`";

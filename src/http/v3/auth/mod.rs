@@ -4,7 +4,7 @@
 //! changes of the records in [`crate::http::auth`]. They check for errors in the same order as etcd.
 //!
 //! Unlike the v2 API, they show `root` as it is stored: a client creates that role and grants it like any
-//! other, because etcd's scripts do so. The rights of `root` do not depend on that.
+//! other, because etcd's scripts do so. The permissions of `root` do not depend on the stored role.
 
 pub(super) mod roles;
 pub(super) mod users;
@@ -39,7 +39,8 @@ pub(super) async fn status(call: Call, _: Empty) -> Result<AuthStatusResponse, S
     Ok(AuthStatusResponse { header, enabled, auth_revision: 1 })
 }
 
-/// Enables authentication. Afterwards, a client without a user has no rights, even if it had some as a guest.
+/// Enables authentication. Afterwards, an unauthenticated client has no permissions, even if the role `guest`
+/// grants some.
 pub(super) async fn enable(call: Call, _: Empty) -> Result<HeaderResponse, Status> {
     change(&call, |registry, changes| {
         if registry.is_enabled_through_v3() {

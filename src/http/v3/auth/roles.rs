@@ -28,7 +28,7 @@ pub(in crate::http::v3) async fn add(call: Call, request: NameRequest) -> Result
     .await
 }
 
-/// Returns the permissions of a role. As in etcd, each user may ask about its own roles.
+/// Returns the permissions of a role. As in etcd, each user may read its own roles.
 pub(in crate::http::v3) async fn get(call: Call, request: RoleRequest) -> Result<RoleGetResponse, Status> {
     let rights = call.requester().latest_rights().await?;
     if rights.user().is_none_or(|user| !user.has_role(&request.role)) {
@@ -44,7 +44,7 @@ pub(in crate::http::v3) async fn list(call: Call, _: Empty) -> Result<RolesRespo
     Ok(RolesResponse { header: current_header(&call.context), roles })
 }
 
-/// Removes a role, and takes it from all users, so that they do not get a later role of the same name.
+/// Removes a role, and revokes it from all users, so that they do not get a later role of the same name.
 pub(in crate::http::v3) async fn delete(call: Call, request: RoleRequest) -> Result<HeaderResponse, Status> {
     let role = &request.role;
     change(&call, |registry, changes| {

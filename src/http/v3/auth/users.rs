@@ -9,7 +9,7 @@ use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Status};
 
 pub(in crate::http::v3) async fn add(call: Call, request: UserAddRequest) -> Result<HeaderResponse, Status> {
-    // Check the rights first, so that a stranger cannot keep the server busy with hashing.
+    // Check the rights first, so that an unauthorized client cannot keep the server busy with hashing.
     let administrator = administrator(&call).await?;
     let UserAddRequest { name, password, options, hashed_password } = request;
     if name.is_empty() {
@@ -32,7 +32,7 @@ pub(in crate::http::v3) async fn add(call: Call, request: UserAddRequest) -> Res
     Ok(HeaderResponse { header: current_header(&call.context) })
 }
 
-/// Returns the roles of a user. As in etcd, each user may ask about itself.
+/// Returns the roles of a user. As in etcd, each user may look up itself.
 pub(in crate::http::v3) async fn get(call: Call, request: NameRequest) -> Result<RolesResponse, Status> {
     let rights = call.requester().latest_rights().await?;
     if rights.user().is_none_or(|user| user.user != request.name) {
@@ -68,7 +68,8 @@ pub(in crate::http::v3) async fn change_password(
     let UserChangePasswordRequest { name, password, hashed_password } = request;
     refuse_foreign_hash(&hashed_password)?;
 
-    // A request without a password removes the old one. It must not open the account to everyone.
+    // A request without a password removes the old password. The request must not open the account to
+    // everyone.
     let hash =
         if password.is_empty() { String::new() } else { administrator.hash_password(&name, &password).await };
     let changed = administrator.change(|registry, changes| {
@@ -135,7 +136,7 @@ fn save(changes: &mut RecordChanges, user: &User) -> Result<(), Status> {
     Ok(changes.put(Users, user.user.as_bytes(), user)?)
 }
 
-/// Refuses etcd's bcrypt hashes, which Spinney cannot verify. Ignoring one would set an empty password.
+/// Refuses etcd's bcrypt hashes, which Spinney cannot verify. Ignoring the hash would set an empty password.
 fn refuse_foreign_hash(hashed_password: &str) -> Result<(), Status> {
     if hashed_password.is_empty() {
         return Ok(());

@@ -13,7 +13,7 @@ use crate::store::Store;
 /// If a lock or campaign request names no lease, one is created with this TTL, as in etcd.
 const DEFAULT_TTL_SECONDS: i64 = 60;
 
-/// A client's place in the queue for a lock or an election, represented by a key. Dropping the contender
+/// A client's position in the queue for a lock or an election, represented by a key. Dropping the contender
 /// deletes the key, unless the key has reached the front of the queue by then.
 pub(super) struct Contender {
     /// This contender's key, with its value and lease at the time of joining the queue.
@@ -28,7 +28,7 @@ pub(super) struct Contender {
 
 impl Contender {
     /// Joins the queue for `name` by creating the key `name/lease`. If that key already exists, it keeps its
-    /// place and its value. If `lease` is 0, a new lease is granted first.
+    /// position and its value. If `lease` is 0, a new lease is granted first.
     pub(super) async fn join(
         call: &Call,
         rights: &mut Rights,

@@ -106,7 +106,7 @@ pub(super) async fn run(
     let cancel_on_drop = CancelOnDrop::default();
     let scope = ReadScope { writes, cancellation: cancel_on_drop.cancellation() };
 
-    // A transaction that may write goes through the log. A read-only one is evaluated on a view.
+    // A transaction that may write goes through the log. A read-only transaction is evaluated on a view.
     let draft = if writes {
         let mut is_long = false;
         let reply = submit(call, rights, |rights| {

@@ -26,7 +26,7 @@ pub(super) fn admit(
     }
 
     // Each range can scan all keys. So nested transactions may together contain only as many ranges as a flat
-    // one can hold in its comparisons and two branches.
+    // transaction can hold in its comparisons and two branches.
     if count_ranges(request) > limits.v3_txn_ops.saturating_mul(3) {
         return Err(Status::TOO_MANY_OPS);
     }
@@ -87,9 +87,9 @@ fn known_comparison(compare: &Compare) -> Option<(Relation, Target)> {
     Some((relation, target))
 }
 
-/// Replaces a comparison that has an unknown operator or target by an ordinary one with the same outcome as
-/// in etcd. There, an unknown target counts as equal, and an unknown operator holds unless it is applied to
-/// the value of a missing key.
+/// Replaces a comparison that has an unknown operator or target by an ordinary comparison with the same
+/// outcome as in etcd. In etcd, an unknown target counts as equal, and an unknown operator holds unless it is
+/// applied to the value of a missing key.
 fn unknown_comparison(compare: &Compare) -> (Relation, Target) {
     let if_key_exists = (Relation::Greater, Target::Version(0));
     let always = (Relation::Greater, Target::Version(-1));
@@ -179,7 +179,7 @@ pub(super) fn may_write(request: &TxnRequest) -> bool {
 }
 
 /// Returns true if the transaction consists of one or more reads that are all marked `serializable`. It can
-/// then be answered from this member's possibly stale state, without asking the leader.
+/// then be served from this member's possibly stale state, without contacting the leader.
 pub(super) fn is_serializable(request: &TxnRequest) -> bool {
     let accepts = |op: &RequestOp| matches!(op, RequestOp::Range(range) if range.serializable);
     ops(request).next().is_some() && ops(request).all(accepts)

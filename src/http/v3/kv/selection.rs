@@ -11,7 +11,7 @@ use crate::http::v3::wire::messages::{RangeRequest, SortOrder, SortTarget};
 use crate::state::replica::KeysAt;
 use crate::state::tree::v3::KeyRange;
 
-/// The circumstances in which the ranges of a transaction are read.
+/// The context in which the ranges of a transaction are read.
 pub(super) struct ReadScope {
     /// Whether the transaction may write, so that its views may show only a part of a revision.
     pub(super) writes: bool,

@@ -6,8 +6,8 @@
 //!   large                       once, for all equal watches      a share of one reserved buffer
 //!   too large for the buffers   by each stream, as it is read    one piece
 //! ```
-//! No stream ever waits for memory or for another stream, so a slow client delays only itself. Its stream also
-//! keeps one batch of events alive, even after the history has dropped that batch.
+//! No stream ever waits for memory or for another stream, so a slow client delays only itself. Its stream
+//! also keeps one batch of events alive, even after the history has dropped that batch.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ impl SharedEvents {
     ) -> Result<(), Status> {
         match response {
             QueuedResponse { fields, events: Some(events) } if events.bytes > SMALL_BYTES_MAX => {
-                // Box this future, so that it does not enlarge that of every idle stream.
+                // Box this future, so that it does not enlarge the future of every idle stream.
                 Box::pin(self.send_large(responses, fields, events)).await?;
             }
             small => responses.send(&small.into_message()).await,
@@ -98,7 +98,7 @@ impl SharedEvents {
         Ok(())
     }
 
-    /// Returns the entry for a list of events. Before a new one is created, the entries that no stream uses
+    /// Returns the entry for a list of events. Before a new entry is created, the entries that no stream uses
     /// any longer are removed, which releases their memory.
     fn entry(&self, events: ResponseEventsId, envelope: Envelope) -> SharedEntry {
         let key = (events, envelope);
@@ -114,8 +114,8 @@ impl SharedEvents {
         Arc::clone(entries.entry(key).or_default())
     }
 
-    /// Periodically removes the unused entries. Otherwise the last ones would keep their reservations until
-    /// the next large event.
+    /// Periodically removes the unused entries. Otherwise the last entries would keep their reservations
+    /// until the next large event.
     async fn sweep_until_empty(self) {
         loop {
             tokio::time::sleep(UNUSED_TIME_MAX).await;

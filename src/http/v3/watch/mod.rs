@@ -80,7 +80,7 @@ pub(super) async fn watch(
 
         let mut batch = batch.await?;
 
-        // Check the rights after the events were read, so that none is sent that is newer than a revocation.
+        // Check the rights after the events were read, so that no event newer than a revocation is sent.
         if call.requester().renew(&mut rights).await {
             session.cancel_forbidden(&mut batch, |range| Ok(rights.check_range(Access::Read, range)?));
         }

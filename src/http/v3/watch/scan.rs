@@ -1,7 +1,7 @@
 //! Divides a batch of events into the responses for one watch.
 //!
 //! A revision can contain millions of events. A watch that filters them out, or receives them in fragments,
-//! has to look at each one. It does so in steps, because its thread also serves other connections.
+//! has to examine each event. It does so in steps, because its thread also serves other connections.
 
 use std::ops::Range;
 
@@ -37,7 +37,7 @@ pub(super) struct ScanProgress {
 }
 
 impl BatchScan {
-    /// Looks at the next events, and appends the responses that are complete. Returns the scan if it needs
+    /// Examines the next events, and appends the responses that are complete. Returns the scan if it needs
     /// another step.
     pub(super) fn step(mut self, responses: &mut Vec<QueuedResponse>) -> Option<Self> {
         if !self.measure_events(responses) {

@@ -1,6 +1,6 @@
 //! The state machine of one watch stream. It turns client requests and new revisions into responses.
 //!
-//! Watches with pending events take turns in *rounds*, in which each reads one batch.
+//! Watches with pending events are served round-robin: in each *round*, every such watch reads one batch.
 //!
 //! A *progress report* tells the client that it has received all events up to a revision. After a reconnect,
 //! a client resumes from the last revision it has seen. So it would miss events if a report overtook them,
@@ -36,7 +36,7 @@ const READS_PER_POLL_MAX: usize = 64;
 /// the refusal to create a watch.
 const NO_WATCH: i64 = -1;
 
-/// The result of a new watch passing the server's checks of rights and limits.
+/// Proof that a new watch has passed the server's permission check and is within its limits.
 pub(super) struct Admitted {
     /// The revision up to which the history was compacted when the watch was created. Later compactions do
     /// not affect the watch.
@@ -60,14 +60,15 @@ pub(super) struct WatchSession {
     key_bytes: usize,
     /// Where the search for a free watch id starts when the client does not choose an id.
     next_id: i64,
-    /// Watches take turns reading events. These are the ids that still have a turn in the current round.
+    /// The ids of the watches that have yet to read events in the current round.
     round: BTreeSet<i64>,
     /// The watches that will read events in the next round. A watch that is neither here nor in `round` has
     /// read everything, and is waiting for a new event.
     ready: Arc<ReadyWatches>,
     barrier: Option<Barrier>,
-    /// The scan of a large revision that has paused to let other tasks run. The stream does nothing else until
-    /// it has finished, so that no other response overtakes its events or separates its fragments.
+    /// The scan of a large revision that has paused to let other tasks run. The stream does nothing else
+    /// until the scan has finished, so that no other response overtakes the revision's events or separates
+    /// its fragments.
     scan: Option<BatchScan>,
     responses: Vec<QueuedResponse>,
 }
@@ -275,7 +276,7 @@ impl WatchSession {
         }
     }
 
-    /// Reads one batch of events for the watch `id`, and schedules another turn if more remain.
+    /// Reads one batch of events for the watch `id`, and schedules another read if more remain.
     fn read(&mut self, id: i64) -> Result<(), Status> {
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
         let barrier = self.barrier.as_ref().map(|barrier| barrier.revision);

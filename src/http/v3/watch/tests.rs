@@ -126,9 +126,9 @@ struct Model {
     session: WatchSession,
     task: Arc<Task>,
     watches: BTreeMap<i64, Watch>,
-    /// An unanswered request to create a watch, and the store's compacted revision when it was sent.
+    /// A pending request to create a watch, and the store's compacted revision when it was sent.
     creating: Option<(WatchCreateRequest, Revision)>,
-    /// While a progress request is unanswered: the newest revision at the time it was sent.
+    /// While a progress request is pending: the newest revision at the time it was sent.
     progress_asked_at: Option<Revision>,
     counts: BTreeMap<&'static str, usize>,
 }
@@ -422,7 +422,7 @@ impl Watch {
     }
 }
 
-/// Prints the random seed if the test panics, so that the run can be repeated.
+/// Prints the random seed if the test panics, so that the run can be reproduced.
 struct Seed(u64);
 
 impl Drop for Seed {

@@ -22,7 +22,7 @@ use super::{json, protobuf};
 use crate::http::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
 use crate::http::transport::response::{self, ApiResponse};
 
-/// Headers of each call. A name that is given as a text would be parsed each time.
+/// Header names that every call uses. A name passed as a string would be parsed on each use.
 static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
@@ -67,7 +67,7 @@ impl Encoding {
             return json::encode(message, out);
         }
 
-        // Leave room for the prefix, and fill in the length once it is known.
+        // Reserve space for the prefix, and fill in the length once it is known.
         out.extend_from_slice(&[0; PREFIX_BYTES]);
         let start = out.len();
         protobuf::encode(message, out);

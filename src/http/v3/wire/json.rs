@@ -1,7 +1,8 @@
 //! Encodes and decodes messages as JSON, in the format of etcd's gRPC gateway.
 //!
 //! Bytes are in base64, 64-bit numbers in quotes, and fields with default values are omitted. The decoder
-//! also accepts names in camel case, numbers without quotes, enumerations by number, `null`, and unknown fields.
+//! also accepts names in camel case, numbers without quotes, enumerations by number, `null`, and unknown
+//! fields.
 
 use std::io::Write as _;
 

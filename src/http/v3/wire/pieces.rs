@@ -46,7 +46,8 @@ impl Envelope {
         Self { head: [&grpc_prefix(fields.len() + length)[..], &fields].concat(), tail: Vec::new() }
     }
 
-    /// Returns the JSON envelope for the list `name`. `message` contains all other fields, and at least one.
+    /// Returns the JSON envelope for the list `name`. `message` contains all other fields, at least one of
+    /// which must be set.
     pub(crate) fn of_json_list(message: &dyn Message, name: &str) -> Self {
         let mut head = LINE_START.to_vec();
         json::encode(message, &mut head);

@@ -267,8 +267,8 @@ macro_rules! choices {
 
 /// Declares protobuf enums. Each variant is followed by its JSON name, and is numbered by its position.
 ///
-/// `; else Name` adds a variant for all other numbers, so that the handler can treat them as etcd does. Without
-/// it, the decoder refuses such a number.
+/// `; else Name` adds a variant for all other numbers, so that the handler can treat them as etcd does.
+/// Without it, the decoder refuses such a number.
 macro_rules! enums {
     ($($name:ident { $($variant:ident $json:literal),* $(; else $other:ident)? })*) => {$(
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,8 +8,9 @@
 //! stream therefore needs no task or queue of its own. A slow client pauses its handler, and the handler is
 //! dropped when the client disconnects.
 //!
-//! With HTTP/1, each frame becomes one chunk. Some clients of etcd parse each chunk as one JSON message, so a
-//! frame never contains two of them, and one is split only if there is no memory to hold it.
+//! With HTTP/1, each frame becomes one chunk of the chunked transfer encoding. Some etcd clients parse each
+//! HTTP chunk as one JSON message, so a frame never contains two JSON messages, and a message is split only
+//! if there is no memory to hold it.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -107,7 +108,7 @@ pub(crate) struct Responses<M> {
 struct Unsent {
     /// Frames to which nothing can be appended.
     frames: VecDeque<Bytes>,
-    /// The frame that follows them, in which small gRPC messages are collected.
+    /// The frame that follows `frames`, in which small gRPC messages are collected.
     bytes: Vec<u8>,
     /// Whether the handler has produced only some pieces of a message so far.
     is_within_message: bool,
@@ -158,7 +159,7 @@ impl<M: Message> Responses<M> {
             unsent.bytes.reserve(bytes + 16);
             self.encoding.encode(message, &mut unsent.bytes);
         } else {
-            // Leave room for base64 and for the names of the fields.
+            // Reserve space for base64 and for the field names.
             let mut line = Vec::with_capacity(bytes + bytes / 3 + 256);
             line.extend_from_slice(LINE_START);
             self.encoding.encode(message, &mut line);
@@ -210,7 +211,8 @@ impl<M: Message> Responses<M> {
         }
     }
 
-    /// Waits until the connection has taken the earlier output, unless there is only a little of it.
+    /// Applies backpressure: waits until the connection has taken the buffered output, unless that output is
+    /// small.
     pub(crate) async fn wait_for_space(&self) {
         // Returning `Pending` without a waker is safe here. The response body, which polls this future, goes
         // on to return a frame, and is then polled again.
@@ -252,7 +254,8 @@ pub(crate) async fn stream_body<M, F: Future<Output = Result<(), Status>> + Send
         biased;
         result = &mut handler => match result {
             Err(status) if !can_begin() => return Err(status),
-            // A finished future must not be polled again, so hand the body one that repeats the result.
+            // A finished future must not be polled again, so give the body a new future that yields the same
+            // result.
             result => handler = Box::pin(async { result }),
         },
         // This needs no waker, because only the handler fills the buffer, and it has just been polled above.

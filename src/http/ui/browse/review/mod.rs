@@ -8,7 +8,8 @@
 //! The *intent* is what the user asks for, such as "rename /a to /b". The *token* is a hash of the effects of
 //! the dry run. To save, the client sends the intent again with the token. The server plans again, and writes
 //! only if it arrives at the same token. So it keeps nothing between the two requests, and they may go to
-//! different members. The conditions of [`parts`] cover the short time from that plan until the write is applied.
+//! different members. The conditions of [`parts`] cover the short time from that plan until the write is
+//! applied.
 
 mod plan;
 mod report;
@@ -35,7 +36,7 @@ use plan::Planned;
 use request::ReviewRequest;
 
 /// A write is planned again if another client changes one of its keys just before it is applied. Usually the
-/// token differs then, which ends the request. This limits the other cases.
+/// token differs then, which ends the request. This constant limits the retries if the token stays the same.
 const PLANS_MAX: usize = 20;
 
 /// Handles a request to review a write, or to make a write that was reviewed.
@@ -71,7 +72,8 @@ pub(super) async fn handle(
     Ok(response)
 }
 
-/// Makes the write that `request` confirms. Fails with error 101 if its effects are no longer the reviewed ones.
+/// Makes the write that `request` confirms. Fails with error 101 if its effects are no longer the reviewed
+/// ones.
 async fn save(
     context: &ApiContext,
     requester: Requester<'_>,
@@ -84,7 +86,8 @@ async fn save(
         let request = Arc::clone(&request);
         let mut current_rights = rights.clone();
 
-        // The thread goes on if the client disconnects, so closing the tab does not leave half a rename behind.
+        // The thread keeps running if the client disconnects, so closing the tab does not leave half a rename
+        // behind.
         let attempt = move || {
             let commands = match plan::plan(&store, &request, &mut current_rights)? {
                 Planned::Ready(plan) if request.confirm.as_ref() == Some(&plan.token) => plan.parts,

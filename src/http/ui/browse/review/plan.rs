@@ -68,7 +68,7 @@ pub(super) fn plan(store: &Store, request: &ReviewRequest, rights: &mut Rights) 
     let command = Command::Transaction(transaction.clone());
     planner.rights.confine_with(&command, |key| planner.node(key).cloned())?;
 
-    // The engine asks the guards, and refuses a write for which the tree has no space.
+    // The engine runs the guards, and refuses a write for which the tree has no space.
     store.engine().check(&command)?;
 
     let mut effects = Vec::new();
@@ -224,7 +224,8 @@ impl Planner<'_> {
             }
         }
 
-        // While older members are left, an edit detaches the key from its lease, and the report shows that.
+        // While the cluster still has members of an older version, an edit detaches the key from its lease,
+        // and the report shows that.
         let can_keep_leases = self.store.engine().knows_version(VERSION_WITH_KEPT_LEASES);
         for draft in drafts.iter().filter(|draft| draft.kind != DraftKind::Remove) {
             let is_deleted = deleted.iter().any(|dir| draft.key.is_below(dir));
@@ -298,7 +299,8 @@ impl Planner<'_> {
     fn revert(&self, key: &Key, index: Index) -> Result<Vec<Operation>, ApiError> {
         let operations = self.store.plan_revert(key, index, self.view)?;
 
-        // The rights were checked for the node as it is now, but it may have been of the other kind back then.
+        // The rights were checked for the node as it is now, but at `index` a file may have been a directory,
+        // or the reverse.
         for operation in &operations {
             if let Operation::Put(put) = operation
                 && !put.dir

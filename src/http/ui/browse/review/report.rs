@@ -200,8 +200,8 @@ fn revives_directory(store: &Store, intent: &Intent, plan: &WritePlan) -> Result
     Ok(creates_permanent_node && store.get_at(key, *index)?.is_some_and(|then| then.deadline().is_some()))
 }
 
-/// Whether the edit log would keep all that is needed to undo `plan`. This is found out by recording the plan in
-/// an empty log with the same limits, so that the answer cannot differ from what the store does.
+/// Whether the edit log would keep all that is needed to undo `plan`. This is found out by recording the plan
+/// in an empty log with the same limits, so that the result cannot differ from what the store does.
 fn fits_history(plan: &WritePlan, limits: EditLimits) -> bool {
     let mut log = EditLog::new(limits, plan.view.index());
     let mut remaining = &plan.effects[..];
@@ -231,8 +231,8 @@ impl<'a> ChosenEdit<'a> {
         Ok(Some(Self { key, index: *index, result: store.get_at(key, *index)? }))
     }
 
-    /// Counts the keys in `effect` that were written or deleted after this edit. A directory that is deleted or
-    /// restored counts only if it is empty, because otherwise its keys stand for it.
+    /// Counts the keys in `effect` that were written or deleted after this edit. A directory that is deleted
+    /// or restored counts only if it is empty, because otherwise its keys stand for it.
     fn count_later(&self, effect: &Effect, current: &View) -> usize {
         let is_leaf = |node: &Node| node.entries().is_none_or(Children::is_empty);
         let key = effect.change.key();

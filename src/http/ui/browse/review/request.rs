@@ -10,10 +10,12 @@ use crate::base::model::key::Key;
 use crate::compat::key_encoding;
 use crate::http::v2::error::ApiError;
 
-/// Maximum number of drafts in one request. They are typed by a person, and each can cost a scan of the edit log.
+/// Maximum number of drafts in one request. They are typed by a person, and each can cost a scan of the edit
+/// log.
 const DRAFTS_MAX: usize = 1_000;
 
-/// The message of the JSON parser can quote a large part of the request, so it is cut to this many characters.
+/// The message of the JSON parser can quote a large part of the request, so it is truncated to this many
+/// characters.
 const MESSAGE_CHARACTERS_MAX: usize = 200;
 
 #[derive(Deserialize)]
@@ -47,7 +49,8 @@ pub(super) enum Intent {
         key: Key,
         ttl: Option<u64>,
     },
-    /// Restores `key` as it was at `index`. The report marks the keys that have changed after the index `edit`.
+    /// Restores `key` as it was at `index`. The report marks the keys that have changed after the index
+    /// `edit`.
     Revert {
         #[serde(deserialize_with = "stored_key")]
         key: Key,
@@ -74,7 +77,8 @@ pub(super) struct Draft {
     pub(super) key: Key,
     pub(super) kind: DraftKind,
     pub(super) content: Option<DraftContent>,
-    /// The new TTL in seconds, or 0 to make the key permanent. With `None`, it keeps its deadline or its lease.
+    /// The new TTL in seconds, or 0 to make the key permanent. With `None`, it keeps its deadline or its
+    /// lease.
     pub(super) ttl: Option<u64>,
     /// The node that the user has started from. `None` for a new key.
     pub(super) seen: Option<SeenNode>,
@@ -103,7 +107,8 @@ pub(super) struct SeenNode {
     /// The store's index at which the node was read.
     pub(super) index: Index,
     pub(super) modified: Option<Index>,
-    /// The value of a key with a TTL or a lease. It is compared instead of `modified`, which heartbeats change.
+    /// The value of a key with a TTL or a lease. It is compared instead of `modified`, which heartbeats
+    /// change.
     pub(super) content: Option<DraftContent>,
 }
 
@@ -151,8 +156,8 @@ pub(super) fn invalid(cause: impl Into<Vec<u8>>) -> ApiError {
     ApiError::without_index(209, cause)
 }
 
-/// Reads a key as the routes for browsing send it. It is converted to a path and back, so that it cannot name the
-/// store's internal directory.
+/// Reads a key as the routes for browsing send it. It is converted to a path and back, so that it cannot name
+/// the store's internal directory.
 fn stored_key<'de, D: Deserializer<'de>>(json: D) -> Result<Key, D::Error> {
     let text = String::deserialize(json)?;
     let path = key_encoding::to_wire(&text);

@@ -30,7 +30,7 @@ export function storeNow() {
   return Date.now() + clockOffsetMs;
 }
 
-/** The error of a request that the server rejected or did not answer. */
+/** The error of a request that the server rejected, or that got no response. */
 export class ApiError extends Error {
   /**
    * @param {number} status The HTTP status, or 0 if there was no response.
@@ -132,7 +132,7 @@ export async function callApi(path, method = "GET", body) {
 
 /**
  * Sends a request that changes keys, and returns the JSON of its response as `result`. If the keys are typed
- * settings, a request to `verdictPath` tells whether the programs that use them have applied the edit.
+ * settings, a request to `verdictPath` tells whether the applications that use them have applied the edit.
  * @param {string} path
  * @param {string} method
  * @param {object} [body]

@@ -2,7 +2,7 @@
 //
 // The comparison is Myers' search for the fewest removals and additions. Its time depends on the number of
 // changes, and hardly on the distance between them. If there are too many changes for one search, the texts
-// are first cut at the lines that occur exactly once in each, and the pieces are compared separately.
+// are first cut at the lines that occur exactly once in each, and the chunks are compared separately.
 
 /** @typedef {{kind: "same" | "removed" | "added", text: string}} DiffLine */
 
@@ -12,15 +12,15 @@
  */
 
 /**
- * A way through both texts. It ends with `sameCount` unchanged lines. Before those comes one removed or added
- * line, and before that the path `previous`.
+ * An edit path through both texts. It ends with `sameCount` unchanged lines. Before those comes one removed
+ * or added line, and before that the path `previous`.
  * @typedef {DiffPoint & {sameCount: number, previous?: DiffPath}} DiffPath
  */
 
 /** Maximum number of removed and added lines in one search, whose time grows with the square of this. */
 const SEARCH_CHANGES_MAX = 400;
 
-/** After this many steps, the pieces that remain are reported as replaced, so that the page cannot hang. */
+/** After this many steps, the chunks that remain are reported as replaced, so that the page cannot hang. */
 const STEPS_MAX = 10_000_000;
 
 /** Maximum number of pairs of lines that `pairLines` scores. Beyond it, lines are paired by position. */
@@ -70,7 +70,7 @@ class Comparison {
   }
 
   /**
-   * Compares the next piece. If a search stops short of `end`, another one continues from there.
+   * Compares the next chunk. If a search stops short of `end`, another search continues from there.
    * @param {DiffPoint} end
    */
   compareUpTo(end) {

@@ -68,7 +68,7 @@ export function rebaseDrafts(saved, restored) {
 }
 
 /**
- * Chooses the format in which a value can be edited without damaging it.
+ * Chooses the format in which a value can be edited without corrupting it.
  *
  * A textarea turns every line ending into LF. If all lines end with CR LF, the format "crlf" restores the
  * CRs when the draft is saved. Other values with a CR are "mixed": the draft contains their exact text, and

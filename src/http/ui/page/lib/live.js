@@ -38,7 +38,7 @@ export async function followChanges() {
 
 /** Reloads the user's permissions, then reads one stream. A failure is recorded in `connection`. */
 async function connectOnce() {
-  // A frozen member accepts the request but never answers, so do not wait for the request's long timeout.
+  // A stalled member accepts the request but never responds, so do not wait for the request's long timeout.
   const silence = setTimeout(recordFailure, SILENCE_MS_MAX);
   try {
     await refreshSession().finally(() => clearTimeout(silence));

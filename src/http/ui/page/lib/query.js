@@ -58,8 +58,8 @@ class Query {
     }
     this.isLoading = false;
 
-    // Only the quicker of the last two requests counts. Otherwise a single slow one, which is common while
-    // the page starts, would hide the next change for several seconds.
+    // Only the quicker of the last two requests counts. Otherwise a single slow request, which is common
+    // while the page starts, would hide the next change for several seconds.
     const end = performance.now();
     const durationMs = Math.min(end - start, this.lastDurationMs);
     this.lastDurationMs = end - start;

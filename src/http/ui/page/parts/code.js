@@ -1,4 +1,4 @@
-// A text area with line numbers, colours, and marks for mistakes and invisible characters.
+// A text area with line numbers, colours, and marks for syntax errors and invisible characters.
 //
 // The user types into an ordinary `<textarea>`, so undo, input methods and screen readers work as everywhere
 // else. Its letters are transparent. Behind it lies the *backdrop*, which shows the same text in colour, and

@@ -15,8 +15,8 @@ import { inlineText } from "./text.js";
  * @property {boolean} [isDangerous] Colours the submit button as a warning.
  * @property {boolean} [isWide]
  * @property {(fields: Record<string, string>, isOpen: () => boolean) => unknown} submit Receives the values
- *   of the inputs by name. The dialog closes afterwards, unless this function returns `false` or throws.
- *   The user can close it sooner, so ask `isOpen` before starting another step after an `await`.
+ *   of the inputs by name. The dialog closes afterwards, unless this function returns `false` or throws. The
+ *   user can close it sooner, so call `isOpen` before starting another step after an `await`.
  */
 
 const TOAST_MS = 6000;

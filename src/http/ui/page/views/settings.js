@@ -1,6 +1,6 @@
 // The Settings view.
 //
-// A Rust program can read a directory as typed settings, and each running copy of it is called a replica.
+// A Rust application can read a directory as typed settings, and each running copy of it is called a replica.
 // This view shows whether each replica has applied the latest edit, where each value comes from, and which
 // keys no replica reads, for example because they are misspelt.
 

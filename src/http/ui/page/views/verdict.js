@@ -1,8 +1,8 @@
-// Writes an edit, and reports whether the replicas have applied it. A replica is a running program that
-// reads typed settings from the store, and the answers of all replicas together are called the verdict.
+// Writes an edit, and reports whether the replicas have applied it. A replica is a process that reads typed
+// settings from the store, and the reports of all replicas together are called the verdict.
 //
 // A replica outside the cluster (a mirror) sees an edit only after it has been stored, so a dry run cannot
-// predict its answer. The page therefore asks for the verdict after each write, and reverts a refused edit.
+// predict its report. The page therefore asks for the verdict after each write, and reverts a refused edit.
 
 import {
   ERROR_CODE, apiPath, asApiError, callApi, formatCount, formatNumber, h, refreshAll, sendWrite, setState,

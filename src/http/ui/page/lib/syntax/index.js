@@ -19,7 +19,7 @@ export function languageOf(key, text) {
   if (/\.json$/i.test(key)) return "JSON";
   if (/\.ya?ml$/i.test(key)) return "YAML";
 
-  // A lone number or string is valid JSON too, but replacing it by a word is no mistake.
+  // A lone number or string is valid JSON too, but replacing it by a word is not an error.
   if (/^\s*[[{]/.test(text)) return isParsable(findSyntaxProblem("JSON", text)) ? "JSON" : undefined;
   if (OTHER_FORMAT.test(key)) return undefined;
 
@@ -28,7 +28,7 @@ export function languageOf(key, text) {
 }
 
 /**
- * Returns the first mistake in a text, if there is one. Its offset counts each line end as one character.
+ * Returns the first syntax error in a text, if any. Its offset counts each line end as one character.
  * @param {Language} language
  * @param {string} original
  */

@@ -1,5 +1,5 @@
-// Finds the first mistake in JSON. `JSON.parse` is not enough for that: it accepts duplicate keys, and its
-// messages differ between browsers, often lack a position, and quote the text.
+// Finds the first syntax error in JSON. `JSON.parse` is not enough for that: it accepts duplicate keys, and
+// its messages differ between browsers, often lack a position, and quote the text.
 
 import { Scanner } from "./scanner.js";
 

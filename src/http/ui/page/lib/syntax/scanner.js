@@ -1,11 +1,11 @@
-// Moves through a text, and records the first mistake. The checks of JSON and YAML are built on it.
+// Moves through a text, and records the first syntax error. The checks of JSON and YAML are built on it.
 
 /**
- * A mistake in a text. Its `reason` never quotes the text, because the text may be a secret.
+ * A syntax error in a text. Its `reason` never quotes the text, because the text may be a secret.
  * @typedef {object} SyntaxProblem
  * @property {number} offset
  * @property {string} reason
- * @property {boolean} [isDuplicate] The only mistake is a repeated key, which many parsers accept.
+ * @property {boolean} [isDuplicate] The only error is a repeated key, which many parsers accept.
  */
 
 /** A check gives up without a result at this depth of nesting, so that it cannot overflow the stack. */
@@ -27,7 +27,7 @@ export class Scanner {
   }
 
   /**
-   * Calls `read`, and returns the mistake that it has found, if any.
+   * Calls `read`, and returns the syntax error that it has found, if any.
    * @param {() => void} read
    */
   check(read) {
@@ -80,7 +80,7 @@ export class Scanner {
   }
 
   /**
-   * Adds a key to those of one map. The check continues after a duplicate, because a later mistake that no
+   * Adds a key to those of one map. The check continues after a duplicate, because a later error that no
    * parser accepts is more important.
    * @param {Set<string>} keys
    * @param {string} key

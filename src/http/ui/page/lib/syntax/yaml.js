@@ -1,7 +1,8 @@
-// Finds the first mistake in YAML. It follows the structure of the text, but builds no values.
+// Finds the first syntax error in YAML. It follows the structure of the text, but builds no values.
 //
-// Parsers disagree about the corners of YAML. A false alarm would teach users to ignore the warning, so this
-// check accepts what either YAML 1.2 or the common parsers accept, such as an unindented line in brackets.
+// Parsers disagree about the corner cases of YAML. A false positive would teach users to ignore the warning,
+// so this check accepts what either YAML 1.2 or the common parsers accept, such as an unindented line in
+// brackets.
 
 import { Scanner } from "./scanner.js";
 

@@ -54,7 +54,7 @@ export function connectionBanner() {
         "Your unsaved edits are kept, and the page reconnects automatically.",
       ], otherMemberLinks());
     case "leaderless":
-      // A member that is cut off cannot tell whether the others are down, or have elected a new leader.
+      // A partitioned member cannot tell whether the others are down, or have elected a new leader.
       return notice("warn", "This member has no leader.", [
         "It is cut off, or too many members are down. Its keys may be out of date. ",
         "You cannot save here, but your unsaved edits are kept.",

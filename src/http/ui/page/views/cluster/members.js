@@ -37,7 +37,7 @@ function clusterOverview(cluster) {
   ];
 }
 
-/** Whether the view shows only the last response of a member that has stopped answering. */
+/** Whether the view shows only the last response of a member that has stopped responding. */
 function isOutdated() {
   return staleness() === "unreachable";
 }
@@ -124,7 +124,7 @@ function memberCard(member, cluster) {
 }
 
 /**
- * Shows how many mirrors are connected to a member. A mirror is a program that keeps a copy of the data.
+ * Shows how many mirrors are connected to a member. A mirror is a process that keeps a copy of the data.
  * @param {Member} member
  */
 function mirrorCount({ mirrors, reachable }) {

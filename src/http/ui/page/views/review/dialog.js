@@ -30,7 +30,7 @@ import { dangersOf, totalsLine } from "./summary.js";
 /**
  * @typedef {object} ReviewState
  * @property {ReviewSubject} subject
- * @property {Review} [review] This and `error` are both missing until the server has answered.
+ * @property {Review} [review] This and `error` are both missing until the server has responded.
  * @property {ApiError} [error]
  * @property {number} offset The position of the first change that is shown.
  * @property {number} checkedAt
@@ -121,7 +121,8 @@ export function openReviewDialog(prepare) {
       }
     }
 
-    // The review is outdated. The cause may be this very write, if the response to an earlier try was lost.
+    // The review is outdated. The cause may be this very write, if the response to an earlier attempt was
+    // lost.
     state.isRenewed = true;
     await startOver();
     const isDone = state.review?.done || state.review?.total === 0;
