@@ -14,7 +14,7 @@ use super::auth::passwords::Passwords;
 use super::mirror::Mirrors;
 use super::v2::encode::EncodedEventCache;
 use super::v2::error::ApiError;
-use super::v2::stats::Stats;
+use super::v2::stats::StoreCounters;
 use crate::base::model::ids::{ClusterId, Index, MemberId, Timestamp};
 use crate::base::problem::ProblemFinder;
 use crate::consensus::wal::Identity;
@@ -69,7 +69,7 @@ pub(crate) struct ApiContext {
     started: Timestamp,
     info: ServerInfo,
     limits: Limits,
-    stats: Stats,
+    stats: StoreCounters,
     request_metrics: RequestMetrics,
     passwords: Passwords,
     #[cfg(feature = "v3")]
@@ -78,7 +78,7 @@ pub(crate) struct ApiContext {
     threads: Threads,
     mirrors: Mirrors,
     #[cfg(feature = "ui")]
-    pub(super) peers: super::ui::browse::peers::Peers,
+    pub(super) peers: super::ui::browse::peers::PeerStatuses,
     #[cfg(feature = "v3")]
     pub(super) shared_events: super::v3::SharedEvents,
     event_cache: Arc<EncodedEventCache>,
@@ -91,7 +91,7 @@ pub(crate) struct ApiContext {
     status_permits: Arc<Semaphore>,
     /// Set once the store's index was seen to be above 0, so that later requests can skip the initialization
     /// in [`Self::ensure_store_initialized`].
-    has_begun: AtomicBool,
+    is_store_initialized: AtomicBool,
     /// These finders add the problems of this server to those of its store.
     _problem_finders: Vec<ProblemFinder>,
 }
@@ -106,7 +106,7 @@ impl ApiContext {
             started: store.now(),
             store,
             info,
-            stats: Stats::default(),
+            stats: StoreCounters::default(),
             request_metrics: RequestMetrics::new(),
             passwords: Passwords::new(),
             #[cfg(feature = "v3")]
@@ -127,7 +127,7 @@ impl ApiContext {
             backup_permits: Arc::new(Semaphore::new(BACKUPS_MAX)),
             status_permits: Arc::new(Semaphore::new(STATUS_THREADS_MAX)),
             limits,
-            has_begun: AtomicBool::new(false),
+            is_store_initialized: AtomicBool::new(false),
             _problem_finders: finders,
         }
     }
@@ -144,7 +144,7 @@ impl ApiContext {
         &self.limits
     }
 
-    pub(crate) fn stats(&self) -> &Stats {
+    pub(crate) fn stats(&self) -> &StoreCounters {
         &self.stats
     }
 
@@ -213,7 +213,7 @@ impl ApiContext {
     /// If the store is new, advances its index with [`Command::begin`] and waits until the command is
     /// applied, so that no client sees index 0. If the initialization fails, the next call tries again.
     pub(crate) async fn ensure_store_initialized(&self) {
-        if self.has_begun.load(Ordering::Relaxed) {
+        if self.is_store_initialized.load(Ordering::Relaxed) {
             return;
         }
 
@@ -231,7 +231,7 @@ impl ApiContext {
             // The command is a transaction, which yields a list of changes. They are not needed here.
             let _: Result<(), _> = self.store.submit(Command::begin()).await;
         }
-        self.has_begun.store(!is_new(), Ordering::Relaxed);
+        self.is_store_initialized.store(!is_new(), Ordering::Relaxed);
     }
 
     /// Acquires a permit for one more open watch. Fails with status 503 if the server's limit is reached.

@@ -21,7 +21,7 @@ const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, aut
 
 /// The header with which the server's own web page marks its requests. A browser lets a page of another
 /// origin send only the headers in [`HEADERS`], so this header must never be added there.
-const SAME_ORIGIN_MARK: &str = "x-spinney-same-origin";
+const SAME_ORIGIN_HEADER: &str = "x-spinney-same-origin";
 
 /// Web pages that may use the API from a browser. Other clients are not affected.
 ///
@@ -115,7 +115,7 @@ fn is_own_origin(origin: &HeaderValue, headers: &HeaderMap) -> bool {
     // A reverse proxy may have replaced `Host`, so the marker header counts as proof, unless the browser
     // contradicts it. `Sec-Fetch-Site` alone would not do, because browsers omit it for most URLs with plain
     // HTTP.
-    if headers.contains_key(SAME_ORIGIN_MARK)
+    if headers.contains_key(SAME_ORIGIN_HEADER)
         && headers.get("sec-fetch-site").is_none_or(|site| site == "same-origin")
     {
         return true;

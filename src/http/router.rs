@@ -73,7 +73,7 @@ impl ApiRouter {
         let is_open = route.is_open_to_all_pages();
 
         // Count the request body against the server's memory budget.
-        let account = match route {
+        let request_memory = match route {
             Route::Keys(_) => context.memory().meter(&mut body, FORM_EXPANSION),
             // Only the v3 handler knows whether the gRPC method takes an endless stream as its body.
             #[cfg(feature = "v3")]
@@ -98,7 +98,7 @@ impl ApiRouter {
 
         // The connection can carry another request only if the rest of this request's body is consumed.
         let is_reusable = request_body::discard(body, context.limits()).await;
-        let response = context.memory().admit(&parts.method, account, response).await;
+        let response = context.memory().admit(&parts.method, request_memory, response).await;
         let mut response = response.unwrap_or_else(|full| ApiError::from(full).into_response());
         if !is_reusable {
             response.headers_mut().insert(CONNECTION, CLOSE);
@@ -135,8 +135,8 @@ impl Handler for ApiRouter {
         Box::pin(shedding::reset_connections(self.context.store(), sockets))
     }
 
-    fn threads_ended(&self) -> HandlerFuture<'_, ()> {
-        Box::pin(self.context.threads().ended())
+    fn threads_exited(&self) -> HandlerFuture<'_, ()> {
+        Box::pin(self.context.threads().exited())
     }
 }
 

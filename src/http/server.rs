@@ -382,7 +382,7 @@ pub(super) fn start_threads(
         let handler = Arc::clone(&context.handler);
         let serving = async move {
             serving.await;
-            handler.threads_ended().await;
+            handler.threads_exited().await;
         };
         threads.push(spawn("spinney-http", move || runtime.run(serving))?);
     }

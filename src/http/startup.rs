@@ -37,7 +37,7 @@ use super::transport::memory::SMALL_BYTES_MAX;
 use super::transport::open_sockets::OpenSockets;
 use super::transport::response::{self, ApiResponse};
 use super::v2::error::ApiError;
-use super::v2::members::asks_for_roles;
+use super::v2::members::requests_roles;
 
 /// How long a monitoring request waits for the server to finish starting. Most starts are faster, so a script
 /// that launches a server and immediately requests `/health` gets `true` without having to retry.
@@ -210,7 +210,7 @@ impl StartupGate {
             }
             Route::Status(StatusRoute::MemberStatus) => self.opened_router().await,
             // A member without a quorum never becomes ready, and the roles show which voters it lacks.
-            Route::Members(_) if method == Method::GET && asks_for_roles(uri.query()) => {
+            Route::Members(_) if method == Method::GET && requests_roles(uri.query()) => {
                 self.opened_router().await
             }
             // A member that has restarted on a full disk may never become ready. Its clients need the member
@@ -309,9 +309,9 @@ impl Handler for ClientHandler {
         })
     }
 
-    fn threads_ended(&self) -> HandlerFuture<'_, ()> {
+    fn threads_exited(&self) -> HandlerFuture<'_, ()> {
         match self.0.router.get() {
-            Some(router) => router.threads_ended(),
+            Some(router) => router.threads_exited(),
             None => Box::pin(async {}),
         }
     }

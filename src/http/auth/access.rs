@@ -3,9 +3,9 @@
 //!
 //! | request | is checked |
 //! | --- | --- |
-//! | a linearizable read | after the member has caught up: [`Requester::latest_rights`] |
-//! | a write | at once, and is applied only if the rights still hold: [`Rights::write_conditions`] |
-//! | a watch, or a read in several steps | again before its data is sent: [`Rights::refresh`] |
+//! | a linearizable read | after the member has caught up: [`Requester::latest_permissions`] |
+//! | a write | at once, and is applied only if the permissions still hold: [`EffectivePermissions::write_conditions`] |
+//! | a watch, or a read in several steps | again before its data is sent: [`EffectivePermissions::refresh`] |
 //!
 //! An allowed write therefore costs no further round trip. A member catches up only before it refuses a
 //! write, because the permission may just have been granted through another member.
@@ -13,8 +13,8 @@
 use axum::http::request::Parts;
 
 use super::credentials;
+use super::permissions::EffectivePermissions;
 use super::registry::{self, Registry};
-use super::rights::Rights;
 #[cfg(feature = "v3")]
 use super::token::TokenAge;
 use crate::engine::VERSION_WITH_UNCHANGED;
@@ -30,7 +30,7 @@ const WRITE_RETRIES_MAX: usize = 10;
 /// of a log record, even beside the largest value.
 const CONDITION_KEY_BYTES_MAX: usize = 4 << 10;
 
-/// The sender of a request, whose rights can be looked up.
+/// The sender of a request, whose permissions can be looked up.
 #[derive(Clone, Copy)]
 pub(in crate::http) struct Requester<'a> {
     pub(super) context: &'a ApiContext,
@@ -57,77 +57,84 @@ impl<'a> Requester<'a> {
         Self { context, parts, tokens: Some(age) }
     }
 
-    /// Returns the rights according to this member's own users and roles, which may be stale.
-    pub(in crate::http) async fn local_rights(self) -> Rights {
-        self.rights_in(Registry::current(self.context.store())).await
+    /// Returns the permissions according to this member's own users and roles, which may be stale.
+    pub(in crate::http) async fn local_permissions(self) -> EffectivePermissions {
+        self.permissions_in(Registry::current(self.context.store())).await
     }
 
-    /// Catches up with the leader, and returns rights that reflect all changes acknowledged before the call.
-    pub(in crate::http) async fn latest_rights(self) -> Result<Rights, Error> {
+    /// Catches up with the leader, and returns permissions that reflect all changes acknowledged before the
+    /// call.
+    pub(in crate::http) async fn latest_permissions(self) -> Result<EffectivePermissions, Error> {
         self.context.store().catch_up_with_leader().await?;
-        Ok(self.local_rights().await)
+        Ok(self.local_permissions().await)
     }
 
-    /// Verifies the credentials against `registry`, and returns the rights that it grants.
-    pub(in crate::http) async fn rights_in(self, registry: Registry) -> Rights {
+    /// Verifies the credentials against `registry`, and returns the permissions that it grants.
+    pub(in crate::http) async fn permissions_in(self, registry: Registry) -> EffectivePermissions {
         #[cfg(feature = "v3")]
         if let Some(age) = self.tokens
-            && let Some(sender) = super::token::identify(self.context, self.parts, &registry, age)
+            && let Some(principal) = super::token::identify(self.context, self.parts, &registry, age)
         {
-            return Rights::decide(sender, registry);
+            return EffectivePermissions::decide(principal, registry);
         }
-        let sender = credentials::identify(self.context, self.parts, &registry).await;
-        Rights::decide(sender, registry)
+        let principal = credentials::identify(self.context, self.parts, &registry).await;
+        EffectivePermissions::decide(principal, registry)
     }
 
-    /// Updates `rights` to this member's current users and roles. Returns false if those have not changed.
-    pub(in crate::http) async fn renew(self, rights: &mut Rights) -> bool {
-        self.renew_in(Registry::current(self.context.store()), rights).await
+    /// Updates `permissions` to this member's current users and roles. Returns false if those have not
+    /// changed.
+    pub(in crate::http) async fn renew(self, permissions: &mut EffectivePermissions) -> bool {
+        self.renew_in(Registry::current(self.context.store()), permissions).await
     }
 
-    /// Updates `rights` to the users and roles in `registry`. Returns false if those have not changed.
-    pub(in crate::http) async fn renew_in(self, registry: Registry, rights: &mut Rights) -> bool {
-        let has_changed = rights.move_to(registry);
+    /// Updates `permissions` to the users and roles in `registry`. Returns false if those have not changed.
+    pub(in crate::http) async fn renew_in(
+        self,
+        registry: Registry,
+        permissions: &mut EffectivePermissions,
+    ) -> bool {
+        let has_changed = permissions.recompute(registry);
         // A login that is still valid is not verified again, so that an open stream outlives its token.
-        if has_changed && rights.check_credentials().is_err() {
-            *rights = Box::pin(self.rights_in(rights.registry().clone())).await;
+        if has_changed && permissions.check_credentials().is_err() {
+            *permissions = Box::pin(self.permissions_in(permissions.registry().clone())).await;
         }
         has_changed
     }
 
-    /// Runs `check` on `rights`. If it fails, catches up with the leader and runs it once more, so that a
-    /// grant takes effect as soon as any member has acknowledged it.
+    /// Runs `check` on `permissions`. If it fails, catches up with the leader and runs it once more, so that
+    /// a grant takes effect as soon as any member has acknowledged it.
     pub(in crate::http) async fn admit<T, E: From<Error>>(
         self,
-        rights: &mut Rights,
-        mut check: impl FnMut(&Rights) -> Result<T, E>,
+        permissions: &mut EffectivePermissions,
+        mut check: impl FnMut(&EffectivePermissions) -> Result<T, E>,
     ) -> Result<T, E> {
-        let refusal = match check(rights) {
-            Err(refusal) if !rights.is_unchecked() => refusal,
+        let refusal = match check(permissions) {
+            Err(refusal) if !permissions.is_unchecked() => refusal,
             result => return result,
         };
 
         self.context.store().catch_up_with_leader().await?;
-        if self.renew(rights).await { check(rights) } else { Err(refusal) }
+        if self.renew(permissions).await { check(permissions) } else { Err(refusal) }
     }
 }
 
-impl Rights {
-    /// Whether these rights follow from the current users and roles of this member.
+impl EffectivePermissions {
+    /// Whether these permissions follow from the current users and roles of this member.
     pub(in crate::http) fn is_current(&self, store: &Store) -> bool {
         self.registry().is_same(&Registry::current(store))
     }
 
-    /// Updates these rights to this member's current users and roles, and returns them.
+    /// Updates these permissions to this member's current users and roles, and returns them.
     ///
-    /// Call this after reading data and before sending it. The rights are then at least as new as the data.
+    /// Call this after reading data and before sending it. The permissions are then at least as new as the
+    /// data.
     pub(in crate::http) fn refresh(&mut self, store: &Store) -> &Self {
-        self.move_to(Registry::current(store));
+        self.recompute(Registry::current(store));
         self
     }
 
-    /// Returns the conditions to attach to a write that these rights allow. Every member evaluates them when
-    /// it applies the write, so the write fails if the rights have changed earlier in the log.
+    /// Returns the conditions to attach to a write that these permissions allow. Every member evaluates them
+    /// when it applies the write, so the write fails if the permissions have changed earlier in the log.
     ///
     /// They are ordinary conditions of a transaction, which members of all versions understand.
     pub(in crate::http) fn write_conditions(&self, store: &Store) -> Vec<Check> {
@@ -154,8 +161,8 @@ impl Rights {
     }
 }
 
-/// Turns the failure of one of the [`Rights::write_conditions`] into [`Error::Busy`]. The original error must
-/// not reach a client, because it contains the record of a user or role.
+/// Turns the failure of one of the [`EffectivePermissions::write_conditions`] into [`Error::Busy`]. The
+/// original error must not reach a client, because it contains the record of a user or role.
 pub(in crate::http) fn hide_failed_condition(error: Error) -> Error {
     match error {
         Error::CompareFailed { key, .. } if key.starts_with(registry::AUTH_DIRECTORY) => Error::Busy,
@@ -174,14 +181,14 @@ impl WriteRetries {
         self.0 <= WRITE_RETRIES_MAX
     }
 
-    /// Whether a write that ended with `result` should be checked and submitted again. If so, `rights` have
-    /// been renewed. A retry is safe, because a write that fails with [`Error::Busy`] was not applied.
+    /// Whether a write that ended with `result` should be checked and submitted again. If so, `permissions`
+    /// have been renewed. A retry is safe, because a write that fails with [`Error::Busy`] was not applied.
     pub(in crate::http) async fn should_retry<T>(
         &mut self,
         result: &Result<T, Error>,
         requester: Requester<'_>,
-        rights: &mut Rights,
+        permissions: &mut EffectivePermissions,
     ) -> bool {
-        matches!(result, Err(Error::Busy)) && self.take() && requester.renew(rights).await
+        matches!(result, Err(Error::Busy)) && self.take() && requester.renew(permissions).await
     }
 }

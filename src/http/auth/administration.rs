@@ -1,15 +1,15 @@
 //! Changes users and roles, for `/v2/auth` and for the `Auth` service of the v3 API.
 //!
 //! A handler plans its change as a pure function of the [`Registry`]. The plan is applied as one transaction,
-//! on the condition that neither the records that it relies on nor the administrator's own rights have
+//! on the condition that neither the records that it relies on nor the administrator's own permissions have
 //! changed. Otherwise the handler plans again, so concurrent updates are not lost.
 
 use serde::Serialize;
 
 use super::access::Requester;
 use super::passwords::StoredPassword;
+use super::permissions::{Denial, EffectivePermissions};
 use super::registry::{RecordKind, Registry};
-use super::rights::{Denial, Rights};
 use crate::base::model::key::{AUTH_ENABLED, Key};
 use crate::error::Error;
 use crate::state::tree::{Command, Delete, Operation, PutCommand, PutMode, Transaction, Value};
@@ -25,19 +25,22 @@ pub(in crate::http) struct RecordContended;
 /// A request whose sender has been found to hold the role `root`.
 pub(in crate::http) struct Administrator<'a> {
     requester: Requester<'a>,
-    rights: Rights,
+    permissions: EffectivePermissions,
 }
 
 impl<'a> Administrator<'a> {
-    /// Fails unless the `rights` of `requester` allow managing users and roles.
-    pub(in crate::http) fn new(requester: Requester<'a>, rights: Rights) -> Result<Self, Denial> {
-        rights.check_root()?;
-        Ok(Self { requester, rights })
+    /// Fails unless the `permissions` of `requester` allow managing users and roles.
+    pub(in crate::http) fn new(
+        requester: Requester<'a>,
+        permissions: EffectivePermissions,
+    ) -> Result<Self, Denial> {
+        permissions.check_root()?;
+        Ok(Self { requester, permissions })
     }
 
     /// The users and roles against which the administrator was checked.
     pub(in crate::http) fn registry(&self) -> &Registry {
-        self.rights.registry()
+        self.permissions.registry()
     }
 
     /// Returns the hash to store as the password of the user `name`. If the password is unchanged, returns
@@ -65,8 +68,8 @@ impl<'a> Administrator<'a> {
     {
         let store = self.requester.context.store();
         for _ in 0..ATTEMPTS_MAX {
-            self.requester.renew(&mut self.rights).await;
-            self.rights.check_root()?;
+            self.requester.renew(&mut self.permissions).await;
+            self.permissions.check_root()?;
 
             // Some changes, such as removing `root`, are allowed only while authentication is disabled.
             let registry = self.registry();
@@ -75,7 +78,7 @@ impl<'a> Administrator<'a> {
             let mut changes = RecordChanges { registry: registry.clone(), transaction };
             let planned = plan(registry, &mut changes)?;
 
-            match changes.apply(store, &self.rights).await {
+            match changes.apply(store, &self.permissions).await {
                 Ok(()) => return Ok(planned),
                 Err(Error::CompareFailed { .. }) => {}
                 Err(error) => return Err(error.into()),
@@ -142,9 +145,9 @@ impl RecordChanges {
         self.transaction.operations.push(Operation::Put(put));
     }
 
-    async fn apply(self, store: &Store, rights: &Rights) -> Result<(), Error> {
+    async fn apply(self, store: &Store, permissions: &EffectivePermissions) -> Result<(), Error> {
         let mut transaction = self.transaction;
-        let mut conditions = rights.write_conditions(store);
+        let mut conditions = permissions.write_conditions(store);
         let command = match transaction.operations.len() {
             0 => return Ok(()),
             // A single record may be as large as a value, which can exceed the limit for transactions.

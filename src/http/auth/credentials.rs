@@ -7,9 +7,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::passwords::StoredPassword;
+use super::permissions::{Denial, Principal};
 use super::record::User;
 use super::registry::{RecordKind, Registry};
-use super::rights::{Denial, Sender};
 use crate::error::excerpt;
 use crate::http::context::ApiContext;
 use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
@@ -27,27 +27,27 @@ enum RequestCredentials {
 }
 
 /// Identifies the sender by the password in the request or, if there is none, by the client certificate.
-pub(super) async fn identify(context: &ApiContext, parts: &Parts, registry: &Registry) -> Sender {
+pub(super) async fn identify(context: &ApiContext, parts: &Parts, registry: &Registry) -> Principal {
     match credentials(&parts.headers) {
-        RequestCredentials::Absent => certified_sender(parts),
-        _ if !registry.is_enabled() => Sender::Unproven(Denial::InvalidLogin),
-        RequestCredentials::Malformed => Sender::Unproven(Denial::WrongPassword),
+        RequestCredentials::Absent => certificate_principal(parts),
+        _ if !registry.is_enabled() => Principal::Unverified(Denial::InvalidLogin),
+        RequestCredentials::Malformed => Principal::Unverified(Denial::WrongPassword),
         // Box the future that verifies passwords, so that it does not enlarge the future of every request.
         RequestCredentials::User { name, password } => {
             match Box::pin(verify_password(context, parts, registry, &name, &password)).await {
-                Some(user) => Sender::Verified { name: user.user, hash: user.password },
-                None => Sender::Unproven(Denial::WrongPassword),
+                Some(user) => Principal::Verified { name: user.user, hash: user.password },
+                None => Principal::Unverified(Denial::WrongPassword),
             }
         }
     }
 }
 
 /// Returns the principal that the client's certificate names. Unlike etcd, this ignores the names of the CAs
-/// that signed the certificate, because all clients of a CA could otherwise gain the rights of one user.
-fn certified_sender(parts: &Parts) -> Sender {
-    let Some(CertificateUser(name)) = parts.extensions.get() else { return Sender::Anonymous };
+/// that signed the certificate, because all clients of a CA could otherwise gain the permissions of one user.
+fn certificate_principal(parts: &Parts) -> Principal {
+    let Some(CertificateUser(name)) = parts.extensions.get() else { return Principal::Anonymous };
     let forwarded = parts.headers.get(X_SPINNEY_USER).map(|client| client.as_bytes().to_vec());
-    Sender::Certified { name: name.as_bytes().to_vec(), forwarded }
+    Principal::Certified { name: name.as_bytes().to_vec(), forwarded }
 }
 
 /// Returns the user called `name` if the password is correct.
@@ -70,7 +70,7 @@ pub(in crate::http) fn describe_sender(context: &ApiContext, parts: &Parts) -> S
     let registry = Registry::current(context.store());
     let named = |user: User| format!("user {:?}", excerpt(&user.user));
     let user = match credentials(&parts.headers) {
-        RequestCredentials::Absent => match certified_sender(parts).user(&registry) {
+        RequestCredentials::Absent => match certificate_principal(parts).user(&registry) {
             Ok(Some(user)) => named(user),
             _ => "a guest".to_owned(),
         },

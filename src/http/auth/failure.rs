@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 
 use super::administration::RecordContended;
-use super::rights::Denial;
+use super::permissions::Denial;
 use crate::error::Error;
 use crate::http::transport::response::{self, ApiResponse};
 use crate::http::v2::error::ApiError;

@@ -5,12 +5,12 @@
 //! given the role `guest`. The role `root` allows everything. Nothing is checked until authorization is
 //! enabled.
 //!
-//! Start reading in `rights.rs`, which decides whether a request is allowed. `access.rs` makes sure that the
-//! decision does not rest on stale users and roles.
+//! Start reading in `permissions.rs`, which decides whether a request is allowed. `access.rs` makes sure that
+//! the decision does not rest on stale users and roles.
 //!
 //! ```text
-//!   request ─► credentials, token ─► Sender ─┬─► Rights ─► allowed? conditions for a write
-//!   a view of the store ─────────► Registry ─┘
+//!   request ─► credentials, token ─► Principal ─┬─► EffectivePermissions ─► allowed? conditions for a write
+//!   a view of the store ────────────► Registry ─┘
 //!   /v2/auth, v3's Auth service ─► Administrator ─► the store, in a directory that no client can access
 //! ```
 //! Users and roles are JSON values in the store, so they are replicated and part of backups. Passwords are
@@ -23,11 +23,11 @@ mod edits;
 mod enable;
 mod failure;
 pub(crate) mod passwords;
+mod permissions;
 #[cfg(feature = "v3")]
 pub(in crate::http) mod ranges;
 mod record;
 mod registry;
-mod rights;
 mod roles;
 #[cfg(feature = "v3")]
 pub(in crate::http) mod token;
@@ -49,18 +49,18 @@ pub(in crate::http) use administration::Administrator;
 pub(in crate::http) use administration::{RecordChanges, RecordContended};
 pub(in crate::http) use credentials::describe_sender;
 use failure::AuthError;
+pub(in crate::http) use permissions::{Access, Denial, EffectivePermissions};
 #[cfg(feature = "v3")]
 pub(in crate::http) use record::{ROOT, Role, User};
 #[cfg(feature = "v3")]
 pub(in crate::http) use registry::RecordKind;
 pub(in crate::http) use registry::{AUTH_DIRECTORY, Registry};
-pub(in crate::http) use rights::{Access, Denial, Rights};
 
 use crate::base::problem::{HealthProblem, OPEN_TO_GUESTS, ProblemKind};
 
 /// Returns a warning if authentication is enabled, but requests without credentials may still write all keys.
 pub(super) fn guest_warning(store: &crate::store::Store) -> Option<HealthProblem> {
-    let guest = Rights::decide(rights::Sender::Anonymous, Registry::current(store));
+    let guest = EffectivePermissions::decide(permissions::Principal::Anonymous, Registry::current(store));
     let is_open = !guest.is_unchecked() && guest.patterns(Access::Write).any(|pattern| pattern == "/*");
     is_open.then(|| HealthProblem::new(ProblemKind::OpenToGuests, OPEN_TO_GUESTS))
 }
@@ -140,8 +140,9 @@ async fn respond(
 
     // A read shows this member's own records, so that it works without a quorum.
     let requester = Requester::new(context, parts);
-    let rights = if is_read { requester.local_rights().await } else { requester.latest_rights().await? };
-    let administrator = Administrator::new(requester, rights)?;
+    let permissions =
+        if is_read { requester.local_permissions().await } else { requester.latest_permissions().await? };
+    let administrator = Administrator::new(requester, permissions)?;
 
     match resource {
         AuthResource::Enable => enable::handle(administrator, &parts.method).await,

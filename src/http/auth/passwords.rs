@@ -25,7 +25,7 @@ use argon2::password_hash::{PasswordHasher, PasswordVerifier, generate_salt};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::turns::Turns;
+use super::turns::KeyedLocks;
 use crate::base::model::ids::Index;
 use crate::http::transport::connection::Client;
 use crate::http::transport::own_thread::run_on_own_thread;
@@ -42,9 +42,9 @@ pub(crate) struct Passwords {
     /// process.
     key: [u8; 32],
     cache: Arc<Mutex<VerificationCache>>,
-    sources: Turns<LoginSource>,
-    addresses: Turns<Option<IpAddr>>,
-    users: Turns<String>,
+    sources: KeyedLocks<LoginSource>,
+    addresses: KeyedLocks<Option<IpAddr>>,
+    users: KeyedLocks<String>,
     hashing_permits: Arc<Semaphore>,
 }
 
@@ -113,9 +113,9 @@ impl Passwords {
         Self {
             key,
             cache: Arc::default(),
-            sources: Turns::new(),
-            addresses: Turns::new(),
-            users: Turns::new(),
+            sources: KeyedLocks::new(),
+            addresses: KeyedLocks::new(),
+            users: KeyedLocks::new(),
             hashing_permits: Arc::new(Semaphore::new(HASHING_MAX)),
         }
     }
@@ -159,7 +159,7 @@ impl Passwords {
         let is_correct = match self.cached(stored.user, fingerprint) {
             Some(is_correct) => is_correct,
             // Cache misses are rare. Boxing this future keeps it from enlarging the future of every request.
-            None => Box::pin(self.verify_in_turn(client, stored.user, fingerprint, argon2)).await,
+            None => Box::pin(self.verify_queued(client, stored.user, fingerprint, argon2)).await,
         };
         if !is_correct && let Some(client) = client {
             client.connection.set_wrong_password();
@@ -170,7 +170,7 @@ impl Passwords {
     /// Waits until this request is at the head of all three queues, and returns whether the password is
     /// correct. `verify` is called only if the result is still not cached by then, and must add it to the
     /// cache.
-    async fn verify_in_turn<F: Future<Output = bool>>(
+    async fn verify_queued<F: Future<Output = bool>>(
         &self,
         client: Option<&Client>,
         user: &str,
@@ -180,15 +180,15 @@ impl Passwords {
         let address = client.and_then(|client| client.address);
         let had_wrong_password = client.is_some_and(|client| client.connection.had_wrong_password());
         let _source =
-            self.sources.wait(LoginSource { address, user: user.to_owned(), had_wrong_password }).await;
+            self.sources.acquire(LoginSource { address, user: user.to_owned(), had_wrong_password }).await;
         // An earlier request from the same source may have verified this password in the meantime. In that
         // case, skip the remaining queues.
         if let Some(is_correct) = self.cached(user, fingerprint) {
             return is_correct;
         }
 
-        let _address = self.addresses.wait(address).await;
-        let _user = self.users.wait(user.to_owned()).await;
+        let _address = self.addresses.acquire(address).await;
+        let _user = self.users.acquire(user.to_owned()).await;
         if let Some(is_correct) = self.cached(user, fingerprint) {
             return is_correct;
         }
@@ -291,7 +291,7 @@ mod tests {
                     passwords.cache.lock().insert(&user, fingerprint, password == "right");
                     password == "right"
                 };
-                let is_correct = passwords.verify_in_turn(Some(&client), &user, fingerprint, verify).await;
+                let is_correct = passwords.verify_queued(Some(&client), &user, fingerprint, verify).await;
                 assert_eq!(is_correct, password == "right");
             });
             yield_now().await;

@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_with_a_slash_is_that_of_no_user() {
+    fn a_name_with_a_slash_matches_no_user() {
         let store = Store::in_memory();
         store.set(format!("{}/reader", key_encoding::USERS), r#"{"user": "reader"}"#).unwrap();
         let registry = Registry::current(&store);

@@ -9,48 +9,48 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A set of fair async locks, one for each key. A key's queue exists only while a task holds or awaits its
 /// lock.
-pub(super) struct Turns<K>(Mutex<HashMap<K, TurnQueue>>);
+pub(super) struct KeyedLocks<K>(Mutex<HashMap<K, LockQueue>>);
 
-struct TurnQueue {
+struct LockQueue {
     permit: Arc<Semaphore>,
     /// Number of tasks that hold this queue's permit or are waiting for it.
     tasks: usize,
 }
 
 /// A task's position in the queue of one key. Dropping the guard passes the lock to the next task.
-pub(super) struct Turn<'a, K: Hash + Eq> {
-    turns: &'a Turns<K>,
+pub(super) struct KeyedLockGuard<'a, K: Hash + Eq> {
+    locks: &'a KeyedLocks<K>,
     key: K,
     /// `None` while the task waits.
     permit: Option<OwnedSemaphorePermit>,
 }
 
-impl<K: Hash + Eq + Clone> Turns<K> {
+impl<K: Hash + Eq + Clone> KeyedLocks<K> {
     pub(super) fn new() -> Self {
         Self(Mutex::default())
     }
 
     /// Acquires the lock for `key`, after all tasks that requested it earlier.
-    pub(super) async fn wait(&self, key: K) -> Turn<'_, K> {
+    pub(super) async fn acquire(&self, key: K) -> KeyedLockGuard<'_, K> {
         let permit = {
             let mut queues = self.0.lock();
-            let empty = || TurnQueue { permit: Arc::new(Semaphore::new(1)), tasks: 0 };
+            let empty = || LockQueue { permit: Arc::new(Semaphore::new(1)), tasks: 0 };
             let queue = queues.entry(key.clone()).or_insert_with(empty);
             queue.tasks += 1;
             Arc::clone(&queue.permit)
         };
 
         // Create the guard before waiting, so that its `Drop` also cleans up if the task is cancelled.
-        let mut turn = Turn { turns: self, key, permit: None };
-        turn.permit = Some(permit.acquire_owned().await.expect("the semaphore is never closed"));
-        turn
+        let mut guard = KeyedLockGuard { locks: self, key, permit: None };
+        guard.permit = Some(permit.acquire_owned().await.expect("the semaphore is never closed"));
+        guard
     }
 }
 
-impl<K: Hash + Eq> Drop for Turn<'_, K> {
+impl<K: Hash + Eq> Drop for KeyedLockGuard<'_, K> {
     fn drop(&mut self) {
         drop(self.permit.take());
-        let mut queues = self.turns.0.lock();
+        let mut queues = self.locks.0.lock();
         let queue = queues.get_mut(&self.key).expect("a queue exists while a task is in it");
         queue.tasks -= 1;
         if queue.tasks == 0 {
@@ -66,18 +66,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tasks_with_one_key_take_turns_and_leave_nothing_behind() {
-        let turns = Turns::new();
+    fn a_keyed_lock_is_fair_and_frees_its_queue() {
+        let locks = KeyedLocks::new();
         let context = &mut Context::from_waker(Waker::noop());
         let [mut first, mut cancelled, mut last, mut other] =
-            [1, 1, 1, 2].map(|key| Box::pin(turns.wait(key)));
-        let Poll::Ready(turn) = first.as_mut().poll(context) else { panic!("the queue is empty") };
+            [1, 1, 1, 2].map(|key| Box::pin(locks.acquire(key)));
+        let Poll::Ready(guard) = first.as_mut().poll(context) else { panic!("the queue is empty") };
         assert!(cancelled.as_mut().poll(context).is_pending() && last.as_mut().poll(context).is_pending());
         assert!(other.as_mut().poll(context).is_ready());
-        drop(turn);
+        drop(guard);
         assert!(last.as_mut().poll(context).is_pending());
         drop(cancelled);
         assert!(last.as_mut().poll(context).is_ready());
-        assert!(turns.0.lock().is_empty());
+        assert!(locks.0.lock().is_empty());
     }
 }

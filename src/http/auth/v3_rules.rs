@@ -6,16 +6,16 @@
 //!
 //! | permission | would also allow | prevented by |
 //! | --- | --- | --- |
-//! | to write a key | reading it, in `prevNode` or with a condition | [`Rights::redact`], [`Rights::confine`] |
-//! | to the key `/app` | using the keys below it | [`Rights::allows_content`] |
-//! | to the prefix `/app/` | using the key `/app` | [`Rights::allows_file`] |
+//! | to write a key | reading it, in `prevNode` or with a condition | [`EffectivePermissions::redact`], [`EffectivePermissions::confine`] |
+//! | to the key `/app` | using the keys below it | [`EffectivePermissions::allows_content`] |
+//! | to the prefix `/app/` | using the key `/app` | [`EffectivePermissions::allows_file`] |
 //!
 //! The last case arises because the path `/app/` leads to the node `/app`. The v3 key `/app` is either that
 //! node, or the hidden file `/app/_%value` in it, which is called the directory's *own value*.
 
 use std::sync::Arc;
 
-use super::rights::{Access, Rights};
+use super::permissions::{Access, EffectivePermissions};
 use crate::base::model::edit::Edit;
 use crate::base::model::event::Change;
 use crate::base::model::key::Key;
@@ -26,7 +26,7 @@ use crate::state::tree::v3::OWN_VALUE;
 use crate::state::tree::{Check, Command, Delete, Expect, OperationRef, PutCommand, PutMode};
 use crate::store::Store;
 
-impl Rights {
+impl EffectivePermissions {
     fn follows_v3(&self) -> bool {
         !self.is_unchecked() && self.registry().is_enabled_through_v3()
     }
@@ -36,9 +36,9 @@ impl Rights {
         !self.follows_v3() || self.allows_path(access, &key_encoding::to_wire(owner_of(key)))
     }
 
-    /// Like [`Rights::allows_file`], but fails with an error that names the missing permission.
+    /// Like [`EffectivePermissions::allows_file`], but fails with an error that names the missing permission.
     pub(in crate::http) fn check_file(&self, access: Access, key: &str) -> Result<(), Error> {
-        if self.allows_file(access, key) { Ok(()) } else { Err(missing_right(access, key)) }
+        if self.allows_file(access, key) { Ok(()) } else { Err(missing_permission(access, key)) }
     }
 
     /// Whether a request that is authorized for `path` also has `access` to the keys in that directory.
@@ -85,12 +85,13 @@ impl Rights {
         Some(change)
     }
 
-    /// Applies [`Rights::readable_change`] to a list.
+    /// Applies [`EffectivePermissions::readable_change`] to a list.
     pub(in crate::http) fn readable_changes(&self, changes: Vec<Arc<Change>>) -> Vec<Arc<Change>> {
         changes.into_iter().filter_map(|change| self.readable_change(change)).collect()
     }
 
-    /// Applies [`Rights::readable_change`] to the changes of `edit`. Returns false if none is left.
+    /// Applies [`EffectivePermissions::readable_change`] to the changes of `edit`. Returns false if none is
+    /// left.
     pub(in crate::http) fn keeps_readable_part(&self, edit: &mut Edit) -> bool {
         edit.changes = self.readable_changes(std::mem::take(&mut edit.changes));
         !edit.changes.is_empty()
@@ -125,7 +126,8 @@ impl Rights {
         self.confine_with(command, |key| store.read(key).node.ok())
     }
 
-    /// Like [`Rights::confine`], for a write that was planned on the tree in which `find` looks up nodes.
+    /// Like [`EffectivePermissions::confine`], for a write that was planned on the tree in which `find` looks
+    /// up nodes.
     pub(in crate::http) fn confine_with(
         &self,
         command: &Command,
@@ -145,14 +147,14 @@ impl Rights {
             let key = operation.key();
             if reaches_below(operation) && !self.allows_content(Access::WriteAll, &key_encoding::to_wire(key))
             {
-                return Err(missing_right(Access::Write, &format!("{key}/*")));
+                return Err(missing_permission(Access::Write, &format!("{key}/*")));
             }
             if self.allows_file(Access::Write, key) {
                 continue;
             }
 
             let needed = conditions_to_spare_key(operation, find(key).as_ref());
-            for condition in needed.ok_or_else(|| missing_right(Access::Write, key))? {
+            for condition in needed.ok_or_else(|| missing_permission(Access::Write, key))? {
                 if !conditions.contains(&condition) {
                     conditions.push(condition);
                 }
@@ -162,7 +164,7 @@ impl Rights {
     }
 }
 
-/// Returns the path whose rights apply to a file at `key`. For an own value, that is the path of its
+/// Returns the path whose permissions apply to a file at `key`. For an own value, that is the path of its
 /// directory. The same goes for paths below an own value, because a directory in its place would block the v3
 /// key.
 fn owner_of(key: &str) -> &str {
@@ -221,7 +223,7 @@ fn conditions_to_spare_key(operation: OperationRef<'_>, node: Option<&Node>) -> 
     Some(conditions)
 }
 
-fn missing_right(access: Access, key: &str) -> Error {
+fn missing_permission(access: Access, key: &str) -> Error {
     let verb = if access.is_write() { "write" } else { "read" };
     let key = excerpt(owner_of(key));
     Error::Unauthorized {

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn old_heartbeats_give_a_request_no_new_time() {
+    fn stale_heartbeats_do_not_extend_a_deadline() {
         let mut deadlines = ConnectionClock::default();
         deadlines.observe(reading(0, 50_000));
         let (deadline, tolerance) = (Timestamp::new(55_000), Duration::from_secs(1));

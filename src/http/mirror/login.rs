@@ -1,4 +1,4 @@
-//! Keeps the rights of a mirror's connection up to date while users and roles change.
+//! Keeps the permissions of a mirror's connection up to date while users and roles change.
 
 use std::task::{Context, Poll};
 
@@ -8,7 +8,7 @@ use axum::http::{HeaderValue, Request};
 
 use crate::base::model::key::Key;
 use crate::error::Error;
-use crate::http::auth::{AUTH_DIRECTORY, Requester, Rights, describe_sender};
+use crate::http::auth::{AUTH_DIRECTORY, EffectivePermissions, Requester, describe_sender};
 use crate::http::context::ApiContext;
 use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
 use crate::http::transport::connection::Client;
@@ -17,15 +17,15 @@ use crate::store::Store;
 
 pub(super) const WRONG_CREDENTIALS: &str = "the user does not exist, or the password is wrong";
 
-/// Credentials and rights of a mirror.
+/// Credentials and permissions of a mirror.
 pub(super) struct MirrorLogin {
     /// A copy of the mirror's HTTP request, reduced to the credentials. It is kept so that the password can
     /// be verified again if the user is modified, or if authentication is enabled later.
     credentials: Box<Parts>,
-    rights: Rights,
-    /// A watch on the users and roles. It starts before `rights` is read, so that no change is missed.
+    permissions: EffectivePermissions,
+    /// A watch on the users and roles. It starts before `permissions` is read, so that no change is missed.
     changes: Watch,
-    /// Whether the watch on users and roles has delivered an event or ended since `rights` was read.
+    /// Whether the watch on users and roles has delivered an event or ended since `permissions` was read.
     has_changed: bool,
 }
 
@@ -34,20 +34,20 @@ impl MirrorLogin {
     pub(super) async fn new(context: &ApiContext, request: &Parts) -> Option<Self> {
         let changes = watch_users(context.store());
         let requester = Requester::new(context, request);
-        let mut rights = requester.local_rights().await;
+        let mut permissions = requester.local_permissions().await;
 
         // The user may just have been created through another member. Without a leader, there is no way to
         // find out, and the mirror should not have to wait for its refusal.
         let (has_leader, _) = context.store().leader_and_version();
-        if rights.check_credentials().is_err() && has_leader {
-            rights = requester.latest_rights().await.ok()?;
+        if permissions.check_credentials().is_err() && has_leader {
+            permissions = requester.latest_permissions().await.ok()?;
         }
-        rights.check_credentials().ok()?;
-        Some(Self { credentials: Box::new(credentials(request)), rights, changes, has_changed: false })
+        permissions.check_credentials().ok()?;
+        Some(Self { credentials: Box::new(credentials(request)), permissions, changes, has_changed: false })
     }
 
-    pub(super) fn rights(&self) -> &Rights {
-        &self.rights
+    pub(super) fn permissions(&self) -> &EffectivePermissions {
+        &self.permissions
     }
 
     /// Describes the user and the address of the mirror, for the log.
@@ -61,28 +61,29 @@ impl MirrorLogin {
         if self.has_changed { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Returns true if users or roles have changed since the rights were read, or if the store is closed.
+    /// Returns true if users or roles have changed since the permissions were read, or if the store is
+    /// closed.
     pub(super) fn is_stale(&self, store: &Store) -> bool {
-        self.has_changed || !self.rights.is_current(store) || self.has_ended()
+        self.has_changed || !self.permissions.is_current(store) || self.is_store_closed()
     }
 
     /// Whether the store is closed.
-    pub(super) fn has_ended(&self) -> bool {
+    pub(super) fn is_store_closed(&self) -> bool {
         self.changes.position().is_none()
     }
 
-    /// Reloads the user's rights, and verifies the credentials again if the password has changed.
+    /// Reloads the user's permissions, and verifies the credentials again if the password has changed.
     ///
     /// # Errors
     ///
     /// [`Error::Unauthorized`] if the credentials are wrong now.
     pub(super) async fn renew(&mut self, context: &ApiContext) -> Result<(), Error> {
-        // Replace the watch, because the old watch may still have to deliver changes that the new rights
+        // Replace the watch, because the old watch may still have to deliver changes that the new permissions
         // include.
         self.changes = watch_users(context.store());
         self.has_changed = false;
-        Requester::new(context, &self.credentials).renew(&mut self.rights).await;
-        self.rights
+        Requester::new(context, &self.credentials).renew(&mut self.permissions).await;
+        self.permissions
             .check_credentials()
             .map_err(|_| Error::Unauthorized { reason: WRONG_CREDENTIALS.to_owned() })
     }

@@ -5,11 +5,11 @@
 //! [protocol]. Start reading at [`handle`], and continue in `session.rs`.
 //!
 //! ```text
-//!   upgrade ─► Hello ─► handshake: linearizable read, rights, fence, resume or image ─► session
+//!   upgrade ─► Hello ─► handshake: linearizable read, authorization, fence, resume or image ─► session
 //!
-//!   session   mirror ─► socket ─► rights ─► requests ─► engine
-//!                          ▲                   │ responses  │ changes
-//!                          └───────────────────┴── feed ◄───┘ one watch for each prefix
+//!   session   mirror ─► socket ─► authorization ─► requests ─► engine
+//!                          ▲                          │ responses  │ changes
+//!                          └──────────────────────────┴── feed ◄───┘ one watch for each prefix
 //! ```
 //!
 //! One task serves each connection. The task keeps no queue of outgoing changes. If a mirror reads slowly,
@@ -35,14 +35,14 @@
 //! - `Goodbye` is sent only after the responses to all writes that were started.
 
 mod announcer;
+mod authorization;
 mod deadlines;
 mod feed;
-mod greeting;
+mod handshake;
 mod login;
 mod redaction;
 mod refusals;
 mod requests;
-mod rights;
 mod session;
 mod socket;
 
@@ -94,7 +94,7 @@ impl Mirrors {
     }
 
     /// Number of mirror connections that were refused or closed because of wrong credentials or missing
-    /// rights.
+    /// permissions.
     pub(super) fn refused(&self) -> u64 {
         self.refusals.total()
     }

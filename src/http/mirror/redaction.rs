@@ -11,54 +11,54 @@ use crate::base::node::{Content, Node};
 use crate::compat::key_encoding::RESERVED;
 use crate::engine::mirror::protocol::{Prefixes, Reply};
 use crate::error::Error;
-use crate::http::auth::{Access, Rights};
+use crate::http::auth::{Access, EffectivePermissions};
 use crate::state::tree::{self, v3::OWN_VALUE};
 
 /// Tells for each prefix whether the user may read the key of that name. All else in a prefix is always
 /// readable.
-pub(super) fn readable_prefix_keys(rights: &Rights, prefixes: &Prefixes) -> Vec<bool> {
-    prefixes.keys().iter().map(|prefix| rights.allows_file(Access::Read, prefix)).collect()
+pub(super) fn readable_prefix_keys(permissions: &EffectivePermissions, prefixes: &Prefixes) -> Vec<bool> {
+    prefixes.keys().iter().map(|prefix| permissions.allows_file(Access::Read, prefix)).collect()
 }
 
 /// Returns a tree with the content that `root` has within `prefixes`.
-pub(super) fn tree(rights: &Rights, prefixes: &Prefixes, root: &Node) -> Node {
+pub(super) fn tree(permissions: &EffectivePermissions, prefixes: &Prefixes, root: &Node) -> Node {
     let found = prefixes.keys().iter().filter_map(|prefix| root.descendant(prefix));
-    let mut nodes: Vec<_> = found.filter(|node| !rights.hides(node)).cloned().collect();
+    let mut nodes: Vec<_> = found.filter(|node| !permissions.hides(node)).cloned().collect();
     for node in &mut nodes {
-        empty_own_value(rights, node);
+        empty_own_value(permissions, node);
     }
     tree::graft(&nodes, RESERVED)
 }
 
 /// Redacts the changes that keep a redacted tree up to date.
-pub(super) fn changes(rights: &Rights, changes: Vec<Arc<Change>>) -> Vec<Arc<Change>> {
+pub(super) fn changes(permissions: &EffectivePermissions, changes: Vec<Arc<Change>>) -> Vec<Arc<Change>> {
     let redact = |mut change: Arc<Change>| {
         if change.node.name() != OWN_VALUE {
-            return rights.readable_change(change);
+            return permissions.readable_change(change);
         }
-        rights.redact(&mut change);
-        rights.redact_node(&mut Arc::make_mut(&mut change).node);
+        permissions.redact(&mut change);
+        permissions.redact_node(&mut Arc::make_mut(&mut change).node);
         Some(change)
     };
     changes.into_iter().filter_map(redact).collect()
 }
 
 /// Redacts the result of a request.
-pub(super) fn result(rights: &Rights, result: &mut Result<Reply, Error>) {
+pub(super) fn result(permissions: &EffectivePermissions, result: &mut Result<Reply, Error>) {
     match result {
-        Ok(Reply::Node(node)) => empty_own_value(rights, node),
-        Ok(Reply::Changes(changes)) => changes.iter_mut().for_each(|change| rights.redact(change)),
-        Ok(Reply::Edits(edits)) => edits.retain_mut(|sent| rights.keeps_readable_part(&mut sent.0)),
-        Err(Error::CompareFailed { current: Some(node), .. }) => rights.redact_node(node),
+        Ok(Reply::Node(node)) => empty_own_value(permissions, node),
+        Ok(Reply::Changes(changes)) => changes.iter_mut().for_each(|change| permissions.redact(change)),
+        Ok(Reply::Edits(edits)) => edits.retain_mut(|sent| permissions.keeps_readable_part(&mut sent.0)),
+        Err(Error::CompareFailed { current: Some(node), .. }) => permissions.redact_node(node),
         Ok(Reply::Done | Reply::Members(_) | Reply::Fallback(_)) | Err(_) => {}
     }
 }
 
-fn empty_own_value(rights: &Rights, node: &mut Node) {
-    if node.child(OWN_VALUE).is_some_and(|own| rights.hides(own))
+fn empty_own_value(permissions: &EffectivePermissions, node: &mut Node) {
+    if node.child(OWN_VALUE).is_some_and(|own| permissions.hides(own))
         && let Content::Directory(children) = &mut node.make_mut().content
         && let Some(own) = children.get_mut(OWN_VALUE)
     {
-        rights.redact_node(own);
+        permissions.redact_node(own);
     }
 }

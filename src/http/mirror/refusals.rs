@@ -1,4 +1,4 @@
-//! Counts and logs the mirrors that are refused because of wrong credentials or missing rights.
+//! Counts and logs the mirrors that are refused because of wrong credentials or missing permissions.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Counts the mirrors that the server has refused since it started, and limits how often that is logged.
 #[derive(Default)]
-pub(super) struct Refusals(Mutex<RefusalTally>);
+pub(super) struct Refusals(Mutex<RefusalCounts>);
 
 #[derive(Default)]
-struct RefusalTally {
+struct RefusalCounts {
     total: u64,
     logged_at: Option<Instant>,
 }
@@ -28,13 +28,13 @@ impl Refusals {
 
     /// Counts a refusal. Returns the new total if it should be logged, or `None` if one was logged recently.
     fn count(&self, now: Instant) -> Option<u64> {
-        let mut tally = self.0.lock();
-        tally.total += 1;
-        if tally.logged_at.is_some_and(|logged_at| now < logged_at + LOG_INTERVAL) {
+        let mut counts = self.0.lock();
+        counts.total += 1;
+        if counts.logged_at.is_some_and(|logged_at| now < logged_at + LOG_INTERVAL) {
             return None;
         }
-        tally.logged_at = Some(now);
-        Some(tally.total)
+        counts.logged_at = Some(now);
+        Some(counts.total)
     }
 }
 

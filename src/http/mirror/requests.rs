@@ -1,9 +1,9 @@
 //! Executes the reads and writes that a mirror sends, and holds their results until the responses are sent.
 //!
 //! A request normally starts as soon as it arrives. Before refusing a request, this member catches up with
-//! the leader, and the request waits in a queue meanwhile. A write returns to that queue if the user's rights
-//! have changed before it was applied. Later requests wait behind it, so that writes are still applied in the
-//! order in which the mirror sent them.
+//! the leader, and the request waits in a queue meanwhile. A write returns to that queue if the user's
+//! permissions have changed before it was applied. Later requests wait behind it, so that writes are still
+//! applied in the order in which the mirror sent them.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::{redaction, rights};
+use super::{authorization, redaction};
 use crate::base::model::codec;
 use crate::base::model::edit::Author;
 use crate::base::model::event::Change;
@@ -23,7 +23,7 @@ use crate::engine::mirror::protocol::{
 };
 use crate::engine::{Deadline, Pending, SubmitMode};
 use crate::error::Error;
-use crate::http::auth::{Access, Rights, WriteRetries, hide_failed_condition};
+use crate::http::auth::{Access, EffectivePermissions, WriteRetries, hide_failed_condition};
 use crate::http::context::ApiContext;
 use crate::settings;
 use crate::state::tree::{Check, Command, Expect, Signed};
@@ -61,7 +61,7 @@ pub(super) struct MirrorRequests<'a> {
     has_new_batch: bool,
 }
 
-type ReplyFuture<'a> = Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send + 'a>>;
+type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send + 'a>>;
 
 /// A request as the mirror has sent it.
 struct ReceivedRequest {
@@ -83,7 +83,7 @@ impl ReceivedRequest {
 
 struct RunningRequest<'a> {
     request: ReceivedRequest,
-    work: ReplyFuture<'a>,
+    work: ResponseFuture<'a>,
 }
 
 /// A request that has completed, and whose result still has to be sent to the mirror.
@@ -91,7 +91,7 @@ pub(super) struct FinishedRequest {
     pub(super) number: u64,
     pub(super) is_write: bool,
     pub(super) result: Result<Reply, Error>,
-    /// The request, if it is a read. Its rights are checked again before the response is sent.
+    /// The request, if it is a read. Its permissions are checked again before the response is sent.
     read: Option<Ask>,
 }
 
@@ -166,7 +166,14 @@ impl<'a> MirrorRequests<'a> {
     ///
     /// A write is only queued, so that writes which arrive together share an fsync. To have them replicated,
     /// call [`Self::flush_writes`] or [`Self::poll_finished`] once no more requests can be read.
-    pub(super) fn start(&mut self, number: u64, ask: Ask, bytes: usize, timing: TimeLimit, rights: &Rights) {
+    pub(super) fn start(
+        &mut self,
+        number: u64,
+        ask: Ask,
+        bytes: usize,
+        timing: TimeLimit,
+        permissions: &EffectivePermissions,
+    ) {
         self.arrivals += 1;
         self.bytes += bytes;
         self.waiting.push_back(ReceivedRequest {
@@ -178,37 +185,38 @@ impl<'a> MirrorRequests<'a> {
             timing,
             retries: WriteRetries::default(),
         });
-        self.start_waiting(rights);
+        self.start_waiting(permissions);
     }
 
     /// Starts or refuses the waiting requests in order, as far as possible. Returns true if anything
     /// happened.
-    fn start_waiting(&mut self, rights: &Rights) -> bool {
-        // If the rights are stale, the session is about to renew them, and polls the requests again
+    fn start_waiting(&mut self, permissions: &EffectivePermissions) -> bool {
+        // If the permissions are stale, the session is about to renew them, and polls the requests again
         // afterwards.
         let store = self.context.store();
-        if self.waiting.is_empty() || self.catching_up.is_some() || !rights.is_current(store) {
+        if self.waiting.is_empty() || self.catching_up.is_some() || !permissions.is_current(store) {
             return false;
         }
 
         // Writes with older conditions may still return to the queue, and must not be overtaken.
-        let conditions = rights.write_conditions(store);
+        let conditions = permissions.write_conditions(store);
         if conditions != self.conditions && self.has_running_writes() {
             return false;
         }
         self.conditions = conditions;
 
         while let Some(request) = self.waiting.pop_front() {
-            let verdict = rights::check_request(rights, &request.ask).and_then(|()| match &request.ask {
-                Ask::Write(command) => {
-                    rights::check_renewals(rights, &self.prefixes, command)?;
-                    rights.confine(store, command)
-                }
-                _ => Ok(Vec::new()),
-            });
+            let decision =
+                authorization::check_request(permissions, &request.ask).and_then(|()| match &request.ask {
+                    Ask::Write(command) => {
+                        authorization::check_renewals(permissions, &self.prefixes, command)?;
+                        permissions.confine(store, command)
+                    }
+                    _ => Ok(Vec::new()),
+                });
 
             // The missing permission may just have been granted through another member.
-            if matches!(verdict, Err(Error::Unauthorized { .. }))
+            if matches!(decision, Err(Error::Unauthorized { .. }))
                 && request.arrival > self.caught_up_arrivals
                 && let Some(read) = store.linearizable_read()
             {
@@ -219,7 +227,9 @@ impl<'a> MirrorRequests<'a> {
 
             let left = request.timing.left.saturating_sub(request.arrived_at.elapsed());
             let timing = TimeLimit { left, ..request.timing };
-            match verdict.and_then(|confining| self.prepare(request.ask.clone(), confining, timing, rights)) {
+            match decision
+                .and_then(|confining| self.prepare(request.ask.clone(), confining, timing, permissions))
+            {
                 Ok(work) => self.running.push(RunningRequest { request, work }),
                 Err(error) => self.refuse(&request, error),
             }
@@ -245,15 +255,15 @@ impl<'a> MirrorRequests<'a> {
         ask: Ask,
         confining: Vec<Check>,
         timing: TimeLimit,
-        rights: &Rights,
-    ) -> Result<ReplyFuture<'a>, Error> {
+        permissions: &EffectivePermissions,
+    ) -> Result<ResponseFuture<'a>, Error> {
         if timing.left.is_zero() {
             return Err(not_applied(Error::TimedOut));
         }
 
         let context = self.context;
         let store = self.context.store();
-        let author = rights.author().unwrap_or_else(|| Author::Mirror(self.name.clone()));
+        let author = permissions.author().unwrap_or_else(|| Author::Mirror(self.name.clone()));
         let writer = FencedWriter {
             store: store.clone(),
             connection: self.connection,
@@ -266,42 +276,49 @@ impl<'a> MirrorRequests<'a> {
             Ask::Write(command) => {
                 store.check_foreign_limits(&command)?;
                 self.has_deferred_writes = true;
-                reply_with_changes(writer.defer(command.only_if(confining)))
+                respond_with_changes(writer.defer(command.only_if(confining)))
             }
             Ask::Revert(directory, index, note) => {
-                let writer_rights = rights.clone();
-                let submit = move |command| writer.submit(command, &writer_rights);
+                let writer_permissions = permissions.clone();
+                let submit = move |command| writer.submit(command, &writer_permissions);
                 let revert = store.revert_with(Ok(directory), index, note, submit);
-                let rights = rights.clone();
-                reply_with_changes(on_thread(context, move || Ok(rights.readable_changes(revert.wait()?))))
+                let permissions = permissions.clone();
+                respond_with_changes(on_thread(context, move || {
+                    Ok(permissions.readable_changes(revert.wait()?))
+                }))
             }
             Ask::Edits(key) => {
                 let edits = store.edits(key);
-                let reply = move || Ok(Reply::Edits(edits.wait()?.into_iter().map(SentEdit).collect()));
-                within(timing, on_thread(context, reply))
+                let respond = move || Ok(Reply::Edits(edits.wait()?.into_iter().map(SentEdit).collect()));
+                with_timeout(timing, on_thread(context, respond))
             }
             Ask::NodeAt(key, index) => {
-                let reply = move || Ok(writer.store.get_at(key, index)?.map_or(Reply::Done, Reply::Node));
-                within(timing, on_thread(context, reply))
+                let respond = move || Ok(writer.store.get_at(key, index)?.map_or(Reply::Done, Reply::Node));
+                with_timeout(timing, on_thread(context, respond))
             }
-            Ask::Fallback(mut question) => {
-                question.cached.truncate(CACHED_STATES_MAX);
-                let reply = move || Ok(Reply::Fallback(settings::plan_for_mirror(&writer.store, &question)));
-                within(timing, on_thread(context, reply))
+            Ask::Fallback(mut request) => {
+                request.cached.truncate(CACHED_STATES_MAX);
+                let respond = move || Ok(Reply::Fallback(settings::plan_for_mirror(&writer.store, &request)));
+                with_timeout(timing, on_thread(context, respond))
             }
             Ask::SavedState(directory, saved) => {
-                let reply = move || settings::saved_state(&writer.store, &directory, &saved);
-                within(timing, on_thread(context, reply))
+                let respond = move || settings::saved_state(&writer.store, &directory, &saved);
+                with_timeout(timing, on_thread(context, respond))
             }
-            Ask::Latest => within(timing, async { store.catch_up_with_leader().await.map(|()| Reply::Done) }),
-            Ask::Node(key) => within(timing, async move {
+            Ask::Latest => {
+                with_timeout(timing, async { store.catch_up_with_leader().await.map(|()| Reply::Done) })
+            }
+            Ask::Node(key) => with_timeout(timing, async move {
                 store.catch_up_with_leader().await?;
                 Ok(Reply::Node(store.read(&key).node?))
             }),
             Ask::Members(directory) => {
-                within(timing, async move { Ok(Reply::Members(settings::member_states(store, &directory))) })
+                with_timeout(
+                    timing,
+                    async move { Ok(Reply::Members(settings::member_states(store, &directory))) },
+                )
             }
-            Ask::Applied(directory, index) => within(timing, async move {
+            Ask::Applied(directory, index) => with_timeout(timing, async move {
                 settings::applied(store.clone(), directory, index).await.map(|()| Reply::Done)
             }),
         })
@@ -309,12 +326,16 @@ impl<'a> MirrorRequests<'a> {
 
     /// Polls the running requests, and starts those that no longer have to wait. Returns `Ready` if there are
     /// results to take.
-    pub(super) fn poll_finished(&mut self, context: &mut Context<'_>, rights: &Rights) -> Poll<()> {
+    pub(super) fn poll_finished(
+        &mut self,
+        context: &mut Context<'_>,
+        permissions: &EffectivePermissions,
+    ) -> Poll<()> {
         loop {
             self.flush_writes();
             self.poll_running(context);
             self.poll_catching_up(context);
-            if !self.start_waiting(rights) {
+            if !self.start_waiting(permissions) {
                 break;
             }
         }
@@ -340,7 +361,8 @@ impl<'a> MirrorRequests<'a> {
         }
     }
 
-    /// Records the result of a request, or queues a write again if it has failed because rights have changed.
+    /// Records the result of a request, or queues a write again if it has failed because permissions have
+    /// changed.
     fn finish(&mut self, mut request: ReceivedRequest, result: Result<Reply, Error>) {
         let is_write = request.is_write();
         let has_failed = |condition| self.context.store().engine().tree().check(condition).is_err();
@@ -349,8 +371,8 @@ impl<'a> MirrorRequests<'a> {
             && self.conditions.iter().any(has_failed)
             && request.retries.take()
         {
-            let place = self.waiting.partition_point(|other| other.arrival < request.arrival);
-            self.waiting.insert(place, request);
+            let position = self.waiting.partition_point(|other| other.arrival < request.arrival);
+            self.waiting.insert(position, request);
             return;
         }
 
@@ -377,13 +399,13 @@ impl<'a> MirrorRequests<'a> {
     }
 
     /// Takes the results that [`MirrorRequests::poll_finished`] has found. The caller has to send the
-    /// responses. `rights` must be at least as new as those results.
-    pub(super) fn take_finished(&mut self, rights: &Rights) -> Vec<FinishedRequest> {
+    /// responses. `permissions` must be at least as new as those results.
+    pub(super) fn take_finished(&mut self, permissions: &EffectivePermissions) -> Vec<FinishedRequest> {
         for finished in &mut self.finished {
-            if let Err(refusal) = finished.check_read(rights) {
+            if let Err(refusal) = finished.check_read(permissions) {
                 finished.result = Err(refusal);
             }
-            redaction::result(rights, &mut finished.result);
+            redaction::result(permissions, &mut finished.result);
         }
         std::mem::take(&mut self.finished)
     }
@@ -391,17 +413,18 @@ impl<'a> MirrorRequests<'a> {
 
 impl FinishedRequest {
     /// Checks that the user may see the result of a read.
-    fn check_read(&self, rights: &Rights) -> Result<(), Error> {
+    fn check_read(&self, permissions: &EffectivePermissions) -> Result<(), Error> {
         match (&self.read, &self.result) {
-            // Reading a directory requires more rights, but only the read shows whether the key is a
+            // Reading a directory requires more permissions, but only the read shows whether the key is a
             // directory.
             (Some(Ask::Node(key)), Ok(Reply::Node(node))) if node.is_dir() => {
-                rights::check_key(rights, key, Access::ReadAll)
+                authorization::check_key(permissions, key, Access::ReadAll)
             }
             (Some(ask), Ok(Reply::Node(node))) if !node.is_dir() => {
-                rights::check_request(rights, ask).and(rights.check_file(Access::Read, node.key()))
+                authorization::check_request(permissions, ask)
+                    .and(permissions.check_file(Access::Read, node.key()))
             }
-            (Some(ask), _) => rights::check_request(rights, ask),
+            (Some(ask), _) => authorization::check_request(permissions, ask),
             (None, _) => Ok(()),
         }
     }
@@ -447,15 +470,15 @@ struct FencedWriter {
     store: Store,
     connection: ConnectionId,
     author: Author,
-    /// The conditions under which the user keeps its rights.
+    /// The conditions under which the user keeps its permissions.
     conditions: Vec<Check>,
     deadline: Deadline,
 }
 
 impl FencedWriter {
     /// Checks a command that this member has planned for the mirror, and starts it at once.
-    fn submit(&self, command: Command, rights: &Rights) -> Waiter<Vec<Arc<Change>>> {
-        let waiter = match rights.confine(&self.store, &command) {
+    fn submit(&self, command: Command, permissions: &EffectivePermissions) -> Waiter<Vec<Arc<Change>>> {
+        let waiter = match permissions.confine(&self.store, &command) {
             Ok(confining) => self.defer(command.only_if(confining)),
             Err(refusal) => return Waiter::new(std::future::ready(Err(refusal))),
         };
@@ -497,17 +520,17 @@ async fn on_thread<T: Send + 'static>(
     context.threads().run(work).await.unwrap_or(Err(Error::Busy))
 }
 
-fn reply_with_changes<'a>(
+fn respond_with_changes<'a>(
     write: impl Future<Output = Result<Vec<Arc<Change>>, Error>> + Send + 'a,
-) -> ReplyFuture<'a> {
+) -> ResponseFuture<'a> {
     Box::pin(async move { write.await.map(Reply::Changes) })
 }
 
 /// Wraps `read` so that it fails with a timeout when the request's time is up.
-fn within<'a>(
+fn with_timeout<'a>(
     timing: TimeLimit,
     read: impl Future<Output = Result<Reply, Error>> + Send + 'a,
-) -> ReplyFuture<'a> {
+) -> ResponseFuture<'a> {
     Box::pin(
         async move { timeout(timing.left, read).await.unwrap_or_else(|_| Err(not_applied(Error::TimedOut))) },
     )

@@ -16,11 +16,11 @@ use tokio::time::{Instant, Sleep, sleep, timeout};
 use super::announcer::LineageAnnouncer;
 use super::deadlines::{ClockReading, ConnectionClock};
 use super::feed::{Feed, FeedOutcome};
-use super::greeting::{self, InitialSync};
+use super::handshake::{self, InitialSync};
 use super::login::MirrorLogin;
 use super::requests::{FinishedRequest, MirrorRequests, TimeLimit};
 use super::socket::{InputError, MirrorSocket};
-use super::{redaction, refusals, rights};
+use super::{authorization, redaction, refusals};
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::engine::mirror::protocol::{
@@ -30,7 +30,7 @@ use crate::engine::mirror::protocol::{
 use crate::error::Error;
 use crate::http::context::ApiContext;
 use crate::http::transport::memory::SMALL_BYTES_MAX;
-use crate::http::transport::upgrade::{Stop, UpgradedStream};
+use crate::http::transport::upgrade::{StopSignal, UpgradedStream};
 use crate::settings::MirrorReporter;
 
 /// After a random time between this and twice this, the member closes a mirror's connection so that the
@@ -39,11 +39,11 @@ const LIFETIME_MIN: Duration = Duration::from_secs(30 * 60);
 
 /// Only a few mirrors may receive an image (a full copy) at a time. A transfer that takes longer than this
 /// releases its permit and continues without it, so that a few slow mirrors cannot block all others.
-const IMAGE_TURN_MAX: Duration = Duration::from_secs(10);
+const IMAGE_PERMIT_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// How often to check whether a lagging watch has caught up. Polling is necessary because changes to other
 /// keys advance the position of a watch without producing an event.
-const WATCH_PAUSE: Duration = Duration::from_millis(1);
+const WATCH_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Maximum time to spend starting requests before sending the mirror a frame again. Without this limit, a
 /// burst of writes on a busy machine would make the member look stalled to the mirror.
@@ -76,14 +76,14 @@ pub(super) async fn serve(
     protocol: &str,
     mut login: MirrorLogin,
     stream: UpgradedStream,
-    mut stop: Stop,
+    mut stop: StopSignal,
 ) {
     let mut socket = MirrorSocket::new(context, stream);
     let mut announcer = LineageAnnouncer::new(protocol);
 
-    let greeting = async {
+    let handshake = async {
         let hello = receive_hello(context, &mut socket).await?;
-        let (welcome, start) = greeting::greet(context, &mut login, &hello).await?;
+        let (welcome, start) = handshake::handle_hello(context, &mut login, &hello).await?;
         socket.frame_bytes_max = welcome.frame_bytes_max as usize;
         announcer.announce(context.store(), &mut socket).await?;
         socket.send(&ToMirror::Welcome(welcome)).await?;
@@ -92,12 +92,12 @@ pub(super) async fn serve(
     };
     // Box the handshake future, so that its memory is freed when it completes. Otherwise it would be part of
     // this task for as long as the connection lasts.
-    let greeted = tokio::select! {
-        greeted = Box::pin(greeting) => greeted,
+    let handshake_result = tokio::select! {
+        handshake_result = Box::pin(handshake) => handshake_result,
         () = &mut stop => Err(SessionEnd::Broken),
     };
 
-    let end = match greeted {
+    let end = match handshake_result {
         Ok((_, InitialSync::Nothing)) => SessionEnd::Goodbye(None),
         Ok((hello, start)) => {
             let _counted = Arc::clone(&context.mirrors().sessions);
@@ -123,7 +123,7 @@ async fn receive_hello(context: &ApiContext, socket: &mut MirrorSocket<'_>) -> R
             Err(Error::InvalidRequest { reason: "the first frame of a mirror has to be `Hello`" }.into())
         }
         Ok(Err(InputError::Refused(error))) => Err(error.into()),
-        Ok(Err(InputError::Ended)) | Err(_) => Err(SessionEnd::Broken),
+        Ok(Err(InputError::Closed)) | Err(_) => Err(SessionEnd::Broken),
     }
 }
 
@@ -154,7 +154,7 @@ struct MirrorSession<'a, 'b> {
     heartbeat: Pin<Box<Sleep>>,
     /// Whether the last `Changes` frame told the mirror that this member has a leader.
     has_leader: bool,
-    stop: Stop,
+    stop: StopSignal,
     phase: SessionPhase,
 }
 
@@ -165,7 +165,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         socket: &'a mut MirrorSocket<'b>,
         login: &'a mut MirrorLogin,
         announcer: LineageAnnouncer,
-        stop: Stop,
+        stop: StopSignal,
     ) -> Self {
         Self {
             context,
@@ -204,8 +204,8 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
 
     async fn run(&mut self) -> Result<std::convert::Infallible, SessionEnd> {
         // The connection id is random, so it serves as jitter that keeps mirrors from reconnecting together.
-        let spread_ms = self.hello.connection.0 % LIFETIME_MIN.as_millis();
-        let lifetime = LIFETIME_MIN + Duration::from_millis(spread_ms as u64);
+        let jitter_ms = self.hello.connection.0 % LIFETIME_MIN.as_millis();
+        let lifetime = LIFETIME_MIN + Duration::from_millis(jitter_ms as u64);
         loop {
             self.send_updates().await?;
             if self.is_serving() && self.began.elapsed() >= lifetime {
@@ -218,8 +218,8 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
     /// Starts incoming requests. Returns `Ready` when changes, responses or a heartbeat should be sent.
     fn poll_updates(&mut self, task: &mut Context<'_>) -> Poll<Result<(), SessionEnd>> {
         let is_interrupted = self.receive_frames(task)?;
-        let has_answers = self.requests.poll_finished(task, self.login.rights()).is_ready();
-        if !has_answers {
+        let has_responses = self.requests.poll_finished(task, self.login.permissions()).is_ready();
+        if !has_responses {
             self.end_if_drained()?;
         }
 
@@ -236,7 +236,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         }
 
         let is_due = self.heartbeat.as_mut().poll(task).is_ready();
-        if !(is_interrupted || has_answers || feed.has_updates() || is_due) {
+        if !(is_interrupted || has_responses || feed.has_updates() || is_due) {
             return Poll::Pending;
         }
 
@@ -245,7 +245,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         // callers' next writes form one batch again.
         if self.requests.take_incomplete_batch() {
             std::thread::yield_now();
-            let _ = self.requests.poll_finished(task, self.login.rights());
+            let _ = self.requests.poll_finished(task, self.login.permissions());
         }
         Poll::Ready(Ok(()))
     }
@@ -277,7 +277,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         }
 
         let began = Instant::now();
-        // Stop as soon as users or roles change, so that no request is authorized with stale rights.
+        // Stop as soon as users or roles change, so that no request is authorized with stale permissions.
         while self.login.poll_changed(task).is_pending() {
             if !self.is_serving() || self.requests.is_full() {
                 return Ok(false);
@@ -293,7 +293,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
                     self.start_draining(Some(error));
                 }
                 Err(InputError::Refused(error)) => self.start_draining(Some(error)),
-                Err(InputError::Ended) => return Err(SessionEnd::Broken),
+                Err(InputError::Closed) => return Err(SessionEnd::Broken),
             }
             if began.elapsed() >= RECEIVE_TIME_MAX {
                 break;
@@ -314,7 +314,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             return;
         };
         let timing = TimeLimit { left, deadline: deadline_after(left) };
-        self.requests.start(number, ask, bytes, timing, self.login.rights());
+        self.requests.start(number, ask, bytes, timing, self.login.permissions());
     }
 
     fn read_clocks(&self) -> ClockReading {
@@ -329,15 +329,15 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             Some(taken) => taken,
             None => (Vec::new(), Box::pin(self.send_image()).await?),
         };
-        self.check_rights().await?;
+        self.check_permissions().await?;
         if self.announcer.is_pending() {
             self.announcer.announce(self.context.store(), self.socket).await?;
         }
 
         // Changes go before responses, so that the mirror has applied a write by the time it sees the result.
-        self.send_changes(redaction::changes(self.login.rights(), changes), position).await?;
-        for finished in self.requests.take_finished(self.login.rights()) {
-            self.send_answer(finished).await?;
+        self.send_changes(redaction::changes(self.login.permissions(), changes), position).await?;
+        for finished in self.requests.take_finished(self.login.permissions()) {
+            self.send_response(finished).await?;
         }
 
         self.socket.flush().await?;
@@ -362,7 +362,9 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         while let Some(feed) = &mut self.feed {
             match feed.take(index) {
                 FeedOutcome::Changes(changes, position) => return Ok(Some((changes, position))),
-                FeedOutcome::Behind => _ = timeout(WATCH_PAUSE, poll_fn(|task| feed.poll_event(task))).await,
+                FeedOutcome::Behind => {
+                    _ = timeout(WATCH_POLL_INTERVAL, poll_fn(|task| feed.poll_event(task))).await
+                }
                 FeedOutcome::Gap => self.feed = None,
                 FeedOutcome::Closed => return Err(SessionEnd::Goodbye(None)),
             }
@@ -370,22 +372,22 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         Ok(None)
     }
 
-    /// If users or roles have changed, reloads the rights and checks that the mirror may still read its
+    /// If users or roles have changed, reloads the permissions and checks that the mirror may still read its
     /// prefixes. Call this between reading data and sending it.
-    async fn check_rights(&mut self) -> Result<(), SessionEnd> {
+    async fn check_permissions(&mut self) -> Result<(), SessionEnd> {
         if !self.login.is_stale(self.context.store()) {
             return Ok(());
         }
-        let was_readable = redaction::readable_prefix_keys(self.login.rights(), &self.hello.prefixes);
+        let was_readable = redaction::readable_prefix_keys(self.login.permissions(), &self.hello.prefixes);
         Box::pin(self.login.renew(self.context)).await?;
-        if redaction::readable_prefix_keys(self.login.rights(), &self.hello.prefixes) != was_readable {
-            // The mirror's copy was redacted for other rights, so it needs a new image.
+        if redaction::readable_prefix_keys(self.login.permissions(), &self.hello.prefixes) != was_readable {
+            // The mirror's copy was redacted for other permissions, so it needs a new image.
             self.feed = None;
         }
-        if self.login.has_ended() {
+        if self.login.is_store_closed() {
             return Err(SessionEnd::Goodbye(None));
         }
-        Ok(rights::check_prefixes(self.login.rights(), &self.hello.prefixes)?)
+        Ok(authorization::check_prefixes(self.login.permissions(), &self.hello.prefixes)?)
     }
 
     /// Waits for a permit to send an image. Meanwhile, sends heartbeats and starts requests.
@@ -394,12 +396,12 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
     /// can only be sent after the image, so a lock could expire if its renewal had to wait for the images of
     /// all other mirrors. Reads count too, because a renewal may be queued behind them.
     async fn wait_for_image_permit(&mut self) -> Result<Option<SemaphorePermit<'a>>, SessionEnd> {
-        let mut turn = pin!(self.context.mirrors().image_permits.acquire());
+        let mut acquire = pin!(self.context.mirrors().image_permits.acquire());
         loop {
-            if let Ok(permit) = timeout(HEARTBEAT_BUSY, &mut turn).await {
+            if let Ok(permit) = timeout(HEARTBEAT_BUSY, &mut acquire).await {
                 return Ok(permit.ok());
             }
-            self.check_rights().await?;
+            self.check_permissions().await?;
             poll_fn(|task| Poll::Ready(self.receive_frames(task))).await?;
             self.requests.flush_writes();
             self.end_if_drained()?;
@@ -428,15 +430,15 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             }
         };
 
-        self.check_rights().await?;
+        self.check_permissions().await?;
         // The lineage (the origin of the data) may have changed, if this member has installed a snapshot.
         self.announcer.announce(store, self.socket).await?;
 
         let past = store.past(Index::default(), usize::MAX);
         let reading = self.read_clocks();
         self.deadlines.observe(reading);
-        let root = redaction::tree(self.login.rights(), prefixes, view.root());
-        let history = redaction::changes(self.login.rights(), past.changes);
+        let root = redaction::tree(self.login.permissions(), prefixes, view.root());
+        let history = redaction::changes(self.login.permissions(), past.changes);
         let image = Image::new(prefixes, &root, history, past.first, position, reading.log_time);
         drop(view);
 
@@ -451,7 +453,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         });
 
         // If the mirror reads slowly, pass the permit on to the next mirror and finish without it.
-        if let Ok(sent) = timeout(IMAGE_TURN_MAX, &mut sending).await {
+        if let Ok(sent) = timeout(IMAGE_PERMIT_TIME_MAX, &mut sending).await {
             return sent;
         }
         drop(permit);
@@ -494,7 +496,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         ToMirror::Changes(Changes { changes, position, time: reading.log_time, has_leader, version })
     }
 
-    async fn send_answer(&mut self, mut finished: FinishedRequest) -> io::Result<()> {
+    async fn send_response(&mut self, mut finished: FinishedRequest) -> io::Result<()> {
         let memory = self.context.memory().reserve_response(finished.limit_size());
         let result = match finished.result {
             // When memory is short, only reads are refused. The result of a write must be sent,
@@ -502,7 +504,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             Ok(_) if memory.is_err() && !finished.is_write => Err(Error::Busy),
             result => result,
         };
-        let answer = MemberAnswer { number: finished.number, result: result.map_err(SentError::from) };
-        self.socket.send(&ToMirror::Answer(answer)).await
+        let response = MemberAnswer { number: finished.number, result: result.map_err(SentError::from) };
+        self.socket.send(&ToMirror::Answer(response)).await
     }
 }

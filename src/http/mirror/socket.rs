@@ -40,7 +40,7 @@ pub(super) struct MirrorSocket<'a> {
 /// Reason why no further frame can be received.
 pub(super) enum InputError {
     /// The mirror has closed the connection, or reading from it failed.
-    Ended,
+    Closed,
     /// The next frame is malformed, too large or too slow, or there is no memory for it.
     Refused(Error),
 }
@@ -77,7 +77,7 @@ impl<'a> MirrorSocket<'a> {
             }
             self.reserve_input().map_err(InputError::Refused)?;
             if !ready!(self.poll_read(context)) {
-                return Poll::Ready(Err(InputError::Ended));
+                return Poll::Ready(Err(InputError::Closed));
             }
         }
     }

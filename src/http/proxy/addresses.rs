@@ -70,7 +70,7 @@ mod tests {
         vec![([127, 0, 0, 1], port).into()]
     }
 
-    fn let_age(addresses: &AddressCache) {
+    fn expire_cache(addresses: &AddressCache) {
         let long_ago = Instant::now().into_std() - Duration::from_secs(2);
         addresses.0.send_modify(|name| name.end_lookup(Err(io::ErrorKind::TimedOut.into()), long_ago));
     }
@@ -92,12 +92,12 @@ mod tests {
         let fails = || ready(Err(io::Error::other("no such name")));
         assert_eq!(addresses.get(fails()).await, Err("no such name".to_owned()));
         for port in [1, 2] {
-            let_age(&addresses);
+            expire_cache(&addresses);
             assert_eq!(addresses.get(ready(Ok(at(port)))).await, Ok(at(port)));
         }
-        let_age(&addresses);
+        expire_cache(&addresses);
         assert_eq!(addresses.get(fails()).await, Ok(at(2)));
-        let_age(&addresses);
+        expire_cache(&addresses);
         assert_eq!(addresses.get(pending()).await, Ok(at(2)));
     }
 }

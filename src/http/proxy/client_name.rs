@@ -33,7 +33,7 @@ mod tests {
             (None, None, ""),
             (Some("reader"), None, "reader"),
             (Some("reader"), Some("reader"), "reader"),
-            // These requests come from another proxy, whose clients must not get the rights of its
+            // These requests come from another proxy, whose clients must not get the permissions of its
             // certificate.
             (Some("root"), Some(""), ""),
             (Some("root"), Some("reader"), ""),

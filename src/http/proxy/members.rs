@@ -148,7 +148,7 @@ impl Members {
 
     /// Sends a request to `member`, after verifying that the member belongs to the cluster. Logs a message if
     /// the member has recovered from a failure.
-    async fn ask(
+    async fn send_to(
         &self,
         member: &Arc<Upstream>,
         request: Request<Full<Bytes>>,
@@ -220,7 +220,7 @@ impl Members {
         }
 
         for member in &members {
-            match self.ask(member, request()).await {
+            match self.send_to(member, request()).await {
                 Ok(response) => return Ok(response),
                 // The member is healthy, and only this request is slow, as during a flood of wrong passwords.
                 // Give up, because otherwise the request would get one member after the other suspended.
@@ -246,7 +246,7 @@ impl Members {
         Box::pin(async move {
             let (member, others) = members.split_first()?;
             let mut first = pin!(async {
-                let result = self.ask(member, request()).await;
+                let result = self.send_to(member, request()).await;
                 if let Err(UpstreamError { is_timeout: false, message, .. }) = &result {
                     self.suspend(member, message);
                 }
@@ -267,7 +267,7 @@ impl Members {
 
     /// Whether `member` responds to a trivial request within the dial timeout.
     async fn is_responsive(&self, member: &Arc<Upstream>) -> bool {
-        let response = tokio::time::timeout(self.dial_timeout, self.ask(member, get("/version"))).await;
+        let response = tokio::time::timeout(self.dial_timeout, self.send_to(member, get("/version"))).await;
         matches!(response, Ok(Ok(_)))
     }
 
@@ -322,7 +322,7 @@ impl Members {
         let mut upstreams = self.all();
         upstreams.sort_by_key(|member| member.is_suspended());
         for member in upstreams {
-            let Ok(response) = self.ask(&member, get("/v2/members")).await else { continue };
+            let Ok(response) = self.send_to(&member, get("/v2/members")).await else { continue };
             if response.status() != StatusCode::OK {
                 continue;
             }

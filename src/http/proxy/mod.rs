@@ -167,13 +167,14 @@ impl Proxy {
         remove_hop_by_hop(&mut parts.headers);
         set_user_header(&mut parts);
 
-        let account = self.memory.meter(&mut body, BODY_EXPANSION);
+        let request_memory = self.memory.meter(&mut body, BODY_EXPANSION);
         let response = self.respond(&parts, body, tunnel).await;
-        let response = self.memory.admit(&parts.method, account, response).await.unwrap_or_else(|_| {
-            let mut response = buffers_full();
-            Cors::Any.apply(&parts.headers, response.headers_mut());
-            response
-        });
+        let response =
+            self.memory.admit(&parts.method, request_memory, response).await.unwrap_or_else(|_| {
+                let mut response = buffers_full();
+                Cors::Any.apply(&parts.headers, response.headers_mut());
+                response
+            });
         self.request_metrics.count(&parts.method, response.status());
         response
     }

@@ -16,7 +16,7 @@ use crate::store::Store;
 #[derive(Clone, Copy)]
 pub(crate) enum ProbedMember<'a> {
     /// The member serves no clients yet, for this reason.
-    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the program listens that early"))]
+    #[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only the CLI listens that early"))]
     Starting(&'a str),
     Serving(&'a ApiContext),
 }

@@ -34,13 +34,13 @@ async fn body(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<Vec<u8
     let is_outline =
         parts.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "outline=true"));
     let access = if is_outline { Access::Read } else { Access::ReadAll };
-    let mut rights = Requester::new(context, parts).local_rights().await;
-    rights.check_v2_path(access, path)?;
+    let mut permissions = Requester::new(context, parts).local_permissions().await;
+    permissions.check_v2_path(access, path)?;
     let key = parse_key(path)?;
 
     let body = if is_outline {
         let mut outline = Outline::read(&context.store().view(), &key);
-        if rights.refresh(context.store()).check_v2_path(Access::ReadAll, path).is_err() {
+        if permissions.refresh(context.store()).check_v2_path(Access::ReadAll, path).is_err() {
             // The user may not read the keys below this one, so reveal only whether the key itself is secret.
             let secrets = if outline.is_secret(&key) { BTreeSet::from([key]) } else { BTreeSet::new() };
             outline = Outline { secrets, ..Outline::default() };
@@ -49,6 +49,6 @@ async fn body(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<Vec<u8
     } else {
         serde_json::to_vec(&Overview::read(context.store(), &key))
     };
-    rights.refresh(context.store()).check_v2_path(access, path)?;
+    permissions.refresh(context.store()).check_v2_path(access, path)?;
     Ok(body.expect("strings and numbers can be encoded"))
 }

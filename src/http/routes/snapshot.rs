@@ -20,12 +20,12 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::http::auth::Requester;
 use crate::http::context::ApiContext;
-use crate::http::transport::own_thread::NoThread;
+use crate::http::transport::own_thread::SpawnError;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
 use crate::http::v2::error::ApiError;
 
 /// Maximum number of backup chunks that are queued for the client. Each chunk contains up to 256 KiB.
-const PIECES_MAX: usize = 4;
+const CHUNKS_MAX: usize = 4;
 
 /// Handles a request for a backup.
 pub(crate) async fn handle(context: &ApiContext, parts: &Parts) -> ApiResponse {
@@ -41,23 +41,23 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts) -> ApiResponse {
 async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse, ApiError> {
     // Catch up with the leader first, so that the backup contains all acknowledged writes, and the permission
     // check sees the current users.
-    let mut rights = Requester::new(context, parts).latest_rights().await?;
-    rights.check_root()?;
+    let mut permissions = Requester::new(context, parts).latest_permissions().await?;
+    permissions.check_root()?;
 
     let index = context.store().index();
-    let mut pieces = spawn_backup(context, context.backup_permit()?)?;
+    let mut chunks = spawn_backup(context, context.backup_permit()?)?;
 
     // Wait for the first chunk before sending the headers, so that an early failure gets an error status.
-    let first = match pieces.recv().await {
-        Some(Ok(piece)) => piece,
+    let first = match chunks.recv().await {
+        Some(Ok(chunk)) => chunk,
         Some(Err(error)) => return Err(ApiError::without_index(300, error.to_string())),
         None => return Err(ApiError::without_index(300, "the backup stopped before any data was sent")),
     };
 
     // The backup has taken its view by now, which may be newer than the first check.
-    rights.refresh(context.store()).check_root()?;
+    permissions.refresh(context.store()).check_root()?;
 
-    let mut response = Response::new(Body::new(BackupBody { first: Some(first), pieces }));
+    let mut response = Response::new(Body::new(BackupBody { first: Some(first), chunks }));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     response::number(headers, X_ETCD_INDEX, index.get());
@@ -69,23 +69,23 @@ async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse
 pub(in crate::http) fn spawn_backup(
     context: &ApiContext,
     permit: OwnedSemaphorePermit,
-) -> Result<Receiver<io::Result<Bytes>>, NoThread> {
-    let (sender, pieces) = channel(PIECES_MAX);
+) -> Result<Receiver<io::Result<Bytes>>, SpawnError> {
+    let (sender, chunks) = channel(CHUNKS_MAX);
     let store = context.store().clone();
     context.threads().start(move || {
         let _permit = permit;
         // If the error cannot be sent, the client has already disconnected.
-        if let Err(error) = store.backup(PieceWriter(&sender)) {
+        if let Err(error) = store.backup(ChunkWriter(&sender)) {
             let _ = sender.blocking_send(Err(io::Error::other(error)));
         }
     })?;
-    Ok(pieces)
+    Ok(chunks)
 }
 
 /// A writer that passes each chunk of a backup to the response body. It blocks while the channel is full.
-struct PieceWriter<'a>(&'a Sender<io::Result<Bytes>>);
+struct ChunkWriter<'a>(&'a Sender<io::Result<Bytes>>);
 
-impl Write for PieceWriter<'_> {
+impl Write for ChunkWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
         sent.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
@@ -99,7 +99,7 @@ impl Write for PieceWriter<'_> {
 /// A response body that streams the chunks of a backup as a background thread produces them.
 struct BackupBody {
     first: Option<Bytes>,
-    pieces: Receiver<io::Result<Bytes>>,
+    chunks: Receiver<io::Result<Bytes>>,
 }
 
 impl HttpBody for BackupBody {
@@ -113,6 +113,6 @@ impl HttpBody for BackupBody {
         if let Some(first) = self.first.take() {
             return Poll::Ready(Some(Ok(Frame::data(first))));
         }
-        self.pieces.poll_recv(context).map(|piece| piece.map(|piece| piece.map(Frame::data)))
+        self.chunks.poll_recv(context).map(|chunk| chunk.map(|chunk| chunk.map(Frame::data)))
     }
 }

@@ -23,7 +23,7 @@ use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::compat::form::Parameters;
-use crate::http::auth::{Access, Requester, Rights};
+use crate::http::auth::{Access, EffectivePermissions, Requester};
 use crate::http::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use crate::http::v2::error::ApiError;
@@ -105,22 +105,22 @@ pub(crate) async fn handle(context: &ApiContext, parts: &Parts, path: &[u8]) -> 
 async fn respond(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<VerdictBody, ApiError> {
     let query = parse_query(parts, path)?;
     let caught_up = catch_up(context.store(), query.index).await;
-    let mut rights = Requester::new(context, parts).local_rights().await;
-    rights.check_credentials()?;
+    let mut permissions = Requester::new(context, parts).local_permissions().await;
+    permissions.check_credentials()?;
     caught_up?;
 
     // A user who may read none of the directories gets the same error whether or not there are any. Otherwise
     // the route would tell unauthorized clients where the settings are, and when they were edited.
     let directories = settings::directories_near(context.store(), &query.key);
-    let may_ask = may_read_all(&rights, &query.key)
-        || directories.iter().any(|directory| may_read_all(&rights, directory));
-    if !may_ask {
+    let is_authorized = may_read_all(&permissions, &query.key)
+        || directories.iter().any(|directory| may_read_all(&permissions, directory));
+    if !is_authorized {
         return Err(ApiError::unauthorized());
     }
     if directories.is_empty() {
         return Ok(VerdictBody::default());
     }
-    wait_for_verdicts(context, &query, &mut rights).await
+    wait_for_verdicts(context, &query, &mut permissions).await
 }
 
 fn parse_query(parts: &Parts, path: &[u8]) -> Result<VerdictQuery, ApiError> {
@@ -156,13 +156,13 @@ async fn catch_up(store: &Store, index: Index) -> Result<(), ApiError> {
 async fn wait_for_verdicts(
     context: &ApiContext,
     query: &VerdictQuery,
-    rights: &mut Rights,
+    permissions: &mut EffectivePermissions,
 ) -> Result<VerdictBody, ApiError> {
     let deadline = Instant::now() + WAIT_MAX;
     // The watch starts before the first computation, so that no report is missed in between.
     let reports = settings::watch_reports(context.store())?;
     loop {
-        let body = readable_verdicts(context, query.clone(), rights).await?;
+        let body = readable_verdicts(context, query.clone(), permissions).await?;
         if body.verdicts.iter().all(|verdict| verdict.is_final) || Instant::now() >= deadline {
             return Ok(body);
         }
@@ -181,21 +181,21 @@ async fn wait_for_verdicts(
 async fn readable_verdicts(
     context: &ApiContext,
     query: VerdictQuery,
-    rights: &mut Rights,
+    permissions: &mut EffectivePermissions,
 ) -> Result<VerdictBody, ApiError> {
     // The computation can take milliseconds, which would delay the other connections of this thread.
     let store = context.store().clone();
     let compute = move || settings::verdicts(&store, &query.key, query.previous, query.index);
     let mut verdicts = context.threads().run(compute).await?;
 
-    rights.refresh(context.store()).check_credentials()?;
+    permissions.refresh(context.store()).check_credentials()?;
     let total = verdicts.len();
-    verdicts.retain(|verdict| may_read_all(rights, &verdict.directory));
+    verdicts.retain(|verdict| may_read_all(permissions, &verdict.directory));
     Ok(VerdictBody { is_incomplete: verdicts.len() < total, verdicts })
 }
 
 /// Returns true if the user may read every key in `directory`. Seeing a verdict requires this permission,
 /// because the verdict can mention any of those keys.
-fn may_read_all(rights: &Rights, directory: &Key) -> bool {
-    rights.allows_key(Access::ReadAll, directory)
+fn may_read_all(permissions: &EffectivePermissions, directory: &Key) -> bool {
+    permissions.allows_key(Access::ReadAll, directory)
 }

@@ -28,7 +28,7 @@ const POLLS_MAX: u32 = 64;
 
 /// After this many consecutive polling rounds that end without a new request, the thread backs off: it polls
 /// only once every [`RETRY_RESPONSES`] responses.
-const FRUITLESS_MAX: u32 = 4;
+const EMPTY_ROUNDS_MAX: u32 = 4;
 const RETRY_RESPONSES: u32 = 64;
 
 /// Whether one client or several are active when a request arrives.
@@ -115,7 +115,7 @@ impl BusyPoll {
     /// Polls for the next request after each response. Runs as a task of the thread, until it is cancelled.
     pub(crate) async fn poll_requests(&self) {
         let mut seen = 0;
-        let mut fruitless = 0;
+        let mut empty_rounds = 0;
         let mut skipped = 0;
         loop {
             self.responded.notified().await;
@@ -129,7 +129,7 @@ impl BusyPoll {
             seen = received;
 
             // If polling keeps finding nothing, back off.
-            if fruitless >= FRUITLESS_MAX {
+            if empty_rounds >= EMPTY_ROUNDS_MAX {
                 skipped += 1;
                 if skipped % RETRY_RESPONSES != 0 {
                     continue;
@@ -145,10 +145,10 @@ impl BusyPoll {
                 if requests() != seen {
                     seen = requests();
                     polls = 0;
-                    fruitless = 0;
+                    empty_rounds = 0;
                 }
             }
-            fruitless += 1;
+            empty_rounds += 1;
         }
     }
 }
@@ -180,8 +180,8 @@ mod tests {
         let busy_poll = BusyPoll::new(&Arc::default());
         let connections =
             [busy_poll.new_connection(), busy_poll.new_connection(), busy_poll.new_connection()];
-        for turn in 0..10_000 {
-            assert_eq!(busy_poll.on_request(connections[turn % 3]), Load::Shared);
+        for iteration in 0..10_000 {
+            assert_eq!(busy_poll.on_request(connections[iteration % 3]), Load::Shared);
         }
     }
 }

@@ -21,10 +21,10 @@ use tokio::time::{Sleep, sleep};
 
 #[cfg(feature = "v3")]
 use super::authority::AuthorityFilter;
+use super::chunks::{CHUNK_BYTES, wake_after_other_tasks};
 use super::limits::Limits;
 use super::memory::{FORM_EXPANSION, Pool, Reservation, SMALL_BYTES_MAX};
 use super::open_sockets::ClientSocket;
-use super::pieces::{PIECE_BYTES, wake_after_other_tasks};
 use super::request_line::RequestLine;
 use super::write_timeout::WriteTimeout;
 
@@ -119,7 +119,7 @@ impl ConnectionState {
 
     /// Whether so much output is unsent that a streamed response must pause until the next flush.
     pub(crate) fn is_congested(&self) -> bool {
-        self.unsent.load(Ordering::Relaxed) >= PIECE_BYTES
+        self.unsent.load(Ordering::Relaxed) >= CHUNK_BYTES
     }
 
     pub(crate) fn set_wrong_password(&self) {
@@ -198,7 +198,7 @@ impl HeadMemory {
         if before >= SMALL_BYTES_MAX {
             self.is_refused |=
                 self.pool.grow(&mut self.reservation, self.bytes.saturating_mul(FORM_EXPANSION)).is_err();
-            connection.must_close.fetch_or(self.pool.is_tight(), Ordering::Relaxed);
+            connection.must_close.fetch_or(self.pool.is_under_pressure(), Ordering::Relaxed);
         }
         !self.is_refused
     }

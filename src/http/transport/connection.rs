@@ -72,7 +72,7 @@ pub(crate) trait Handler: Send + Sync + 'static {
     }
 
     /// Waits until all threads that were started for requests have dropped their handles to the store.
-    fn threads_ended(&self) -> HandlerFuture<'_, ()> {
+    fn threads_exited(&self) -> HandlerFuture<'_, ()> {
         Box::pin(async {})
     }
 }

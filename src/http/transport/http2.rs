@@ -9,7 +9,7 @@
 //!
 //! - Each stream holds a permit from a server-wide semaphore, until its response has been sent or begins to
 //!   wait for events.
-//! - A connection is closed if a piece of an ordinary response stays unsent for [`Limits::write_timeout`].
+//! - A connection is closed if a chunk of an ordinary response stays unsent for [`Limits::write_timeout`].
 //! - A connection without streams is closed after [`Limits::head_timeout`].
 //!
 //! Both timeouts are checked periodically, so they can take up to twice as long to fire.
@@ -45,9 +45,9 @@ use super::certificate_user::CertificateUser;
 use super::client_stream::ClientStream;
 use super::connection::{Client, ServerContext, Shutdown, WorkerThread, wait_for_stop};
 use super::limits::Limits;
-use super::memory::{Holding, SMALL_BYTES_MAX, Urgent};
+use super::memory::{GuardedBytes, SMALL_BYTES_MAX, Urgent};
 use super::response::{self, ApiResponse};
-use super::upgrade::Stop;
+use super::upgrade::StopSignal;
 use super::waiting::{HoldsSharedMemory, WaitsForEvents, connection_aborted};
 use super::wake_batch::WakeBatch;
 
@@ -63,8 +63,8 @@ const RESETS_MAX: usize = 1024;
 /// times as large, so that one unread stream does not block the others.
 const WINDOW_BYTES: u32 = 128 << 10;
 
-/// Maximum size of the pieces into which a response body is cut.
-pub(crate) const PIECE_BYTES: usize = 128 << 10;
+/// Maximum size of the chunks into which a response body is cut.
+pub(crate) const CHUNK_BYTES: usize = 128 << 10;
 
 /// Creates the semaphore that limits HTTP/2 streams across all connections. It has more permits than
 /// [`Limits::waits`], so that calls that wait for a lock cannot use them all up.
@@ -145,7 +145,7 @@ pub(super) async fn serve(
         .max_header_list_size(limits.head_bytes.min(SMALL_BYTES_MAX) as u32)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(4 * WINDOW_BYTES)
-        .max_send_buf_size(PIECE_BYTES / 4)
+        .max_send_buf_size(CHUNK_BYTES / 4)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
 
@@ -217,13 +217,13 @@ struct ConnectionActivity {
     requests: AtomicU64,
     /// The sequence number that the next [`SendTicket`] gets.
     tickets: AtomicU64,
-    /// The sequence numbers of all live [`SendTicket`]s. Each stands for a piece of a response that has not
+    /// The sequence numbers of all live [`SendTicket`]s. Each stands for a chunk of a response that has not
     /// been sent yet.
     unsent: Mutex<BTreeSet<u64>>,
 }
 
 impl ConnectionActivity {
-    /// Completes once a piece of a response has stayed unsent for a whole `write_timeout`.
+    /// Completes once a chunk of a response has stayed unsent for a whole `write_timeout`.
     async fn stalled(&self, limits: &Limits) {
         loop {
             let next = self.tickets.load(Ordering::Relaxed);
@@ -246,7 +246,7 @@ impl ConnectionActivity {
     }
 }
 
-/// Registers a piece of a response as unsent in [`ConnectionActivity`]. The ticket is dropped when the piece
+/// Registers a chunk of a response as unsent in [`ConnectionActivity`]. The ticket is dropped when the chunk
 /// has been sent.
 struct SendTicket {
     number: u64,
@@ -286,16 +286,16 @@ fn wrap_body(
         }
     }
 
-    // An urgent response is not cut into pieces, so that the write timeout applies to each frame as a whole.
+    // An urgent response is not cut into chunks, so that the write timeout applies to each frame as a whole.
     let is_urgent = response.extensions().get::<Urgent>().is_some();
-    let piece_bytes = if is_urgent { usize::MAX } else { PIECE_BYTES };
+    let chunk_bytes = if is_urgent { usize::MAX } else { CHUNK_BYTES };
     let permit = if waits { None } else { Some(Arc::new(permit)) };
     let next = if waits { None } else { Some(SendTicket::new(&activity, permit.clone())) };
     response
-        .map(|body| Body::new(TimedBody { body, activity, permit, rest: Bytes::new(), piece_bytes, next }))
+        .map(|body| Body::new(TimedBody { body, activity, permit, rest: Bytes::new(), chunk_bytes, next }))
 }
 
-/// A body that is subject to the write timeout. It cuts the data into pieces and attaches a [`SendTicket`] to
+/// A body that is subject to the write timeout. It cuts the data into chunks and attaches a [`SendTicket`] to
 /// each, so that the connection notices a client that stops reading.
 struct TimedBody {
     body: Body,
@@ -304,8 +304,8 @@ struct TimedBody {
     permit: Option<StreamPermit>,
     /// The part of the inner body's latest frame that has not been passed to hyper yet.
     rest: Bytes,
-    piece_bytes: usize,
-    /// The ticket that marks the next piece as unsent. It is created in advance, because hyper does not poll
+    chunk_bytes: usize,
+    /// The ticket that marks the next chunk as unsent. It is created in advance, because hyper does not poll
     /// a body whose client reads nothing, and that stall must be detected too.
     next: Option<SendTicket>,
 }
@@ -318,7 +318,7 @@ impl HttpBody for TimedBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let Self { body, activity, permit, rest, piece_bytes, next } = &mut *self;
+        let Self { body, activity, permit, rest, chunk_bytes, next } = &mut *self;
         if rest.is_empty() {
             let Some(frame) = ready!(Pin::new(body).poll_frame(context)?) else { return Poll::Ready(None) };
             match frame.into_data() {
@@ -327,12 +327,12 @@ impl HttpBody for TimedBody {
             }
         }
 
-        let data = rest.split_to(rest.len().min(*piece_bytes));
+        let data = rest.split_to(rest.len().min(*chunk_bytes));
         let ticket = next.take().unwrap_or_else(|| SendTicket::new(activity, None));
         if permit.is_some() || !rest.is_empty() {
             *next = Some(SendTicket::new(activity, permit.clone()));
         }
-        Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(Holding { data, _held: ticket })))))
+        Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(GuardedBytes { data, _guard: ticket })))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -344,7 +344,7 @@ impl HttpBody for TimedBody {
 struct EventBody {
     body: Body,
     /// Completes when the server stops, upon which the stream is reset.
-    stop: Stop,
+    stop: StopSignal,
 }
 
 impl HttpBody for EventBody {
@@ -374,21 +374,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_that_holds_shared_memory_is_timed_until_its_last_piece_is_sent() {
-        let mut response = ApiResponse::new(Body::from(vec![0; PIECE_BYTES + 1]));
+    fn an_event_that_holds_shared_memory_is_timed_until_its_last_chunk_is_sent() {
+        let mut response = ApiResponse::new(Body::from(vec![0; CHUNK_BYTES + 1]));
         response.extensions_mut().insert(WaitsForEvents);
         response.extensions_mut().insert(HoldsSharedMemory);
         let activity = Arc::<ConnectionActivity>::default();
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
         let (_stop, stopped) = tokio::sync::watch::channel(false);
         let mut body = wrap_body(response, Arc::clone(&activity), permit, Shutdown(stopped)).into_body();
-        let mut next_piece = || Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
+        let mut next_chunk = || Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
         let is_timed = || !activity.unsent.lock().is_empty();
 
         assert!(!is_timed());
-        drop(next_piece());
+        drop(next_chunk());
         assert!(is_timed());
-        let last = next_piece();
+        let last = next_chunk();
         assert!(is_timed());
         drop(last);
         assert!(!is_timed());

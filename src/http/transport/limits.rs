@@ -33,7 +33,7 @@ pub struct Limits {
     /// When it is used up, a large request waits for up to a tenth of `body_timeout`, and then fails with
     /// status 503. A single request that needs more than the limit is served alone. Watches, and requests and
     /// responses of up to 16 KiB, are not counted, because `waits` and `connections` already bound their
-    /// memory. The large messages that v3 watches share are counted, and are sent in pieces if they do not
+    /// memory. The large messages that v3 watches share are counted, and are sent in chunks if they do not
     /// fit.
     pub buffer_bytes: usize,
     /// Maximum number of headers of a request. Default: 100.

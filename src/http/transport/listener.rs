@@ -25,7 +25,7 @@ pub(super) const BACKLOG: i32 = i32::MAX;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Backoff after `accept` fails with a system error, such as running out of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Whether the connections of a listener use TLS.
 #[derive(Clone, Debug)]
@@ -227,7 +227,7 @@ async fn accept(
                     workers.assign(AcceptedConnection { stream, address, protocol, _permit: permit });
                 }
                 Err(error) if is_connection_error(&error) => {}
-                Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+                Err(_) => tokio::time::sleep(ACCEPT_BACKOFF).await,
             },
         }
     }

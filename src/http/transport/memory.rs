@@ -53,7 +53,7 @@ pub(crate) const SMALL_BYTES_MAX: usize = 16 << 10;
 /// smaller, so it is served even when memory has run out.
 const SMALL_RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
-/// The memory to reserve for a response that is encoded and sent piece by piece. It covers two pieces,
+/// The memory to reserve for a response that is encoded and sent chunk by chunk. It covers two chunks,
 /// including the spare capacity of their buffers.
 const STREAM_BYTES: usize = 128 << 10;
 
@@ -92,10 +92,10 @@ pub(crate) struct Urgent;
 /// Memory that a handler has reserved for a response before building it. If the response carries this as an
 /// extension, [`MemoryBudget::admit`] uses it instead of reserving again.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Prepaid(Arc<Mutex<Option<Reservation>>>);
+pub(crate) struct ResponseReservation(Arc<Mutex<Option<Reservation>>>);
 
 #[cfg(feature = "v3")]
-impl Prepaid {
+impl ResponseReservation {
     pub(crate) fn is_reserved(&self) -> bool {
         self.0.lock().is_some()
     }
@@ -152,7 +152,7 @@ impl Pool {
     }
 
     /// Whether more than half of the pool is reserved.
-    pub(crate) fn is_tight(&self) -> bool {
+    pub(crate) fn is_under_pressure(&self) -> bool {
         self.free.available_permits() < (self.permits as usize).div_ceil(2)
     }
 
@@ -252,11 +252,11 @@ impl MemoryBudget {
     pub(crate) async fn admit(
         &self,
         method: &Method,
-        account: RequestMemory,
+        request_memory: RequestMemory,
         mut response: ApiResponse,
     ) -> Result<ApiResponse, BuffersFull> {
         // The handler has returned, so release the command's reservation and keep only the body's.
-        let request = account.0.map(|reserved| std::mem::take(&mut *reserved.lock()).body);
+        let request = request_memory.0.map(|reserved| std::mem::take(&mut *reserved.lock()).body);
         let length = response.body().size_hint().exact();
         if length.is_some_and(|length| length <= SMALL_RESPONSE_BYTES_MAX)
             || response.extensions().get::<WaitsForEvents>().is_some()
@@ -267,8 +267,11 @@ impl MemoryBudget {
         let bytes = length.map_or(STREAM_BYTES, |length| usize::try_from(length).unwrap_or(usize::MAX));
         let capped = self.cap_response(bytes);
         let is_read = method == Method::GET || method == Method::HEAD;
-        let prepaid = response.extensions().get().and_then(|Prepaid(prepaid)| prepaid.lock().take());
-        let reservation = match prepaid.map_or_else(|| self.responses.try_reserve(capped), Ok) {
+        let reserved_ahead = response
+            .extensions()
+            .get()
+            .and_then(|ResponseReservation(reserved_ahead)| reserved_ahead.lock().take());
+        let reservation = match reserved_ahead.map_or_else(|| self.responses.try_reserve(capped), Ok) {
             Ok(reservation) => reservation,
             // The write may have been applied, so the client must learn its result.
             Err(_) if !is_read && !response.status().is_client_error() => Reservation::default(),
@@ -278,8 +281,8 @@ impl MemoryBudget {
         };
 
         let request = request.unwrap_or_default();
-        let holds_scarce_body = request.permit.is_some() && self.bodies.is_tight();
-        if holds_scarce_body || (bytes > STREAM_BYTES && self.responses.is_tight()) {
+        let holds_scarce_body = request.permit.is_some() && self.bodies.is_under_pressure();
+        if holds_scarce_body || (bytes > STREAM_BYTES && self.responses.is_under_pressure()) {
             response.extensions_mut().insert(Urgent);
         }
         let held = Arc::new([reservation, request]);
@@ -287,9 +290,13 @@ impl MemoryBudget {
     }
 
     /// Reserves `bytes` for a response that has not been built yet, waiting if necessary, and stores the
-    /// reservation in `prepaid`. Does nothing for a small response.
+    /// reservation in `reserved_ahead`. Does nothing for a small response.
     #[cfg(feature = "v3")]
-    pub(crate) async fn prepay(&self, prepaid: &Prepaid, bytes: usize) -> Result<(), BuffersFull> {
+    pub(crate) async fn reserve_ahead(
+        &self,
+        reserved_ahead: &ResponseReservation,
+        bytes: usize,
+    ) -> Result<(), BuffersFull> {
         if bytes as u64 <= SMALL_RESPONSE_BYTES_MAX {
             return Ok(());
         }
@@ -305,12 +312,12 @@ impl MemoryBudget {
         let time_left = self.wait.saturating_sub(started.elapsed());
         let bytes = bytes.min(self.bulk_quota.capacity_bytes());
         let reservation = self.responses.clone().reserve(bytes, time_left).await?;
-        *prepaid.0.lock() = Some(Reservation { _quota: quota.permit, ..reservation });
+        *reserved_ahead.0.lock() = Some(Reservation { _quota: quota.permit, ..reservation });
         Ok(())
     }
 
     /// Reserves `bytes` for a message of a stream, without waiting. Unlike other reservations, this one fails
-    /// if it exceeds the whole quota, because the stream can send the message in pieces instead.
+    /// if it exceeds the whole quota, because the stream can send the message in chunks instead.
     #[cfg(feature = "v3")]
     pub(crate) fn reserve_for_stream(&self, bytes: usize) -> Result<Reservation, BuffersFull> {
         if bytes > self.stream_quota.capacity_bytes() {
@@ -436,12 +443,12 @@ struct ReservedBody {
 
 /// Bytes that keep another value alive, such as a memory reservation, until they have been sent. Storing the
 /// value in the response body is not enough, because hyper drops the body before it has sent the last frame.
-pub(crate) struct Holding<T> {
+pub(crate) struct GuardedBytes<T> {
     pub(crate) data: Bytes,
-    pub(crate) _held: T,
+    pub(crate) _guard: T,
 }
 
-impl<T> AsRef<[u8]> for Holding<T> {
+impl<T> AsRef<[u8]> for GuardedBytes<T> {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }
@@ -456,7 +463,7 @@ impl HttpBody for ReservedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         Pin::new(&mut self.body).poll_frame(context).map_ok(|frame| {
-            frame.map_data(|data| Bytes::from_owner(Holding { data, _held: Arc::clone(&self.held) }))
+            frame.map_data(|data| Bytes::from_owner(GuardedBytes { data, _guard: Arc::clone(&self.held) }))
         })
     }
 
@@ -508,15 +515,15 @@ mod tests {
     #[tokio::test]
     async fn bulk_responses_and_streams_leave_memory_for_ordinary_responses() {
         let budget = MemoryBudget::new(&Limits::default());
-        let [unread, queued, ordinary] = <[Prepaid; 3]>::default();
-        budget.prepay(&unread, usize::MAX).await.unwrap();
+        let [unread, queued, ordinary] = <[ResponseReservation; 3]>::default();
+        budget.reserve_ahead(&unread, usize::MAX).await.unwrap();
         let messages: Vec<_> = (0..100).filter_map(|_| budget.reserve_for_stream(1 << 20).ok()).collect();
         assert_eq!(messages.len(), 24);
 
         tokio::select! {
             biased;
-            _ = budget.prepay(&queued, usize::MAX) => panic!("the ordinary response must come first"),
-            result = budget.prepay(&ordinary, 6 << 20) => result.unwrap(),
+            _ = budget.reserve_ahead(&queued, usize::MAX) => panic!("the ordinary response must come first"),
+            result = budget.reserve_ahead(&ordinary, 6 << 20) => result.unwrap(),
         }
     }
 

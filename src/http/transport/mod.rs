@@ -9,7 +9,7 @@
 //!   sockets   TCP, or unix_socket; open_sockets
 //!   protocols HTTP/1 in connection, http2, upgrade
 //!   input     request_line, authority, hosts, request_body, certificate_user
-//!   output    response, pieces, pacing, waiting, write_timeout
+//!   output    response, chunks, pacing, waiting, write_timeout
 //!   bounds    limits, memory
 //!   threads   own_thread, wake_batch, busy_poll
 //! ```
@@ -22,7 +22,7 @@
 //! - The *head* of a request is its request line and its headers. The *target* is the path and query in the
 //!   request line.
 //! - A *worker* serves a share of the connections, usually on a thread of its own.
-//! - A large response is encoded and sent in *pieces*, so that it need not be in memory all at once.
+//! - A large response is encoded and sent in *chunks*, so that it need not be in memory all at once.
 //! - A response *waits for events* if it stays open until something happens in the store, as a watch does.
 //! - Large requests and responses take a *reservation* from a *pool* of memory; see [`memory`].
 
@@ -30,6 +30,7 @@
 mod authority;
 pub(super) mod busy_poll;
 pub(super) mod certificate_user;
+pub(super) mod chunks;
 pub(super) mod client_stream;
 pub(super) mod connection;
 pub(super) mod hosts;
@@ -41,7 +42,6 @@ pub(super) mod memory;
 pub(super) mod open_sockets;
 pub(super) mod own_thread;
 mod pacing;
-pub(super) mod pieces;
 pub(super) mod request_body;
 mod request_line;
 pub(super) mod response;

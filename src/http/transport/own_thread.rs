@@ -26,9 +26,9 @@ pub(crate) struct Threads {
 
 /// Error for work that was not started, because the operating system refused to create a thread.
 #[derive(Debug)]
-pub(crate) struct NoThread(io::Error);
+pub(crate) struct SpawnError(io::Error);
 
-impl fmt::Display for NoThread {
+impl fmt::Display for SpawnError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(error) = self;
         write!(
@@ -47,7 +47,7 @@ impl Threads {
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, NoThread> {
+    ) -> Result<T, SpawnError> {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         let (sender, result) = oneshot::channel();
         self.start(move || {
@@ -58,17 +58,17 @@ impl Threads {
     }
 
     /// Starts `work` on a thread of its own. The caller has to limit the number of these threads.
-    pub(crate) fn start(&self, work: impl FnOnce() + Send + 'static) -> Result<(), NoThread> {
+    pub(crate) fn start(&self, work: impl FnOnce() + Send + 'static) -> Result<(), SpawnError> {
         let running = self.running.subscribe();
         let started = spawn(THREAD_NAME, move || {
             work();
             drop(running);
         });
-        started.map(drop).map_err(NoThread)
+        started.map(drop).map_err(SpawnError)
     }
 
     /// Waits until all work has finished. After that, none of the threads holds a handle to the store.
-    pub(crate) async fn ended(&self) {
+    pub(crate) async fn exited(&self) {
         self.running.closed().await;
     }
 }

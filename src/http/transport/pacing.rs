@@ -7,8 +7,8 @@ use std::task::{Context, Poll, ready};
 use axum::body::{Body, Bytes};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 
+use super::chunks::wake_after_other_tasks;
 use super::client_stream::ConnectionState;
-use super::pieces::wake_after_other_tasks;
 
 /// A response body that pauses while too much of its output is unsent. The connection wakes the task after
 /// the next flush.

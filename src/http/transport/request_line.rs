@@ -53,11 +53,11 @@ const fn needs_escape(byte: u8) -> bool {
 mod tests {
     use super::*;
 
-    /// Returns the result for a head that arrives in these pieces.
-    fn escaped(pieces: &[&[u8]]) -> String {
+    /// Returns the result for a head that arrives in these chunks.
+    fn escaped(chunks: &[&[u8]]) -> String {
         let mut line = RequestLine::default();
-        let pieces = pieces.iter().map(|piece| line.escape(piece).unwrap_or_else(|| piece.to_vec()));
-        String::from_utf8(pieces.collect::<Vec<_>>().concat()).unwrap()
+        let chunks = chunks.iter().map(|chunk| line.escape(chunk).unwrap_or_else(|| chunk.to_vec()));
+        String::from_utf8(chunks.collect::<Vec<_>>().concat()).unwrap()
     }
 
     #[test]

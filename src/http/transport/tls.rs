@@ -109,7 +109,7 @@ impl Tls {
 
     /// Uses the common name in a client's certificate as the user name of requests without an `Authorization`
     /// header. This only has an effect while authentication is enabled. By default, such requests get the
-    /// rights of the role `guest`.
+    /// permissions of the role `guest`.
     #[must_use]
     pub fn users_by_common_name(self) -> Self {
         self.0.names_users.store(true, Ordering::Relaxed);

@@ -24,11 +24,11 @@ use super::write_timeout::WriteTimeout;
 pub(crate) type UpgradedStream = WriteTimeout<TokioIo<Upgraded>>;
 
 /// Future that completes when the server stops. It must not be polled after that.
-pub(crate) type Stop = BoxedTask;
+pub(crate) type StopSignal = BoxedTask;
 
 type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-type ProtocolRunner = Box<dyn FnOnce(Stop) -> BoxedTask + Send>;
+type ProtocolRunner = Box<dyn FnOnce(StopSignal) -> BoxedTask + Send>;
 
 /// Request extension in which a handler that accepts an upgrade stores the code for the new protocol. The
 /// connection's task runs that code once HTTP has ended.
@@ -65,11 +65,11 @@ impl Upgrade {
         self,
         protocol: HeaderValue,
         limits: &Limits,
-        serve: impl FnOnce(UpgradedStream, Stop) -> F + Send + 'static,
+        serve: impl FnOnce(UpgradedStream, StopSignal) -> F + Send + 'static,
     ) -> ApiResponse {
         let Self { stream, upgrade_slot } = self;
         let write_timeout = limits.write_timeout;
-        let run = move |stop: Stop| -> BoxedTask {
+        let run = move |stop: StopSignal| -> BoxedTask {
             Box::pin(async move {
                 // An error means that the client disconnected before it received the response.
                 if let Ok(stream) = stream.await {
@@ -80,7 +80,7 @@ impl Upgrade {
 
         match upgrade_slot {
             Some(upgrade_slot) => *upgrade_slot.0.lock() = Some(Box::new(run)),
-            // Another application's server gives no shutdown signal, so `Stop` never completes.
+            // Another application's server gives no shutdown signal, so `StopSignal` never completes.
             None => drop(tokio::spawn(run(Box::pin(std::future::pending())))),
         }
 

@@ -153,9 +153,9 @@ impl Worker {
             }
         }
 
-        let all_ended = async { while tasks.join_next().await.is_some() {} };
+        let all_closed = async { while tasks.join_next().await.is_some() {} };
         // After the timeout, dropping the set cancels the remaining tasks.
-        let _ = tokio::time::timeout(context.limits.stop_timeout, all_ended).await;
+        let _ = tokio::time::timeout(context.limits.stop_timeout, all_closed).await;
     }
 }
 

@@ -155,9 +155,9 @@ mod tests {
         }
     }
 
-    fn write(pieces: &[&[u8]]) -> (usize, Vec<Vec<u8>>) {
+    fn write(chunks: &[&[u8]]) -> (usize, Vec<Vec<u8>>) {
         let mut stream = WriteTimeout::new(Recorder::default(), Duration::ZERO);
-        let slices: Vec<_> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
+        let slices: Vec<_> = chunks.iter().map(|chunk| IoSlice::new(chunk)).collect();
         let context = &mut Context::from_waker(Waker::noop());
         match Pin::new(&mut stream).poll_write_vectored(context, &slices) {
             Poll::Ready(Ok(written)) => (written, stream.stream.0),

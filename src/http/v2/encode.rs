@@ -1,7 +1,7 @@
 //! Encodes nodes and changes in the JSON format of etcd's v2 API.
 //!
 //! The JSON is written by hand, because etcd's field order and escapes are part of the API. Most functions
-//! return [`Pieces`], which produces a large response incrementally while the client receives it.
+//! return [`JsonChunks`], which produces a large response incrementally while the client receives it.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::node::Node;
 use crate::compat::{json_writer, key_encoding};
-use crate::http::transport::pieces::{Encoder, JsonOutput, PIECE_BYTES, Pieces};
+use crate::http::transport::chunks::{CHUNK_BYTES, Encoder, JsonChunks, JsonOutput};
 
 /// Caches the JSON of the most recently encoded change, so that all watches that report the change share one
 /// copy.
@@ -25,9 +25,9 @@ pub(crate) struct EncodedEventCache(Mutex<Option<(Arc<Change>, Bytes)>>);
 impl EncodedEventCache {
     /// Returns the JSON of `change`, from the cache if possible. Returns `None` if its values are large,
     /// because a slow watch would keep the whole JSON in memory. The caller then encodes the change in
-    /// pieces.
+    /// chunks.
     pub(crate) fn encode(&self, change: &Arc<Change>) -> Option<Bytes> {
-        if value_bytes(change) > PIECE_BYTES {
+        if value_bytes(change) > CHUNK_BYTES {
             return None;
         }
 
@@ -46,10 +46,10 @@ impl EncodedEventCache {
 
 /// Encodes a change for the response to a write or a watch. Remaining TTLs are computed as of the time of the
 /// change.
-pub(crate) fn change(change: &Change) -> Pieces<LineEnd> {
+pub(crate) fn change(change: &Change) -> JsonChunks<LineEnd> {
     let mut out = JsonOutput::for_values(value_bytes(change));
     begin_change(&mut out, change);
-    Pieces::new(out, LineEnd)
+    JsonChunks::new(out, LineEnd)
 }
 
 /// An encoder that finishes a JSON object by writing the closing brace and a newline.
@@ -68,10 +68,10 @@ pub(crate) fn changes(
     index: Index,
     changes: Vec<Arc<Change>>,
     has_times: bool,
-) -> Pieces<ChangesEncoder> {
+) -> JsonChunks<ChangesEncoder> {
     let mut out = JsonOutput::for_values(0);
     write!(out.text(), r#"{{"{name}":{index},"changes":["#).expect("writing to a vector succeeds");
-    Pieces::new(out, ChangesEncoder { changes: changes.into_iter(), has_times })
+    JsonChunks::new(out, ChangesEncoder { changes: changes.into_iter(), has_times })
 }
 
 /// An encoder that writes one change of a JSON list per step, and then closes the list and its enclosing
@@ -98,11 +98,11 @@ impl Encoder for ChangesEncoder {
 }
 
 /// Encodes `{"oldest":INDEX,"more":BOOL,"edits":[…]}`.
-pub(crate) fn edits(oldest: Index, has_more: bool, edits: Vec<Edit>) -> Pieces<EditsEncoder> {
+pub(crate) fn edits(oldest: Index, has_more: bool, edits: Vec<Edit>) -> JsonChunks<EditsEncoder> {
     let mut out = JsonOutput::for_values(0);
     write!(out.text(), r#"{{"oldest":{oldest},"more":{has_more},"edits":["#)
         .expect("writing to a vector succeeds");
-    Pieces::new(out, EditsEncoder { edits: edits.into_iter(), current: None })
+    JsonChunks::new(out, EditsEncoder { edits: edits.into_iter(), current: None })
 }
 
 /// An encoder that writes a JSON list of edits, and then closes the response. An edit is the group of changes

@@ -9,7 +9,7 @@ use crate::compat::json_writer;
 use crate::compat::key_encoding;
 use crate::error::Error;
 use crate::http::transport::memory::BuffersFull;
-use crate::http::transport::own_thread::NoThread;
+use crate::http::transport::own_thread::SpawnError;
 use crate::http::transport::request_body::BodyError;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_INDEX};
 use crate::state::tree::{Condition, Mismatch, TreeError, Value};
@@ -88,8 +88,8 @@ impl From<BuffersFull> for ApiError {
     }
 }
 
-impl From<NoThread> for ApiError {
-    fn from(error: NoThread) -> Self {
+impl From<SpawnError> for ApiError {
+    fn from(error: SpawnError) -> Self {
         Self::without_index(300, error.to_string()).with_status(StatusCode::SERVICE_UNAVAILABLE)
     }
 }

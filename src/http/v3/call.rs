@@ -16,11 +16,11 @@ use tokio::time::sleep;
 
 use super::wire::{self, Code, Encoding, Message, Requests, Responses, Status};
 use crate::http::auth::token::TokenAge;
-use crate::http::auth::{Requester, Rights};
+use crate::http::auth::{EffectivePermissions, Requester};
 use crate::http::context::{ApiContext, WatchPermit};
 use crate::http::transport::busy_poll::Load;
 use crate::http::transport::connection::{Client, Shutdown};
-use crate::http::transport::memory::{BuffersFull, Prepaid, SMALL_BYTES_MAX};
+use crate::http::transport::memory::{BuffersFull, ResponseReservation, SMALL_BYTES_MAX};
 use crate::http::transport::request_body::{self, BodyError};
 use crate::http::transport::response::ApiResponse;
 use crate::http::transport::waiting::WaitsForEvents;
@@ -31,7 +31,7 @@ use crate::store::Store;
 const LARGE_RESPONSE_BYTES: usize = 256 << 10;
 
 /// How often a long-running call checks that the member has a leader, if its client requires one.
-const LEADER_INTERVAL: Duration = Duration::from_secs(1);
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// As in etcd, a call fails only after this many consecutive checks have found no leader, so that it survives
 /// an ordinary election.
 const LEADER_CHECKS: u32 = 3;
@@ -51,7 +51,7 @@ pub(super) struct Call {
     pub(super) load: Load,
     pub(super) token_age: TokenAge,
     /// The memory that the handler has reserved for its response.
-    pub(super) prepaid: Prepaid,
+    pub(super) response_reservation: ResponseReservation,
 }
 
 impl Call {
@@ -63,20 +63,20 @@ impl Call {
         Requester::with_tokens(&self.context, &self.parts, self.token_age)
     }
 
-    /// Verifies the caller's credentials, and returns its rights on this member, which may be stale. A token
-    /// that another member has just issued is accepted.
-    pub(super) async fn local_rights(&self) -> Result<Rights, Status> {
-        let mut rights = self.requester().local_rights().await;
+    /// Verifies the caller's credentials, and returns its permissions on this member, which may be stale. A
+    /// token that another member has just issued is accepted.
+    pub(super) async fn local_permissions(&self) -> Result<EffectivePermissions, Status> {
+        let mut permissions = self.requester().local_permissions().await;
         self.requester()
-            .admit(&mut rights, |rights| rights.check_credentials().map_err(Status::from))
+            .admit(&mut permissions, |permissions| permissions.check_credentials().map_err(Status::from))
             .await?;
-        Ok(rights)
+        Ok(permissions)
     }
 
     /// Reserves `bytes` of memory until the response has been sent. Call this at most once, before building
     /// the response.
     pub(super) async fn reserve_response(&self, bytes: usize) -> Result<(), BuffersFull> {
-        self.context.memory().prepay(&self.prepaid, bytes).await
+        self.context.memory().reserve_ahead(&self.response_reservation, bytes).await
     }
 
     /// Whether the client has set etcd's metadata `hasleader`, which makes the call fail while this member
@@ -92,7 +92,7 @@ impl Call {
     fn half_closed(&self) -> impl Future<Output = ()> + use<> {
         let is_http1 = self.parts.version < Version::HTTP_2;
         let client = if is_http1 { self.parts.extensions.get::<Client>() } else { None };
-        if_any(client.cloned().map(|client| async move { client.connection.half_closed().await }))
+        or_pending(client.cloned().map(|client| async move { client.connection.half_closed().await }))
     }
 
     /// Returns a future that yields an error status when a long-running call must end, because the server is
@@ -105,15 +105,15 @@ impl Call {
         Ok(async move {
             let _permit = permit;
             tokio::select! {
-                () = if_any(shutdown.map(Shutdown::begun)) => Status::STOPPED,
-                () = if_any(store.map(leader_lost)) => Status::NO_LEADER,
+                () = or_pending(shutdown.map(Shutdown::begun)) => Status::STOPPED,
+                () = or_pending(store.map(wait_for_leader_loss)) => Status::NO_LEADER,
             }
         })
     }
 }
 
 /// Awaits `event`. Never completes if `event` is `None`.
-async fn if_any(event: Option<impl Future<Output = ()>>) {
+async fn or_pending(event: Option<impl Future<Output = ()>>) {
     match event {
         Some(event) => event.await,
         None => pending().await,
@@ -160,7 +160,7 @@ impl IncomingCall {
         let Self { call, encoding, mut body, waits } = self;
         Box::pin(async move {
             let context = Arc::clone(&call.context);
-            let _account = context.memory().meter(&mut body, encoding.expansion());
+            let _request_memory = context.memory().meter(&mut body, encoding.expansion());
             let mut limits = context.limits().clone();
             if waits {
                 limits.body_bytes = SMALL_BYTES_MAX;
@@ -173,11 +173,11 @@ impl IncomingCall {
                 }
             })?;
 
-            let prepaid = call.prepaid.clone();
+            let response_reservation = call.response_reservation.clone();
             let message = handler(call, input).await?;
             let mut response = respond(&context, encoding, message).await?;
-            if prepaid.is_reserved() {
-                response.extensions_mut().insert(prepaid);
+            if response_reservation.is_reserved() {
+                response.extensions_mut().insert(response_reservation);
             }
             Ok(response)
         })
@@ -230,10 +230,11 @@ impl IncomingCall {
     {
         let Self { call, encoding, body, .. } = self;
         Box::pin(async move {
-            // A client without any rights may open a stream, so that it can read why its first requests are
-            // refused. The stream is closed after a grace period, so that such a client cannot occupy one of
-            // the limited permits for waiting calls.
-            let refusal = call.local_rights().await.and_then(|rights| Ok(rights.check_user()?)).err();
+            // A client without any permissions may open a stream, so that it can read why its first requests
+            // are refused. The stream is closed after a grace period, so that such a client cannot occupy one
+            // of the limited permits for waiting calls.
+            let refusal =
+                call.local_permissions().await.and_then(|permissions| Ok(permissions.check_user()?)).err();
             let grace = call.context.limits().body_timeout / 3;
 
             let interruption = call.interruption()?;
@@ -245,8 +246,8 @@ impl IncomingCall {
                 tokio::select! {
                     biased;
                     status = interruption => Err(status),
-                    result = within(timeout, handler(call, requests, responses)) => result,
-                    status = refuse_after(grace, refusal) => Err(status),
+                    result = with_timeout(timeout, handler(call, requests, responses)) => result,
+                    status = fail_after(grace, refusal) => Err(status),
                 }
             });
 
@@ -258,14 +259,14 @@ impl IncomingCall {
 }
 
 /// Returns the status in `refusal` after `delay`. Never completes if `refusal` is `None`.
-async fn refuse_after(delay: Duration, refusal: Option<Status>) -> Status {
+async fn fail_after(delay: Duration, refusal: Option<Status>) -> Status {
     let Some(status) = refusal else { return pending().await };
     sleep(delay).await;
     status
 }
 
 /// Runs `work`, and fails with `DeadlineExceeded` if it takes longer than the client's `timeout`.
-pub(super) async fn within<T>(
+pub(super) async fn with_timeout<T>(
     timeout: Option<Duration>,
     work: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
@@ -292,10 +293,10 @@ async fn respond(
 }
 
 /// Completes once the member has been without a leader for [`LEADER_CHECKS`] consecutive checks.
-async fn leader_lost(store: Store) {
+async fn wait_for_leader_loss(store: Store) {
     let mut failed = 0;
     while failed < LEADER_CHECKS {
-        sleep(LEADER_INTERVAL).await;
+        sleep(LEADER_CHECK_INTERVAL).await;
         let (has_leader, _) = store.leader_and_version();
         failed = if has_leader { 0 } else { failed + 1 };
     }

@@ -6,7 +6,7 @@
 
 use std::future::pending;
 
-use super::call::{Call, IncomingCall, ResponseFuture, within};
+use super::call::{Call, IncomingCall, ResponseFuture, with_timeout};
 use super::wire::messages::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
 use super::wire::{self, Code, Requests, Responses, Status};
 use crate::http::transport::waiting::WaitsForEvents;
@@ -29,7 +29,7 @@ pub(super) fn watch(incoming: IncomingCall) -> ResponseFuture {
     Box::pin(async move {
         let permit = call.context.health_watch_permit().ok_or(Status::TOO_MANY_REQUESTS)?;
         let mut requests = Requests::<HealthCheckRequest>::new(encoding, body);
-        let request = within(Some(call.context.limits().body_timeout), requests.next()).await?;
+        let request = with_timeout(Some(call.context.limits().body_timeout), requests.next()).await?;
         let is_known = request.unwrap_or_default().service.is_empty();
         let status = if is_known { ServingStatus::Serving } else { ServingStatus::ServiceUnknown };
 

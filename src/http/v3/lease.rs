@@ -12,7 +12,7 @@ use super::header::header;
 use super::kv::{conditional_command, latest_root, run_or_offload, submit};
 use super::wire::messages::*;
 use super::wire::{Requests, Responses, Status};
-use crate::http::auth::{Access, Registry, Rights};
+use crate::http::auth::{Access, EffectivePermissions, Registry};
 use crate::state::tree::v3::{self, Action, Reply};
 use crate::store::v3::PendingV3;
 
@@ -27,22 +27,22 @@ const TTL_MIN_OF_ETCD: Duration = Duration::from_secs(2);
 const RENEWALS_MAX: usize = 64;
 
 pub(super) async fn grant(call: Call, request: LeaseGrantRequest) -> Result<LeaseGrantResponse, Status> {
-    create(&call, &mut call.local_rights().await?, request).await
+    create(&call, &mut call.local_permissions().await?, request).await
 }
 
-/// Grants a lease to a caller with these rights.
+/// Grants a lease to a caller with these permissions.
 pub(super) async fn create(
     call: &Call,
-    rights: &mut Rights,
+    permissions: &mut EffectivePermissions,
     request: LeaseGrantRequest,
 ) -> Result<LeaseGrantResponse, Status> {
     let ttl_min = shortest_ttl(call.store().election_timeout()).as_secs_f64().ceil() as i64;
     let id = if request.id == 0 { random_id() } else { request.id };
     let ttl = request.ttl.max(ttl_min).max(1);
-    let reply = submit(call, rights, |rights| {
+    let reply = submit(call, permissions, |permissions| {
         // Only clients that may write can create a lease, because it takes space and is useless without a
         // key.
-        rights.check_writer()?;
+        permissions.check_writer()?;
         if ttl > TTL_SECONDS_MAX {
             return Err(Status::LEASE_TTL_TOO_LARGE);
         }
@@ -61,10 +61,10 @@ fn shortest_ttl(longest_election: Duration) -> Duration {
 }
 
 pub(super) async fn revoke(call: Call, LeaseId { id }: LeaseId) -> Result<HeaderResponse, Status> {
-    let mut rights = call.local_rights().await?;
-    let reply = submit(&call, &mut rights, |rights| {
-        rights.check_writer()?;
-        Ok(Action::Revoke { id, writable: rights.ranges(Access::Write) })
+    let mut permissions = call.local_permissions().await?;
+    let reply = submit(&call, &mut permissions, |permissions| {
+        permissions.check_writer()?;
+        Ok(Action::Revoke { id, writable: permissions.ranges(Access::Write) })
     })
     .await?;
     Ok(HeaderResponse { header: header(&call.context, reply.revision) })
@@ -77,7 +77,7 @@ pub(super) async fn keep_alive(
     mut requests: Requests<LeaseId>,
     responses: Responses<LeaseKeepAliveResponse>,
 ) -> Result<(), Status> {
-    let mut rights = call.local_rights().await?;
+    let mut permissions = call.local_permissions().await?;
     let mut renewals = VecDeque::new();
     let mut is_open = true;
     loop {
@@ -92,8 +92,8 @@ pub(super) async fn keep_alive(
                 let Reply { revision, ttl_s, .. } = match reply? {
                     // Users or roles have changed since the renewal was checked.
                     Err(v3::Error::Stale) => {
-                        call.requester().renew(&mut rights).await;
-                        submit(&call, &mut rights, |rights| authorize_renewal(&call, rights, id)).await?
+                        call.requester().renew(&mut permissions).await;
+                        submit(&call, &mut permissions, |permissions| authorize_renewal(&call, permissions, id)).await?
                     }
                     reply => reply?,
                 };
@@ -101,7 +101,7 @@ pub(super) async fn keep_alive(
                 responses.send(&LeaseKeepAliveResponse { header, id, ttl: ttl_s.cast_signed() }).await;
             }
             request = requests.next(), if accepts => match request? {
-                Some(LeaseId { id }) => renewals.push_back((id, start_renewal(&call, &mut rights, id).await?)),
+                Some(LeaseId { id }) => renewals.push_back((id, start_renewal(&call, &mut permissions, id).await?)),
                 None => is_open = false,
             },
             else => return Ok(()),
@@ -109,16 +109,25 @@ pub(super) async fn keep_alive(
     }
 }
 
-/// Checks the rights for a renewal and submits it, without waiting until it is applied.
-async fn start_renewal(call: &Call, rights: &mut Rights, id: v3::LeaseId) -> Result<PendingV3, Status> {
-    call.requester().renew(rights).await;
-    let action = call.requester().admit(rights, |rights| authorize_renewal(call, rights, id)).await?;
-    Ok(call.store().submit_v3_command(conditional_command(call, rights, action)))
+/// Checks the permissions for a renewal and submits it, without waiting until it is applied.
+async fn start_renewal(
+    call: &Call,
+    permissions: &mut EffectivePermissions,
+    id: v3::LeaseId,
+) -> Result<PendingV3, Status> {
+    call.requester().renew(permissions).await;
+    let action =
+        call.requester().admit(permissions, |permissions| authorize_renewal(call, permissions, id)).await?;
+    Ok(call.store().submit_v3_command(conditional_command(call, permissions, action)))
 }
 
-fn authorize_renewal(call: &Call, rights: &Rights, id: v3::LeaseId) -> Result<Action, Status> {
-    rights.check_writer()?;
-    rights.check_keys(Access::Write, || call.store().v3_lease_keys(id))?;
+fn authorize_renewal(
+    call: &Call,
+    permissions: &EffectivePermissions,
+    id: v3::LeaseId,
+) -> Result<Action, Status> {
+    permissions.check_writer()?;
+    permissions.check_keys(Access::Write, || call.store().v3_lease_keys(id))?;
     Ok(Action::Renew { id })
 }
 
@@ -127,8 +136,8 @@ pub(super) async fn time_to_live(
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Status> {
     let root = latest_root(&call).await?;
-    let mut rights = call.requester().rights_in(Registry::in_view(&root)).await;
-    rights.check_user()?;
+    let mut permissions = call.requester().permissions_in(Registry::in_view(&root)).await;
+    permissions.check_user()?;
 
     let id = request.id;
     let header = header(&call.context, v3::revision(&root));
@@ -138,8 +147,8 @@ pub(super) async fn time_to_live(
 
     let keys = if request.keys { call.store().v3_lease_keys(id) } else { Vec::new() };
     // The keys come from the current tree, which may be newer than the view.
-    call.requester().renew(&mut rights).await;
-    rights.check_keys(Access::Read, || keys.clone())?;
+    call.requester().renew(&mut permissions).await;
+    permissions.check_keys(Access::Read, || keys.clone())?;
     call.reserve_response(keys.iter().map(Vec::len).sum()).await?;
 
     // Never report the full TTL as remaining. etcd does not either, because it rounds down and at least a few
@@ -153,7 +162,7 @@ pub(super) async fn time_to_live(
 /// Lists the leases in the order in which they expire, as etcd does.
 pub(super) async fn list(call: Call, _: Empty) -> Result<LeaseLeasesResponse, Status> {
     let root = latest_root(&call).await?;
-    call.requester().rights_in(Registry::in_view(&root)).await.check_user()?;
+    call.requester().permissions_in(Registry::in_view(&root)).await.check_user()?;
     let header = header(&call.context, v3::revision(&root));
     let leases = run_or_offload(&call, true, move |_| {
         let mut leases: Vec<_> = v3::leases(&root).collect();

@@ -15,7 +15,7 @@
 //! # Adding a method
 //!
 //! 1. Declare its messages in `wire/messages.rs`, with the field names and tags of etcd's `.proto` files.
-//! 2. Write the handler. It must check the client's rights, at the moment that `src/http/auth/access.rs`
+//! 2. Write the handler. It must check the client's permissions, at the moment that `src/http/auth/access.rs`
 //!    prescribes. Copy `lease::revoke` for a write, or `kv::range` for a read.
 //! 3. Add a row to [`METHODS`]. [`IncomingCall`] explains the choice between `unary`, `waiting`, `stream` and
 //!    `download`. If `refused.rs` lists the method, remove it there. If its gRPC package is new, add the
@@ -30,7 +30,7 @@ mod auth;
 mod call;
 mod cancellation;
 mod concurrency;
-mod failure;
+mod errors;
 mod header;
 mod health;
 mod kv;
@@ -165,7 +165,7 @@ pub(super) async fn handle(
         parts: Arc::clone(parts),
         load,
         token_age: TokenAge::WithinLifetime,
-        prepaid: Default::default(),
+        response_reservation: Default::default(),
     };
     let response = pin!(async {
         if call.requires_leader() && !call.store().leader_and_version().0 {
@@ -180,7 +180,7 @@ pub(super) async fn handle(
         }
         serve(IncomingCall { call, encoding, body: std::mem::take(body), waits: false }).await
     });
-    call::within(wire::timeout(&parts.headers), response)
+    call::with_timeout(wire::timeout(&parts.headers), response)
         .await
         .unwrap_or_else(|status| encoding.refusal(&status))
 }

@@ -18,9 +18,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 pub(in crate::http) use self::uses::TokenUses;
 use super::credentials::verify_password;
+use super::permissions::{Denial, Principal};
 use super::record::User;
 use super::registry::Registry;
-use super::rights::{Denial, Sender};
 use crate::base::model::ids::{Timestamp, millis};
 use crate::http::context::ApiContext;
 
@@ -43,7 +43,7 @@ pub(super) fn identify(
     parts: &Parts,
     registry: &Registry,
     age: TokenAge,
-) -> Option<Sender> {
+) -> Option<Principal> {
     let token = token_of(parts)?;
     let find = |name: &[u8]| registry.user(name);
     let mut user = accept(context, token, find);
@@ -53,8 +53,8 @@ pub(super) fn identify(
     }
 
     Some(match user {
-        Some(user) => Sender::Verified { name: user.user, hash: user.password },
-        None => Sender::Unproven(Denial::InvalidLogin),
+        Some(user) => Principal::Verified { name: user.user, hash: user.password },
+        None => Principal::Unverified(Denial::InvalidLogin),
     })
 }
 

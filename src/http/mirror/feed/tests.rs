@@ -49,7 +49,7 @@ proptest! {
         for mut feed in [live, Feed::after(start, &store, &prefixes)] {
             for (changes, index) in &commits {
                 let FeedOutcome::Changes(taken, position) = take(&mut feed, *index) else { panic!("the history is long") };
-                prop_assert_eq!(position.newest.map(|stamp| stamp.index), Some(*index));
+                prop_assert_eq!(position.newest.map(|id| id.index), Some(*index));
                 let is_mirrored = |change: &&Arc<Change>| prefixes.contains(change.key());
                 prop_assert!(taken.iter().filter(is_mirrored).eq(changes.iter().filter(is_mirrored)));
                 // A change outside the prefixes is only allowed if it removes a directory above one of them.

@@ -42,12 +42,12 @@ impl EventDecoder {
         frame: &[u8],
         mut on_event: impl FnMut(u64, Bytes),
     ) -> Result<(), DecodeError> {
-        for piece in frame.split_inclusive(|&byte| byte == b'\n') {
-            if self.line.len() + piece.len() > self.line_bytes_max {
+        for chunk in frame.split_inclusive(|&byte| byte == b'\n') {
+            if self.line.len() + chunk.len() > self.line_bytes_max {
                 return Err(DecodeError::TooLarge);
             }
-            self.line.extend_from_slice(piece);
-            if piece.ends_with(b"\n") {
+            self.line.extend_from_slice(chunk);
+            if chunk.ends_with(b"\n") {
                 // The event will stay in a buffer, so shrink its allocation to fit.
                 let line = std::mem::take(&mut self.line).into_boxed_slice();
                 on_event(index_of(&line).ok_or(DecodeError::NoEvent)?, line.into());

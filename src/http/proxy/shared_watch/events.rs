@@ -82,7 +82,7 @@ impl EventBuffer {
         while let Some(oldest) = self.recent.front() {
             let is_full =
                 self.recent.len() > EVENTS_MAX || (self.bytes > EVENT_BYTES_MAX && self.recent.len() > 1);
-            let is_dispensable = memory.is_tight() && now - oldest.arrived >= EVENT_AGE_MIN;
+            let is_dispensable = memory.is_under_pressure() && now - oldest.arrived >= EVENT_AGE_MIN;
             if !is_full && !is_dispensable {
                 return;
             }
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn old_events_are_dropped_when_memory_is_tight_and_count_until_clients_have_them() {
+    fn old_events_are_dropped_under_memory_pressure_and_count_until_clients_have_them() {
         let memory = EventMemory::new(1_000);
         let watch = watch(1, &memory);
         let before = Instant::now();

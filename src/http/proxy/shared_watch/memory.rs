@@ -52,7 +52,7 @@ impl EventMemory {
 
     /// Whether more than half of the limit is in use. Watches should then drop the events that they keep only
     /// for future clients.
-    pub(super) fn is_tight(&self) -> bool {
+    pub(super) fn is_under_pressure(&self) -> bool {
         self.used() > self.limit / 2
     }
 
@@ -130,11 +130,11 @@ mod tests {
             let bound = LIMIT + 100 * FRAME_BYTES + event_frames.len() * (SMALL_BYTES_MAX + FRAME_BYTES);
             let memory = EventMemory::new(LIMIT);
             let mut watches: Vec<(Vec<Charge>, _)> = event_frames.iter().map(|_| (Vec::new(), None)).collect();
-            for (turn, choice) in order.iter().cycle().enumerate().take(1_000_000) {
+            for (iteration, choice) in order.iter().cycle().enumerate().take(1_000_000) {
                 if event_frames.is_empty() {
                     break;
                 }
-                let watch = (choice.index(event_frames.len()) + turn / order.len()) % event_frames.len();
+                let watch = (choice.index(event_frames.len()) + iteration / order.len()) % event_frames.len();
                 let (received, overdraft) = &mut watches[watch];
                 if memory.admits(received.len() * FRAME_BYTES, overdraft) {
                     received.push(memory.charge(FRAME_BYTES));

@@ -14,7 +14,7 @@
 //! current index.
 //!
 //! Clients share a watch only if they have the same *subject*: the same key, `recursive` flag and
-//! [`DECIDING_HEADERS`]. So each client gets the response that a member would have sent to it.
+//! [`VARY_HEADERS`]. So each client gets the response that a member would have sent to it.
 //!
 //! A member authorizes a watch when it begins. Clients that join later have the same credentials, but the
 //! user may have lost its permissions meanwhile. So the proxy has a member authorize the watch again, at most
@@ -52,7 +52,7 @@ use memory::EventMemory;
 const AUTHORIZATION_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// Backoff between attempts to reopen a broken watch.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Maximum number of attempts to reopen a broken watch.
 const RETRIES_MAX: usize = 100;
@@ -63,7 +63,7 @@ const STATUS_BYTES_MAX: usize = 1 << 20;
 /// The request headers that affect a member's response: they determine the user, whether CORS lets a web page
 /// read the response, and whether the host is allowed. Clients can share a watch only if these headers are
 /// equal.
-const DECIDING_HEADERS: [HeaderName; 4] = [AUTHORIZATION, X_SPINNEY_USER, ORIGIN, HOST];
+const VARY_HEADERS: [HeaderName; 4] = [AUTHORIZATION, X_SPINNEY_USER, ORIGIN, HOST];
 
 /// Properties on which clients have to agree to share a watch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -71,7 +71,7 @@ struct WatchSubject {
     /// Path of the key, as in the request.
     path: String,
     is_recursive: bool,
-    /// The [`DECIDING_HEADERS`] of the clients. Marked as sensitive, so that `Debug` hides them.
+    /// The [`VARY_HEADERS`] of the clients. Marked as sensitive, so that `Debug` hides them.
     headers: Vec<(HeaderName, HeaderValue)>,
 }
 
@@ -112,7 +112,7 @@ impl WatchRequest {
         };
 
         let mut headers = Vec::new();
-        for name in DECIDING_HEADERS {
+        for name in VARY_HEADERS {
             for value in parts.headers.get_all(&name) {
                 // Copy the value, because a clone would keep the connection's whole read buffer alive.
                 let mut value = HeaderValue::from_bytes(value.as_bytes()).ok()?;
@@ -217,14 +217,15 @@ impl SharedWatches {
                 self.index().await?;
             }
 
-            let asked = Instant::now();
+            let requested_at = Instant::now();
             let response = self.open(&subject, since).await?;
             if response.status() != StatusCode::OK {
                 return Some(client_response(response, false));
             }
 
             let (head, events) = client_response(response, false).into_parts();
-            let opened = Arc::new(SharedWatch::new(head.headers, since, asked, Arc::clone(&self.memory)));
+            let opened =
+                Arc::new(SharedWatch::new(head.headers, since, requested_at, Arc::clone(&self.memory)));
             *newest = Arc::downgrade(&opened);
             body = opened.body(since, is_stream);
             tokio::spawn(Arc::clone(self).follow(Arc::clone(&opened), subject.clone(), events));
@@ -266,20 +267,20 @@ impl SharedWatches {
     /// Whether the credentials in `subject` still permit the watch. Checks with a member, unless a member has
     /// confirmed the credentials within [`AUTHORIZATION_MAX_AGE`].
     async fn is_authorized(&self, watch: &SharedWatch, subject: &WatchSubject) -> bool {
-        let asked = Instant::now();
-        if asked - watch.events.lock().authorized < AUTHORIZATION_MAX_AGE {
+        let requested_at = Instant::now();
+        if requested_at - watch.events.lock().authorized < AUTHORIZATION_MAX_AGE {
             return true;
         }
 
-        // Check with a HEAD request, because it requires the same rights as a watch, and its response has no
-        // body.
+        // Check with a HEAD request, because it requires the same permissions as a watch, and its response
+        // has no body.
         let WatchSubject { path, is_recursive, headers } = subject;
         let target = format!("{path}?recursive={is_recursive}");
         let response = self.members.read(&Method::HEAD, &target, headers).await;
         let is_authorized = response
             .is_ok_and(|response| matches!(response.status(), StatusCode::OK | StatusCode::NOT_FOUND));
         if is_authorized {
-            watch.events.lock().authorized = asked;
+            watch.events.lock().authorized = requested_at;
         }
         is_authorized
     }
@@ -299,7 +300,7 @@ impl SharedWatches {
                 }
                 return Some(client_response(response, false));
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_BACKOFF).await;
         }
         None
     }
@@ -325,7 +326,7 @@ impl SharedWatches {
             };
             watch.set_head(head.headers);
             events = body;
-            retry = Instant::now() + RETRY_PAUSE;
+            retry = Instant::now() + RETRY_BACKOFF;
         }
 
         watch.end();

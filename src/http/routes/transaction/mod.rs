@@ -39,7 +39,7 @@ use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::compat::key_encoding;
 use crate::error::Error;
-use crate::http::auth::{Access, Requester, Rights, WriteRetries, hide_failed_condition};
+use crate::http::auth::{Access, EffectivePermissions, Requester, WriteRetries, hide_failed_condition};
 use crate::http::context::ApiContext;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX};
 use crate::http::v2::encode;
@@ -84,41 +84,44 @@ async fn transact(
     // Reject a client that may write nothing before spending memory on its body.
     let store = context.store();
     let requester = Requester::new(context, parts);
-    let mut rights = requester.local_rights().await;
-    requester.admit(&mut rights, |rights| rights.check_writer().map_err(ApiError::from)).await?;
+    let mut permissions = requester.local_permissions().await;
+    requester
+        .admit(&mut permissions, |permissions| permissions.check_writer().map_err(ApiError::from))
+        .await?;
     let body = context.read_body(body).await?;
 
     let is_stored = parts.uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "keys=stored"));
     let to_path: ToPath = if is_stored { key_encoding::to_wire } else { |key| key.as_bytes().into() };
 
     // Look up the permissions again, because they may have changed while the body was arriving.
-    requester.renew(&mut rights).await;
+    requester.renew(&mut permissions).await;
     let mut retries = WriteRetries::default();
     let (options, changes) = loop {
-        let options = requester.admit(&mut rights, |rights| authorize(&body, to_path, rights)).await?;
+        let options =
+            requester.admit(&mut permissions, |permissions| authorize(&body, to_path, permissions)).await?;
         if options.dry_run {
-            // The outcome reveals current values, so the rights must still hold afterwards.
+            // The outcome reveals current values, so the permissions must still hold afterwards.
             let outcome = dry_run(context, body.clone(), to_path).await;
-            if requester.renew(&mut rights).await {
-                authorize(&body, to_path, &rights)?;
+            if requester.renew(&mut permissions).await {
+                authorize(&body, to_path, &permissions)?;
             }
             return outcome.map(|()| (store.index(), Vec::new()));
         }
 
         let command = prepare(store, &body, to_path)?.into_command()?;
-        let confining = rights.confine(store, &command)?;
+        let confining = permissions.confine(store, &command)?;
         let command = store
-            .sign(command, rights.author(), None)
+            .sign(command, permissions.author(), None)
             .only_if(confining)
-            .only_if(rights.write_conditions(store));
+            .only_if(permissions.write_conditions(store));
         let changes = store.engine().submit::<Vec<_>>(command).await.map_err(hide_failed_condition);
-        if !retries.should_retry(&changes, requester, &mut rights).await {
+        if !retries.should_retry(&changes, requester, &mut permissions).await {
             break (options, changes);
         }
     };
     let mut changes =
         changes.inspect_err(|error| context.stats().count_failed_proposal(error)).map_err(to_api_error)?;
-    changes.iter_mut().for_each(|change| rights.redact(change));
+    changes.iter_mut().for_each(|change| permissions.redact(change));
 
     let index = changes.last().map_or_else(|| context.store().index(), |change| change.index());
     Ok((index.max(Index::new(options.index.unwrap_or_default())), changes))
@@ -135,8 +138,12 @@ async fn dry_run(context: &ApiContext, body: Bytes, to_path: ToPath) -> Result<(
 
 /// Validates the JSON, checks the user's permission for each key, and returns the transaction's options. The
 /// parsed operations are not kept, so that an unauthorized request costs almost no additional memory.
-fn authorize(body: &[u8], to_path: ToPath, rights: &Rights) -> Result<TxnOptions, ApiError> {
-    rights.check_writer()?;
+fn authorize(
+    body: &[u8],
+    to_path: ToPath,
+    permissions: &EffectivePermissions,
+) -> Result<TxnOptions, ApiError> {
+    permissions.check_writer()?;
 
     let mut is_allowed = true;
     let mut directory_checks = 0;
@@ -151,17 +158,20 @@ fn authorize(body: &[u8], to_path: ToPath, rights: &Rights) -> Result<TxnOptions
             directory_checks += 1;
         }
         let access = if is_recursive { Access::WriteAll } else { Access::Write };
-        is_allowed = is_allowed && rights.check_v2_path(access, &to_path(&key)).is_ok();
+        is_allowed = is_allowed && permissions.check_v2_path(access, &to_path(&key)).is_ok();
 
-        // A dry run builds no command for `Rights::confine`, so the rules of v3 are also checked here.
+        // A dry run builds no command for `EffectivePermissions::confine`, so the rules of v3 are also
+        // checked here.
         let allows_file =
-            |access| parse_key(&to_path(&key)).ok().is_none_or(|key| rights.allows_file(access, &key));
+            |access| parse_key(&to_path(&key)).ok().is_none_or(|key| permissions.allows_file(access, &key));
         is_allowed = is_allowed
             && match action {
-                _ if rights.is_unchecked() => true,
+                _ if permissions.is_unchecked() => true,
                 TxnAction::Check { value: Some(_), .. } => allows_file(Access::Read),
                 TxnAction::Set { .. } => allows_file(Access::Write),
-                TxnAction::Mkdir { ttl: Some(_) } => rights.allows_content(Access::WriteAll, &to_path(&key)),
+                TxnAction::Mkdir { ttl: Some(_) } => {
+                    permissions.allows_content(Access::WriteAll, &to_path(&key))
+                }
                 _ => true,
             };
     })?;
@@ -171,7 +181,7 @@ fn authorize(body: &[u8], to_path: ToPath, rights: &Rights) -> Result<TxnOptions
     }
 
     // Advancing the index affects the whole store, so it requires write permission for all keys.
-    if is_allowed && (options.index.is_none() || rights.check_v2_path(Access::WriteAll, b"/").is_ok()) {
+    if is_allowed && (options.index.is_none() || permissions.check_v2_path(Access::WriteAll, b"/").is_ok()) {
         Ok(options)
     } else {
         Err(ApiError::unauthorized())

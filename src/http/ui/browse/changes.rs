@@ -18,7 +18,7 @@ use http_body::Frame;
 use serde_json::json;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
-use super::visible::Visible;
+use super::visible::Visibility;
 use super::{ParameterReader, line, parameters};
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
@@ -50,7 +50,7 @@ const KEY_BYTES_MAX: usize = 64 << 10;
 /// changed.
 struct ChangesBody {
     store: Store,
-    visible: Visible,
+    visible: Visibility,
     /// The index of the last change that the stream has covered. The next poll starts after it.
     after: Index,
     ticks: Interval,
@@ -61,7 +61,7 @@ struct ChangesBody {
 
 /// Responds with a stream of changed keys. It starts after the index in the parameter `after`, or else now.
 pub(super) async fn start(context: &ApiContext, parts: &Parts) -> Result<ApiResponse, ApiError> {
-    let visible = Visible::of(context, parts).await?;
+    let visible = Visibility::of(context, parts).await?;
     let after = ParameterReader(&parameters(parts.uri.query())?).number("after", 203)?;
     context.ensure_store_initialized().await;
 
@@ -98,7 +98,7 @@ impl ChangesBody {
             return None;
         }
 
-        // A client that has lost all its rights learns the reason when it reloads.
+        // A client that has lost all its permissions learns the reason when it reloads.
         if self.visible.refresh(&self.store).is_err() {
             self.end = Instant::now();
             return None;
@@ -161,8 +161,8 @@ impl http_body::Body for ChangesBody {
             let from = self.after;
             let keys = self.advance();
             let edited = self.edited_keys(from);
-            let has_news = !edited.is_empty() || keys.as_ref().is_none_or(|keys| !keys.is_empty());
-            if has_news || now >= self.next_heartbeat {
+            let has_changes = !edited.is_empty() || keys.as_ref().is_none_or(|keys| !keys.is_empty());
+            if has_changes || now >= self.next_heartbeat {
                 self.next_heartbeat = now + SILENCE_MAX;
                 let body = json!({
                     "index": self.after.get(),

@@ -21,20 +21,20 @@ pub(super) async fn describe(context: &ApiContext) -> Value {
     let others = members.iter().filter(|entry| entry.id != context.member_id());
     let urls = others.filter_map(|entry| entry.client_urls.iter().find(|url| url.starts_with("http://")));
     let cluster = store.identity().cluster.to_string();
-    let answers = context.peers.ask(urls.cloned().collect()).await;
+    let statuses = context.peers.fetch(urls.cloned().collect()).await;
 
     // Ignore responses from foreign clusters, because a URL such as `http://localhost:2379` can lead to any
     // server.
-    let ours = || answers.iter().filter(|answer| answer.cluster == cluster);
-    let answer_of = |id: MemberId| ours().find(|answer| answer.member == id.to_string());
+    let ours = || statuses.iter().filter(|status| status.cluster == cluster);
+    let status_of = |id: MemberId| ours().find(|status| status.member == id.to_string());
 
     let member = |entry: &MemberEntry| {
         let (role, is_reachable) = role_and_reachability(store, entry.id).unwrap_or(("voter", true));
-        let lag = || Some(answer_of(leader?)?.applied.saturating_sub(answer_of(entry.id)?.applied));
+        let lag = || Some(status_of(leader?)?.applied.saturating_sub(status_of(entry.id)?.applied));
         let mirrors = if entry.id == context.member_id() {
             Some(context.mirrors().connected())
         } else {
-            answer_of(entry.id).and_then(|answer| answer.mirrors)
+            status_of(entry.id).and_then(|status| status.mirrors)
         };
         json!({
             "id": entry.id.to_string(),

@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use serde_json::{Value, json};
 
 use super::nodes::{ChangeFormat, NodeFormat};
-use super::visible::Visible;
+use super::visible::Visibility;
 use super::{ParameterReader, parameters, parse_key, read_limit};
 use crate::base::model::edit::{Author, Edit};
 use crate::base::model::event::Change;
@@ -28,7 +28,7 @@ const CHANGES_PER_EDIT: usize = 10;
 /// Responds with the edits of the key at `path`, which need not exist any more.
 pub(super) async fn list(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<ApiResponse, ApiError> {
     let key = parse_key(path)?;
-    let visible = Visible::near(context, parts, &key).await?;
+    let visible = Visibility::near(context, parts, &key).await?;
     context.ensure_store_initialized().await;
 
     let store = context.store().clone();
@@ -36,7 +36,7 @@ pub(super) async fn list(context: &ApiContext, parts: &Parts, path: &[u8]) -> Re
     context.threads().run(move || page(&store, &key, visible, uri.query()).map(super::json)).await?
 }
 
-fn page(store: &Store, key: &Key, mut visible: Visible, query: Option<&str>) -> Result<Value, ApiError> {
+fn page(store: &Store, key: &Key, mut visible: Visibility, query: Option<&str>) -> Result<Value, ApiError> {
     let parameters = parameters(query)?;
     let parameters = ParameterReader(&parameters);
     let limit = read_limit(parameters.number("limit", 209)?)?;
@@ -96,7 +96,7 @@ fn heading(edit: &Edit) -> Value {
 
 /// If `edit` has also changed keys beside `viewed`, as a rename does, returns the deepest key that contains
 /// all its changes. Only the changes that the user may see count.
-fn whole_scope(store: &Store, viewed: &Key, edit: &Edit, visible: &Visible) -> Option<Key> {
+fn whole_scope(store: &Store, viewed: &Key, edit: &Edit, visible: &Visibility) -> Option<Key> {
     let is_visible = |change: &Change| visible.contains(&change.node);
     let whole = store.engine().state().edits().edits(edit.index, is_visible).next()?;
     let is_partial = whole.changes.iter().any(|change| !change.key().is_nested_with(viewed));

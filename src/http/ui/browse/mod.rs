@@ -4,11 +4,11 @@
 //! ```text
 //!   request ─┬─► cluster, whoami
 //!            ├─► review
-//!            └─► Visible ─┬─► changes ─────────────────────────────────► a line of JSON per tick
-//!                         └─► own thread: nodes, search, locks, edits ─► one JSON object
+//!            └─► Visibility ─┬─► changes ─────────────────────────────────► a line of JSON per tick
+//!                            └─► own thread: nodes, search, locks, edits ─► one JSON object
 //! ```
-//! Only [`review`] can write. Every node must pass the permission check of [`Visible`] before it is included
-//! in a response.
+//! Only [`review`] can write. Every node must pass the permission check of [`Visibility`] before it is
+//! included in a response.
 
 mod changes;
 mod cluster;
@@ -38,7 +38,7 @@ use crate::http::v2::keys::{ParameterReader, parse_key};
 use crate::settings::Outline;
 use crate::store::{ReadResult, Store};
 use nodes::NodeFormat;
-use visible::Visible;
+use visible::Visibility;
 
 /// The number of nodes in a response if the request gives no `limit`. It is enough to fill a few screens.
 const LIMIT_DEFAULT: u64 = 200;
@@ -87,15 +87,15 @@ pub(crate) async fn handle(
 
 /// Describes the user of a request and its permissions.
 async fn whoami(context: &ApiContext, parts: &Parts) -> Result<ApiResponse, ApiError> {
-    let rights = Requester::new(context, parts).local_rights().await;
-    rights.check_credentials()?;
+    let permissions = Requester::new(context, parts).local_permissions().await;
+    permissions.check_credentials()?;
     Ok(json(serde_json::json!({
-        "auth": !rights.is_unchecked(),
+        "auth": !permissions.is_unchecked(),
         "open": guest_warning(context.store()).map(|_| true),
-        "user": rights.user().map(|user| &user.user),
-        "root": rights.check_root().is_ok(),
-        "read": Vec::from_iter(rights.patterns(Access::Read)),
-        "write": Vec::from_iter(rights.patterns(Access::Write)),
+        "user": permissions.user().map(|user| &user.user),
+        "root": permissions.check_root().is_ok(),
+        "read": Vec::from_iter(permissions.patterns(Access::Read)),
+        "write": Vec::from_iter(permissions.patterns(Access::Write)),
     })))
 }
 
@@ -108,7 +108,7 @@ async fn read(
     describe: fn(&BrowseRequest<'_>) -> Result<Value, ApiError>,
 ) -> Result<ApiResponse, ApiError> {
     let key = parse_key(path)?;
-    let mut visible = Visible::near(context, parts, &key).await?;
+    let mut visible = Visibility::near(context, parts, &key).await?;
     context.ensure_store_initialized().await;
 
     let store = context.store().clone();

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::search::TEXT_BYTES_MAX;
-use super::visible::Visible;
+use super::visible::Visibility;
 use super::{BrowseRequest, edits};
 use crate::base::model::event::{Action, Change};
 use crate::base::node::leased::is_leased;
@@ -38,7 +38,7 @@ pub(super) struct NodeFormat<'a> {
     pub(super) root: &'a Node,
     /// Tells which values are secrets.
     pub(super) settings: &'a Outline,
-    pub(super) visible: &'a Visible,
+    pub(super) visible: &'a Visibility,
 }
 
 /// Describes the node of `request` with its whole value, and the children that the request asks for.
@@ -91,7 +91,7 @@ struct ListingOrder {
 
 /// Orders the children by number. Returns `None` unless the children that the user sees form a list.
 fn list_order(
-    visible: &Visible,
+    visible: &Visibility,
     children: &Children<Node>,
     filter: &[u8],
     from: Option<&str>,
@@ -129,7 +129,7 @@ fn name_order(ranges: Vec<Range<usize>>, children: &Children<Node>, from: Option
 /// Returns the positions of the children of `dir` that the user may see and that match `filter`. They are
 /// returned as ranges, so that the caller can skip to a page without visiting the children before it.
 fn visible_ranges(
-    visible: &Visible,
+    visible: &Visibility,
     dir: &Node,
     children: &Children<Node>,
     filter: &[u8],

@@ -27,7 +27,7 @@ const CACHE_LIFETIME: Duration = Duration::from_secs(1);
 
 /// Maximum size of a member's status response. It is far larger than a status that lists every possible
 /// problem.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const STATUS_BYTES_MAX: usize = 64 << 10;
 
 /// The fields of another member's `/spinney/v1/status` response that the web page needs.
 #[derive(Clone, Deserialize)]
@@ -40,26 +40,26 @@ pub(super) struct PeerProgress {
 
 /// Fetches the statuses of the other members, and caches them briefly.
 #[derive(Default)]
-pub(crate) struct Peers(Mutex<StatusCache>);
+pub(crate) struct PeerStatuses(Mutex<StatusCache>);
 
 #[derive(Default)]
 struct StatusCache {
     /// When the statuses were last fetched. `None` before the first request.
-    asked: Option<Instant>,
-    answers: Vec<PeerProgress>,
+    fetched_at: Option<Instant>,
+    statuses: Vec<PeerProgress>,
 }
 
-impl Peers {
+impl PeerStatuses {
     /// Returns the statuses of the members at `urls` in any order, from the cache if it is fresh. Members
     /// that fail to respond in time are left out.
-    pub(super) async fn ask(&self, urls: Vec<String>) -> Vec<PeerProgress> {
-        let StatusCache { asked, answers } = &mut *self.0.lock().await;
-        if asked.is_none_or(|asked| asked.elapsed() >= CACHE_LIFETIME) {
-            *asked = Some(Instant::now());
+    pub(super) async fn fetch(&self, urls: Vec<String>) -> Vec<PeerProgress> {
+        let StatusCache { fetched_at, statuses } = &mut *self.0.lock().await;
+        if fetched_at.is_none_or(|fetched_at| fetched_at.elapsed() >= CACHE_LIFETIME) {
+            *fetched_at = Some(Instant::now());
             let requests: JoinSet<_> = urls.into_iter().map(|url| timeout(TIMEOUT, status(url))).collect();
-            *answers = requests.join_all().await.into_iter().flatten().flatten().collect();
+            *statuses = requests.join_all().await.into_iter().flatten().flatten().collect();
         }
-        answers.clone()
+        statuses.clone()
     }
 }
 
@@ -69,6 +69,6 @@ async fn status(url: String) -> Option<PeerProgress> {
     let stream = dial::connect(host, port?.parse().ok()?, TIMEOUT).await.ok()?;
     let request = Request::get("/spinney/v1/status").header(HOST, address).body(Body::empty()).ok()?;
     let response = dial::http_handshake(stream).await.ok()?.send_request(request).await.ok()?;
-    let body = axum::body::to_bytes(Body::new(response.into_body()), ANSWER_BYTES_MAX).await.ok()?;
+    let body = axum::body::to_bytes(Body::new(response.into_body()), STATUS_BYTES_MAX).await.ok()?;
     serde_json::from_slice(&body).ok()
 }

@@ -1,33 +1,33 @@
-//! [`Visible`]: the part of the tree that a user sees.
+//! [`Visibility`]: the part of the tree that a user sees.
 
 use axum::http::request::Parts;
 
 use crate::base::model::key::Key;
 use crate::base::node::{Children, Node};
 use crate::compat::key_encoding;
-use crate::http::auth::{Access, Requester, Rights};
+use crate::http::auth::{Access, EffectivePermissions, Requester};
 use crate::http::context::ApiContext;
 use crate::http::v2::error::ApiError;
 use crate::store::Store;
 
 /// Decides which nodes a user may see: the keys that the user may read, and the directories on the way to
 /// them. The store's internal directory `/_spinney` is never visible.
-pub(super) struct Visible(Rights);
+pub(super) struct Visibility(EffectivePermissions);
 
-impl Visible {
-    pub(super) fn new(rights: Rights) -> Self {
-        Self(rights)
+impl Visibility {
+    pub(super) fn new(permissions: EffectivePermissions) -> Self {
+        Self(permissions)
     }
 
     /// Looks up what the request's user may see. Fails if the credentials are wrong, or do not allow reading
     /// any key.
     pub(super) async fn of(context: &ApiContext, parts: &Parts) -> Result<Self, ApiError> {
-        let mut visible = Self(Requester::new(context, parts).local_rights().await);
+        let mut visible = Self(Requester::new(context, parts).local_permissions().await);
         visible.refresh(context.store())?;
         Ok(visible)
     }
 
-    /// Like [`Visible::of`], but also fails unless the user may read `key` or something below it.
+    /// Like [`Visibility::of`], but also fails unless the user may read `key` or something below it.
     pub(super) async fn near(context: &ApiContext, parts: &Parts, key: &Key) -> Result<Self, ApiError> {
         let visible = Self::of(context, parts).await?;
         if visible.may_read(key) || visible.may_read_some_below(key) {
@@ -40,8 +40,8 @@ impl Visible {
     /// Applies the current users and roles. Call this after reading nodes and before filtering them. Fails if
     /// the user may no longer read any key.
     pub(super) fn refresh(&mut self, store: &Store) -> Result<(), ApiError> {
-        let rights = self.0.refresh(store);
-        Ok(rights.require(rights.allows_any(Access::Read))?)
+        let permissions = self.0.refresh(store);
+        Ok(permissions.require(permissions.allows_any(Access::Read))?)
     }
 
     /// Returns true if the user may see that `node` exists: either it is readable, or it is a directory on

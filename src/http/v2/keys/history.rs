@@ -26,7 +26,9 @@ use crate::base::model::key::Key;
 use crate::compat::form::Parameters;
 use crate::compat::key_encoding;
 use crate::error::Error;
-use crate::http::auth::{Access, Denial, Requester, Rights, WriteRetries, hide_failed_condition};
+use crate::http::auth::{
+    Access, Denial, EffectivePermissions, Requester, WriteRetries, hide_failed_condition,
+};
 use crate::http::context::ApiContext;
 use crate::http::routes::verdict;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
@@ -70,24 +72,24 @@ async fn read_history(context: &ApiContext, parts: &Parts, path: &[u8]) -> Resul
     if at.is_some_and(|at| at > context.store().index()) {
         context.store().catch_up_with_leader().await?;
     }
-    let (KeysRequest::Get { key, scope }, mut permission) =
+    let (KeysRequest::Get { key, scope }, mut authorization) =
         parse(context, parts, path, &mut Body::empty()).await?
     else {
         return Err(ApiError::without_index(209, "a history cannot be watched: use /v2/keys with waitIndex"));
     };
 
     let response = match at {
-        Some(index) => read_at(context, &mut permission.rights, key, scope, index).await,
-        None => list_changes(context, &mut permission.rights, key, scope, &read),
+        Some(index) => read_at(context, &mut authorization.permissions, key, scope, index).await,
+        None => list_changes(context, &mut authorization.permissions, key, scope, &read),
     };
-    permission.confirm(context.store())?;
+    authorization.confirm(context.store())?;
     response
 }
 
 /// Responds with the recorded changes of `key`, or with a page of its edits.
 fn list_changes(
     context: &ApiContext,
-    rights: &mut Rights,
+    permissions: &mut EffectivePermissions,
     key: Key,
     scope: ListingScope,
     read: &ParameterReader<'_>,
@@ -101,11 +103,14 @@ fn list_changes(
 
         // Fetch one edit more than requested, to find out whether there is another page. If some may turn out
         // to be unreadable, fetch all.
-        let count =
-            if rights.allows_file(Access::Read, &filter.key) { limit.saturating_add(1) } else { usize::MAX };
+        let count = if permissions.allows_file(Access::Read, &filter.key) {
+            limit.saturating_add(1)
+        } else {
+            usize::MAX
+        };
         let (oldest, mut edits) = store.newest_edits(&filter, until, count);
-        let rights = rights.refresh(store);
-        edits.retain_mut(|edit| rights.keeps_readable_part(edit));
+        let permissions = permissions.refresh(store);
+        edits.retain_mut(|edit| permissions.keeps_readable_part(edit));
         let has_more = edits.len() > limit;
         edits.truncate(limit);
         encode::edits(oldest, has_more, edits).into()
@@ -115,7 +120,7 @@ fn list_changes(
         let (oldest, edits) = store.newest_edits(&Filter { hidden: false, ..filter }, index, usize::MAX);
         let oldest = oldest.min(recent.0);
         let changes = Store::prepend_edits(edits.into_iter().rev(), recent);
-        encode::changes("oldest", oldest, rights.refresh(store).readable_changes(changes), true).into()
+        encode::changes("oldest", oldest, permissions.refresh(store).readable_changes(changes), true).into()
     };
     Ok(success(context, StatusCode::OK, body, index))
 }
@@ -123,7 +128,7 @@ fn list_changes(
 /// Responds with the node that was at `key` after the change `index`.
 async fn read_at(
     context: &ApiContext,
-    rights: &mut Rights,
+    permissions: &mut EffectivePermissions,
     key: Key,
     scope: ListingScope,
     index: Index,
@@ -133,7 +138,8 @@ async fn read_at(
     let found = context.threads().run(move || store.get_at(&wanted, index)).await??;
     let found = found.ok_or_else(|| ApiError::new(100, key_encoding::to_wire(&key), index))?;
 
-    let found = rights.refresh(context.store()).readable_node(found).ok_or_else(ApiError::unauthorized)?;
+    let found =
+        permissions.refresh(context.store()).readable_node(found).ok_or_else(ApiError::unauthorized)?;
     let body = listing::encode(found, scope, context.store().now());
     Ok(success(context, StatusCode::OK, body, index))
 }
@@ -149,18 +155,18 @@ async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<
 
     let store = context.store();
     let requester = Requester::new(context, parts);
-    let mut rights = requester.latest_rights().await?;
-    check_revert(&rights, path)?;
+    let mut permissions = requester.latest_permissions().await?;
+    check_revert(&permissions, path)?;
     let request = RevertRequest { key: parse_key(path)?, index: Index::new(index), note, is_dry_run, since };
 
     let mut retries = WriteRetries::default();
     let changes = loop {
-        let revert = request.clone().start(store, &rights);
+        let revert = request.clone().start(store, &permissions);
         let changes = context.threads().run(move || revert.wait()).await?;
-        if !retries.should_retry(&changes, requester, &mut rights).await {
+        if !retries.should_retry(&changes, requester, &mut permissions).await {
             break changes;
         }
-        check_revert(&rights, path)?;
+        check_revert(&permissions, path)?;
     };
 
     // `Busy` can also come from the store itself, so check again before reporting a failed comparison.
@@ -173,7 +179,7 @@ async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<
         Some(last) if !is_dry_run => last.index(),
         _ => context.store().index(),
     };
-    let body = encode::changes("index", index, rights.readable_changes(changes.clone()), false);
+    let body = encode::changes("index", index, permissions.readable_changes(changes.clone()), false);
     let mut response = success(context, StatusCode::OK, body, index);
     if !is_dry_run {
         verdict::add_hint(context.store(), parts, &changes, &mut response);
@@ -181,11 +187,11 @@ async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<
     Ok(response)
 }
 
-/// Checks the rights for a revert. Its response reveals the old content, so the user must also be allowed to
-/// read.
-fn check_revert(rights: &Rights, path: &[u8]) -> Result<(), Denial> {
-    rights.check_v2_path(Access::WriteAll, path)?;
-    rights.check_v2_path(Access::ReadAll, path)
+/// Checks the permissions for a revert. Its response reveals the old content, so the user must also be
+/// allowed to read.
+fn check_revert(permissions: &EffectivePermissions, path: &[u8]) -> Result<(), Denial> {
+    permissions.check_v2_path(Access::WriteAll, path)?;
+    permissions.check_v2_path(Access::ReadAll, path)
 }
 
 /// The parameters of a request to restore `key` as it was after the change `index`.
@@ -204,12 +210,12 @@ impl RevertRequest {
         self.since.is_some_and(|since| store.view_without_edits(&self.key, since).is_none())
     }
 
-    /// Prepares the revert, on the condition that `rights` still hold. Waiting for it blocks the thread.
-    fn start(self, store: &Store, rights: &Rights) -> Waiter<Vec<Arc<Change>>> {
-        let author = rights.author();
-        let conditions = rights.write_conditions(store);
+    /// Prepares the revert, on the condition that `permissions` still hold. Waiting for it blocks the thread.
+    fn start(self, store: &Store, permissions: &EffectivePermissions) -> Waiter<Vec<Arc<Change>>> {
+        let author = permissions.author();
+        let conditions = permissions.write_conditions(store);
         let writer = store.clone();
-        let rights = rights.clone();
+        let permissions = permissions.clone();
 
         // A dry run is never split, because each part builds on the ones before it.
         let bytes_max = if self.is_dry_run { usize::MAX } else { store.engine().config().transaction_bytes };
@@ -220,7 +226,7 @@ impl RevertRequest {
             self.note.clone(),
             bytes_max,
             move |command| {
-                let command = match rights.confine(&writer, &command) {
+                let command = match permissions.confine(&writer, &command) {
                     Ok(confining) => command.only_if(confining).only_if(conditions.clone()),
                     Err(refusal) => return std::future::ready(Err(refusal)),
                 };

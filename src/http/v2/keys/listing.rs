@@ -1,7 +1,7 @@
 //! Encodes the response to a read of a key or directory.
 //!
-//! A large listing is encoded in pieces while the client receives it. A slow client therefore never holds the
-//! whole JSON in memory: only one piece, and the nodes as they were at the time of the read.
+//! A large listing is encoded in chunks while the client receives it. A slow client therefore never holds the
+//! whole JSON in memory: only one chunk, and the nodes as they were at the time of the read.
 
 use std::borrow::Cow;
 use std::vec;
@@ -9,7 +9,7 @@ use std::vec;
 use crate::base::model::ids::Timestamp;
 use crate::base::node::Node;
 use crate::compat::key_encoding;
-use crate::http::transport::pieces::{Encoder, JsonOutput, Pieces};
+use crate::http::transport::chunks::{Encoder, JsonChunks, JsonOutput};
 use crate::http::v2::encode::{begin_node, end_node, field};
 
 /// Maximum number of a directory's children that are scanned or copied at once, so that each encoding step is
@@ -33,12 +33,12 @@ impl ListingScope {
 }
 
 /// Encodes the response to a read of `found`.
-pub(super) fn encode(found: Node, scope: ListingScope, now: Timestamp) -> Pieces<Listing> {
+pub(super) fn encode(found: Node, scope: ListingScope, now: Timestamp) -> JsonChunks<Listing> {
     let mut out = JsonOutput::for_values(found.value().len());
     out.text().extend_from_slice(br#"{"action":"get","node":"#);
     let mut listing = Listing { open: Vec::new(), scope, now };
     listing.add(&mut out, found, true);
-    Pieces::new(out, listing)
+    JsonChunks::new(out, listing)
 }
 
 /// An encoder that writes the nodes below a directory depth-first, and then closes the response.
@@ -171,12 +171,12 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::http::transport::pieces::PIECE_BYTES;
+    use crate::http::transport::chunks::CHUNK_BYTES;
     use crate::store::Store;
 
-    /// Encodes a response in pieces of this size.
-    fn encode_in_pieces(node: &Node, scope: ListingScope, piece: usize) -> String {
-        String::from_utf8(encode(node.clone(), scope, Timestamp::default()).concat(piece)).unwrap()
+    /// Encodes a response in chunks of this size.
+    fn encode_in_chunks(node: &Node, scope: ListingScope, chunk: usize) -> String {
+        String::from_utf8(encode(node.clone(), scope, Timestamp::default()).concat(chunk)).unwrap()
     }
 
     proptest! {
@@ -205,34 +205,34 @@ mod tests {
     }
 
     #[test]
-    fn a_listing_is_the_same_in_pieces_of_any_size() {
+    fn a_listing_is_the_same_in_chunks_of_any_size() {
         let store = Store::in_memory();
         for n in 0..300 {
             store.set(format!("/wide/{n:03}"), n).unwrap();
             store.set(format!("/wide/_{n:03}"), "hidden").unwrap();
         }
-        store.set("/large", "é".repeat(PIECE_BYTES)).unwrap();
+        store.set("/large", "é".repeat(CHUNK_BYTES)).unwrap();
         store.set("/deep/er/_hidden", "1").unwrap();
         store.set("/odd/a\u{10FF00}", "first on the wire").unwrap();
         store.set("/odd/ab", "second").unwrap();
         let root = store.view();
         let scope = ListingScope { recursive: true, hidden: false };
-        let whole = encode_in_pieces(root.root(), scope, usize::MAX);
+        let whole = encode_in_chunks(root.root(), scope, usize::MAX);
         let parsed: serde_json::Value = serde_json::from_str(&whole).unwrap();
         let children = |node: &serde_json::Value| node["nodes"].as_array().map_or(0, Vec::len);
         let top = &parsed["node"]["nodes"];
         let counts: Vec<_> = top.as_array().unwrap().iter().map(children).collect();
         assert_eq!(counts, [1, 0, 2, 300], "{top}");
         assert_eq!(top[2]["nodes"][0]["value"], "first on the wire");
-        assert_eq!(top[1]["value"].as_str().map(str::len), Some(2 * PIECE_BYTES));
-        for piece in [1, 100, 5_000] {
-            assert!(encode_in_pieces(root.root(), scope, piece) == whole, "pieces of {piece}");
+        assert_eq!(top[1]["value"].as_str().map(str::len), Some(2 * CHUNK_BYTES));
+        for chunk in [1, 100, 5_000] {
+            assert!(encode_in_chunks(root.root(), scope, chunk) == whole, "chunks of {chunk}");
         }
-        let top_only = encode_in_pieces(root.root(), ListingScope { recursive: false, ..scope }, 100);
+        let top_only = encode_in_chunks(root.root(), ListingScope { recursive: false, ..scope }, 100);
         assert!(top_only.contains("/wide") && !top_only.contains("/wide/000"));
 
         store.set("/_spinney/auth/users/root", "internal").unwrap();
-        let all = encode_in_pieces(store.view().root(), ListingScope { hidden: true, ..scope }, 100);
+        let all = encode_in_chunks(store.view().root(), ListingScope { hidden: true, ..scope }, 100);
         let parsed: serde_json::Value = serde_json::from_str(&all).unwrap();
         let counts: Vec<_> = parsed["node"]["nodes"].as_array().unwrap().iter().map(children).collect();
         assert_eq!((counts, &parsed["hidden"]), (vec![1, 0, 2, 600], &true.into()));

@@ -44,7 +44,7 @@ use crate::http::transport::response::{
 use crate::http::transport::waiting::WaitsForEvents;
 use crate::state::tree::{Command, Condition, PutMode};
 use crate::store::ReadResult;
-use permission::PathPermission;
+use permission::PathAuthorization;
 use request::{KeysRequest, RequestParameters, WatchParams};
 pub(crate) use request::{ParameterReader, parse_key};
 use watch::WatchStart;
@@ -65,7 +65,7 @@ pub(crate) async fn handle(
 
     let started = Instant::now();
     let result = match parse(context, parts, path, body).await {
-        Ok((request, permission)) => execute(context, parts, request, permission, load).await,
+        Ok((request, authorization)) => execute(context, parts, request, authorization, load).await,
         Err(error) => Err(error),
     };
 
@@ -93,7 +93,7 @@ async fn parse<'a>(
     parts: &Parts,
     path: &'a [u8],
     body: &mut Body,
-) -> Result<(KeysRequest, PathPermission<'a>), ApiError> {
+) -> Result<(KeysRequest, PathAuthorization<'a>), ApiError> {
     let form = read_form(context, parts, path, body).await?;
     let query = parts.uri.query().unwrap_or_default().as_bytes();
     let parameters = Parameters::parse(&form, query).map_err(|cause| ApiError::without_index(210, cause))?;
@@ -104,8 +104,8 @@ async fn parse<'a>(
     }
     let is_write = parts.method != Method::GET && parts.method != Method::HEAD;
     let access = Access::new(is_write, parameters.recursive);
-    let permission = PathPermission::obtain(Requester::new(context, parts), access, path).await?;
-    Ok((parameters.into_request(path)?, permission))
+    let authorization = PathAuthorization::obtain(Requester::new(context, parts), access, path).await?;
+    Ok((parameters.into_request(path)?, authorization))
 }
 
 /// Reads the body if it is a form. Other bodies are ignored, as in etcd.
@@ -126,7 +126,7 @@ async fn read_form(
     // Check permissions before reading a large body, so that unauthorized clients cannot use up buffer
     // memory. Small requests are authorized later, because etcd reports invalid parameters first.
     if !memory::is_small(body) {
-        PathPermission::obtain(Requester::new(context, parts), Access::Write, path).await?;
+        PathAuthorization::obtain(Requester::new(context, parts), Access::Write, path).await?;
     }
     Ok(context.read_body(body).await?)
 }
@@ -135,23 +135,24 @@ async fn execute(
     context: &ApiContext,
     parts: &Parts,
     request: KeysRequest,
-    mut permission: PathPermission<'_>,
+    mut authorization: PathAuthorization<'_>,
     load: Load,
 ) -> Result<ApiResponse, ApiError> {
     match request {
         KeysRequest::Get { key, scope } => {
             let ReadResult { mut node, index, now } = context.store().read(&key);
-            permission.confirm(context.store())?;
+            authorization.confirm(context.store())?;
             if let Ok(found) = node {
-                node = Ok(permission.rights.readable_node(found).ok_or_else(ApiError::unauthorized)?);
+                node =
+                    Ok(authorization.permissions.readable_node(found).ok_or_else(ApiError::unauthorized)?);
             }
             context.stats().count(RequestKind::Get, node.is_ok());
             let body = listing::encode(node?, scope, now);
             Ok(success(context, StatusCode::OK, body, index))
         }
-        KeysRequest::Watch(params) => watch(context, params, permission),
+        KeysRequest::Watch(params) => watch(context, params, authorization),
         KeysRequest::Write { command, no_value, note } => {
-            write(context, parts, command, permission, note, no_value, load).await
+            write(context, parts, command, authorization, note, no_value, load).await
         }
     }
 }
@@ -159,11 +160,11 @@ async fn execute(
 fn watch(
     context: &ApiContext,
     params: WatchParams,
-    permission: PathPermission<'_>,
+    authorization: PathAuthorization<'_>,
 ) -> Result<ApiResponse, ApiError> {
     let permit = context.watch_permit()?;
     let index = context.store().index();
-    match watch::start(context.store(), index, params, permission, permit, context.event_cache())? {
+    match watch::start(context.store(), index, params, authorization, permit, context.event_cache())? {
         WatchStart::Found(change) => Ok(success(context, StatusCode::OK, encode::change(&change), index)),
         WatchStart::Open(body) => {
             let mut response = success(context, StatusCode::OK, body, index);
@@ -177,7 +178,7 @@ async fn write(
     context: &ApiContext,
     parts: &Parts,
     command: Command,
-    permission: PathPermission<'_>,
+    authorization: PathAuthorization<'_>,
     note: Option<String>,
     no_value: bool,
     load: Load,
@@ -185,7 +186,7 @@ async fn write(
     let kind = kind_of(&command);
     let condition = condition_of(&command).cloned();
 
-    let result = submit(context, parts, command, permission, note, load).await?;
+    let result = submit(context, parts, command, authorization, note, load).await?;
     context.stats().count_write(kind, &result);
 
     let change = result.map_err(|error| match &condition {
@@ -206,13 +207,13 @@ async fn write(
     Ok(response)
 }
 
-/// Submits a write on the condition that its sender keeps its rights, and returns the store's result. If
-/// users or roles have changed, checks the rights again, and retries or fails with the outer error.
+/// Submits a write on the condition that its sender keeps its permissions, and returns the store's result. If
+/// users or roles have changed, checks the permissions again, and retries or fails with the outer error.
 async fn submit(
     context: &ApiContext,
     parts: &Parts,
     command: Command,
-    mut permission: PathPermission<'_>,
+    mut authorization: PathAuthorization<'_>,
     note: Option<String>,
     load: Load,
 ) -> Result<Result<Arc<Change>, Error>, ApiError> {
@@ -229,12 +230,12 @@ async fn submit(
     let mut retries = WriteRetries::default();
     loop {
         let mut confining = Vec::new();
-        if !permission.rights.is_unchecked() {
-            confining = permission.admit_command(requester, store, &command).await?;
+        if !authorization.permissions.is_unchecked() {
+            confining = authorization.admit_command(requester, store, &command).await?;
         }
 
-        let author = permission.rights.author();
-        let mut conditions = permission.rights.write_conditions(store);
+        let author = authorization.permissions.author();
+        let mut conditions = authorization.permissions.write_conditions(store);
         conditions.append(&mut confining);
         // A write without conditions is never retried, so its value does not have to be copied.
         if conditions.is_empty() {
@@ -242,13 +243,13 @@ async fn submit(
         }
 
         let mut result = send(command.clone(), author, conditions).await.map_err(hide_failed_condition);
-        if !retries.should_retry(&result, requester, &mut permission.rights).await {
+        if !retries.should_retry(&result, requester, &mut authorization.permissions).await {
             if let Ok(change) = &mut result {
-                permission.rights.redact(change);
+                authorization.permissions.redact(change);
             }
             return Ok(result);
         }
-        permission.admit(requester).await?;
+        authorization.admit(requester).await?;
     }
 }
 

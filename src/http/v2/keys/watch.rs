@@ -13,13 +13,13 @@ use std::task::{Context, Poll, ready};
 use axum::body::Bytes;
 use http_body::{Body, Frame};
 
-use super::permission::PathPermission;
+use super::permission::PathAuthorization;
 use super::request::WatchParams;
 use crate::base::model::event::{Change, Event};
 use crate::base::model::ids::Index;
 use crate::compat::key_encoding;
 use crate::http::context::WatchPermit;
-use crate::http::transport::pieces::{PIECE_BYTES, Pieces};
+use crate::http::transport::chunks::{CHUNK_BYTES, JsonChunks};
 use crate::http::transport::waiting::connection_aborted;
 use crate::http::v2::encode::{self, EncodedEventCache, LineEnd};
 use crate::http::v2::error::ApiError;
@@ -49,12 +49,12 @@ pub(super) fn start(
     store: &Store,
     index: Index,
     params: WatchParams,
-    mut permission: PathPermission<'_>,
+    mut authorization: PathAuthorization<'_>,
     permit: WatchPermit,
     event_cache: Arc<EncodedEventCache>,
 ) -> Result<WatchStart, ApiError> {
-    let (past, next) = search_history(store, index, &params, &mut permission)?;
-    permission.confirm(store)?;
+    let (past, next) = search_history(store, index, &params, &mut authorization)?;
+    authorization.confirm(store)?;
     if !params.stream
         && let Some(change) = past.front()
     {
@@ -70,7 +70,7 @@ pub(super) fn start(
     Ok(WatchStart::Open(axum::body::Body::new(WatchBody {
         watch,
         store: store.clone(),
-        permission: permission.into_owned(),
+        authorization: authorization.into_owned(),
         past,
         large: None,
         stream,
@@ -89,7 +89,7 @@ fn search_history(
     store: &Store,
     index: Index,
     params: &WatchParams,
-    permission: &mut PathPermission<'_>,
+    authorization: &mut PathAuthorization<'_>,
 ) -> Result<(VecDeque<Arc<Change>>, Option<Index>), ApiError> {
     let mut found = VecDeque::new();
     let Some(since) = params.since else { return Ok((found, None)) };
@@ -101,12 +101,12 @@ fn search_history(
             return Err(ApiError::history_cleared(past.first, since, index));
         }
 
-        permission.confirm(store)?;
+        authorization.confirm(store)?;
         let is_complete = past.changes.len() < HISTORY_BATCH;
         for change in past.changes {
             next = change.index().next();
             if matches_past(&change, params)
-                && let Some(change) = permission.rights.readable_change(change)
+                && let Some(change) = authorization.permissions.readable_change(change)
             {
                 found.push_back(change);
                 if !params.stream {
@@ -141,12 +141,12 @@ fn matches_past(change: &Change, params: &WatchParams) -> bool {
 struct WatchBody {
     watch: Watch,
     store: Store,
-    permission: PathPermission<'static>,
+    authorization: PathAuthorization<'static>,
     /// Changes to send before the next live event. These are matches from the history, or the second copy of
     /// a removal that is sent twice in order to imitate etcd.
     past: VecDeque<Arc<Change>>,
-    /// The unsent remainder of a large change that is being sent in pieces.
-    large: Option<Box<Pieces<LineEnd>>>,
+    /// The unsent remainder of a large change that is being sent in chunks.
+    large: Option<Box<JsonChunks<LineEnd>>>,
     stream: bool,
     /// True once the watch has received its final event. The body ends when that event has been sent.
     is_finished: bool,
@@ -173,7 +173,7 @@ impl Body for WatchBody {
 impl WatchBody {
     fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
         if let Some(large) = self.large.take() {
-            return Poll::Ready(Some(Ok(self.next_piece(large))));
+            return Poll::Ready(Some(Ok(self.next_chunk(large))));
         }
         if self.is_finished {
             return Poll::Ready(None);
@@ -192,28 +192,28 @@ impl WatchBody {
         Poll::Ready(Some(Err(connection_aborted())))
     }
 
-    /// Returns the JSON of a change. For a large change, returns the first piece and keeps the rest in
+    /// Returns the JSON of a change. For a large change, returns the first chunk and keeps the rest in
     /// `self.large`.
     fn encode_change(&mut self, change: &Arc<Change>) -> Bytes {
-        self.event_cache.encode(change).unwrap_or_else(|| self.next_piece(Box::new(encode::change(change))))
+        self.event_cache.encode(change).unwrap_or_else(|| self.next_chunk(Box::new(encode::change(change))))
     }
 
-    fn next_piece(&mut self, mut large: Box<Pieces<LineEnd>>) -> Bytes {
-        let piece = large.next(PIECE_BYTES);
+    fn next_chunk(&mut self, mut large: Box<JsonChunks<LineEnd>>) -> Bytes {
+        let chunk = large.next(CHUNK_BYTES);
         self.large = if large.is_finished() { None } else { Some(large) };
-        piece.into()
+        chunk.into()
     }
 
     /// Returns the JSON of an event, or `None` if the client may not see it.
     fn encode(&mut self, event: Event) -> Option<Bytes> {
-        if let Err(denial) = self.permission.confirm(&self.store) {
+        if let Err(denial) = self.authorization.confirm(&self.store) {
             self.is_finished = true;
             return Some(ApiError::from(denial).body().into());
         }
 
         match event {
             Event::Change(change) => {
-                let change = self.permission.rights.readable_change(change)?;
+                let change = self.authorization.permissions.readable_change(change)?;
                 self.is_finished = !self.stream;
                 // When the watched key itself is removed, etcd sends the event to a stream twice. Do the
                 // same.

@@ -9,7 +9,7 @@ use crate::base::model::ids::MemberId;
 use crate::consensus::net::{RejectedConnections, Rejection};
 use crate::error::Error;
 use crate::http::context::ApiContext;
-use crate::http::transport::own_thread::NoThread;
+use crate::http::transport::own_thread::SpawnError;
 use crate::store::Store;
 
 /// A member of the cluster.
@@ -134,7 +134,7 @@ type MemberChangeResult = Result<Option<MemberId>, Error>;
 pub(in crate::http) async fn change_members(
     context: &ApiContext,
     change: MemberChange,
-) -> Result<MemberChangeResult, NoThread> {
+) -> Result<MemberChangeResult, SpawnError> {
     let Some(cluster) = context.store().cluster() else { return Ok(Err(Error::Alone)) };
     let cluster = cluster.failing_fast();
     let change = move || match change {
@@ -157,7 +157,7 @@ pub(in crate::http) async fn change_members(
 pub(in crate::http) async fn change_members(
     _: &ApiContext,
     _: MemberChange,
-) -> Result<MemberChangeResult, NoThread> {
+) -> Result<MemberChangeResult, SpawnError> {
     Ok(Err(Error::Alone))
 }
 

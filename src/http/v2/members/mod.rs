@@ -24,7 +24,7 @@ use crate::consensus::raft::LeaderError;
 use crate::error::Error;
 use crate::http::auth::Requester;
 use crate::http::context::ApiContext;
-use crate::http::transport::own_thread::NoThread;
+use crate::http::transport::own_thread::SpawnError;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
 use data::all_members;
 pub(in crate::http) use data::{
@@ -63,14 +63,14 @@ async fn refuse_unless_root(context: &ApiContext, parts: &Parts) -> Option<ApiRe
     /// before its own timeout expires.
     const LEADER_WAIT: Duration = Duration::from_secs(1);
 
-    let mut latest_rights = pin!(Requester::new(context, parts).latest_rights());
-    let rights = match tokio::time::timeout(LEADER_WAIT, &mut latest_rights).await {
-        Ok(rights) => rights,
+    let mut latest_permissions = pin!(Requester::new(context, parts).latest_permissions());
+    let permissions = match tokio::time::timeout(LEADER_WAIT, &mut latest_permissions).await {
+        Ok(permissions) => permissions,
         Err(_) if MembersAndLeader::of(context).leader.is_none() => Err(Error::NoLeader),
-        Err(_) => latest_rights.await,
+        Err(_) => latest_permissions.await,
     };
-    match rights {
-        Ok(rights) if rights.check_root().is_ok() => None,
+    match permissions {
+        Ok(permissions) if permissions.check_root().is_ok() => None,
         Ok(_) => Some(response::message(StatusCode::UNAUTHORIZED, "Insufficient credentials")),
         Err(error) => Some(error_response(&error, context.member_id())),
     }
@@ -78,7 +78,7 @@ async fn refuse_unless_root(context: &ApiContext, parts: &Parts) -> Option<ApiRe
 
 /// Whether `query` contains `roles=true`, which is Spinney's extension. Without it, the list of members is
 /// identical to etcd's.
-pub(in crate::http) fn asks_for_roles(query: Option<&str>) -> bool {
+pub(in crate::http) fn requests_roles(query: Option<&str>) -> bool {
     query.is_some_and(|query| query.split('&').any(|pair| pair == "roles=true"))
 }
 
@@ -87,7 +87,7 @@ fn list(context: &ApiContext, path: &[u8], query: Option<&str>) -> ApiResponse {
     let mut out = Vec::new();
     match path {
         b"" | b"/" => {
-            let with_roles = asks_for_roles(query);
+            let with_roles = requests_roles(query);
             let members = if with_roles { all_members(context) } else { membership.members };
             out.extend_from_slice(b"{\"members\":[");
             for (position, member) in members.iter().enumerate() {
@@ -123,7 +123,7 @@ async fn add(context: &ApiContext, parts: &Parts, body: &mut Body) -> Result<Api
 
     match change_members(context, MemberChange::Add { peer_urls: peer_urls.clone() })
         .await
-        .map_err(no_thread)?
+        .map_err(spawn_error)?
     {
         Ok(Some(id)) => {
             let added = MemberEntry {
@@ -169,7 +169,7 @@ async fn change(
         return Err(no_such_member(member));
     }
 
-    match change_members(context, change).await.map_err(no_thread)? {
+    match change_members(context, change).await.map_err(spawn_error)? {
         Ok(_) => Ok(no_content()),
         // The member already uses these URLs, which counts as success.
         Err(Error::Denied { reason: LeaderError::Pointless }) if parts.method == Method::PUT => {
@@ -257,7 +257,7 @@ fn no_such_member(member: MemberId) -> ApiResponse {
     response::message(StatusCode::NOT_FOUND, format!("No such member: {member}"))
 }
 
-fn no_thread(error: NoThread) -> ApiResponse {
+fn spawn_error(error: SpawnError) -> ApiResponse {
     response::message(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
 }
 

@@ -11,7 +11,7 @@ use axum::http::{Method, StatusCode};
 use serde::Deserialize;
 
 use super::data::{MemberChange, MembersAndLeader, change_members};
-use super::{error_response, list, no_thread, refuse_unless_root};
+use super::{error_response, list, refuse_unless_root, spawn_error};
 use crate::base::model::ids::MemberId;
 use crate::consensus::raft::LeaderError;
 use crate::error::Error;
@@ -56,7 +56,7 @@ async fn transfer(context: &ApiContext, body: &mut Body) -> Result<ApiResponse, 
     };
     let successor = request.member.map(find).transpose()?;
 
-    match change_members(context, MemberChange::Transfer(successor)).await.map_err(no_thread)? {
+    match change_members(context, MemberChange::Transfer(successor)).await.map_err(spawn_error)? {
         // `Pointless` means that the requested member is already the leader, which counts as success.
         Ok(_) | Err(Error::Denied { reason: LeaderError::Pointless }) => Ok(list(context, b"/leader", None)),
         Err(error) => Err(error_response(&error, successor.unwrap_or_default())),

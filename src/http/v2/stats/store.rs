@@ -24,7 +24,7 @@ const NAMES: [&str; 7] = ["gets", "sets", "delete", "update", "create", "compare
 
 /// Number of successful and failed requests of each kind.
 #[derive(Debug, Default)]
-pub(crate) struct Stats {
+pub(crate) struct StoreCounters {
     /// A pair `[successes, failures]` for each [`RequestKind`].
     counts: [[AtomicU64; 2]; NAMES.len()],
     /// The number of writes that the store could not process, with one counter for each entry of [`REASONS`].
@@ -47,7 +47,7 @@ fn reason_of(error: &Error) -> &'static str {
     }
 }
 
-impl Stats {
+impl StoreCounters {
     pub(crate) fn count(&self, kind: RequestKind, is_success: bool) {
         self.counts[kind as usize][usize::from(!is_success)].fetch_add(1, Ordering::Relaxed);
     }

@@ -112,7 +112,7 @@ fn existing_member(call: &Call, id: u64) -> Result<MemberId, Status> {
 /// Applies `change`, and waits until it is complete. Returns the id of the new member, if one was added.
 async fn apply_change(call: &Call, change: MemberChange) -> Result<Option<MemberId>, Status> {
     let outcome = members::change_members(&call.context, change.clone()).await;
-    match outcome.map_err(|no_thread| Status::new(Code::Unavailable, no_thread))? {
+    match outcome.map_err(|spawn_error| Status::new(Code::Unavailable, spawn_error))? {
         Ok(added) => Ok(added),
         Err(Error::Denied { reason }) => denial_as_in_etcd(&change, reason).map(|()| None),
         Err(Error::Alone) => Err(Status::new(Code::FailedPrecondition, members::not_a_cluster())),

@@ -8,7 +8,7 @@
 //! | [`hash`] | `etcdctl endpoint hashkv` |
 //!
 //! These modules keep no state. Where a command of `spinney` does the same job, they translate etcd's
-//! messages into the calls that serve that command, and require the same rights.
+//! messages into the calls that serve that command, and require the same permissions.
 
 pub(super) mod hash;
 pub(super) mod members;
@@ -22,7 +22,7 @@ use crate::http::ETCD_VERSION;
 /// Checks that the caller has the role `root`, or that authentication is disabled. Like a serializable read,
 /// this relies on the users that this member knows, so it works without a leader.
 async fn require_root(call: &Call) -> Result<(), Status> {
-    Ok(call.local_rights().await?.check_root()?)
+    Ok(call.local_permissions().await?.check_root()?)
 }
 
 /// Catches up with the leader, and then does the same as [`require_root`]. Afterwards, this member knows of

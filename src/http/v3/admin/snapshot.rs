@@ -34,30 +34,30 @@ pub(in crate::http::v3) async fn snapshot(
     requests.next().await?;
     catch_up_as_root(&call).await?;
     let permit = call.context.backup_permit().or(Err(Status::TOO_MANY_REQUESTS))?;
-    let mut pieces =
+    let mut chunks =
         spawn_backup(&call.context, permit).map_err(|error| Status::new(Code::Unavailable, error))?;
 
     // Once the first chunk has arrived, the backup has taken its view. The view may be newer than the
     // permission check above, so check again.
-    let mut next_piece = pieces.recv().await;
+    let mut next_chunk = chunks.recv().await;
     require_root(&call).await?;
 
     let mut digest = Sha256::new();
     let mut bytes_in_last_sector = 0;
-    while let Some(piece) = next_piece {
-        let piece = piece.map_err(|error| Status::new(Code::Internal, error))?;
-        digest.update(&piece);
-        bytes_in_last_sector = (bytes_in_last_sector + piece.len()) % SECTOR_BYTES;
+    while let Some(chunk) = next_chunk {
+        let chunk = chunk.map_err(|error| Status::new(Code::Internal, error))?;
+        digest.update(&chunk);
+        bytes_in_last_sector = (bytes_in_last_sector + chunk.len()) % SECTOR_BYTES;
 
         // The size of the backup is not known in advance, so announce only the digest. The number must not
         // be 0, because some clients stop reading then.
-        for blob in piece.chunks(BLOB_BYTES_MAX) {
-            responses.send(&blob_message(piece.slice_ref(blob), DIGEST_BYTES)).await;
+        for blob in chunk.chunks(BLOB_BYTES_MAX) {
+            responses.send(&blob_message(chunk.slice_ref(blob), DIGEST_BYTES)).await;
         }
 
-        // Hashing a piece can take a millisecond, so let the other clients of this thread run in between.
+        // Hashing a chunk can take a millisecond, so let the other clients of this thread run in between.
         tokio::task::yield_now().await;
-        next_piece = pieces.recv().await;
+        next_chunk = chunks.recv().await;
     }
 
     let padding = vec![0; SECTOR_BYTES - bytes_in_last_sector];

@@ -61,7 +61,7 @@ pub(in crate::http::v3) async fn alarm(call: Call, request: AlarmRequest) -> Res
 
 /// Succeeds without doing anything. Spinney needs no defragmentation, because snapshots free the log's space.
 pub(in crate::http::v3) async fn defragment(call: Call, _: Empty) -> Result<HeaderResponse, Status> {
-    call.requester().latest_rights().await?.check_write_all()?;
+    call.requester().latest_permissions().await?.check_write_all()?;
     Ok(HeaderResponse { header: current_header(&call.context) })
 }
 

@@ -72,7 +72,7 @@ pub(super) async fn disable(call: Call, _: Empty) -> Result<HeaderResponse, Stat
 /// Catches up with the leader, and checks that the caller holds the role `root`.
 async fn administrator(call: &Call) -> Result<Administrator<'_>, Status> {
     let requester = call.requester();
-    Ok(Administrator::new(requester, requester.latest_rights().await?)?)
+    Ok(Administrator::new(requester, requester.latest_permissions().await?)?)
 }
 
 /// Checks that the caller holds the role `root`, and applies the changes that `plan` records.

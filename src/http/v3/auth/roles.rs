@@ -30,12 +30,12 @@ pub(in crate::http::v3) async fn add(call: Call, request: NameRequest) -> Result
 
 /// Returns the permissions of a role. As in etcd, each user may read its own roles.
 pub(in crate::http::v3) async fn get(call: Call, request: RoleRequest) -> Result<RoleGetResponse, Status> {
-    let rights = call.requester().latest_rights().await?;
-    if rights.user().is_none_or(|user| !user.has_role(&request.role)) {
-        rights.check_root()?;
+    let permissions = call.requester().latest_permissions().await?;
+    if permissions.user().is_none_or(|user| !user.has_role(&request.role)) {
+        permissions.check_root()?;
     }
 
-    let perm = permissions_of(&find(rights.registry(), &request.role)?);
+    let perm = permissions_of(&find(permissions.registry(), &request.role)?);
     Ok(RoleGetResponse { header: current_header(&call.context), perm })
 }
 

@@ -9,7 +9,7 @@ use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Status};
 
 pub(in crate::http::v3) async fn add(call: Call, request: UserAddRequest) -> Result<HeaderResponse, Status> {
-    // Check the rights first, so that an unauthorized client cannot keep the server busy with hashing.
+    // Check the permissions first, so that an unauthorized client cannot keep the server busy with hashing.
     let administrator = administrator(&call).await?;
     let UserAddRequest { name, password, options, hashed_password } = request;
     if name.is_empty() {
@@ -34,12 +34,12 @@ pub(in crate::http::v3) async fn add(call: Call, request: UserAddRequest) -> Res
 
 /// Returns the roles of a user. As in etcd, each user may look up itself.
 pub(in crate::http::v3) async fn get(call: Call, request: NameRequest) -> Result<RolesResponse, Status> {
-    let rights = call.requester().latest_rights().await?;
-    if rights.user().is_none_or(|user| user.user != request.name) {
-        rights.check_root()?;
+    let permissions = call.requester().latest_permissions().await?;
+    if permissions.user().is_none_or(|user| user.user != request.name) {
+        permissions.check_root()?;
     }
 
-    let mut roles = find(rights.registry(), &request.name)?.roles.unwrap_or_default();
+    let mut roles = find(permissions.registry(), &request.name)?.roles.unwrap_or_default();
     roles.sort_unstable();
     Ok(RolesResponse { header: current_header(&call.context), roles })
 }

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::queue::{self, Contender};
-use crate::http::auth::{Access, Rights};
+use crate::http::auth::{Access, EffectivePermissions};
 use crate::http::transport::memory::SMALL_BYTES_MAX;
 use crate::http::v3::header::header;
 use crate::http::v3::wire::messages::*;
@@ -17,17 +17,17 @@ pub(in crate::http::v3) async fn campaign(
     call: Call,
     request: CampaignRequest,
 ) -> Result<CampaignResponse, Status> {
-    let mut rights = call.local_rights().await?;
+    let mut permissions = call.local_permissions().await?;
     let CampaignRequest { name, lease, value } = request;
-    let mut contender = Contender::join(&call, &mut rights, name.clone(), lease, value.clone()).await?;
+    let mut contender = Contender::join(&call, &mut permissions, name.clone(), lease, value.clone()).await?;
     let own = &contender.own;
     let leader = LeaderKey { name, key: own.key.clone(), rev: own.create_revision, lease: own.lease };
 
     // If this lease was already a candidate, its key still holds the value from the earlier campaign.
     if own.value != value {
-        set_value(&call, &mut rights, &leader, value).await?;
+        set_value(&call, &mut permissions, &leader, value).await?;
     }
-    contender.wait(&call, &mut rights).await?;
+    contender.wait(&call, &mut permissions).await?;
     Ok(CampaignResponse { header: contender.header.clone(), leader })
 }
 
@@ -36,7 +36,7 @@ pub(in crate::http::v3) async fn proclaim(
     request: ProclaimRequest,
 ) -> Result<HeaderResponse, Status> {
     let leader = required(request.leader)?;
-    set_value(&call, &mut call.local_rights().await?, &leader, request.value).await
+    set_value(&call, &mut call.local_permissions().await?, &leader, request.value).await
 }
 
 pub(in crate::http::v3) async fn resign(
@@ -66,7 +66,7 @@ pub(in crate::http::v3) async fn observe(
     mut requests: Requests<LeaderRequest>,
     responses: Responses<LeaderResponse>,
 ) -> Result<(), Status> {
-    let mut rights = call.local_rights().await?;
+    let mut permissions = call.local_permissions().await?;
     let name = requests.next().await?.unwrap_or_default().name;
     // Limit the length of the name, because the stream keeps it indefinitely without reserving memory for it.
     if name.len() > SMALL_BYTES_MAX {
@@ -76,7 +76,8 @@ pub(in crate::http::v3) async fn observe(
     let range = queue::range_of(&name);
     loop {
         // Look up the current leader, and watch the candidates from that revision on.
-        let mut response = queue::run(&call, &mut rights, kv::single_op_txn(queue::first(&name))).await?;
+        let mut response =
+            queue::run(&call, &mut permissions, kv::single_op_txn(queue::first(&name))).await?;
         let mut cursor = call.store().cursor(range.clone(), response.header.revision + 1);
         let mut leader = None;
         if let Some(kv) = queue::pop_key(&mut response) {
@@ -90,8 +91,8 @@ pub(in crate::http::v3) async fn observe(
                 Err(HistoryError::Compacted { .. }) => break,
                 events => events?,
             };
-            call.requester().renew(&mut rights).await;
-            rights.check_range(Access::Read, &range)?;
+            call.requester().renew(&mut permissions).await;
+            permissions.check_range(Access::Read, &range)?;
             for (revision, event) in events.events() {
                 // If there were no candidates, the first key to be created becomes the leader.
                 let leader_key = leader.get_or_insert_with(|| event.key().into_owned().into());
@@ -108,7 +109,7 @@ pub(in crate::http::v3) async fn observe(
 /// Updates the value of a candidate's key. Fails if the key has been deleted or recreated since `leader.rev`.
 async fn set_value(
     call: &Call,
-    rights: &mut Rights,
+    permissions: &mut EffectivePermissions,
     leader: &LeaderKey,
     value: Bytes,
 ) -> Result<HeaderResponse, Status> {
@@ -117,7 +118,7 @@ async fn set_value(
     let lease = leader.lease;
     let put =
         RequestOp::Put(PutRequest { key, value, lease, ignore_lease: lease == 0, ..PutRequest::default() });
-    let response = kv::run(call, rights, queue::if_created(&leader.key, leader.rev, vec![put])).await?;
+    let response = kv::run(call, permissions, queue::if_created(&leader.key, leader.rev, vec![put])).await?;
     if !response.succeeded {
         return Err(Status::new(Code::Unknown, "election: not leader"));
     }

@@ -9,10 +9,10 @@ use crate::http::v3::wire::messages::*;
 use crate::http::v3::{Call, kv};
 
 pub(in crate::http::v3) async fn lock(call: Call, request: LockRequest) -> Result<LockResponse, Status> {
-    let mut rights = call.local_rights().await?;
+    let mut permissions = call.local_permissions().await?;
     let mut contender =
-        Contender::join(&call, &mut rights, request.name, request.lease, Bytes::new()).await?;
-    let header = contender.wait(&call, &mut rights).await?;
+        Contender::join(&call, &mut permissions, request.name, request.lease, Bytes::new()).await?;
+    let header = contender.wait(&call, &mut permissions).await?;
     Ok(LockResponse { header, key: contender.own.key.clone() })
 }
 

@@ -11,8 +11,8 @@
 //!   NAME/LEASE   create revision 12   watches the key with 9
 //! ```
 //!
-//! Each step is an ordinary KV transaction that runs with the caller's rights. The caller must therefore be
-//! allowed to write its own key, and to read the prefix `NAME/`.
+//! Each step is an ordinary KV transaction that runs with the caller's permissions. The caller must therefore
+//! be allowed to write its own key, and to read the prefix `NAME/`.
 
 pub(super) mod election;
 pub(super) mod lock;

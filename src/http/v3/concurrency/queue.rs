@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::base::model::edit::Author;
-use crate::http::auth::{Access, Rights};
+use crate::http::auth::{Access, EffectivePermissions};
 use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Status};
 use crate::http::v3::{Call, kv, lease};
@@ -31,17 +31,19 @@ impl Contender {
     /// position and its value. If `lease` is 0, a new lease is granted first.
     pub(super) async fn join(
         call: &Call,
-        rights: &mut Rights,
+        permissions: &mut EffectivePermissions,
         name: Bytes,
         mut lease: v3::LeaseId,
         value: Bytes,
     ) -> Result<Self, Status> {
         if lease == 0 {
-            let may_read =
-                |rights: &Rights| rights.check_range(Access::Read, &range_of(&name)).map_err(Status::from);
-            call.requester().admit(rights, may_read).await?;
-            lease =
-                lease::create(call, rights, LeaseGrantRequest { ttl: DEFAULT_TTL_SECONDS, id: 0 }).await?.id;
+            let may_read = |permissions: &EffectivePermissions| {
+                permissions.check_range(Access::Read, &range_of(&name)).map_err(Status::from)
+            };
+            call.requester().admit(permissions, may_read).await?;
+            lease = lease::create(call, permissions, LeaseGrantRequest { ttl: DEFAULT_TTL_SECONDS, id: 0 })
+                .await?
+                .id;
         }
 
         // Create the key if it is missing. In either case, read it back along with the first key in the
@@ -55,23 +57,27 @@ impl Contender {
         let request = TxnRequest { failure: reads.into(), ..if_created(&key, 0, success) };
 
         let call = call.clone();
-        let mut rights = rights.clone();
+        let mut permissions = permissions.clone();
         // Write in a separate task, which survives if the client disconnects. The task then drops the
         // contender after the write, which takes the key out of the queue again.
         let joining = tokio::spawn(async move {
-            let mut response = run(&call, &mut rights, request).await?;
+            let mut response = run(&call, &mut permissions, request).await?;
             let first = pop_key(&mut response);
             let own = pop_key(&mut response);
             let own = own.expect("the key existed, or the transaction has created it");
             let is_first = first.is_none_or(|first| first.create_revision == own.create_revision);
-            let waiting = if is_first { None } else { Some((call.store().clone(), rights.author())) };
+            let waiting = if is_first { None } else { Some((call.store().clone(), permissions.author())) };
             Ok(Self { own, header: response.header, name, waiting })
         });
         joining.await.unwrap_or(Err(Status::STOPPED))
     }
 
     /// Waits until this contender is first in the queue. Returns the header of the read that confirmed it.
-    pub(super) async fn wait(&mut self, call: &Call, rights: &mut Rights) -> Result<ResponseHeader, Status> {
+    pub(super) async fn wait(
+        &mut self,
+        call: &Call,
+        permissions: &mut EffectivePermissions,
+    ) -> Result<ResponseHeader, Status> {
         let KeyValue { key, create_revision, .. } = &self.own;
         let mut header = self.header.clone();
         while self.waiting.is_some() {
@@ -83,7 +89,7 @@ impl Contender {
                 ..by_creation(&self.name)
             };
             let request = if_created(key, *create_revision, vec![RequestOp::Range(last_before)]);
-            let mut response = run(call, rights, request).await?;
+            let mut response = run(call, permissions, request).await?;
             if !response.succeeded {
                 // Our key was deleted while we waited. Fail with the message of etcd 3.5. (etcd 3.4 would
                 // grant the lock anyway.)
@@ -132,10 +138,10 @@ impl Drop for Contender {
 /// memory reserved for the response right away, instead of holding it until the call ends.
 pub(super) async fn run(
     call: &Call,
-    rights: &mut Rights,
+    permissions: &mut EffectivePermissions,
     request: TxnRequest,
 ) -> Result<TxnResponse, Status> {
-    kv::run(&Call { prepaid: Default::default(), ..call.clone() }, rights, request).await
+    kv::run(&Call { response_reservation: Default::default(), ..call.clone() }, permissions, request).await
 }
 
 /// Returns the key range `name/`, which contains the keys of all clients that compete for `name`.

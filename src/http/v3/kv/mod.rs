@@ -4,8 +4,8 @@
 //! reading at [`run`].
 //!
 //! ```text
-//!   request ─┬─► it writes: rights, then the log ─┬─► Reply ─► selection ─► reserve memory ─► response
-//!            └─► it reads: a view, then rights ───┘
+//!   request ─┬─► a write: authorize, then the log ─┬─► Reply ─► selection ─► reserve memory ─► response
+//!            └─► a read: a view, then authorize ───┘
 //! ```
 //!
 //! The tree's [`Reply`] refers to views and nodes without copying them, so memory can be reserved before the
@@ -26,7 +26,7 @@ use super::header::header;
 use super::wire::messages::*;
 use super::wire::{Code, Status};
 use crate::base::node::Node;
-use crate::http::auth::{Registry, Rights, WriteRetries};
+use crate::http::auth::{EffectivePermissions, Registry, WriteRetries};
 use crate::http::context::ApiContext;
 use crate::http::transport::busy_poll::Load;
 use crate::state::tree::v3::{self, Action, Reply};
@@ -43,9 +43,9 @@ pub(super) async fn range(call: Call, request: RangeRequest) -> Result<RangeResp
 }
 
 pub(super) async fn put(call: Call, request: PutRequest) -> Result<PutResponse, Status> {
-    let mut rights = call.local_rights().await?;
+    let mut permissions = call.local_permissions().await?;
     let lease = request.lease;
-    let result = run(&call, &mut rights, single_op_txn(RequestOp::Put(request))).await;
+    let result = run(&call, &mut permissions, single_op_txn(RequestOp::Put(request))).await;
     // If both the lease and the key are missing, etcd reports the missing lease for a plain `Put`. The
     // transaction above reports the key first, so check the lease here.
     if lease != 0 && result == Err(Status::KEY_NOT_FOUND) {
@@ -69,14 +69,14 @@ pub(super) async fn delete_range(
 }
 
 pub(super) async fn txn(call: Call, request: TxnRequest) -> Result<TxnResponse, Status> {
-    run(&call, &mut call.local_rights().await?, request).await
+    run(&call, &mut call.local_permissions().await?, request).await
 }
 
 pub(super) async fn compact(call: Call, request: CompactionRequest) -> Result<HeaderResponse, Status> {
-    let mut rights = call.local_rights().await?;
-    let reply = submit(&call, &mut rights, |rights| {
+    let mut permissions = call.local_permissions().await?;
+    let reply = submit(&call, &mut permissions, |permissions| {
         // A compaction discards the history of all keys, so it requires write access to all of them.
-        rights.check_write_all()?;
+        permissions.check_write_all()?;
         Ok(Action::Compact { revision: request.revision })
     })
     .await?;
@@ -88,15 +88,15 @@ pub(super) fn single_op_txn(op: RequestOp) -> TxnRequest {
     TxnRequest { success: vec![op], ..TxnRequest::default() }
 }
 
-/// Validates a transaction, checks that `rights` allow it, executes it, and builds its response.
-/// `rights` are renewed if users or roles have changed.
+/// Validates a transaction, checks that `permissions` allow it, executes it, and builds its response.
+/// `permissions` are renewed if users or roles have changed.
 pub(super) async fn run(
     call: &Call,
-    rights: &mut Rights,
+    permissions: &mut EffectivePermissions,
     request: TxnRequest,
 ) -> Result<TxnResponse, Status> {
-    let admit = |rights: &Rights| {
-        let txn = request::admit(&request, rights, call.store(), call.context.limits())?;
+    let admit = |permissions: &EffectivePermissions| {
+        let txn = request::admit(&request, permissions, call.store(), call.context.limits())?;
         let is_long = request::keys_left(&request, call.store(), INLINE_KEYS_MAX).is_none();
         Ok::<_, Status>((txn, is_long))
     };
@@ -109,8 +109,8 @@ pub(super) async fn run(
     // A transaction that may write goes through the log. A read-only transaction is evaluated on a view.
     let draft = if writes {
         let mut is_long = false;
-        let reply = submit(call, rights, |rights| {
-            let (txn, visits_many_keys) = admit(rights)?;
+        let reply = submit(call, permissions, |permissions| {
+            let (txn, visits_many_keys) = admit(permissions)?;
             is_long = visits_many_keys;
             Ok(Action::Txn(txn))
         })
@@ -120,8 +120,8 @@ pub(super) async fn run(
     } else {
         let local = if request::is_serializable(&request) { call.store().v3_view() } else { None };
         let root = if let Some(view) = local { view.root } else { latest_root(call).await? };
-        call.requester().renew_in(Registry::in_view(&root), rights).await;
-        let (txn, is_long) = admit(rights)?;
+        call.requester().renew_in(Registry::in_view(&root), permissions).await;
+        let (txn, is_long) = admit(permissions)?;
 
         let reads_past = is_long && request::may_read_past(&request, v3::revision(&root));
         let permit = if reads_past { Some(call.context.past_read_permit().await) } else { None };
@@ -162,16 +162,17 @@ async fn complete_response(call: &Call, draft: ResponseDraft, is_write: bool) ->
 }
 
 /// Submits the action that `authorize` returns, and waits until it is applied. `authorize` must check the
-/// rights that the action needs. It is called again if users or roles change before the action is applied.
+/// permissions that the action needs. It is called again if users or roles change before the action is
+/// applied.
 pub(super) async fn submit(
     call: &Call,
-    rights: &mut Rights,
-    mut authorize: impl FnMut(&Rights) -> Result<Action, Status>,
+    permissions: &mut EffectivePermissions,
+    mut authorize: impl FnMut(&EffectivePermissions) -> Result<Action, Status>,
 ) -> Result<Reply, Status> {
     let mut retries = WriteRetries::default();
     loop {
-        let action = call.requester().admit(rights, &mut authorize).await?;
-        let command = conditional_command(call, rights, action);
+        let action = call.requester().admit(permissions, &mut authorize).await?;
+        let command = conditional_command(call, permissions, action);
         let pending = match call.load {
             Load::SingleClient => call.store().write_or_submit_v3(command),
             Load::Shared => call.store().submit_v3_command(command),
@@ -181,13 +182,22 @@ pub(super) async fn submit(
             Err(v3::Error::Stale) => return Err(Status::TOO_MANY_REQUESTS),
             result => return Ok(result?),
         }
-        call.requester().renew(rights).await;
+        call.requester().renew(permissions).await;
     }
 }
 
-/// Builds a command that names the caller as its author, and is refused as stale unless `rights` still hold.
-pub(super) fn conditional_command(call: &Call, rights: &Rights, action: Action) -> v3::Command {
-    v3::Command { author: rights.author(), checks: rights.write_conditions(call.store()), ..action.into() }
+/// Builds a command that names the caller as its author, and is refused as stale unless `permissions` still
+/// hold.
+pub(super) fn conditional_command(
+    call: &Call,
+    permissions: &EffectivePermissions,
+    action: Action,
+) -> v3::Command {
+    v3::Command {
+        author: permissions.author(),
+        checks: permissions.write_conditions(call.store()),
+        ..action.into()
+    }
 }
 
 /// Performs a linearizable read: returns the tree's root once it includes all writes committed before the

@@ -1,8 +1,9 @@
-//! Inspects a transaction before it runs: validates it, checks the client's rights, and estimates its cost.
+//! Inspects a transaction before it runs: validates it, checks the client's permissions, and estimates its
+//! cost.
 
 use std::collections::BTreeSet;
 
-use crate::http::auth::{Access, Denial, Rights};
+use crate::http::auth::{Access, Denial, EffectivePermissions};
 use crate::http::transport::limits::Limits;
 use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Status, estimated_bytes};
@@ -10,11 +11,11 @@ use crate::state::tree::Value;
 use crate::state::tree::v3::{self, KeyRange, Op, Relation, Target, Txn, Write};
 use crate::store::Store;
 
-/// Validates `request`, checks that `rights` allow it, and converts it into the tree's transaction type. If
-/// several things are wrong, the checks generally report the same error as etcd would.
+/// Validates `request`, checks that `permissions` allow it, and converts it into the tree's transaction type.
+/// If several things are wrong, the checks generally report the same error as etcd would.
 pub(super) fn admit(
     request: &TxnRequest,
-    rights: &Rights,
+    permissions: &EffectivePermissions,
     store: &Store,
     limits: &Limits,
 ) -> Result<Txn, Status> {
@@ -31,19 +32,19 @@ pub(super) fn admit(
         return Err(Status::TOO_MANY_OPS);
     }
 
-    if !rights.is_unchecked() {
-        rights.check_credentials()?;
-        authorize(request, rights)?;
+    if !permissions.is_unchecked() {
+        permissions.check_credentials()?;
+        authorize(request, permissions)?;
         // Attaching a key to a lease requires write access to the lease's other keys. Otherwise a client
         // could attach a key that the lease's owner may not delete, and so keep the owner from revoking it.
         let leases =
             txn.writes().filter_map(|write| if let Write::Put(put) = write { put.lease } else { None });
         for lease in BTreeSet::from_iter(leases) {
-            rights.check_keys(Access::Write, || store.v3_lease_keys(lease))?;
+            permissions.check_keys(Access::Write, || store.v3_lease_keys(lease))?;
         }
     }
 
-    // Searching for duplicate keys is expensive, so unlike etcd, do it only after checking the rights.
+    // Searching for duplicate keys is expensive, so unlike etcd, do it only after checking the permissions.
     txn.validate_with_limit(limits.v3_txn_ops)?;
     Ok(txn)
 }
@@ -145,12 +146,12 @@ fn count_ranges(request: &TxnRequest) -> usize {
     in_compares + ops(request).map(in_op).sum::<usize>()
 }
 
-/// Checks that `rights` allow every comparison, and every operation in the success and failure branches.
-fn authorize(request: &TxnRequest, rights: &Rights) -> Result<(), Denial> {
+/// Checks that `permissions` allow every comparison, and every operation in the success and failure branches.
+fn authorize(request: &TxnRequest, permissions: &EffectivePermissions) -> Result<(), Denial> {
     let read =
-        |key: &[u8], range_end: &[u8]| rights.check_range(Access::Read, &KeyRange::new(key, range_end));
+        |key: &[u8], range_end: &[u8]| permissions.check_range(Access::Read, &KeyRange::new(key, range_end));
     let write = |key: &[u8], range_end: &[u8], prev_kv| {
-        rights.check_range(Access::Write, &KeyRange::new(key, range_end))?;
+        permissions.check_range(Access::Write, &KeyRange::new(key, range_end))?;
         if prev_kv { read(key, range_end) } else { Ok(()) }
     };
 
@@ -163,7 +164,7 @@ fn authorize(request: &TxnRequest, rights: &Rights) -> Result<(), Denial> {
             RequestOp::Range(range) => read(&range.key, &range.range_end)?,
             RequestOp::Put(put) => write(&put.key, &[], put.prev_kv)?,
             RequestOp::DeleteRange(delete) => write(&delete.key, &delete.range_end, delete.prev_kv)?,
-            RequestOp::Txn(nested) => authorize(nested, rights)?,
+            RequestOp::Txn(nested) => authorize(nested, permissions)?,
         }
     }
     Ok(())

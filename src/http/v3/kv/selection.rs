@@ -100,9 +100,9 @@ fn is_filtered(request: &RangeRequest) -> bool {
 
 fn passes_filters(file: &Node, request: &RangeRequest) -> bool {
     let is_within = |revision, min, max| revision >= min && (max == 0 || revision <= max);
-    let stamp = file.stamp();
-    is_within(stamp.mod_revision, request.min_mod_revision, request.max_mod_revision)
-        && is_within(stamp.create_revision, request.min_create_revision, request.max_create_revision)
+    let metadata = file.stamp();
+    is_within(metadata.mod_revision, request.min_mod_revision, request.max_mod_revision)
+        && is_within(metadata.create_revision, request.min_create_revision, request.max_create_revision)
 }
 
 fn compare(a: &Node, b: &Node, target: SortTarget) -> Ordering {

@@ -4,7 +4,7 @@
 //!   the events are …            they are encoded                 a slow client holds
 //!   small                       by each stream                   the response
 //!   large                       once, for all equal watches      a share of one reserved buffer
-//!   too large for the buffers   by each stream, as it is read    one piece
+//!   too large for the buffers   by each stream, as it is read    one chunk
 //! ```
 //! No stream ever waits for memory or for another stream, so a slow client delays only itself. Its stream
 //! also keeps one batch of events alive, even after the history has dropped that batch.
@@ -19,9 +19,9 @@ use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 
 use super::events::{QueuedResponse, ResponseEvents, ResponseEventsId};
-use crate::http::transport::memory::{Holding, MemoryBudget, SMALL_BYTES_MAX};
+use crate::http::transport::memory::{GuardedBytes, MemoryBudget, SMALL_BYTES_MAX};
 use crate::http::v3::wire::messages::WatchResponse;
-use crate::http::v3::wire::{Encoding, Envelope, PieceEncoder, Responses, Status};
+use crate::http::v3::wire::{ChunkEncoder, Encoding, Envelope, Responses, Status};
 
 /// The tag and the JSON name of the field `events` of a [`WatchResponse`].
 const EVENTS_TAG: u32 = 11;
@@ -91,9 +91,11 @@ impl SharedEvents {
             Encoding::Json => shared_envelope,
         };
         if let Some(data) = buffer {
-            responses.send_buffer(&envelope.head, Bytes::from_owner(Holding { data, _held: entry })).await;
+            responses
+                .send_buffer(&envelope.head, Bytes::from_owner(GuardedBytes { data, _guard: entry }))
+                .await;
         } else {
-            responses.send_pieces(envelope, encoder(&events, encoding)).await;
+            responses.send_chunks(envelope, encoder(&events, encoding)).await;
         }
         Ok(())
     }
@@ -156,25 +158,25 @@ async fn encode(
     memory: MemoryBudget,
 ) -> EncodedEvents {
     let mut rest = encoder(&events, encoding);
-    let mut first_piece = Vec::new();
-    rest.write_piece(&mut first_piece);
-    let length = first_piece.len() + rest.measure().await;
+    let mut first_chunk = Vec::new();
+    rest.write_chunk(&mut first_chunk);
+    let length = first_chunk.len() + rest.measure().await;
 
     let Ok(reservation) = memory.reserve_for_stream(envelope.bytes() + length) else {
         return EncodedEvents { length, buffer: None };
     };
 
-    // Most lists fit into one piece, and then need no second pass.
-    let data = if length == first_piece.len() {
-        [envelope.head, first_piece, envelope.tail].concat().into()
+    // Most lists fit into one chunk, and then need no second pass.
+    let data = if length == first_chunk.len() {
+        [envelope.head, first_chunk, envelope.tail].concat().into()
     } else {
         encoder(&events, encoding).join(&envelope, length).await
     };
-    EncodedEvents { length, buffer: Some(Bytes::from_owner(Holding { data, _held: reservation })) }
+    EncodedEvents { length, buffer: Some(Bytes::from_owner(GuardedBytes { data, _guard: reservation })) }
 }
 
-fn encoder(events: &ResponseEvents, encoding: Encoding) -> PieceEncoder<'_> {
-    PieceEncoder::of_list(encoding, EVENTS_TAG, events.messages())
+fn encoder(events: &ResponseEvents, encoding: Encoding) -> ChunkEncoder<'_> {
+    ChunkEncoder::of_list(encoding, EVENTS_TAG, events.messages())
 }
 
 #[cfg(test)]

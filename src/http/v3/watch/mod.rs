@@ -31,12 +31,12 @@ use std::time::Duration;
 use tokio::time::{self, MissedTickBehavior};
 
 pub(crate) use self::delivery::SharedEvents;
-use self::session::{Admitted, WatchSession};
+use self::session::{WatchAdmission, WatchSession};
 use super::Call;
 use super::header::header;
 use super::wire::messages::{ResponseHeader, WatchRequest, WatchResponse};
 use super::wire::{Requests, Responses, Status};
-use crate::http::auth::{Access, Rights};
+use crate::http::auth::{Access, EffectivePermissions};
 use crate::state::tree::v3::KeyRange;
 
 /// Minimum interval between progress notifications, as in etcd.
@@ -57,7 +57,7 @@ pub(super) async fn watch(
     responses: Responses<WatchResponse>,
 ) -> Result<(), Status> {
     // Wrong credentials do not end the stream, because etcd's clients expect each watch to be refused.
-    let mut rights = call.requester().local_rights().await;
+    let mut permissions = call.requester().local_permissions().await;
     let mut session = WatchSession::new(Arc::clone(call.store().revisions()));
     let interval = call.context.limits().v3_progress_interval.clamp(NOTIFY_INTERVAL_MIN, NOTIFY_INTERVAL_MAX);
     let mut timer = time::interval_at(time::Instant::now() + interval, interval);
@@ -70,7 +70,7 @@ pub(super) async fn watch(
                     session.notify_progress();
                 } else if let Poll::Ready(Some(request)) = requests.poll_next(context)? {
                     let is_first = session.is_empty();
-                    session.handle(request, |range| admit(&call, &rights, range, is_first));
+                    session.handle(request, |range| admit(&call, &permissions, range, is_first));
                 } else {
                     break;
                 }
@@ -80,9 +80,9 @@ pub(super) async fn watch(
 
         let mut batch = batch.await?;
 
-        // Check the rights after the events were read, so that no event newer than a revocation is sent.
-        if call.requester().renew(&mut rights).await {
-            session.cancel_forbidden(&mut batch, |range| Ok(rights.check_range(Access::Read, range)?));
+        // Check the permissions after the events were read, so that no event newer than a revocation is sent.
+        if call.requester().renew(&mut permissions).await {
+            session.cancel_forbidden(&mut batch, |range| Ok(permissions.check_range(Access::Read, range)?));
         }
 
         // The session sets only the revision in each header, so fill in the other fields here.
@@ -96,11 +96,16 @@ pub(super) async fn watch(
 
 /// Checks that the client may watch `range`, and takes the permits that limit the number of watches. The
 /// stream itself already holds one permit, which covers its first watch (`is_first`).
-fn admit(call: &Call, rights: &Rights, range: &KeyRange, is_first: bool) -> Result<Admitted, Status> {
+fn admit(
+    call: &Call,
+    permissions: &EffectivePermissions,
+    range: &KeyRange,
+    is_first: bool,
+) -> Result<WatchAdmission, Status> {
     // Refresh a copy, so that the stream still notices the change and checks its other watches.
-    rights.clone().refresh(call.store()).check_range(Access::Read, range)?;
+    permissions.clone().refresh(call.store()).check_range(Access::Read, range)?;
 
     let count = usize::from(!is_first) + (range.key.len() + range.end.len()) / KEY_BYTES_PER_PERMIT;
     let permit = call.context.further_watch_permits(count).ok_or(Status::TOO_MANY_REQUESTS)?;
-    Ok(Admitted { compacted: call.store().compacted(), _permit: Some(permit) })
+    Ok(WatchAdmission { compacted: call.store().compacted(), _permit: Some(permit) })
 }

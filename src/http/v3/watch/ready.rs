@@ -7,10 +7,10 @@ use parking_lot::Mutex;
 
 /// Collects the ids of the watches that have been woken, and wakes the task that serves their stream.
 #[derive(Default)]
-pub(super) struct ReadyWatches(Mutex<Woken>);
+pub(super) struct ReadyWatches(Mutex<WokenWatches>);
 
 #[derive(Default)]
-struct Woken {
+struct WokenWatches {
     ids: Vec<i64>,
     /// The stream's task, while it is waiting for a watch to become ready.
     task: Option<Waker>,

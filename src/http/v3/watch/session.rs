@@ -37,7 +37,7 @@ const READS_PER_POLL_MAX: usize = 64;
 const NO_WATCH: i64 = -1;
 
 /// Proof that a new watch has passed the server's permission check and is within its limits.
-pub(super) struct Admitted {
+pub(super) struct WatchAdmission {
     /// The revision up to which the history was compacted when the watch was created. Later compactions do
     /// not affect the watch.
     pub(super) compacted: Revision,
@@ -45,7 +45,7 @@ pub(super) struct Admitted {
 }
 
 /// A progress report that is held back until the watches have sent all their events up to `revision`.
-struct Barrier {
+struct ProgressBarrier {
     revision: Revision,
     /// The ids of the watches that each receive a progress report, or `None` to send one for the whole
     /// stream.
@@ -65,7 +65,7 @@ pub(super) struct WatchSession {
     /// The watches that will read events in the next round. A watch that is neither here nor in `round` has
     /// read everything, and is waiting for a new event.
     ready: Arc<ReadyWatches>,
-    barrier: Option<Barrier>,
+    barrier: Option<ProgressBarrier>,
     /// The scan of a large revision that has paused to let other tasks run. The stream does nothing else
     /// until the scan has finished, so that no other response overtakes the revision's events or separates
     /// its fragments.
@@ -102,7 +102,7 @@ impl WatchSession {
     pub(super) fn handle(
         &mut self,
         request: WatchRequest,
-        admit: impl FnOnce(&KeyRange) -> Result<Admitted, Status>,
+        admit: impl FnOnce(&KeyRange) -> Result<WatchAdmission, Status>,
     ) {
         let now = self.revisions.last();
         match request {
@@ -121,7 +121,7 @@ impl WatchSession {
             WatchRequest::Progress(_) => {
                 self.round.extend(self.watchers.keys());
                 self.round.extend(self.ready.take(Waker::noop()));
-                self.barrier = Some(Barrier { revision: now, notified: None });
+                self.barrier = Some(ProgressBarrier { revision: now, notified: None });
             }
             WatchRequest::Empty => {}
         }
@@ -139,7 +139,7 @@ impl WatchSession {
         }
 
         self.round.extend(&notified);
-        self.barrier = Some(Barrier { revision: self.revisions.last(), notified: Some(notified) });
+        self.barrier = Some(ProgressBarrier { revision: self.revisions.last(), notified: Some(notified) });
     }
 
     /// Returns the next responses to send. In their headers, only the revision is set. An empty list means
@@ -206,14 +206,14 @@ impl WatchSession {
         &mut self,
         request: &WatchCreateRequest,
         now: Revision,
-        admit: impl FnOnce(&KeyRange) -> Result<Admitted, Status>,
+        admit: impl FnOnce(&KeyRange) -> Result<WatchAdmission, Status>,
     ) -> Result<(), String> {
         // Keys are never empty, so treat an empty start key as the smallest possible key, a single zero byte.
         let range =
             KeyRange::new(if request.key.is_empty() { &[0] } else { &request.key[..] }, &*request.range_end);
         let key_bytes = range.key.len() + range.end.len();
 
-        let admitted = admit(&range).map_err(as_go_error)?;
+        let admission = admit(&range).map_err(as_go_error)?;
         if !range.contains(&range.key) {
             return Err("mvcc: watcher range is empty".to_owned());
         }
@@ -233,7 +233,7 @@ impl WatchSession {
 
         // If the start revision is no longer available, the watch is canceled right after it was confirmed.
         let start = if request.start_revision == 0 { now + 1 } else { request.start_revision };
-        let floor = admitted.compacted.max(self.revisions.first());
+        let floor = admission.compacted.max(self.revisions.first());
         if request.start_revision != 0 && start < floor {
             self.queue(WatchResponse { canceled: true, compact_revision: floor, ..response(id, 0) });
             return Ok(());
@@ -244,7 +244,7 @@ impl WatchSession {
         let options = WatcherOptions::of(request);
         self.watchers.insert(
             id,
-            Watcher { id, cursor, waker, admitted, start, key_bytes, options, had_events: false },
+            Watcher { id, cursor, waker, admission, start, key_bytes, options, had_events: false },
         );
         self.key_bytes += key_bytes;
         self.round.insert(id);
@@ -310,7 +310,7 @@ impl WatchSession {
     }
 
     /// Queues the progress reports that were held back until the watches had reached `revision`.
-    fn report(&mut self, Barrier { revision, notified }: Barrier) {
+    fn report(&mut self, ProgressBarrier { revision, notified }: ProgressBarrier) {
         // A watch can start at a future revision, if its client comes from a member that is ahead of this
         // one. Do not report to such a watch, because the client would move its resume point backwards.
         let has_begun = |watcher: &Watcher| watcher.start <= revision + 1;

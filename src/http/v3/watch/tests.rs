@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use super::session::{Admitted, KEY_BYTES_MAX, WATCHES_MAX, WatchSession};
+use super::session::{KEY_BYTES_MAX, WATCHES_MAX, WatchAdmission, WatchSession};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
 use crate::http::v3::kv::key_value;
@@ -129,7 +129,7 @@ struct Model {
     /// A pending request to create a watch, and the store's compacted revision when it was sent.
     creating: Option<(WatchCreateRequest, Revision)>,
     /// While a progress request is pending: the newest revision at the time it was sent.
-    progress_asked_at: Option<Revision>,
+    progress_requested_at: Option<Revision>,
     counts: BTreeMap<&'static str, usize>,
 }
 
@@ -153,7 +153,7 @@ impl Model {
             task: Arc::new(Task(AtomicBool::new(true))),
             watches: BTreeMap::new(),
             creating: None,
-            progress_asked_at: None,
+            progress_requested_at: None,
             counts: BTreeMap::new(),
         }
     }
@@ -260,12 +260,12 @@ impl Model {
         match &request {
             WatchRequest::Create(create) => self.creating = Some((create.clone(), compacted)),
             WatchRequest::Progress(_) if self.watches.values().all(|watch| watch.seen <= now) => {
-                self.progress_asked_at = Some(now);
+                self.progress_requested_at = Some(now);
             }
             WatchRequest::Empty => self.session.notify_progress(),
             _ => {}
         }
-        self.session.handle(request, |_| Ok(Admitted { compacted, _permit: None }));
+        self.session.handle(request, |_| Ok(WatchAdmission { compacted, _permit: None }));
         self.task.0.store(true, Ordering::Relaxed);
     }
 
@@ -287,9 +287,9 @@ impl Model {
         }
         assert!(
             !self.task.0.load(Ordering::Relaxed) && self.session.accepts_input(),
-            "the session does not rest"
+            "the session does not become idle"
         );
-        assert!(self.creating.is_none() && self.progress_asked_at.is_none(), "a request has no answer");
+        assert!(self.creating.is_none() && self.progress_requested_at.is_none(), "a request has no response");
         let last = self.revisions.last();
         for watch in self.watches.values_mut() {
             assert_eq!(watch.expected(&self.views, last).len(), 0, "a wake-up is lost");
@@ -306,7 +306,7 @@ impl Model {
             let watch = self.watches.remove(&id).unwrap();
             watch.check_end(&self.views, response.compact_revision)
         } else if id == -1 {
-            assert!(self.progress_asked_at.take().is_none_or(|asked_at| revision >= asked_at));
+            assert!(self.progress_requested_at.take().is_none_or(|requested_at| revision >= requested_at));
             self.watches.values_mut().for_each(|watch| watch.advance(&self.views, revision, Vec::new()));
             "progress"
         } else {
@@ -453,13 +453,13 @@ quick_and_long!(a_watch_gets_each_revision_once_whole_and_in_order, 10, 600);
 /// Creates a watch on `key`. Returns the reason if it is refused, and an empty string otherwise.
 fn create(session: &mut WatchSession, key: &[u8]) -> String {
     let request = WatchCreateRequest { key: key.to_vec().into(), ..WatchCreateRequest::default() };
-    answer(session, WatchRequest::Create(request)).cancel_reason
+    round_trip(session, WatchRequest::Create(request)).cancel_reason
 }
 
-fn answer(session: &mut WatchSession, request: WatchRequest) -> WatchResponse {
-    session.handle(request, |_| Ok(Admitted { compacted: -1, _permit: None }));
+fn round_trip(session: &mut WatchSession, request: WatchRequest) -> WatchResponse {
+    session.handle(request, |_| Ok(WatchAdmission { compacted: -1, _permit: None }));
     let Poll::Ready(responses) = session.poll_responses(&Context::from_waker(Waker::noop())) else {
-        panic!("a request is answered at once");
+        panic!("a request gets its response at once");
     };
     responses.unwrap().remove(0).into_message()
 }
@@ -470,7 +470,7 @@ fn a_stream_has_limits_for_its_watches_and_their_keys() {
         let mut session = Model::new(0).session;
         (0..count).for_each(|_| assert_eq!(create(&mut session, &key), ""));
         assert!(create(&mut session, b"k").ends_with("bytes of keys: open another stream"));
-        assert!(answer(&mut session, WatchRequest::Cancel(WatchCancelRequest { watch_id: 1 })).canceled);
+        assert!(round_trip(&mut session, WatchRequest::Cancel(WatchCancelRequest { watch_id: 1 })).canceled);
         assert_eq!(create(&mut session, &key), "");
     }
 }
@@ -507,7 +507,7 @@ fn a_stream_yields_within_a_large_revision_and_then_sends_it_whole() {
         fragment: true,
         ..WatchCreateRequest::default()
     };
-    answer(&mut model.session, WatchRequest::Create(request));
+    round_trip(&mut model.session, WatchRequest::Create(request));
 
     // In unit tests, a scan needs two steps for three events.
     let put = |key: &str| Op::Put(v3::Put { key: key.into(), value: Some(Value::default()), lease: Some(0) });

@@ -4,7 +4,7 @@ use std::task::Waker;
 
 use super::events::EventFilter;
 use super::scan::{BatchScan, ScanProgress};
-use super::session::Admitted;
+use super::session::WatchAdmission;
 use crate::http::v3::wire::messages::{FilterType, WatchCreateRequest};
 use crate::state::replica::{Cursor, HistoryError};
 use crate::state::tree::v3::Revision;
@@ -14,7 +14,7 @@ pub(super) struct Watcher {
     pub(super) cursor: Cursor,
     /// Waking this tells the stream that this watch has events to read.
     pub(super) waker: Waker,
-    pub(super) admitted: Admitted,
+    pub(super) admission: WatchAdmission,
     /// First revision that the watch wants.
     pub(super) start: Revision,
     /// Combined size of the start key and the end key of the watched range.
@@ -65,7 +65,7 @@ impl Watcher {
     fn filter(&self, first_revision: Revision) -> EventFilter {
         // Omit a previous value if it belongs to a revision that was compacted before the watch was created.
         // Compactions before the batch are ignored, so that watches of different ages can share its encoding.
-        let previous_from = first_revision.max(self.admitted.compacted + 1);
+        let previous_from = first_revision.max(self.admission.compacted + 1);
         let WatcherOptions { puts, deletions, prev_kv, .. } = self.options;
         EventFilter { puts, deletions, previous_from: prev_kv.then_some(previous_from) }
     }

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use super::schema::{Enum, Field, Message, Slot, Value, choices, enums, fields, messages};
+use super::schema::{Enum, Field, Message, Slot, Value, enums, fields, messages, oneofs};
 
 enums! {
     SortOrder { None "NONE", Ascend "ASCEND", Descend "DESCEND"; else Unknown }
@@ -18,7 +18,7 @@ enums! {
     AlarmType { None "NONE", NoSpace "NOSPACE", Corrupt "CORRUPT" }
 }
 
-choices! {
+oneofs! {
     RequestOp {
         1 "request_range" Range(RangeRequest), 2 "request_put" Put(PutRequest),
         3 "request_delete_range" DeleteRange(DeleteRangeRequest), 4 "request_txn" Txn(TxnRequest),

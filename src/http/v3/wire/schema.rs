@@ -228,7 +228,7 @@ macro_rules! messages {
 
 /// Declares messages that consist of a protobuf `oneof`, as Rust enums. The variant `Empty` means that no
 /// field is set.
-macro_rules! choices {
+macro_rules! oneofs {
     ($($name:ident { $($tag:literal $json:literal $variant:ident($type:ty)),* $(,)? })*) => {$(
         #[derive(Clone, Debug, Default, PartialEq)]
         pub(crate) enum $name {
@@ -308,4 +308,4 @@ macro_rules! enums {
     )*};
 }
 
-pub(super) use {choices, enums, fields, messages};
+pub(super) use {enums, fields, messages, oneofs};

@@ -26,16 +26,16 @@ use bytes::{Bytes, BytesMut};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use parking_lot::Mutex;
 
+use super::chunks::{ChunkEncoder, Envelope, LINE_END, LINE_START};
 use super::encoding::{Encoding, MessageSplitter, error_line, trailers};
-use super::pieces::{Envelope, LINE_END, LINE_START, PieceEncoder};
 use super::schema::{Malformed, Message, estimated_bytes};
 use super::status::{Code, Status};
-use crate::http::transport::http2::PIECE_BYTES;
-use crate::http::transport::memory::{Holding, MemoryBudget, SMALL_BYTES_MAX};
+use crate::http::transport::http2::CHUNK_BYTES;
+use crate::http::transport::memory::{GuardedBytes, MemoryBudget, SMALL_BYTES_MAX};
 
 /// Once this many response bytes are buffered, the handler waits until they are sent. Buffering more would
 /// not save any system calls.
-const UNSENT_BYTES_MAX: usize = PIECE_BYTES / 4;
+const UNSENT_BYTES_MAX: usize = CHUNK_BYTES / 4;
 
 /// The stream of messages that a client sends. Each must be small enough to need no memory reservation,
 /// because a stream could hold a reservation indefinitely.
@@ -98,23 +98,23 @@ impl<M: Message + Default> Requests<M> {
 /// The handle through which a streaming handler sends messages to its client.
 pub(crate) struct Responses<M> {
     encoding: Encoding,
-    unsent: Arc<Mutex<Unsent>>,
+    unsent: Arc<Mutex<SendBuffer>>,
     memory: MemoryBudget,
     message: PhantomData<M>,
 }
 
 /// The output that will be sent as the next frames of the HTTP response body.
 #[derive(Default)]
-struct Unsent {
+struct SendBuffer {
     /// Frames to which nothing can be appended.
     frames: VecDeque<Bytes>,
     /// The frame that follows `frames`, in which small gRPC messages are collected.
     bytes: Vec<u8>,
-    /// Whether the handler has produced only some pieces of a message so far.
+    /// Whether the handler has produced only some chunks of a message so far.
     is_within_message: bool,
 }
 
-impl Unsent {
+impl SendBuffer {
     fn is_empty(&self) -> bool {
         self.frames.is_empty() && self.bytes.is_empty()
     }
@@ -150,7 +150,7 @@ impl<M: Message> Responses<M> {
     pub(crate) async fn send(&self, message: &M) {
         self.wait_for_space().await;
         let bytes = estimated_bytes(message);
-        if bytes > PIECE_BYTES {
+        if bytes > CHUNK_BYTES {
             return Box::pin(self.send_large(message)).await;
         }
 
@@ -169,18 +169,18 @@ impl<M: Message> Responses<M> {
     }
 
     async fn send_large(&self, message: &M) {
-        let length = PieceEncoder::of_message(self.encoding, message).measure().await;
+        let length = ChunkEncoder::of_message(self.encoding, message).measure().await;
         let envelope = Envelope::of_message(self.encoding, length);
-        let encoder = PieceEncoder::of_message(self.encoding, message);
+        let encoder = ChunkEncoder::of_message(self.encoding, message);
 
         // Only JSON gains anything from being sent as a single frame.
         if self.encoding == Encoding::Json
             && let Ok(reservation) = self.memory.reserve_for_stream(envelope.bytes() + length)
         {
             let data = encoder.join(&envelope, length).await;
-            self.send_buffer(&[], Bytes::from_owner(Holding { data, _held: reservation })).await;
+            self.send_buffer(&[], Bytes::from_owner(GuardedBytes { data, _guard: reservation })).await;
         } else {
-            self.send_pieces(envelope, encoder).await;
+            self.send_chunks(envelope, encoder).await;
         }
     }
 
@@ -192,22 +192,22 @@ impl<M: Message> Responses<M> {
         unsent.push_frame(buffer);
     }
 
-    /// Sends a message whose pieces are encoded only when the client is ready for them.
-    pub(crate) async fn send_pieces(&self, envelope: Envelope, mut encoder: PieceEncoder<'_>) {
-        let mut piece = envelope.head;
+    /// Sends a message whose chunks are encoded only when the client is ready for them.
+    pub(crate) async fn send_chunks(&self, envelope: Envelope, mut encoder: ChunkEncoder<'_>) {
+        let mut chunk = envelope.head;
         let mut has_more = true;
         while has_more {
             self.wait_for_space().await;
-            piece.reserve_exact(PIECE_BYTES + PIECE_BYTES / 4);
-            has_more = encoder.write_piece(&mut piece);
+            chunk.reserve_exact(CHUNK_BYTES + CHUNK_BYTES / 4);
+            has_more = encoder.write_chunk(&mut chunk);
             if !has_more {
-                piece.extend_from_slice(&envelope.tail);
-                piece.shrink_to_fit();
+                chunk.extend_from_slice(&envelope.tail);
+                chunk.shrink_to_fit();
             }
 
             let mut unsent = self.unsent.lock();
             unsent.is_within_message = has_more;
-            unsent.push_frame(std::mem::take(&mut piece).into());
+            unsent.push_frame(std::mem::take(&mut chunk).into());
         }
     }
 
@@ -229,7 +229,7 @@ impl<M: Message> Responses<M> {
 pub(crate) fn response_body(encoding: Encoding, message: &dyn Message, capacity: usize) -> Body {
     let mut bytes = Vec::with_capacity(capacity);
     encoding.encode(message, &mut bytes);
-    let unsent = Arc::new(Mutex::new(Unsent { bytes, ..Unsent::default() }));
+    let unsent = Arc::new(Mutex::new(SendBuffer { bytes, ..SendBuffer::default() }));
     let trailers = if encoding == Encoding::Grpc { Some(trailers(None)) } else { None };
     Body::new(ResponseBody { encoding, handler: None, unsent, trailers })
 }
@@ -245,9 +245,9 @@ pub(crate) async fn stream_body<M, F: Future<Output = Result<(), Status>> + Send
     half_closed: impl Future<Output = ()>,
     handler: impl FnOnce(Responses<M>) -> F,
 ) -> Result<Body, Status> {
-    let unsent = Arc::<Mutex<Unsent>>::default();
+    let unsent = Arc::<Mutex<SendBuffer>>::default();
     let responses = Responses { encoding, unsent: Arc::clone(&unsent), memory, message: PhantomData };
-    let mut handler: Handler = Box::pin(handler(responses));
+    let mut handler: StreamHandler = Box::pin(handler(responses));
 
     let can_begin = || encoding == Encoding::Grpc || !unsent.lock().is_empty();
     tokio::select! {
@@ -265,13 +265,13 @@ pub(crate) async fn stream_body<M, F: Future<Output = Result<(), Status>> + Send
     Ok(Body::new(ResponseBody { encoding, handler: Some(handler), unsent, trailers: None }))
 }
 
-type Handler = Pin<Box<dyn Future<Output = Result<(), Status>> + Send>>;
+type StreamHandler = Pin<Box<dyn Future<Output = Result<(), Status>> + Send>>;
 
 struct ResponseBody {
     encoding: Encoding,
     /// The future that produces further messages, or `None` once it has finished.
-    handler: Option<Handler>,
-    unsent: Arc<Mutex<Unsent>>,
+    handler: Option<StreamHandler>,
+    unsent: Arc<Mutex<SendBuffer>>,
     trailers: Option<HeaderMap>,
 }
 

@@ -21,10 +21,10 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 
-use super::visible::Visible;
+use super::visible::Visibility;
 use crate::base::model::event::Change;
 use crate::error::Error;
-use crate::http::auth::{Requester, Rights, WriteRetries, hide_failed_condition};
+use crate::http::auth::{EffectivePermissions, Requester, WriteRetries, hide_failed_condition};
 use crate::http::context::ApiContext;
 use crate::http::routes::verdict;
 use crate::http::transport::response::{self, ApiResponse};
@@ -32,7 +32,7 @@ use crate::http::v2::encode;
 use crate::http::v2::error::ApiError;
 use crate::state::tree::Command;
 use crate::store::{Store, parts};
-use plan::Planned;
+use plan::PlanOutcome;
 use request::ReviewRequest;
 
 /// A write is planned again if another client changes one of its keys just before it is applied. Usually the
@@ -47,24 +47,26 @@ pub(super) async fn handle(
 ) -> Result<ApiResponse, ApiError> {
     // Reject a client that may write nothing before spending memory on its body.
     let requester = Requester::new(context, parts);
-    let mut rights = requester.local_rights().await;
-    requester.admit(&mut rights, |rights| rights.check_writer().map_err(ApiError::from)).await?;
+    let mut permissions = requester.local_permissions().await;
+    requester
+        .admit(&mut permissions, |permissions| permissions.check_writer().map_err(ApiError::from))
+        .await?;
     let request = ReviewRequest::parse(&context.read_body(body).await?)?;
 
     let store = context.store().clone();
     context.ensure_store_initialized().await;
     store.catch_up_with_leader().await?;
-    requester.renew(&mut rights).await;
+    requester.renew(&mut permissions).await;
 
     if request.confirm.is_none() {
         let review = move || {
-            let planned = plan::plan(&store, &request, &mut rights)?;
-            report::describe(&store, &request, &planned, &Visible::new(rights)).map(super::json)
+            let planned = plan::plan(&store, &request, &mut permissions)?;
+            report::describe(&store, &request, &planned, &Visibility::new(permissions)).map(super::json)
         };
         return context.threads().run(review).await?;
     }
 
-    let changes = save(context, requester, Arc::new(request), rights).await?;
+    let changes = save(context, requester, Arc::new(request), permissions).await?;
     let index = changes.last().map_or_else(|| store.index(), |change| change.index());
     let mut response = response::json(StatusCode::OK, Body::empty());
     verdict::add_hint(&store, parts, &changes, &mut response);
@@ -78,45 +80,50 @@ async fn save(
     context: &ApiContext,
     requester: Requester<'_>,
     request: Arc<ReviewRequest>,
-    mut rights: Rights,
+    mut permissions: EffectivePermissions,
 ) -> Result<Vec<Arc<Change>>, ApiError> {
     let mut retries = WriteRetries::default();
     for _ in 0..PLANS_MAX {
         let store = context.store().clone();
         let request = Arc::clone(&request);
-        let mut current_rights = rights.clone();
+        let mut current_permissions = permissions.clone();
 
         // The thread keeps running if the client disconnects, so closing the tab does not leave half a rename
         // behind.
         let attempt = move || {
-            let commands = match plan::plan(&store, &request, &mut current_rights)? {
-                Planned::Ready(plan) if request.confirm.as_ref() == Some(&plan.token) => plan.parts,
+            let commands = match plan::plan(&store, &request, &mut current_permissions)? {
+                PlanOutcome::Ready(plan) if request.confirm.as_ref() == Some(&plan.token) => plan.parts,
                 _ => return Err(outdated(&store)),
             };
-            Ok(write(&store, commands, &current_rights))
+            Ok(write(&store, commands, &current_permissions))
         };
         let result = context.threads().run(attempt).await??;
 
         let has_lost_race = matches!(result, Err(Error::CompareFailed { .. }));
-        if !has_lost_race && !retries.should_retry(&result, requester, &mut rights).await {
+        if !has_lost_race && !retries.should_retry(&result, requester, &mut permissions).await {
             return Ok(result.inspect_err(|error| context.stats().count_failed_proposal(error))?);
         }
     }
     Err(outdated(context.store()))
 }
 
-/// Applies `commands` in order, as long as the user keeps `rights`. Blocks until they are done.
-fn write(store: &Store, commands: Vec<Command>, rights: &Rights) -> Result<Vec<Arc<Change>>, Error> {
+/// Applies `commands` in order, as long as the user keeps `permissions`. Blocks until they are done.
+fn write(
+    store: &Store,
+    commands: Vec<Command>,
+    permissions: &EffectivePermissions,
+) -> Result<Vec<Arc<Change>>, Error> {
     let mut changes = Vec::new();
     for command in commands {
-        let command = store.sign(command, rights.author(), None).only_if(rights.write_conditions(store));
+        let command =
+            store.sign(command, permissions.author(), None).only_if(permissions.write_conditions(store));
         match store.engine().submit::<Vec<Arc<Change>>>(command).wait().map_err(hide_failed_condition) {
             Ok(applied) => changes.extend(applied),
             Err(error) if changes.is_empty() => return Err(error),
             Err(error) => return Err(parts::interrupted(error)),
         }
     }
-    changes.iter_mut().for_each(|change| rights.redact(change));
+    changes.iter_mut().for_each(|change| permissions.redact(change));
     Ok(changes)
 }
 

@@ -1,4 +1,5 @@
-//! Turns an intent into operations, checks the user's rights, and tries the operations on a copy of the tree.
+//! Turns an intent into operations, checks the user's permissions, and tries the operations on a copy of the
+//! tree.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::node::leased::is_leased;
 use crate::compat::key_encoding;
-use crate::http::auth::{Access, Rights};
+use crate::http::auth::{Access, EffectivePermissions};
 use crate::http::v2::error::ApiError;
 use crate::state::tree::{self, Command, Operation, Transaction, VERSION_WITH_KEPT_LEASES, is_permanent};
 use crate::store::{Put, Store, View, parts};
@@ -19,7 +20,7 @@ use crate::store::{Put, Store, View, parts};
 const COPY_BYTES_MAX: usize = 32 << 20;
 
 /// The result of planning a write.
-pub(super) enum Planned {
+pub(super) enum PlanOutcome {
     Ready(WritePlan),
     /// The write cannot be made, because these keys are not as the user expects.
     Conflicts {
@@ -42,17 +43,22 @@ pub(super) struct WritePlan {
     pub(super) token: String,
 }
 
-/// Plans `request` on the current tree, and updates `rights` so that they are at least as new as that tree.
-pub(super) fn plan(store: &Store, request: &ReviewRequest, rights: &mut Rights) -> Result<Planned, ApiError> {
+/// Plans `request` on the current tree, and updates `permissions` so that they are at least as new as that
+/// tree.
+pub(super) fn plan(
+    store: &Store,
+    request: &ReviewRequest,
+    permissions: &mut EffectivePermissions,
+) -> Result<PlanOutcome, ApiError> {
     store.check_note(&request.note)?;
     let view = store.view();
-    let planner = Planner { store, view: &view, rights: rights.refresh(store) };
+    let planner = Planner { store, view: &view, permissions: permissions.refresh(store) };
     planner.authorize(&request.intent)?;
 
     let keys = planner.conflicts(&request.intent)?;
     if !keys.is_empty() {
         let is_done = planner.is_done(&request.intent);
-        return Ok(Planned::Conflicts { view, keys, is_done });
+        return Ok(PlanOutcome::Conflicts { view, keys, is_done });
     }
 
     let operations = match &request.intent {
@@ -66,7 +72,7 @@ pub(super) fn plan(store: &Store, request: &ReviewRequest, rights: &mut Rights) 
     // The conditions that this returns are not needed, because each part checks the nodes that it replaces.
     let transaction = Transaction { checks: Vec::new(), operations };
     let command = Command::Transaction(transaction.clone());
-    planner.rights.confine_with(&command, |key| planner.node(key).cloned())?;
+    planner.permissions.confine_with(&command, |key| planner.node(key).cloned())?;
 
     // The engine runs the guards, and refuses a write for which the tree has no space.
     store.engine().check(&command)?;
@@ -79,13 +85,13 @@ pub(super) fn plan(store: &Store, request: &ReviewRequest, rights: &mut Rights) 
     let bytes_max = store.engine().config().transaction_bytes;
     let parts = parts::split(&view, transaction.operations, &request.note, bytes_max);
     let token = token_of(&request.intent, &effects);
-    Ok(Planned::Ready(WritePlan { view, parts, effects, token }))
+    Ok(PlanOutcome::Ready(WritePlan { view, parts, effects, token }))
 }
 
 struct Planner<'a> {
     store: &'a Store,
     view: &'a View,
-    rights: &'a Rights,
+    permissions: &'a EffectivePermissions,
 }
 
 impl Planner<'_> {
@@ -127,11 +133,11 @@ impl Planner<'_> {
     fn require(&self, access: Access, key: &Key) -> Result<(), ApiError> {
         // The pattern `/app/*` covers the directory `/app`, but not a file of that name.
         let is_allowed = if self.node(key).is_some_and(|node| !node.is_dir()) {
-            self.rights.allows_path(access, &key_encoding::to_wire(key))
+            self.permissions.allows_path(access, &key_encoding::to_wire(key))
         } else {
-            self.rights.allows_key(access, key)
+            self.permissions.allows_key(access, key)
         };
-        Ok(self.rights.require(is_allowed && !key_encoding::is_reserved_key(key))?)
+        Ok(self.permissions.require(is_allowed && !key_encoding::is_reserved_key(key))?)
     }
 
     /// Returns the keys that are not as `intent` expects them.
@@ -168,7 +174,7 @@ impl Planner<'_> {
                 dir.created() <= seen.index && self.store.view_without_edits(dir.key(), seen.index).is_some()
             }
             (Some(file), Some(seen)) => match &seen.content {
-                Some(content) if !is_permanent(file) && !self.rights.hides(file) => {
+                Some(content) if !is_permanent(file) && !self.permissions.hides(file) => {
                     content.bytes() == file.value()
                 }
                 _ => seen.modified == Some(file.modified()),
@@ -191,7 +197,10 @@ impl Planner<'_> {
         let has_lifetime = draft.ttl.is_none_or(|ttl| (ttl == 0) == is_permanent(node));
         match draft.kind {
             DraftKind::Set => {
-                has_lifetime && !node.is_dir() && !self.rights.hides(node) && node.value() == draft.value()
+                has_lifetime
+                    && !node.is_dir()
+                    && !self.permissions.hides(node)
+                    && node.value() == draft.value()
             }
             DraftKind::Mkdir => has_lifetime && node.is_dir(),
             DraftKind::Remove => false,
@@ -206,7 +215,7 @@ impl Planner<'_> {
         }
 
         let readable =
-            |key: &Key| self.node(key).filter(|top| !subtree(top).any(|node| self.rights.hides(node)));
+            |key: &Key| self.node(key).filter(|top| !subtree(top).any(|node| self.permissions.hides(node)));
         readable(from).zip(readable(to)).is_some_and(|(source, target)| content(source).eq(content(target)))
     }
 
@@ -266,7 +275,7 @@ impl Planner<'_> {
         let mut transaction = self.store.txn();
         let mut bytes = 0;
         for node in subtree(&source).filter(|node| !is_leased(node)) {
-            self.rights.require(!self.rights.hides(node))?;
+            self.permissions.require(!self.permissions.hides(node))?;
             bytes += node.bytes() - from.len() + to.len();
             if bytes > COPY_BYTES_MAX {
                 return Err(invalid(format!(
@@ -299,13 +308,13 @@ impl Planner<'_> {
     fn revert(&self, key: &Key, index: Index) -> Result<Vec<Operation>, ApiError> {
         let operations = self.store.plan_revert(key, index, self.view)?;
 
-        // The rights were checked for the node as it is now, but at `index` a file may have been a directory,
-        // or the reverse.
+        // The permissions were checked for the node as it is now, but at `index` a file may have been a
+        // directory, or the reverse.
         for operation in &operations {
             if let Operation::Put(put) = operation
                 && !put.dir
             {
-                self.rights.check_file(Access::Read, &put.key)?;
+                self.permissions.check_file(Access::Read, &put.key)?;
             }
             if let Operation::Put(put) = operation
                 && put.key == *key
@@ -314,7 +323,7 @@ impl Planner<'_> {
                     self.require(Access::ReadAll, key)?;
                     self.require(Access::WriteAll, key)?;
                 } else {
-                    self.rights.check_v2_path(Access::Read, &key_encoding::to_wire(key))?;
+                    self.permissions.check_v2_path(Access::Read, &key_encoding::to_wire(key))?;
                 }
             }
         }

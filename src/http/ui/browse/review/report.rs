@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::plan::{Planned, WritePlan, replaced_nodes, subtree};
+use super::plan::{PlanOutcome, WritePlan, replaced_nodes, subtree};
 use super::request::{Intent, Relocation, ReviewRequest};
 use crate::base::model::event::Effect;
 use crate::base::model::ids::Index;
@@ -14,7 +14,7 @@ use crate::base::node::leased::is_leased;
 use crate::base::node::{Children, Node};
 use crate::http::ui::browse::nodes::{ChangeFormat, NodeFormat, PREVIEW_BYTES};
 use crate::http::ui::browse::read_limit;
-use crate::http::ui::browse::visible::Visible;
+use crate::http::ui::browse::visible::Visibility;
 use crate::http::v2::error::ApiError;
 use crate::locks::listing;
 use crate::settings::Outline;
@@ -46,15 +46,15 @@ struct ReviewTotals {
 pub(super) fn describe(
     store: &Store,
     request: &ReviewRequest,
-    planned: &Planned,
-    visible: &Visible,
+    planned: &PlanOutcome,
+    visible: &Visibility,
 ) -> Result<Value, ApiError> {
-    let (Planned::Ready(WritePlan { view, .. }) | Planned::Conflicts { view, .. }) = planned;
+    let (PlanOutcome::Ready(WritePlan { view, .. }) | PlanOutcome::Conflicts { view, .. }) = planned;
     let nodes = NodeFormat { root: view.root(), settings: &Outline::read(view, "/"), visible };
 
     let mut body = match planned {
-        Planned::Ready(plan) => describe_plan(store, request, plan, nodes)?,
-        Planned::Conflicts { keys, is_done, .. } => {
+        PlanOutcome::Ready(plan) => describe_plan(store, request, plan, nodes)?,
+        PlanOutcome::Conflicts { keys, is_done, .. } => {
             let mut format = ChangeFormat::new(nodes, request.reveal);
             let conflicts = keys.iter().map(|key| {
                 json!({"key": key.as_str(), "node": view.root().descendant(key).map(|node| format.stored(node))})
@@ -126,7 +126,7 @@ fn describe_plan(
 }
 
 /// Counts the files that `effects` create, change and delete. Also returns the first leased files that end.
-fn count_files<'a>(effects: &'a [Effect], visible: &Visible) -> (ReviewTotals, Vec<&'a Node>) {
+fn count_files<'a>(effects: &'a [Effect], visible: &Visibility) -> (ReviewTotals, Vec<&'a Node>) {
     let mut totals = ReviewTotals::default();
     let mut ending = Vec::new();
     for effect in effects {
@@ -152,7 +152,7 @@ fn count_files<'a>(effects: &'a [Effect], visible: &Visible) -> (ReviewTotals, V
 }
 
 /// Counts what the user can see below `dir`, at any depth.
-fn describe_content(dir: &Node, visible: &Visible) -> Value {
+fn describe_content(dir: &Node, visible: &Visibility) -> Value {
     let mut files = 0_usize;
     let mut directories = 0_usize;
     let mut bytes = 0;

@@ -1,8 +1,8 @@
-//! [`Rights`]: the one place that decides what a client may do, whichever API it uses.
+//! [`EffectivePermissions`]: the one place that decides what a client may do, whichever API it uses.
 //!
-//! The decision is a pure function of a [`Sender`] and one state of the users and roles. `access.rs` chooses
-//! that state, and the handlers only say which keys a request touches. `v3_rules.rs` adds the stricter rules
-//! that apply if the v3 API has enabled authentication.
+//! The decision is a pure function of a [`Principal`] and one state of the users and roles. `access.rs`
+//! chooses that state, and the handlers only say which keys a request touches. `v3_rules.rs` adds the
+//! stricter rules that apply if the v3 API has enabled authentication.
 
 use super::record::{GUEST, ROOT, Role, User, names};
 use super::registry::{RecordKind, Registry};
@@ -55,13 +55,13 @@ pub(in crate::http) enum Denial {
     /// A token, or the login of an open stream, is not valid now. The client has to log in again.
     InvalidLogin,
     /// The request names no user, and guests lack the permission.
-    GuestLacksRight,
-    UserLacksRight,
+    GuestLacksPermission,
+    UserLacksPermission,
 }
 
 /// The identity that the credentials of a request have proven.
 #[derive(Clone)]
-pub(super) enum Sender {
+pub(super) enum Principal {
     /// The request contains no credentials.
     Anonymous,
     /// The password or token has matched `hash`. The proof holds for as long as the user keeps that hash.
@@ -69,15 +69,15 @@ pub(super) enum Sender {
     /// The client's certificate contains `name`. A proxy also passes on the name of its own client.
     Certified { name: Vec<u8>, forwarded: Option<Vec<u8>> },
     /// The credentials are wrong, or were not verified because authentication was disabled.
-    Unproven(Denial),
+    Unverified(Denial),
 }
 
-impl Sender {
+impl Principal {
     /// Looks up the principal's user. Returns `None` for a guest.
     pub(super) fn user(&self, registry: &Registry) -> Result<Option<User>, Denial> {
         match self {
             Self::Anonymous => Ok(None),
-            Self::Unproven(denial) => Err(*denial),
+            Self::Unverified(denial) => Err(*denial),
             Self::Verified { name, hash } => match registry.user(name.as_bytes()) {
                 Some(user) if user.password == *hash => Ok(Some(user)),
                 _ => Err(Denial::InvalidLogin),
@@ -103,26 +103,26 @@ enum Grant {
     Everything,
     /// The sender holds these roles. A guest has no `user`.
     Roles { user: Option<Box<User>>, roles: Vec<Role> },
-    /// The credentials are wrong, so the sender does not even get the rights of a guest.
+    /// The credentials are wrong, so the sender does not even get the permissions of a guest.
     Nothing(Denial),
 }
 
 /// The permissions that one principal has through all its roles, according to one state of the users and
 /// roles.
 #[derive(Clone)]
-pub(in crate::http) struct Rights {
-    sender: Sender,
+pub(in crate::http) struct EffectivePermissions {
+    principal: Principal,
     registry: Registry,
     grant: Grant,
 }
 
-impl Rights {
-    pub(super) fn decide(sender: Sender, registry: Registry) -> Self {
+impl EffectivePermissions {
+    pub(super) fn decide(principal: Principal, registry: Registry) -> Self {
         if !registry.is_enabled() {
-            return Self { sender, registry, grant: Grant::Everything };
+            return Self { principal, registry, grant: Grant::Everything };
         }
 
-        let grant = match sender.user(&registry) {
+        let grant = match principal.user(&registry) {
             Err(denial) => Grant::Nothing(denial),
             Ok(user) => {
                 // A user can refer to roles that do not exist. They grant nothing.
@@ -131,33 +131,33 @@ impl Rights {
                 Grant::Roles { user: user.map(Box::new), roles }
             }
         };
-        Self { sender, registry, grant }
+        Self { principal, registry, grant }
     }
 
     #[cfg(test)]
     pub(in crate::http) fn with_patterns(read: &[&str], write: &[&str]) -> Self {
         let role = serde_json::json!({"permissions": {"kv": {"read": read, "write": write}}});
         let grant = Grant::Roles { user: None, roles: vec![serde_json::from_value(role).unwrap()] };
-        Self { sender: Sender::Anonymous, registry: Registry::default(), grant }
+        Self { principal: Principal::Anonymous, registry: Registry::default(), grant }
     }
 
     /// Recomputes the permissions for another state of the users and roles. Returns false if the state is the
     /// same.
-    pub(super) fn move_to(&mut self, registry: Registry) -> bool {
+    pub(super) fn recompute(&mut self, registry: Registry) -> bool {
         if self.registry.is_same(&registry) {
             return false;
         }
-        *self = Self::decide(self.sender.clone(), registry);
+        *self = Self::decide(self.principal.clone(), registry);
         true
     }
 
-    /// The users and roles from which these rights follow.
+    /// The users and roles from which these permissions follow.
     pub(in crate::http) fn registry(&self) -> &Registry {
         &self.registry
     }
 
-    /// Returns one condition for each record that these rights depend on. While all of them hold, the sender
-    /// keeps its rights. Changes to other users and roles do not affect them.
+    /// Returns one condition for each record that these permissions depend on. While all of them hold, the
+    /// sender keeps its permissions. Changes to other users and roles do not affect them.
     pub(super) fn dependencies(&self) -> Vec<Check> {
         let registry = &self.registry;
         let mut checks = vec![registry.enabled_is_unchanged()];
@@ -165,12 +165,12 @@ impl Rights {
             return checks;
         }
 
-        match &self.sender {
-            Sender::Anonymous | Sender::Unproven(_) => {}
-            Sender::Verified { name, .. } => {
+        match &self.principal {
+            Principal::Anonymous | Principal::Unverified(_) => {}
+            Principal::Verified { name, .. } => {
                 checks.extend(registry.record_is_unchanged(RecordKind::Users, name.as_bytes()));
             }
-            Sender::Certified { name, forwarded } => {
+            Principal::Certified { name, forwarded } => {
                 for name in [name].into_iter().chain(forwarded) {
                     checks.extend(registry.record_is_unchanged(RecordKind::Users, name));
                 }
@@ -204,8 +204,8 @@ impl Rights {
         match &self.grant {
             Grant::Nothing(denial) => Err(*denial),
             _ if is_allowed => Ok(()),
-            Grant::Roles { user: Some(_), .. } => Err(Denial::UserLacksRight),
-            _ => Err(Denial::GuestLacksRight),
+            Grant::Roles { user: Some(_), .. } => Err(Denial::UserLacksPermission),
+            _ => Err(Denial::GuestLacksPermission),
         }
     }
 
@@ -271,7 +271,7 @@ impl Rights {
 
 /// The permission checks of etcd's v3 API, whose keys are bytes and whose requests cover ranges.
 #[cfg(feature = "v3")]
-impl Rights {
+impl EffectivePermissions {
     /// Returns the ranges of v3 keys to which the sender has `access`, or `None` if that includes all keys.
     pub(in crate::http) fn ranges(&self, access: Access) -> Option<Vec<KeyRange>> {
         if self.is_unchecked() {

@@ -66,8 +66,8 @@ impl From<Denial> for Status {
             Denial::InvalidLogin => Self::INVALID_AUTH_TOKEN,
             // This particular error tells etcd's clients that authentication has been enabled, so that they
             // log in.
-            Denial::GuestLacksRight => Self::USER_EMPTY,
-            Denial::UserLacksRight => Self::PERMISSION_DENIED,
+            Denial::GuestLacksPermission => Self::USER_EMPTY,
+            Denial::UserLacksPermission => Self::PERMISSION_DENIED,
         }
     }
 }

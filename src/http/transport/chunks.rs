@@ -1,12 +1,12 @@
-//! JSON that is encoded in pieces, while the client receives it.
+//! JSON that is encoded in chunks, while the client receives it.
 //!
 //! ```text
-//!   Encoder ─ step ─► JsonOutput: text │ large value │ text │ … ─► Pieces ─► PiecesBody
+//!   Encoder ─ step ─► JsonOutput: text │ large value │ text │ … ─► JsonChunks ─► JsonChunksBody
 //! ```
 //! An encoder adds one node or change per step. A large value is not copied: the output keeps a reference to
-//! its node, and escapes the value part by part. So a slow client ties up only the memory of one piece,
-//! however large the response is. Encoding a piece is quick, so the connection's thread does it, and serves
-//! other connections between pieces.
+//! its node, and escapes the value part by part. So a slow client ties up only the memory of one chunk,
+//! however large the response is. Encoding a chunk is quick, so the connection's thread does it, and serves
+//! other connections between chunks.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -20,9 +20,9 @@ use super::memory::SMALL_BYTES_MAX;
 use crate::base::node::Node;
 use crate::compat::json_writer;
 
-/// Target size of one piece of a streamed response. A piece can be somewhat larger, because the item that
+/// Target size of one chunk of a streamed response. A chunk can be somewhat larger, because the item that
 /// reaches this size is still written in full.
-pub(crate) const PIECE_BYTES: usize = 32 << 10;
+pub(crate) const CHUNK_BYTES: usize = 32 << 10;
 
 /// A large value is escaped in parts of this many bytes. Escaping can make a part up to six times as long.
 const PART_BYTES: usize = 4 << 10;
@@ -89,27 +89,27 @@ impl JsonOutput {
     }
 }
 
-/// Runs an [`Encoder`], and hands out its JSON text piece by piece.
-pub(crate) struct Pieces<E> {
+/// Runs an [`Encoder`], and hands out its JSON text chunk by chunk.
+pub(crate) struct JsonChunks<E> {
     /// `None` once the encoder has produced its last item.
     encoder: Option<E>,
     out: JsonOutput,
 }
 
-impl<E: Encoder> Pieces<E> {
+impl<E: Encoder> JsonChunks<E> {
     /// Creates the text that begins with `out` and continues with the steps of `encoder`.
     pub(crate) fn new(out: JsonOutput, encoder: E) -> Self {
         Self { encoder: Some(encoder), out }
     }
 
-    /// Returns the next piece, of about `length` bytes. An empty piece does not mean that the text has ended;
+    /// Returns the next chunk, of about `length` bytes. An empty chunk does not mean that the text has ended;
     /// use [`Self::is_finished`] for that.
     pub(crate) fn next(&mut self, length: usize) -> Vec<u8> {
         self.fill(length);
         std::mem::take(&mut self.out.ready)
     }
 
-    /// Whether all pieces were returned.
+    /// Whether all chunks were returned.
     pub(crate) fn is_finished(&self) -> bool {
         self.is_encoded() && self.out.ready.is_empty()
     }
@@ -143,19 +143,19 @@ impl<E: Encoder> Pieces<E> {
     }
 }
 
-impl<E: Encoder + Unpin + Send + 'static> From<Pieces<E>> for Body {
+impl<E: Encoder + Unpin + Send + 'static> From<JsonChunks<E>> for Body {
     /// A small text is encoded at once, so that its response has a `Content-Length`. A larger one is
     /// streamed.
-    fn from(mut pieces: Pieces<E>) -> Self {
-        pieces.fill(SMALL_BYTES_MAX);
-        if pieces.is_encoded() { pieces.out.ready.into() } else { Self::new(PiecesBody(pieces)) }
+    fn from(mut chunks: JsonChunks<E>) -> Self {
+        chunks.fill(SMALL_BYTES_MAX);
+        if chunks.is_encoded() { chunks.out.ready.into() } else { Self::new(JsonChunksBody(chunks)) }
     }
 }
 
-/// Response body that encodes a piece when it is polled.
-struct PiecesBody<E>(Pieces<E>);
+/// Response body that encodes a chunk when it is polled.
+struct JsonChunksBody<E>(JsonChunks<E>);
 
-impl<E: Encoder + Unpin> HttpBody for PiecesBody<E> {
+impl<E: Encoder + Unpin> HttpBody for JsonChunksBody<E> {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -168,10 +168,10 @@ impl<E: Encoder + Unpin> HttpBody for PiecesBody<E> {
         }
 
         let ready = &mut self.0.out.ready;
-        ready.reserve_exact((PIECE_BYTES + 2 * PART_BYTES).saturating_sub(ready.len()));
-        self.0.fill(PIECE_BYTES);
-        if self.0.out.ready.len() < PIECE_BYTES && !self.0.is_encoded() {
-            // The limit on steps was reached before the piece was full. Let other connections run first.
+        ready.reserve_exact((CHUNK_BYTES + 2 * PART_BYTES).saturating_sub(ready.len()));
+        self.0.fill(CHUNK_BYTES);
+        if self.0.out.ready.len() < CHUNK_BYTES && !self.0.is_encoded() {
+            // The limit on steps was reached before the chunk was full. Let other connections run first.
             wake_after_other_tasks(context);
             return Poll::Pending;
         }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
+use super::authorization;
 use super::login::MirrorLogin;
-use super::rights;
 use crate::base::model::ids::{ClusterId, Index, millis};
 use crate::engine::mirror::protocol::{
     ChangeId, FRAME_BYTES_MAX, Fence, Hello, NAME_BYTES_MAX, Position, Welcome,
@@ -58,7 +58,7 @@ struct MemberProgress {
 /// # Errors
 ///
 /// [`Error::Unauthorized`], or [`Error::InvalidRequest`] for a name that is too long.
-pub(super) async fn greet(
+pub(super) async fn handle_hello(
     context: &ApiContext,
     login: &mut MirrorLogin,
     hello: &Hello,
@@ -74,7 +74,7 @@ pub(super) async fn greet(
     if login.is_stale(store) {
         login.renew(context).await?;
     }
-    rights::check_prefixes(login.rights(), &hello.prefixes)?;
+    authorization::check_prefixes(login.permissions(), &hello.prefixes)?;
 
     let history = store.newest_until(hello.position.unwrap_or_default().index);
     let newest = history.changes.first().map(|change| ChangeId::from(&**change));
@@ -86,7 +86,9 @@ pub(super) async fn greet(
     // them.
     let is_fenced = match hello.fence {
         Some(fence)
-            if is_confirmed && start != InitialSync::Nothing && login.rights().check_writer().is_ok() =>
+            if is_confirmed
+                && start != InitialSync::Nothing
+                && login.permissions().check_writer().is_ok() =>
         {
             timeout_at(deadline, create_fence(store, fence)).await.unwrap_or(false)
         }
@@ -156,16 +158,16 @@ mod tests {
 
     /// Returns the changes up to `index`, which determine the content.
     fn content(log: &[Option<u64>], index: usize) -> Vec<ChangeId> {
-        let stamp = |(index, time): (u64, &Option<u64>)| {
+        let id = |(index, time): (u64, &Option<u64>)| {
             Some(ChangeId { index: Index::new(index), time: Timestamp::new((*time)?) })
         };
-        (1..).zip(&log[..index.min(log.len())]).filter_map(stamp).collect()
+        (1..).zip(&log[..index.min(log.len())]).filter_map(id).collect()
     }
 
     /// Returns the newest change up to `index` in a history of `length` changes.
     fn newest(log: &[Option<u64>], index: usize, length: usize) -> Option<ChangeId> {
         let mut history = content(log, log.len()).into_iter().rev().take(length);
-        history.find(|stamp| stamp.index.get() <= index as u64)
+        history.find(|id| id.index.get() <= index as u64)
     }
 
     fn log(time: u64) -> impl Strategy<Value = Log> {

@@ -1,6 +1,6 @@
-//! Encodes a large message of a stream piece by piece, so that it never has to be in memory as a whole.
+//! Encodes a large message of a stream chunk by chunk, so that it never has to be in memory as a whole.
 //!
-//! A message can be large in two ways. If it contains a large value, a [`PieceEncoder`] only refers to that
+//! A message can be large in two ways. If it contains a large value, a [`ChunkEncoder`] only refers to that
 //! value, and copies it in parts. If it ends with a long list, the encoder takes the items from an iterator
 //! as it needs them, and an [`Envelope`] supplies the rest of the message.
 
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::encoding::{Encoding, grpc_prefix};
 use super::schema::{Message, Value, estimated_bytes};
 use super::{json, protobuf};
-use crate::http::transport::http2::PIECE_BYTES;
+use crate::http::transport::http2::CHUNK_BYTES;
 
 /// Values are copied in parts of this size. It is a multiple of three, so that base64 pads only the last
 /// part.
@@ -23,7 +23,7 @@ const PART_BYTES: usize = 3 << 12;
 pub(super) const LINE_START: &[u8] = b"{\"result\":";
 pub(super) const LINE_END: &[u8] = b"}\n";
 
-/// The bytes that precede and follow the output of a [`PieceEncoder`], to make it one message of a stream.
+/// The bytes that precede and follow the output of a [`ChunkEncoder`], to make it one message of a stream.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Envelope {
     pub(crate) head: Vec<u8>,
@@ -66,13 +66,13 @@ impl Envelope {
 /// Appends the next item of a list to the segments. Returns false if there is none.
 type ItemSource<'a> = Box<dyn FnMut(&mut Segments) -> bool + Send + 'a>;
 
-/// Produces the encoding of a message, or of the items of a list, in pieces.
-pub(crate) struct PieceEncoder<'a> {
+/// Produces the encoding of a message, or of the items of a list, in chunks.
+pub(crate) struct ChunkEncoder<'a> {
     segments: Segments,
     push_item: ItemSource<'a>,
 }
 
-impl<'a> PieceEncoder<'a> {
+impl<'a> ChunkEncoder<'a> {
     pub(super) fn of_message(encoding: Encoding, message: &dyn Message) -> Self {
         let mut segments = Segments::default();
         match encoding {
@@ -104,9 +104,9 @@ impl<'a> PieceEncoder<'a> {
         Self { segments: Segments::default(), push_item: Box::new(push_item) }
     }
 
-    /// Appends the next piece, of about [`PIECE_BYTES`], to `out`. Returns whether more may follow.
-    pub(crate) fn write_piece(&mut self, out: &mut Vec<u8>) -> bool {
-        let end = out.len() + PIECE_BYTES;
+    /// Appends the next chunk, of about [`CHUNK_BYTES`], to `out`. Returns whether more may follow.
+    pub(crate) fn write_chunk(&mut self, out: &mut Vec<u8>) -> bool {
+        let end = out.len() + CHUNK_BYTES;
         while out.len() <= end {
             if !self.segments.write_part(out) && !(self.push_item)(&mut self.segments) {
                 return false;
@@ -115,12 +115,12 @@ impl<'a> PieceEncoder<'a> {
         true
     }
 
-    /// Returns the size of all remaining pieces. Other tasks can run between the pieces.
+    /// Returns the size of all remaining chunks. Other tasks can run between the chunks.
     pub(crate) async fn measure(mut self) -> usize {
         let mut length = 0;
         loop {
             let mut has_more = true;
-            while has_more && self.segments.bytes() <= PIECE_BYTES {
+            while has_more && self.segments.bytes() <= CHUNK_BYTES {
                 has_more = (self.push_item)(&mut self.segments);
             }
             length += std::mem::take(&mut self.segments).bytes();
@@ -131,11 +131,11 @@ impl<'a> PieceEncoder<'a> {
         }
     }
 
-    /// Joins `envelope` and all pieces, whose size is `length`. Other tasks can run between the pieces.
+    /// Joins `envelope` and all chunks, whose size is `length`. Other tasks can run between the chunks.
     pub(crate) async fn join(mut self, envelope: &Envelope, length: usize) -> Bytes {
         let mut out = Vec::with_capacity(envelope.bytes() + length);
         out.extend_from_slice(&envelope.head);
-        while self.write_piece(&mut out) {
+        while self.write_chunk(&mut out) {
             tokio::task::yield_now().await;
         }
         out.extend_from_slice(&envelope.tail);

@@ -11,47 +11,53 @@ use crate::base::model::key::Key;
 use crate::compat::key_encoding;
 use crate::engine::mirror::protocol::{Ask, Prefixes};
 use crate::error::{Error, excerpt};
-use crate::http::auth::{Access, Rights};
+use crate::http::auth::{Access, EffectivePermissions};
 use crate::state::tree::{Check, Command, Expect, OperationRef};
 
 /// Checks that the user may read every key within `prefixes`. Partial access is refused, because keys that
 /// were filtered out would look to the mirror as if they did not exist.
-pub(super) fn check_prefixes(rights: &Rights, prefixes: &Prefixes) -> Result<(), Error> {
-    prefixes.keys().iter().try_for_each(|prefix| check_key(rights, prefix, Access::ReadAll))
+pub(super) fn check_prefixes(permissions: &EffectivePermissions, prefixes: &Prefixes) -> Result<(), Error> {
+    prefixes.keys().iter().try_for_each(|prefix| check_key(permissions, prefix, Access::ReadAll))
 }
 
 /// Checks that the user may make the request `ask`. If the key of an [`Ask::Node`] turns out to be a
 /// directory, the caller must also check [`Access::ReadAll`].
-pub(super) fn check_request(rights: &Rights, ask: &Ask) -> Result<(), Error> {
+pub(super) fn check_request(permissions: &EffectivePermissions, ask: &Ask) -> Result<(), Error> {
     match ask {
-        Ask::Write(command) => check_command(rights, command),
+        Ask::Write(command) => check_command(permissions, command),
         Ask::Latest => Ok(()),
-        Ask::Node(key) => check_key(rights, key, Access::Read),
+        Ask::Node(key) => check_key(permissions, key, Access::Read),
         // A revert also requires read access, because its response contains the old values.
         Ask::Revert(key, ..) => {
-            check_key(rights, key, Access::WriteAll).and(check_key(rights, key, Access::ReadAll))
+            check_key(permissions, key, Access::WriteAll).and(check_key(permissions, key, Access::ReadAll))
         }
         Ask::Edits(key) | Ask::NodeAt(key, _) | Ask::SavedState(key, _) => {
-            check_key(rights, key, Access::ReadAll)
+            check_key(permissions, key, Access::ReadAll)
         }
-        Ask::Fallback(question) => check_key(rights, &question.directory, Access::ReadAll),
-        Ask::Members(directory) | Ask::Applied(directory, _) => check_key(rights, directory, Access::ReadAll),
+        Ask::Fallback(request) => check_key(permissions, &request.directory, Access::ReadAll),
+        Ask::Members(directory) | Ask::Applied(directory, _) => {
+            check_key(permissions, directory, Access::ReadAll)
+        }
     }
 }
 
 /// Checks that the user may read the keys within `prefixes` that `command` renews. These keys may belong to a
 /// lease, which would treat an unreadable key as lost, or write it again with an empty value.
-pub(super) fn check_renewals(rights: &Rights, prefixes: &Prefixes, command: &Command) -> Result<(), Error> {
+pub(super) fn check_renewals(
+    permissions: &EffectivePermissions,
+    prefixes: &Prefixes,
+    command: &Command,
+) -> Result<(), Error> {
     for operation in command.operations() {
         if matches!(operation, OperationRef::Put(put) if put.refresh && !put.dir && prefixes.contains(&put.key))
         {
-            rights.check_file(Access::Read, operation.key())?;
+            permissions.check_file(Access::Read, operation.key())?;
         }
     }
     Ok(())
 }
 
-fn check_command(rights: &Rights, command: &Command) -> Result<(), Error> {
+fn check_command(permissions: &EffectivePermissions, command: &Command) -> Result<(), Error> {
     match command {
         Command::Expire => return Err(Error::InvalidRequest { reason: "only members expire keys" }),
         Command::EnableGrace => {
@@ -66,7 +72,7 @@ fn check_command(rights: &Rights, command: &Command) -> Result<(), Error> {
             return Err(Error::InvalidRequest { reason: "a mirror cannot write through the v3 API" });
         }
         // Advancing the index affects the whole store, so it requires write access to all keys.
-        _ if command.advances_index() => check_key(rights, &Key::root(), Access::WriteAll)?,
+        _ if command.advances_index() => check_key(permissions, &Key::root(), Access::WriteAll)?,
         _ => {}
     }
 
@@ -77,17 +83,17 @@ fn check_command(rights: &Rights, command: &Command) -> Result<(), Error> {
             OperationRef::Delete(delete) => (&delete.key, Access::Write),
             OperationRef::CreateInOrder(create) => (&create.directory, Access::Write),
         };
-        check_key(rights, key, access)?;
+        check_key(permissions, key, access)?;
     }
 
     // Even a transaction without operations takes space in the log, so read-only users may not send one.
-    if rights.check_writer().is_err() {
+    if permissions.check_writer().is_err() {
         return Err(Error::Unauthorized { reason: "the user may not write any key".to_owned() });
     }
 
     if let Some(transaction) = command.transaction() {
         for condition in &transaction.checks {
-            check_condition(rights, condition)?;
+            check_condition(permissions, condition)?;
         }
     }
     Ok(())
@@ -97,7 +103,7 @@ fn check_command(rights: &Rights, command: &Command) -> Result<(), Error> {
 ///
 /// Read access is enough, because a condition reveals no more than a read. Guards, which validate edits to a
 /// directory, rely on this: they add a condition on the whole directory to a write of a single key.
-fn check_condition(rights: &Rights, Check { key, expect }: &Check) -> Result<(), Error> {
+fn check_condition(permissions: &EffectivePermissions, Check { key, expect }: &Check) -> Result<(), Error> {
     let (write, read) = match expect {
         // This condition counts the nodes below its key, which for `/` would include the internal
         // `/_spinney`.
@@ -111,7 +117,7 @@ fn check_condition(rights: &Rights, Check { key, expect }: &Check) -> Result<(),
             (Access::Write, Access::Read)
         }
     };
-    check_key(rights, key, write).or_else(|_| check_key(rights, key, read))
+    check_key(permissions, key, write).or_else(|_| check_key(permissions, key, read))
 }
 
 /// Checks that the user has `access` to `key`.
@@ -119,13 +125,13 @@ fn check_condition(rights: &Rights, Check { key, expect }: &Check) -> Result<(),
 /// # Errors
 ///
 /// [`Error::Unauthorized`], with the key and the missing permission.
-pub(super) fn check_key(rights: &Rights, key: &Key, access: Access) -> Result<(), Error> {
+pub(super) fn check_key(permissions: &EffectivePermissions, key: &Key, access: Access) -> Result<(), Error> {
     let refuse = |reason| Err(Error::Unauthorized { reason });
     if key_encoding::is_reserved_key(key) {
         return refuse(format!("{} is reserved for the store itself", key_encoding::RESERVED));
     }
 
-    if rights.allows_key(access, key) {
+    if permissions.allows_key(access, key) {
         return Ok(());
     }
 

@@ -94,10 +94,10 @@ fn run(command: &Command, secret: (&str, &str)) -> (Result<String, SentError>, V
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// Even for a user with all rights, nothing of the result depends on the content of `/_spinney`.
+    /// Even for a user with all permissions, nothing of the result depends on the content of `/_spinney`.
     #[test]
     fn no_allowed_command_touches_the_stores_own_directory(command in any_command()) {
-        if check_command(&Rights::with_patterns(&["/*"], &["/*"]), &command).is_ok() {
+        if check_command(&EffectivePermissions::with_patterns(&["/*"], &["/*"]), &command).is_ok() {
             let one = run(&command, ("/_spinney/secret", "one"));
             prop_assert!(!one.1.iter().any(|key| key.starts_with("/_spinney")));
             prop_assert_eq!(&one, &run(&command, ("/_spinney/secret", "two")));
@@ -107,20 +107,23 @@ proptest! {
 
     #[test]
     fn an_allowed_command_changes_and_shows_only_keys_of_its_user(command in any_command()) {
-        if check_command(&Rights::with_patterns(&[], &["/app/*"]), &command).is_ok() {
+        if check_command(&EffectivePermissions::with_patterns(&[], &["/app/*"]), &command).is_ok() {
             let one = run(&command, ("/other/y", "one"));
             prop_assert!(one.1.iter().all(|changed| changed == "/app" || changed.is_below(&key("/app"))));
             prop_assert_eq!(one.2.get(), 3 + one.1.len() as u64);
             prop_assert_eq!(&one, &run(&command, ("/other/y", "two")));
             prop_assert_eq!(&one, &run(&command, ("/apple", "one")));
         }
-        prop_assert!(check_command(&Rights::with_patterns(&["/*"], &[]), &command).is_err());
+        prop_assert!(check_command(&EffectivePermissions::with_patterns(&["/*"], &[]), &command).is_err());
     }
 }
 
 #[test]
-fn each_request_needs_its_right() {
-    let rights = Rights::with_patterns(&["/app/*", "/exact", "/read/*"], &["/app/*", "/exact", "/write/*"]);
+fn each_request_needs_its_permission() {
+    let permissions = EffectivePermissions::with_patterns(
+        &["/app/*", "/exact", "/read/*"],
+        &["/app/*", "/exact", "/write/*"],
+    );
     let write = |path| Ask::Write(Command::Put(put(key(path), PutMode::Set, "")));
     let remove_all = |path| {
         Ask::Write(Command::Delete(Delete { key: key(path), dir: true, recursive: true, condition: None }))
@@ -142,12 +145,12 @@ fn each_request_needs_its_right() {
     for (ask, allowed) in kinds {
         for path in ["/", "/app", "/apple", "/exact", "/read", "/write", "/_spinney"] {
             assert_eq!(
-                check_request(&rights, &ask(path)).is_ok(),
+                check_request(&permissions, &ask(path)).is_ok(),
                 allowed.contains(&path),
                 "{:?}",
                 ask(path)
             );
         }
     }
-    assert!(check_request(&rights, &Ask::Write(Command::Expire)).is_err());
+    assert!(check_request(&permissions, &Ask::Write(Command::Expire)).is_err());
 }
