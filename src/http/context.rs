@@ -78,7 +78,7 @@ pub(crate) struct ApiContext {
     threads: Threads,
     mirrors: Mirrors,
     #[cfg(feature = "ui")]
-    pub(super) peers: super::ui::browse::peers::PeerStatuses,
+    pub(super) peers: super::ui::browse::cluster::PeerStatuses,
     #[cfg(feature = "v3")]
     pub(super) shared_events: super::v3::SharedEvents,
     event_cache: Arc<EncodedEventCache>,

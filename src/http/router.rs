@@ -12,24 +12,23 @@ use super::context::ApiContext;
 use super::cors::Cors;
 use super::route::Route;
 use super::routes::{probes, settings, snapshot, status, store_metrics, transaction, verdict};
+use super::transport::busy_poll::Load;
+use super::transport::connection::{CertificateUser, Handler, HandlerFuture};
+use super::transport::hosts::HostWhitelist;
+#[cfg(feature = "v3")]
+use super::transport::memory::RequestMemory;
+use super::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
+use super::transport::open_sockets::OpenSockets;
+use super::transport::request_body;
+use super::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
+use super::transport::waiting::WaitsForEvents;
+#[cfg(feature = "ui")]
+use super::ui;
 use super::v2::error::ApiError;
 use super::v2::{keys, members};
 use super::{auth, mirror, shedding};
 use crate::base::options::{CORS, HOST_WHITELIST};
 use crate::compat::url;
-use crate::http::transport::busy_poll::Load;
-use crate::http::transport::certificate_user::CertificateUser;
-use crate::http::transport::connection::{Handler, HandlerFuture};
-use crate::http::transport::hosts::HostWhitelist;
-#[cfg(feature = "v3")]
-use crate::http::transport::memory::RequestMemory;
-use crate::http::transport::memory::{FORM_EXPANSION, JSON_EXPANSION};
-use crate::http::transport::open_sockets::OpenSockets;
-use crate::http::transport::request_body;
-use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
-use crate::http::transport::waiting::WaitsForEvents;
-#[cfg(feature = "ui")]
-use crate::http::ui;
 
 const CLOSE: HeaderValue = HeaderValue::from_static("close");
 
@@ -160,14 +159,14 @@ async fn dispatch(
     match route {
         Route::Keys(key) => Box::pin(keys::handle(context, parts, key, body, load)).await,
         Route::Members(rest) => Box::pin(members::handle(context, parts, rest, body)).await,
-        Route::Auth(rest) => Box::pin(auth::handle(context, parts, rest, body)).await,
+        Route::Auth(rest) => Box::pin(auth::v2_routes::handle(context, parts, rest, body)).await,
         Route::History(key) => Box::pin(keys::history::read(context, parts, key)).await,
         Route::Revert(key) => Box::pin(keys::history::revert(context, parts, key)).await,
         Route::Settings(directory) => Box::pin(settings::handle(context, parts, directory)).await,
         Route::Verdict(key) => Box::pin(verdict::handle(context, parts, key)).await,
         Route::Snapshot => Box::pin(snapshot::handle(context, parts)).await,
         Route::Transaction => Box::pin(transaction::handle(context, parts, body)).await,
-        Route::Leader => Box::pin(members::transfer::handle(context, parts, body)).await,
+        Route::Leader => Box::pin(members::handle_transfer(context, parts, body)).await,
         Route::Mirror => Box::pin(mirror::handle(context, parts)).await,
         // As in etcd, `/metrics` accepts every HTTP method.
         Route::Metrics => Box::pin(store_metrics::handle(context)).await,

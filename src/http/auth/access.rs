@@ -17,18 +17,11 @@ use super::permissions::EffectivePermissions;
 use super::registry::{self, Registry};
 #[cfg(feature = "v3")]
 use super::token::TokenAge;
-use crate::engine::VERSION_WITH_UNCHANGED;
 use crate::error::Error;
 use crate::http::context::ApiContext;
-use crate::state::tree::Check;
-use crate::store::Store;
 
 /// Maximum number of times that a write is retried because its sender's user or roles have changed.
 const WRITE_RETRIES_MAX: usize = 10;
-
-/// Maximum total size of the keys in the conditions of a write. The conditions must fit into the spare space
-/// of a log record, even beside the largest value.
-const CONDITION_KEY_BYTES_MAX: usize = 4 << 10;
 
 /// The sender of a request, whose permissions can be looked up.
 #[derive(Clone, Copy)]
@@ -115,49 +108,6 @@ impl<'a> Requester<'a> {
 
         self.context.store().catch_up_with_leader().await?;
         if self.renew(permissions).await { check(permissions) } else { Err(refusal) }
-    }
-}
-
-impl EffectivePermissions {
-    /// Whether these permissions follow from the current users and roles of this member.
-    pub(in crate::http) fn is_current(&self, store: &Store) -> bool {
-        self.registry().is_same(&Registry::current(store))
-    }
-
-    /// Updates these permissions to this member's current users and roles, and returns them.
-    ///
-    /// Call this after reading data and before sending it. The permissions are then at least as new as the
-    /// data.
-    pub(in crate::http) fn refresh(&mut self, store: &Store) -> &Self {
-        self.recompute(Registry::current(store));
-        self
-    }
-
-    /// Returns the conditions to attach to a write that these permissions allow. Every member evaluates them
-    /// when it applies the write, so the write fails if the permissions have changed earlier in the log.
-    ///
-    /// They are ordinary conditions of a transaction, which members of all versions understand.
-    pub(in crate::http) fn write_conditions(&self, store: &Store) -> Vec<Check> {
-        // A store without a cluster never lags. If authentication is disabled now, the write has arrived
-        // before it was enabled.
-        if self.is_unchecked() && !store.is_member() {
-            return Vec::new();
-        }
-
-        let mut conditions = self.dependencies();
-        let mut key_bytes = 0;
-        conditions.retain(|condition| {
-            key_bytes += condition.key.len();
-            key_bytes <= CONDITION_KEY_BYTES_MAX
-        });
-
-        // If the user holds too many roles to list, require that no record changes at all. Members of the
-        // oldest versions cannot evaluate this condition, so until they are upgraded, only the user and its
-        // first roles count.
-        if key_bytes > CONDITION_KEY_BYTES_MAX && store.engine().knows_version(VERSION_WITH_UNCHANGED) {
-            return vec![self.registry().all_is_unchanged()];
-        }
-        conditions
     }
 }
 

@@ -12,8 +12,7 @@ use super::record::User;
 use super::registry::{RecordKind, Registry};
 use crate::error::excerpt;
 use crate::http::context::ApiContext;
-use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
-use crate::http::transport::connection::Client;
+use crate::http::transport::connection::{CertificateUser, Client, X_SPINNEY_USER};
 
 /// Credentials of a request, from its `Authorization` header.
 enum RequestCredentials {

@@ -16,6 +16,7 @@
 //! with the same password pass the user's queue one by one, so only the first runs Argon2.
 
 use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -23,9 +24,8 @@ use argon2::Argon2;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier, generate_salt};
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::turns::KeyedLocks;
 use crate::base::model::ids::Index;
 use crate::http::transport::connection::Client;
 use crate::http::transport::own_thread::run_on_own_thread;
@@ -218,8 +218,62 @@ impl Passwords {
     }
 }
 
+/// A set of fair async locks, one for each key. A key's queue exists only while a task holds or awaits its
+/// lock.
+struct KeyedLocks<K>(Mutex<HashMap<K, LockQueue>>);
+
+struct LockQueue {
+    permit: Arc<Semaphore>,
+    /// Number of tasks that hold this queue's permit or are waiting for it.
+    tasks: usize,
+}
+
+/// A task's position in the queue of one key. Dropping the guard passes the lock to the next task.
+struct KeyedLockGuard<'a, K: Hash + Eq> {
+    locks: &'a KeyedLocks<K>,
+    key: K,
+    /// `None` while the task waits.
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl<K: Hash + Eq + Clone> KeyedLocks<K> {
+    fn new() -> Self {
+        Self(Mutex::default())
+    }
+
+    /// Acquires the lock for `key`, after all tasks that requested it earlier.
+    async fn acquire(&self, key: K) -> KeyedLockGuard<'_, K> {
+        let permit = {
+            let mut queues = self.0.lock();
+            let empty = || LockQueue { permit: Arc::new(Semaphore::new(1)), tasks: 0 };
+            let queue = queues.entry(key.clone()).or_insert_with(empty);
+            queue.tasks += 1;
+            Arc::clone(&queue.permit)
+        };
+
+        // Create the guard before waiting, so that its `Drop` also cleans up if the task is cancelled.
+        let mut guard = KeyedLockGuard { locks: self, key, permit: None };
+        guard.permit = Some(permit.acquire_owned().await.expect("the semaphore is never closed"));
+        guard
+    }
+}
+
+impl<K: Hash + Eq> Drop for KeyedLockGuard<'_, K> {
+    fn drop(&mut self) {
+        drop(self.permit.take());
+        let mut queues = self.locks.0.lock();
+        let queue = queues.get_mut(&self.key).expect("a queue exists while a task is in it");
+        queue.tasks -= 1;
+        if queue.tasks == 0 {
+            queues.remove(&self.key);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::task::{Context, Poll, Waker};
+
     use tokio::task::{JoinSet, yield_now};
 
     use super::*;
@@ -320,5 +374,21 @@ mod tests {
             let position = hashed.iter().position(|password| password == "right").unwrap();
             assert!(position <= 2, "{address} {user}: {position}");
         }
+    }
+
+    #[test]
+    fn a_keyed_lock_is_fair_and_frees_its_queue() {
+        let locks = KeyedLocks::new();
+        let context = &mut Context::from_waker(Waker::noop());
+        let [mut first, mut cancelled, mut last, mut other] =
+            [1, 1, 1, 2].map(|key| Box::pin(locks.acquire(key)));
+        let Poll::Ready(guard) = first.as_mut().poll(context) else { panic!("the queue is empty") };
+        assert!(cancelled.as_mut().poll(context).is_pending() && last.as_mut().poll(context).is_pending());
+        assert!(other.as_mut().poll(context).is_ready());
+        drop(guard);
+        assert!(last.as_mut().poll(context).is_pending());
+        drop(cancelled);
+        assert!(last.as_mut().poll(context).is_ready());
+        assert!(locks.0.lock().is_empty());
     }
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 
-use super::failure::AuthError;
+use super::v2_routes::AuthError;
 use crate::compat::json_reader::{FromJson, JsonValue, TypeMismatch};
 use crate::compat::json_writer;
 

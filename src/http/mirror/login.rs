@@ -10,8 +10,7 @@ use crate::base::model::key::Key;
 use crate::error::Error;
 use crate::http::auth::{AUTH_DIRECTORY, EffectivePermissions, Requester, describe_sender};
 use crate::http::context::ApiContext;
-use crate::http::transport::certificate_user::{CertificateUser, X_SPINNEY_USER};
-use crate::http::transport::connection::Client;
+use crate::http::transport::connection::{CertificateUser, Client, X_SPINNEY_USER};
 use crate::state::watch::{Watch, WatchRequest};
 use crate::store::Store;
 

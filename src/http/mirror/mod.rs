@@ -34,34 +34,33 @@
 //! - A write is applied only before its deadline, and only while its connection is not fenced.
 //! - `Goodbye` is sent only after the responses to all writes that were started.
 
-mod announcer;
 mod authorization;
-mod deadlines;
 mod feed;
 mod handshake;
 mod login;
 mod redaction;
-mod refusals;
 mod requests;
 mod session;
 mod socket;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::header::UPGRADE;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use super::auth::describe_sender;
 use super::context::ApiContext;
+use super::transport::connection::Client;
+use super::transport::response::{self, ApiResponse};
+use super::transport::upgrade::{self, Upgrade};
 use super::v2::error::ApiError;
 use crate::engine::mirror::protocol;
-use crate::http::transport::connection::Client;
-use crate::http::transport::response::{self, ApiResponse};
-use crate::http::transport::upgrade::{self, Upgrade};
 use login::{MirrorLogin, WRONG_CREDENTIALS};
-use refusals::Refusals;
 use socket::SharedFrames;
 
 /// Maximum number of images that are sent at the same time. The limit exists because all mirrors may need an
@@ -140,7 +139,7 @@ pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiRespo
         },
     };
     let Some(login) = login else {
-        refusals::record(context, &describe_sender(context, parts), WRONG_CREDENTIALS);
+        record_refusal(context, &describe_sender(context, parts), WRONG_CREDENTIALS);
         return ApiError::unauthorized().into_response();
     };
 
@@ -148,4 +147,65 @@ pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiRespo
     upgrade.accept(HeaderValue::from_static(protocol), context.limits(), move |stream, stop| async move {
         session::serve(&shared, protocol, login, stream, stop).await;
     })
+}
+
+/// Minimum interval between two log lines about refused mirrors. There can be thousands of them, and they
+/// keep retrying.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Counts the mirrors that the server has refused since it started, and limits how often that is logged.
+#[derive(Default)]
+struct Refusals(Mutex<RefusalCounts>);
+
+#[derive(Default)]
+struct RefusalCounts {
+    total: u64,
+    logged_at: Option<Instant>,
+}
+
+impl Refusals {
+    fn total(&self) -> u64 {
+        self.0.lock().total
+    }
+
+    /// Counts a refusal. Returns the new total if it should be logged, or `None` if one was logged recently.
+    fn count(&self, now: Instant) -> Option<u64> {
+        let mut counts = self.0.lock();
+        counts.total += 1;
+        if counts.logged_at.is_some_and(|logged_at| now < logged_at + LOG_INTERVAL) {
+            return None;
+        }
+        counts.logged_at = Some(now);
+        Some(counts.total)
+    }
+}
+
+/// Counts a refused mirror, and logs it unless one was logged recently. `client` describes its user and
+/// address.
+fn record_refusal(context: &ApiContext, client: &str, reason: &str) {
+    let Some(total) = context.mirrors().refusals.count(Instant::now()) else { return };
+    // The reason can quote a key chosen by the client. Replace control characters, so that the client cannot
+    // forge a log line.
+    let reason = reason.replace(char::is_control, " ");
+    let line = format!("refused a mirror of {client}: {reason} (refusals so far: {total})");
+    #[cfg(feature = "tracing")]
+    tracing::warn!(target: "spinney::mirrors", "{line}");
+    if let Some(log) = context.info().log {
+        log(&line);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn all_refusals_are_counted_and_few_are_logged() {
+        let refusals = Refusals::default();
+        let start = Instant::now();
+        let logged = (0..25).filter_map(|second| refusals.count(start + Duration::from_secs(second)));
+        assert_eq!(logged.collect::<Vec<_>>(), [1, 11, 21]);
+        assert_eq!(refusals.total(), 25);
+    }
 }

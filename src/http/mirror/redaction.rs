@@ -1,5 +1,5 @@
 //! Redacts the values that a mirror's user may not read. Such values exist only under the v3 rules, which
-//! `auth/v3_rules.rs` explains.
+//! `auth/permissions.rs` explains.
 //!
 //! The own value of a directory is sent as an empty file instead of being left out. A mirror counts the nodes
 //! of a directory for the condition that it is unchanged, and must arrive at the same number as its member.

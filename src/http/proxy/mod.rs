@@ -18,9 +18,7 @@
 //! - If a request loops back to a proxy that has already forwarded it, it gets status 508, and the sender
 //!   tries another member.
 
-mod addresses;
 mod certificates;
-mod client_name;
 mod headers;
 mod members;
 mod shared_watch;
@@ -57,8 +55,7 @@ use super::{ui, v3};
 use crate::compat::form::Parameters;
 use crate::tls::member_tls::ProxyTls;
 use certificates::Certificates;
-use client_name::set_user_header;
-use headers::remove_hop_by_hop;
+use headers::{remove_hop_by_hop, set_user_header};
 pub(crate) use members::parse_url;
 use members::{Members, RequestKind};
 pub(crate) use shared_watch::decoder::EventDecoder;

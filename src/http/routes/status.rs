@@ -74,8 +74,8 @@ pub(super) fn query_values(uri: &Uri, name: &str) -> Vec<String> {
     values
 }
 
-/// Whether a request to `/health` asks about this member alone, regardless of its cluster. Liveness probes
-/// that were written for etcd 3.5 send such requests.
+/// Whether a request to `/health` concerns this member alone, regardless of its cluster. Liveness probes that
+/// were written for etcd 3.5 send such requests.
 pub(crate) fn is_serializable(uri: &Uri) -> bool {
     query_values(uri, "serializable").first().is_some_and(|value| value == "true")
 }

@@ -11,11 +11,11 @@ use std::convert::Infallible;
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use axum::body::{Body, Bytes};
 use axum::http::header::{AUTHORIZATION, CONNECTION, HeaderValue, UPGRADE};
-use axum::http::{Method, Request, StatusCode, Version};
+use axum::http::{HeaderName, Method, Request, StatusCode, Version};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -25,7 +25,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::busy_poll::{BusyPoll, Load};
-use super::certificate_user::CertificateUser;
+use super::chunks::wake_after_other_tasks;
 use super::client_stream::{ClientStream, ConnectionState};
 #[cfg(feature = "v3")]
 use super::http2;
@@ -33,7 +33,6 @@ use super::limits::Limits;
 use super::listener::{AcceptedConnection, Protocol};
 use super::memory::{Pool, Urgent};
 use super::open_sockets::{OpenSockets, Transport};
-use super::pacing::PacedBody;
 use super::response::ApiResponse;
 #[cfg(feature = "tls")]
 use super::tls;
@@ -85,6 +84,19 @@ pub(crate) struct Client {
     pub(crate) address: Option<IpAddr>,
     pub(crate) connection: Arc<ConnectionState>,
 }
+
+/// Common name of the client's verified certificate.
+///
+/// ```text
+///   client ─► TLS: verified certificate ─► CertificateUser, an extension of each request ─► auth::credentials
+///                                            └─► proxy: header X-Spinney-User ─► member
+/// ```
+#[derive(Clone, Debug)]
+pub(crate) struct CertificateUser(pub(crate) Arc<str>);
+
+/// The header in which a proxy tells a member on behalf of which user it sends a request. It is empty if the
+/// client's certificate names no user. The member needs it because it sees only the proxy's own certificate.
+pub(crate) const X_SPINNEY_USER: HeaderName = HeaderName::from_static("x-spinney-user");
 
 /// Tells response bodies whether the server is shutting down. A body need not register a waker for this,
 /// because at shutdown the connection's task wakes up and polls the body.
@@ -311,6 +323,42 @@ impl HttpBody for RequestBody {
             self.state.end_body();
         }
         polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// A response body that applies backpressure: it pauses while too much of its output is unsent. Otherwise
+/// hyper would buffer up to 16 frames for a slow client. The connection wakes the task after the next flush.
+struct PacedBody {
+    body: Body,
+    connection: Arc<ConnectionState>,
+}
+
+impl HttpBody for PacedBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        if self.connection.is_congested() {
+            return Poll::Pending;
+        }
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context)?);
+        self.connection.add_unsent(frame.as_ref().and_then(Frame::data_ref).map_or(0, Bytes::len));
+        if self.connection.is_congested() {
+            // Some versions of hyper flush this frame only in the next poll of the connection.
+            wake_after_other_tasks(context);
+        }
+        Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -41,9 +41,8 @@ use tokio::time::{sleep, timeout};
 
 use super::authority::FILLER;
 use super::busy_poll::Load;
-use super::certificate_user::CertificateUser;
 use super::client_stream::ClientStream;
-use super::connection::{Client, ServerContext, Shutdown, WorkerThread, wait_for_stop};
+use super::connection::{CertificateUser, Client, ServerContext, Shutdown, WorkerThread, wait_for_stop};
 use super::limits::Limits;
 use super::memory::{GuardedBytes, SMALL_BYTES_MAX, Urgent};
 use super::response::{self, ApiResponse};

@@ -8,8 +8,8 @@
 //!
 //!   sockets   TCP, or unix_socket; open_sockets
 //!   protocols HTTP/1 in connection, http2, upgrade
-//!   input     request_line, authority, hosts, request_body, certificate_user
-//!   output    response, chunks, pacing, waiting, write_timeout
+//!   input     authority, hosts, request_body
+//!   output    response, chunks, waiting, write_timeout
 //!   bounds    limits, memory
 //!   threads   own_thread, wake_batch, busy_poll
 //! ```
@@ -29,7 +29,6 @@
 #[cfg(feature = "v3")]
 mod authority;
 pub(super) mod busy_poll;
-pub(super) mod certificate_user;
 pub(super) mod chunks;
 pub(super) mod client_stream;
 pub(super) mod connection;
@@ -41,9 +40,7 @@ pub(super) mod listener;
 pub(super) mod memory;
 pub(super) mod open_sockets;
 pub(super) mod own_thread;
-mod pacing;
 pub(super) mod request_body;
-mod request_line;
 pub(super) mod response;
 #[cfg(feature = "tls")]
 pub(super) mod tls;

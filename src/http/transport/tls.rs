@@ -3,12 +3,11 @@
 //! The files are read again for new connections, so a renewed certificate needs no restart. While the new
 //! files are invalid, such as a certificate whose key is not replaced yet, the previous files stay in use.
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use std::{fmt, io};
 
 use axum::http::Uri;
 use parking_lot::Mutex;
@@ -21,8 +20,7 @@ use tokio_rustls::rustls::{
 };
 use tokio_rustls::server::TlsStream;
 
-use super::certificate_user::CertificateUser;
-use super::connection::{ServerContext, wait_for_stop};
+use super::connection::{CertificateUser, ServerContext, wait_for_stop};
 use super::own_thread::run_on_own_thread;
 use crate::base::problem::HealthProblem;
 use crate::tls::pem::{certificates, mismatched, private_key, unusable};

@@ -6,7 +6,7 @@
 
 use std::future::pending;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -14,7 +14,9 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, Version};
 use tokio::time::sleep;
 
+use super::wire::messages::ResponseHeader;
 use super::wire::{self, Code, Encoding, Message, Requests, Responses, Status};
+use crate::consensus::wal::Identity;
 use crate::http::auth::token::TokenAge;
 use crate::http::auth::{EffectivePermissions, Requester};
 use crate::http::context::{ApiContext, WatchPermit};
@@ -24,6 +26,7 @@ use crate::http::transport::memory::{BuffersFull, ResponseReservation, SMALL_BYT
 use crate::http::transport::request_body::{self, BodyError};
 use crate::http::transport::response::ApiResponse;
 use crate::http::transport::waiting::WaitsForEvents;
+use crate::state::tree::v3::Revision;
 use crate::store::Store;
 
 /// A response of at least this size is encoded on another thread, because encoding it would delay the other
@@ -71,6 +74,35 @@ impl Call {
             .admit(&mut permissions, |permissions| permissions.check_credentials().map_err(Status::from))
             .await?;
         Ok(permissions)
+    }
+
+    /// Checks that the caller has the role `root`, or that authentication is disabled. Like a serializable
+    /// read, this relies on the users that this member knows, so it works without a leader.
+    pub(super) async fn require_root(&self) -> Result<(), Status> {
+        Ok(self.local_permissions().await?.check_root()?)
+    }
+
+    /// Catches up with the leader, and then does the same as [`Self::require_root`]. Afterwards, this member
+    /// knows of all changes of keys, users and members that were acknowledged before the call.
+    pub(super) async fn catch_up_as_root(&self) -> Result<(), Status> {
+        self.store().catch_up_with_leader().await?;
+        self.require_root().await
+    }
+
+    /// Returns the header of a response that shows the store at `revision`.
+    pub(super) fn header(&self, revision: Revision) -> ResponseHeader {
+        let Identity { cluster, member } = self.store().identity();
+        // Fold the 128-bit cluster id into 64 bits, in the same way as for the v2 header `X-Etcd-Cluster-Id`.
+        let cluster_id = (cluster.get() >> 64) as u64 ^ cluster.get() as u64;
+        // A new leader appends an entry right away, so the term of the last applied entry is the current
+        // term.
+        let (_, term) = self.store().position();
+        ResponseHeader { cluster_id, member_id: member.get(), revision, raft_term: term.get() }
+    }
+
+    /// Returns a header with this member's current revision.
+    pub(super) fn current_header(&self) -> ResponseHeader {
+        self.header(self.store().v3_view().map_or(0, |view| view.revision))
     }
 
     /// Reserves `bytes` of memory until the response has been sent. Call this at most once, before building
@@ -299,5 +331,37 @@ async fn wait_for_leader_loss(store: Store) {
         sleep(LEADER_CHECK_INTERVAL).await;
         let (has_leader, _) = store.leader_and_version();
         failed = if has_leader { 0 } else { failed + 1 };
+    }
+}
+
+/// A token that a call's future holds for as long as it needs the result of its work.
+///
+/// Dropping the future, for example at the client's deadline, does not by itself stop the work that the call
+/// has moved to another thread. That work has to poll its [`Cancellation`].
+#[derive(Default)]
+pub(super) struct CancelOnDrop(Arc<()>);
+
+/// Tells offloaded work whether the [`CancelOnDrop`] has been dropped. The check is cheap enough to run for
+/// each key.
+pub(super) struct Cancellation(Weak<()>);
+
+impl CancelOnDrop {
+    pub(super) fn cancellation(&self) -> Cancellation {
+        Cancellation(Arc::downgrade(&self.0))
+    }
+}
+
+impl Cancellation {
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.0.strong_count() == 0
+    }
+
+    /// Fails if the call has ended. No client receives this error.
+    pub(super) fn check(&self) -> Result<(), Status> {
+        if self.is_cancelled() {
+            Err(Status::new(Code::DeadlineExceeded, "the call has ended"))
+        } else {
+            Ok(())
+        }
     }
 }

@@ -8,7 +8,6 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use super::Call;
-use super::header::header;
 use super::kv::{conditional_command, latest_root, run_or_offload, submit};
 use super::wire::messages::*;
 use super::wire::{Requests, Responses, Status};
@@ -49,7 +48,7 @@ pub(super) async fn create(
         Ok(Action::Grant { id, ttl_s: ttl.unsigned_abs() })
     })
     .await?;
-    Ok(LeaseGrantResponse { header: header(&call.context, reply.revision), id, ttl })
+    Ok(LeaseGrantResponse { header: call.header(reply.revision), id, ttl })
 }
 
 /// Returns the minimum TTL, with which a lease survives a leader change. `longest_election` is twice the flag
@@ -67,7 +66,7 @@ pub(super) async fn revoke(call: Call, LeaseId { id }: LeaseId) -> Result<Header
         Ok(Action::Revoke { id, writable: permissions.ranges(Access::Write) })
     })
     .await?;
-    Ok(HeaderResponse { header: header(&call.context, reply.revision) })
+    Ok(HeaderResponse { header: call.header(reply.revision) })
 }
 
 /// Renews leases until the client closes its side of the stream. Renewals that arrive together are written
@@ -97,7 +96,7 @@ pub(super) async fn keep_alive(
                     }
                     reply => reply?,
                 };
-                let header = header(&call.context, revision);
+                let header = call.header(revision);
                 responses.send(&LeaseKeepAliveResponse { header, id, ttl: ttl_s.cast_signed() }).await;
             }
             request = requests.next(), if accepts => match request? {
@@ -140,7 +139,7 @@ pub(super) async fn time_to_live(
     permissions.check_user()?;
 
     let id = request.id;
-    let header = header(&call.context, v3::revision(&root));
+    let header = call.header(v3::revision(&root));
     let Some(lease) = v3::lease(&root, id) else {
         return Ok(LeaseTimeToLiveResponse { header, id, ttl: -1, ..LeaseTimeToLiveResponse::default() });
     };
@@ -163,7 +162,7 @@ pub(super) async fn time_to_live(
 pub(super) async fn list(call: Call, _: Empty) -> Result<LeaseLeasesResponse, Status> {
     let root = latest_root(&call).await?;
     call.requester().permissions_in(Registry::in_view(&root)).await.check_user()?;
-    let header = header(&call.context, v3::revision(&root));
+    let header = call.header(v3::revision(&root));
     let leases = run_or_offload(&call, true, move |_| {
         let mut leases: Vec<_> = v3::leases(&root).collect();
         leases.sort_by_key(|lease| lease.deadline);

@@ -18,24 +18,22 @@
 //! 2. Write the handler. It must check the client's permissions, at the moment that `src/http/auth/access.rs`
 //!    prescribes. Copy `lease::revoke` for a write, or `kv::range` for a read.
 //! 3. Add a row to [`METHODS`]. [`IncomingCall`] explains the choice between `unary`, `waiting`, `stream` and
-//!    `download`. If `refused.rs` lists the method, remove it there. If its gRPC package is new, add the
-//!    prefix to [`has_path`]. Update `tests/surface/v3_methods.txt` as its failing test says.
+//!    `download`. If [`UNSUPPORTED_METHODS`] lists the method, remove it there. If its gRPC package is new,
+//!    add the prefix to [`has_path`]. Update `tests/surface/v3_methods.txt` as its failing test says.
 //! 4. Add a test to `tests/http/v3/`. Also list a write or a linearizable read in `lagging_rights.rs` there.
 //! 5. Update `docs/reference/etcd-differences.md`, and add a line to `CHANGELOG.md`.
 //!
 //! If the method needs a new kind of command in the log, read "Compatibility" in `CONTRIBUTING.md` first.
 
-mod admin;
 mod auth;
 mod call;
-mod cancellation;
+mod cluster;
 mod concurrency;
 mod errors;
-mod header;
 mod health;
 mod kv;
 mod lease;
-mod refused;
+mod maintenance;
 mod watch;
 pub(crate) mod wire;
 
@@ -45,9 +43,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::request::Parts;
 
-use self::admin::{hash, members, snapshot, status};
 use self::call::{Call, IncomingCall, ResponseFuture};
-use self::concurrency::{election, lock};
 pub(super) use self::watch::SharedEvents;
 use self::wire::{Code, Encoding, Status};
 use super::auth::token::TokenAge;
@@ -71,42 +67,42 @@ const METHODS: &[Method] = &[
     ("/etcdserverpb.Lease/LeaseKeepAlive", &["lease/keepalive"], |call| call.with_expired_tokens().stream(lease::keep_alive)),
     ("/etcdserverpb.Lease/LeaseTimeToLive", &["lease/timetolive", "kv/lease/timetolive"], |call| call.unary(lease::time_to_live)),
     ("/etcdserverpb.Lease/LeaseLeases", &["lease/leases", "kv/lease/leases"], |call| call.unary(lease::list)),
-    ("/v3lockpb.Lock/Lock", &["lock/lock"], |call| call.waiting(lock::lock)),
-    ("/v3lockpb.Lock/Unlock", &["lock/unlock"], |call| call.unary(lock::unlock)),
-    ("/v3electionpb.Election/Campaign", &["election/campaign"], |call| call.waiting(election::campaign)),
-    ("/v3electionpb.Election/Proclaim", &["election/proclaim"], |call| call.unary(election::proclaim)),
-    ("/v3electionpb.Election/Leader", &["election/leader"], |call| call.unary(election::leader)),
-    ("/v3electionpb.Election/Observe", &["election/observe"], |call| call.stream(election::observe)),
-    ("/v3electionpb.Election/Resign", &["election/resign"], |call| call.unary(election::resign)),
-    ("/etcdserverpb.Maintenance/Status", &["maintenance/status"], |call| call.unary(status::status)),
-    ("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], |call| call.unary(status::alarm)),
-    ("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], |call| call.unary(status::defragment)),
-    ("/etcdserverpb.Maintenance/Snapshot", &["maintenance/snapshot"], |call| call.download(snapshot::snapshot)),
-    ("/etcdserverpb.Maintenance/Hash", &["maintenance/hash"], |call| call.unary(hash::hash)),
-    ("/etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], |call| call.unary(hash::hash_kv)),
-    ("/etcdserverpb.Maintenance/MoveLeader", &["maintenance/transfer-leadership"], |call| call.unary(members::move_leader)),
-    ("/etcdserverpb.Cluster/MemberAdd", &["cluster/member/add"], |call| call.unary(members::add)),
-    ("/etcdserverpb.Cluster/MemberPromote", &["cluster/member/promote"], |call| call.unary(members::promote)),
-    ("/etcdserverpb.Cluster/MemberUpdate", &["cluster/member/update"], |call| call.unary(members::update)),
-    ("/etcdserverpb.Cluster/MemberRemove", &["cluster/member/remove"], |call| call.unary(members::remove)),
-    ("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], |call| call.unary(members::list)),
+    ("/v3lockpb.Lock/Lock", &["lock/lock"], |call| call.waiting(concurrency::lock)),
+    ("/v3lockpb.Lock/Unlock", &["lock/unlock"], |call| call.unary(concurrency::unlock)),
+    ("/v3electionpb.Election/Campaign", &["election/campaign"], |call| call.waiting(concurrency::campaign)),
+    ("/v3electionpb.Election/Proclaim", &["election/proclaim"], |call| call.unary(concurrency::proclaim)),
+    ("/v3electionpb.Election/Leader", &["election/leader"], |call| call.unary(concurrency::leader)),
+    ("/v3electionpb.Election/Observe", &["election/observe"], |call| call.stream(concurrency::observe)),
+    ("/v3electionpb.Election/Resign", &["election/resign"], |call| call.unary(concurrency::resign)),
+    ("/etcdserverpb.Maintenance/Status", &["maintenance/status"], |call| call.unary(maintenance::status)),
+    ("/etcdserverpb.Maintenance/Alarm", &["maintenance/alarm"], |call| call.unary(maintenance::alarm)),
+    ("/etcdserverpb.Maintenance/Defragment", &["maintenance/defragment"], |call| call.unary(maintenance::defragment)),
+    ("/etcdserverpb.Maintenance/Snapshot", &["maintenance/snapshot"], |call| call.download(maintenance::snapshot)),
+    ("/etcdserverpb.Maintenance/Hash", &["maintenance/hash"], |call| call.unary(maintenance::hash)),
+    ("/etcdserverpb.Maintenance/HashKV", &["maintenance/hashkv"], |call| call.unary(maintenance::hash_kv)),
+    ("/etcdserverpb.Maintenance/MoveLeader", &["maintenance/transfer-leadership"], |call| call.unary(cluster::move_leader)),
+    ("/etcdserverpb.Cluster/MemberAdd", &["cluster/member/add"], |call| call.unary(cluster::add)),
+    ("/etcdserverpb.Cluster/MemberPromote", &["cluster/member/promote"], |call| call.unary(cluster::promote)),
+    ("/etcdserverpb.Cluster/MemberUpdate", &["cluster/member/update"], |call| call.unary(cluster::update)),
+    ("/etcdserverpb.Cluster/MemberRemove", &["cluster/member/remove"], |call| call.unary(cluster::remove)),
+    ("/etcdserverpb.Cluster/MemberList", &["cluster/member/list"], |call| call.unary(cluster::list)),
     ("/etcdserverpb.Auth/Authenticate", &["auth/authenticate"], |call| call.unary(auth::authenticate)),
     ("/etcdserverpb.Auth/AuthStatus", &["auth/status"], |call| call.unary(auth::status)),
     ("/etcdserverpb.Auth/AuthEnable", &["auth/enable"], |call| call.unary(auth::enable)),
     ("/etcdserverpb.Auth/AuthDisable", &["auth/disable"], |call| call.unary(auth::disable)),
-    ("/etcdserverpb.Auth/UserAdd", &["auth/user/add"], |call| call.unary(auth::users::add)),
-    ("/etcdserverpb.Auth/UserGet", &["auth/user/get"], |call| call.unary(auth::users::get)),
-    ("/etcdserverpb.Auth/UserList", &["auth/user/list"], |call| call.unary(auth::users::list)),
-    ("/etcdserverpb.Auth/UserDelete", &["auth/user/delete"], |call| call.unary(auth::users::delete)),
-    ("/etcdserverpb.Auth/UserChangePassword", &["auth/user/changepw"], |call| call.unary(auth::users::change_password)),
-    ("/etcdserverpb.Auth/UserGrantRole", &["auth/user/grant"], |call| call.unary(auth::users::grant_role)),
-    ("/etcdserverpb.Auth/UserRevokeRole", &["auth/user/revoke"], |call| call.unary(auth::users::revoke_role)),
-    ("/etcdserverpb.Auth/RoleAdd", &["auth/role/add"], |call| call.unary(auth::roles::add)),
-    ("/etcdserverpb.Auth/RoleGet", &["auth/role/get"], |call| call.unary(auth::roles::get)),
-    ("/etcdserverpb.Auth/RoleList", &["auth/role/list"], |call| call.unary(auth::roles::list)),
-    ("/etcdserverpb.Auth/RoleDelete", &["auth/role/delete"], |call| call.unary(auth::roles::delete)),
-    ("/etcdserverpb.Auth/RoleGrantPermission", &["auth/role/grant"], |call| call.unary(auth::roles::grant_permission)),
-    ("/etcdserverpb.Auth/RoleRevokePermission", &["auth/role/revoke"], |call| call.unary(auth::roles::revoke_permission)),
+    ("/etcdserverpb.Auth/UserAdd", &["auth/user/add"], |call| call.unary(auth::user_add)),
+    ("/etcdserverpb.Auth/UserGet", &["auth/user/get"], |call| call.unary(auth::user_get)),
+    ("/etcdserverpb.Auth/UserList", &["auth/user/list"], |call| call.unary(auth::user_list)),
+    ("/etcdserverpb.Auth/UserDelete", &["auth/user/delete"], |call| call.unary(auth::user_delete)),
+    ("/etcdserverpb.Auth/UserChangePassword", &["auth/user/changepw"], |call| call.unary(auth::user_change_password)),
+    ("/etcdserverpb.Auth/UserGrantRole", &["auth/user/grant"], |call| call.unary(auth::user_grant_role)),
+    ("/etcdserverpb.Auth/UserRevokeRole", &["auth/user/revoke"], |call| call.unary(auth::user_revoke_role)),
+    ("/etcdserverpb.Auth/RoleAdd", &["auth/role/add"], |call| call.unary(auth::role_add)),
+    ("/etcdserverpb.Auth/RoleGet", &["auth/role/get"], |call| call.unary(auth::role_get)),
+    ("/etcdserverpb.Auth/RoleList", &["auth/role/list"], |call| call.unary(auth::role_list)),
+    ("/etcdserverpb.Auth/RoleDelete", &["auth/role/delete"], |call| call.unary(auth::role_delete)),
+    ("/etcdserverpb.Auth/RoleGrantPermission", &["auth/role/grant"], |call| call.unary(auth::role_grant_permission)),
+    ("/etcdserverpb.Auth/RoleRevokePermission", &["auth/role/revoke"], |call| call.unary(auth::role_revoke_permission)),
     ("/etcdserverpb.Watch/Watch", &["watch"], |call| call.stream(watch::watch)),
     ("/grpc.health.v1.Health/Check", &[], |call| call.unary(health::check)),
     ("/grpc.health.v1.Health/Watch", &[], health::watch),
@@ -153,7 +149,7 @@ pub(super) async fn handle(
         Encoding::Json => json_path.is_some_and(|path| json.contains(&path)),
     };
     let Some((_, _, serve)) = METHODS.iter().find(is_called) else {
-        return match (refused::refusal(path), encoding) {
+        return match (unsupported_method(path), encoding) {
             (Some(status), _) => encoding.refusal(&status),
             (None, Encoding::Grpc) => encoding.refusal(&Status::new(Code::Unimplemented, "unknown method")),
             (None, Encoding::Json) => response::not_found(),
@@ -185,8 +181,26 @@ pub(super) async fn handle(
         .unwrap_or_else(|status| encoding.refusal(&status))
 }
 
+/// For each unsupported method: its gRPC name, its JSON path below `/v3/`, and advice on what to do instead.
+#[rustfmt::skip]
+const UNSUPPORTED_METHODS: &[(&str, &str, &str)] = &[
+    ("Maintenance/Downgrade", "maintenance/downgrade", "`spinney export` writes the keys for another version"),
+    ("KV/RangeStream", "kv/rangestream", "use Range with a limit"),
+];
+
+/// If `path` (gRPC or JSON) names an etcd method that Spinney does not support, returns an error that
+/// suggests an alternative.
+fn unsupported_method(path: &str) -> Option<Status> {
+    let path =
+        ["/etcdserverpb.", "/v3/", "/v3beta/"].into_iter().find_map(|prefix| path.strip_prefix(prefix))?;
+    let (method, _, instead) =
+        UNSUPPORTED_METHODS.iter().find(|(grpc, json, _)| path == *grpc || path == *json)?;
+    Some(Status::new(Code::Unimplemented, format_args!("Spinney does not serve {method}: {instead}")))
+}
+
 #[cfg(test)]
 mod tests {
+
     use super::METHODS;
 
     #[test]

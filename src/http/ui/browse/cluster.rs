@@ -1,9 +1,20 @@
 //! `GET /spinney/v1/cluster`: members, problems and counters, as this member sees them.
 
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::Request;
+use axum::http::header::HOST;
+use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
 use crate::base::model::ids::MemberId;
+use crate::base::model::url::{UrlParts, split_port};
 use crate::base::problem::HealthProblem;
+use crate::dial;
 use crate::http::context::ApiContext;
 use crate::http::v2::members::{MemberEntry, MembersAndLeader};
 use crate::store::Store;
@@ -97,4 +108,64 @@ fn counters(store: &Store) -> Value {
         "disk_free_bytes": disk.map(|(free, _)| free),
         "disk_bytes": disk.map(|(_, size)| size),
     })
+}
+
+/// How long to wait for another member's status. After that, the cluster is shown without that member's
+/// details.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long the other members' statuses are cached, so that many open browser tabs cause no more requests
+/// than one.
+const CACHE_LIFETIME: Duration = Duration::from_secs(1);
+
+/// Maximum size of a member's status response. It is far larger than a status that lists every possible
+/// problem.
+const STATUS_BYTES_MAX: usize = 64 << 10;
+
+/// The fields of another member's `/spinney/v1/status` response that the web page needs.
+#[derive(Clone, Deserialize)]
+struct PeerProgress {
+    cluster: String,
+    member: String,
+    applied: u64,
+    mirrors: Option<usize>,
+}
+
+/// Fetches `/spinney/v1/status` from the other members, and caches the responses briefly.
+///
+/// The requests go to the members' plain `http://` client URLs, without credentials. There is no background
+/// polling: the statuses are fetched only when a client requests the overview of the cluster.
+#[derive(Default)]
+pub(crate) struct PeerStatuses(Mutex<StatusCache>);
+
+#[derive(Default)]
+struct StatusCache {
+    /// When the statuses were last fetched. `None` before the first request.
+    fetched_at: Option<Instant>,
+    statuses: Vec<PeerProgress>,
+}
+
+impl PeerStatuses {
+    /// Returns the statuses of the members at `urls` in any order, from the cache if it is fresh. Members
+    /// that fail to respond in time are left out.
+    async fn fetch(&self, urls: Vec<String>) -> Vec<PeerProgress> {
+        let StatusCache { fetched_at, statuses } = &mut *self.0.lock().await;
+        if fetched_at.is_none_or(|fetched_at| fetched_at.elapsed() >= CACHE_LIFETIME) {
+            *fetched_at = Some(Instant::now());
+            let requests: JoinSet<_> =
+                urls.into_iter().map(|url| timeout(STATUS_TIMEOUT, fetch_status(url))).collect();
+            *statuses = requests.join_all().await.into_iter().flatten().flatten().collect();
+        }
+        statuses.clone()
+    }
+}
+
+async fn fetch_status(url: String) -> Option<PeerProgress> {
+    let address = UrlParts::of(&url).address;
+    let (host, port) = split_port(address);
+    let stream = dial::connect(host, port?.parse().ok()?, STATUS_TIMEOUT).await.ok()?;
+    let request = Request::get("/spinney/v1/status").header(HOST, address).body(Body::empty()).ok()?;
+    let response = dial::http_handshake(stream).await.ok()?.send_request(request).await.ok()?;
+    let body = axum::body::to_bytes(Body::new(response.into_body()), STATUS_BYTES_MAX).await.ok()?;
+    serde_json::from_slice(&body).ok()
 }

@@ -11,11 +11,10 @@
 //! included in a response.
 
 mod changes;
-mod cluster;
+pub(crate) mod cluster;
 mod edits;
 mod locks;
 mod nodes;
-pub(crate) mod peers;
 mod review;
 mod search;
 mod visible;

@@ -41,7 +41,7 @@ pub(super) struct NodeFormat<'a> {
     pub(super) visible: &'a Visibility,
 }
 
-/// Describes the node of `request` with its whole value, and the children that the request asks for.
+/// Describes the node of `request` with its whole value, and the children that the request selects.
 pub(super) fn page(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
     let &BrowseRequest { node, store, format, parameters, limit, .. } = request;
     let visible = format.visible;

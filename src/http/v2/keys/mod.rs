@@ -14,10 +14,10 @@
 
 pub(crate) mod history;
 mod listing;
-mod permission;
 mod request;
 mod watch;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
@@ -33,7 +33,9 @@ use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::Index;
 use crate::compat::form::{self, Parameters};
 use crate::error::Error;
-use crate::http::auth::{Access, Requester, WriteRetries, hide_failed_condition};
+use crate::http::auth::{
+    Access, Denial, EffectivePermissions, Requester, WriteRetries, hide_failed_condition,
+};
 use crate::http::context::ApiContext;
 use crate::http::routes::verdict;
 use crate::http::transport::busy_poll::Load;
@@ -42,9 +44,8 @@ use crate::http::transport::response::{
     self, ApiResponse, X_ETCD_CLUSTER_ID, X_ETCD_INDEX, X_RAFT_INDEX, X_RAFT_TERM, X_SPINNEY_LINEAGE,
 };
 use crate::http::transport::waiting::WaitsForEvents;
-use crate::state::tree::{Command, Condition, PutMode};
-use crate::store::ReadResult;
-use permission::PathAuthorization;
+use crate::state::tree::{Check, Command, Condition, Delete, PutCommand, PutMode};
+use crate::store::{ReadResult, Store};
 use request::{KeysRequest, RequestParameters, WatchParams};
 pub(crate) use request::{ParameterReader, parse_key};
 use watch::WatchStart;
@@ -287,5 +288,72 @@ fn condition_of(command: &Command) -> Option<&Condition> {
         },
         Command::Delete(delete) => delete.condition.as_ref(),
         _ => None,
+    }
+}
+
+/// The permissions of a request's sender, and the access to a path that the request needs. Both are kept so
+/// that the request can be authorized again later.
+struct PathAuthorization<'a> {
+    permissions: EffectivePermissions,
+    access: Access,
+    path: Cow<'a, [u8]>,
+}
+
+impl<'a> PathAuthorization<'a> {
+    /// Checks that `requester` has `access` to `path`, the decoded path after `/v2/keys`.
+    async fn obtain(requester: Requester<'_>, access: Access, path: &'a [u8]) -> Result<Self, ApiError> {
+        let permissions = requester.local_permissions().await;
+        let mut authorization = Self { permissions, access, path: path.into() };
+        authorization.admit(requester).await?;
+        Ok(authorization)
+    }
+
+    /// Checks the permissions. A read is refused without contacting the leader, because it must work without
+    /// a quorum. For a linearizable read, the member has caught up already.
+    async fn admit(&mut self, requester: Requester<'_>) -> Result<(), ApiError> {
+        let check =
+            |permissions: &EffectivePermissions| Ok(permissions.check_v2_path(self.access, &self.path)?);
+        if self.access.is_write() {
+            requester.admit(&mut self.permissions, check).await
+        } else {
+            check(&self.permissions)
+        }
+    }
+
+    /// Checks the permissions for all that `command` does, and returns the conditions of
+    /// [`EffectivePermissions::confine`].
+    async fn admit_command(
+        &mut self,
+        requester: Requester<'_>,
+        store: &Store,
+        command: &Command,
+    ) -> Result<Vec<Check>, ApiError> {
+        // If the sender may write only a directory of this name, the decision depends on the current node.
+        if let Command::Put(PutCommand { key, .. }) | Command::Delete(Delete { key, .. }) = command
+            && !self.permissions.allows_file(Access::Write, key)
+        {
+            store.catch_up_with_leader().await?;
+        }
+
+        let check = |permissions: &EffectivePermissions| -> Result<_, ApiError> {
+            // The path is checked again, because a refusal renews the permissions.
+            permissions.check_v2_path(self.access, &self.path)?;
+            Ok(permissions.confine(store, command)?)
+        };
+        requester.admit(&mut self.permissions, check).await
+    }
+
+    /// Checks that the sender still has the permission. Call this between reading data and sending it.
+    fn confirm(&mut self, store: &Store) -> Result<(), Denial> {
+        self.permissions.refresh(store).check_v2_path(self.access, &self.path)
+    }
+
+    /// Copies the path, for a watch that outlives its request.
+    fn into_owned(self) -> PathAuthorization<'static> {
+        PathAuthorization {
+            permissions: self.permissions,
+            access: self.access,
+            path: self.path.into_owned().into(),
+        }
     }
 }

@@ -13,7 +13,7 @@ use std::task::{Context, Poll, ready};
 use axum::body::Bytes;
 use http_body::{Body, Frame};
 
-use super::permission::PathAuthorization;
+use super::PathAuthorization;
 use super::request::WatchParams;
 use crate::base::model::event::{Change, Event};
 use crate::base::model::ids::Index;

@@ -13,16 +13,13 @@
 
 mod request;
 mod response;
-mod selection;
 
 use std::sync::Arc;
 
-use self::response::ResponseDraft;
 pub(super) use self::response::key_value;
-use self::selection::ReadScope;
+use self::response::{ReadScope, ResponseDraft};
 use super::Call;
-use super::cancellation::CancelOnDrop;
-use super::header::header;
+use super::call::CancelOnDrop;
 use super::wire::messages::*;
 use super::wire::{Code, Status};
 use crate::base::node::Node;
@@ -80,7 +77,7 @@ pub(super) async fn compact(call: Call, request: CompactionRequest) -> Result<He
         Ok(Action::Compact { revision: request.revision })
     })
     .await?;
-    Ok(HeaderResponse { header: header(&call.context, reply.revision) })
+    Ok(HeaderResponse { header: call.header(reply.revision) })
 }
 
 /// Builds a transaction that consists of the single operation `op`.
@@ -137,9 +134,7 @@ pub(super) async fn run(
         Err(status) => Err(status),
     };
     match response {
-        Ok(response) => {
-            Ok(TxnResponse { header: header(&call.context, response.header.revision), ..response })
-        }
+        Ok(response) => Ok(TxnResponse { header: call.header(response.header.revision), ..response }),
         Err(Status { code, message }) if writes => Err(Status::new(
             code,
             format_args!("the transaction was applied, but its response is lost: {message}"),

@@ -16,12 +16,9 @@
 
 mod delivery;
 mod events;
-mod ready;
-mod scan;
 mod session;
 #[cfg(test)]
 mod tests;
-mod watcher;
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -33,7 +30,6 @@ use tokio::time::{self, MissedTickBehavior};
 pub(crate) use self::delivery::SharedEvents;
 use self::session::{WatchAdmission, WatchSession};
 use super::Call;
-use super::header::header;
 use super::wire::messages::{ResponseHeader, WatchRequest, WatchResponse};
 use super::wire::{Requests, Responses, Status};
 use crate::http::auth::{Access, EffectivePermissions};
@@ -86,7 +82,7 @@ pub(super) async fn watch(
         }
 
         // The session sets only the revision in each header, so fill in the other fields here.
-        let header = header(&call.context, 0);
+        let header = call.header(0);
         for mut response in batch {
             response.fields.header = ResponseHeader { revision: response.fields.header.revision, ..header };
             call.context.shared_events.send(&responses, response).await?;

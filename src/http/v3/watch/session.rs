@@ -8,17 +8,17 @@
 //! *barrier*: until the watches have reached its revision, none reads beyond it and no request is accepted.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Wake, Waker};
 
-use super::events::{QueuedResponse, response};
-use super::ready::ReadyWatches;
-use super::scan::BatchScan;
-use super::watcher::{Watcher, WatcherOptions};
+use parking_lot::Mutex;
+
+use super::events::{EventFilter, QueuedResponse, ResponseEvents, response};
 use crate::http::context::WatchPermit;
-use crate::http::v3::wire::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::http::v3::wire::messages::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::http::v3::wire::{Code, Status};
-use crate::state::replica::{Cursor, HistoryError, Revisions};
+use crate::state::replica::{BATCH_BYTES_MAX, Cursor, EventBatch, HistoryError, Revisions};
 use crate::state::tree::v3::{KeyRange, Revision};
 
 /// Maximum number of watches on a stream. It is high because etcd's Go client puts all its watches on one
@@ -330,4 +330,197 @@ impl WatchSession {
 /// a new token.
 fn as_go_error(status: Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code, status.message)
+}
+
+/// A single watch on a stream, which reads the events in its key range.
+struct Watcher {
+    id: i64,
+    cursor: Cursor,
+    /// Waking this tells the stream that this watch has events to read.
+    waker: Waker,
+    admission: WatchAdmission,
+    /// First revision that the watch wants.
+    start: Revision,
+    /// Combined size of the start key and the end key of the watched range.
+    key_bytes: usize,
+    options: WatcherOptions,
+    /// Whether this watch has sent events since the timer for progress reports last fired.
+    had_events: bool,
+}
+
+impl Watcher {
+    /// Reads one batch of events up to the revision `until`. Returns the scan that turns them into responses,
+    /// or `None` if there are none.
+    fn read(&mut self, until: Revision) -> Result<Option<BatchScan>, HistoryError> {
+        let batch = self.cursor.read(until, &self.waker)?;
+        let Some(first_revision) = batch.first_revision() else { return Ok(None) };
+        Ok(Some(BatchScan {
+            watch_id: self.id,
+            revision: self.cursor.position(),
+            batch,
+            filter: self.filter(first_revision),
+            allows_fragments: self.options.fragment,
+            progress: ScanProgress::default(),
+        }))
+    }
+
+    /// Returns the filter for a batch that begins at `first_revision`.
+    fn filter(&self, first_revision: Revision) -> EventFilter {
+        // Omit a previous value if it belongs to a revision that was compacted before the watch was created.
+        // Compactions before the batch are ignored, so that watches of different ages can share its encoding.
+        let previous_from = first_revision.max(self.admission.compacted + 1);
+        let WatcherOptions { puts, deletions, prev_kv, .. } = self.options;
+        EventFilter { puts, deletions, previous_from: prev_kv.then_some(previous_from) }
+    }
+}
+
+/// Flags of a [`WatchCreateRequest`].
+struct WatcherOptions {
+    puts: bool,
+    deletions: bool,
+    prev_kv: bool,
+    fragment: bool,
+    progress_notify: bool,
+}
+
+impl WatcherOptions {
+    fn of(request: &WatchCreateRequest) -> Self {
+        Self {
+            puts: !request.filters.contains(&FilterType::NoPut),
+            deletions: !request.filters.contains(&FilterType::NoDelete),
+            prev_kv: request.prev_kv,
+            fragment: request.fragment,
+            progress_notify: request.progress_notify,
+        }
+    }
+}
+
+/// Maximum number of events of one revision in a step. Unit tests have few keys, so they use tiny steps.
+const STEP_EVENTS_MAX: usize = if cfg!(test) { 2 } else { 8_192 };
+
+/// A batch that a watch has read, but has not yet turned into responses.
+///
+/// A revision can contain millions of events. A watch that filters them out, or receives them in fragments,
+/// has to examine each event. It does so in steps, because its thread also serves other connections.
+struct BatchScan {
+    watch_id: i64,
+    /// The revision for the headers of the responses.
+    revision: Revision,
+    batch: EventBatch,
+    filter: EventFilter,
+    /// Whether a revision that exceeds the batch size is split across several responses.
+    allows_fragments: bool,
+    progress: ScanProgress,
+}
+
+/// How far a scan has come. The default is the beginning of the batch.
+#[derive(Default)]
+struct ScanProgress {
+    /// The position of the event at which the next step begins.
+    next: usize,
+    /// The position of the event at which the current response begins.
+    start: usize,
+    /// The size of the events in the current response so far.
+    bytes: usize,
+}
+
+impl BatchScan {
+    /// Examines the next events, and appends the responses that are complete. Returns the scan if it needs
+    /// another step.
+    fn step(mut self, responses: &mut Vec<QueuedResponse>) -> Option<Self> {
+        if !self.measure_events(responses) {
+            return Some(self);
+        }
+
+        let ScanProgress { start, bytes, .. } = self.progress;
+        if bytes > 0 {
+            let positions = start..EventBatch::ALL.end;
+            let events = ResponseEvents { batch: self.batch, filter: self.filter, positions, bytes };
+            let fields = response(self.watch_id, self.revision);
+            responses.push(QueuedResponse { fields, events: Some(events) });
+        }
+        None
+    }
+
+    /// Adds up the sizes of the next events, and appends each fragment that is full. Returns true once only
+    /// the last response remains.
+    fn measure_events(&mut self, responses: &mut Vec<QueuedResponse>) -> bool {
+        // A batch exceeds the batch size only if it is a single revision, so steps and fragments are always
+        // ranges of positions within that revision.
+        let events = self.batch.events_at(self.progress.next..EventBatch::ALL.end);
+        for (count, (_, position, event)) in events.enumerate() {
+            if count == STEP_EVENTS_MAX && self.batch.is_single_revision() {
+                self.progress.next = position;
+                return false;
+            }
+            if !self.filter.accepts(event) {
+                continue;
+            }
+
+            let ScanProgress { start, bytes, .. } = self.progress;
+            if self.allows_fragments && bytes > 0 && bytes + event.bytes() > BATCH_BYTES_MAX {
+                responses.push(self.fragment(start..position, bytes));
+                self.progress.start = position;
+                self.progress.bytes = 0;
+            }
+            self.progress.bytes += event.bytes();
+
+            // Without fragments, it is enough to know that the response is large.
+            if !self.allows_fragments && self.progress.bytes > BATCH_BYTES_MAX {
+                break;
+            }
+        }
+        true
+    }
+
+    fn fragment(&self, positions: Range<usize>, bytes: usize) -> QueuedResponse {
+        let events = ResponseEvents { batch: self.batch.clone(), filter: self.filter, positions, bytes };
+        let fields = WatchResponse { fragment: true, ..response(self.watch_id, self.revision) };
+        QueuedResponse { fields, events: Some(events) }
+    }
+}
+
+/// Collects the ids of the watches that have been woken, and wakes the task that serves their stream. The
+/// stream therefore does not have to poll all its watches.
+#[derive(Default)]
+struct ReadyWatches(Mutex<WokenWatches>);
+
+#[derive(Default)]
+struct WokenWatches {
+    ids: Vec<i64>,
+    /// The stream's task, while it is waiting for a watch to become ready.
+    task: Option<Waker>,
+}
+
+impl ReadyWatches {
+    /// Returns a waker that marks the watch `id` as ready.
+    fn waker(self: &Arc<Self>, id: i64) -> Waker {
+        Arc::new(WatchWaker { ready: Arc::clone(self), id }).into()
+    }
+
+    /// Removes and returns the ids of all ready watches. If there are none, `task` is woken as soon as a
+    /// watch becomes ready.
+    fn take(&self, task: &Waker) -> Vec<i64> {
+        let mut woken = self.0.lock();
+        woken.task = if woken.ids.is_empty() { Some(task.clone()) } else { None };
+        std::mem::take(&mut woken.ids)
+    }
+}
+
+struct WatchWaker {
+    ready: Arc<ReadyWatches>,
+    id: i64,
+}
+
+impl Wake for WatchWaker {
+    fn wake(self: Arc<Self>) {
+        let mut woken = self.ready.0.lock();
+        woken.ids.push(self.id);
+        let task = woken.task.take();
+        drop(woken);
+
+        if let Some(task) = task {
+            task.wake();
+        }
+    }
 }

@@ -7,16 +7,15 @@
 //! The MAC key is derived from the user's stored password hash, which includes a random salt. As a result,
 //! tokens do not have to be stored, every member can verify them, and changing the password invalidates them.
 
-mod uses;
-
+use std::collections::HashMap;
 use std::time::Duration;
 
 use axum::http::header::{AUTHORIZATION, HeaderName};
 use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use parking_lot::Mutex;
 
-pub(in crate::http) use self::uses::TokenUses;
 use super::credentials::verify_password;
 use super::permissions::{Denial, Principal};
 use super::record::User;
@@ -125,5 +124,119 @@ fn mac(user: &User, claim: &str) -> blake3::Hash {
     blake3::keyed_hash(&blake3::derive_key(KEY_CONTEXT, user.password.as_bytes()), claim.as_bytes())
 }
 
+/// Maximum number of remembered tokens, which then take about 6 MiB. Further tokens are not extended.
+const TOKENS_MAX: usize = 65_536;
+
+/// Remembers the recently accepted tokens, so that a token stays valid for as long as it is used, as in etcd.
+///
+/// A token contains a fixed expiry. So the server remembers when it first accepted each token, and verifies
+/// the token as of that moment until it has been idle for a whole lifetime. As in etcd, a use counts only at
+/// the member that sees it.
+#[derive(Default)]
+pub(in crate::http) struct TokenUses(Mutex<UseTable>);
+
+#[derive(Default)]
+struct UseTable {
+    by_digest: HashMap<blake3::Hash, UsePeriod>,
+    /// When idle tokens were last removed.
+    swept: Option<Timestamp>,
+}
+
+struct UsePeriod {
+    first: Timestamp,
+    last: Timestamp,
+}
+
+impl TokenUses {
+    /// Calls `verify` with the time at which `token` must have been valid. If that succeeds, the token stays
+    /// valid for another `lifetime`.
+    fn verify_and_extend<T>(
+        &self,
+        token: &[u8],
+        now: Timestamp,
+        lifetime: Duration,
+        verify: impl FnOnce(Timestamp) -> Option<T>,
+    ) -> Option<T> {
+        let digest = blake3::hash(token);
+        let is_recent = |time: Timestamp| now.since(time) < lifetime;
+        let first = match self.0.lock().by_digest.get(&digest) {
+            Some(period) if is_recent(period.last) => period.first,
+            _ => now,
+        };
+        let verified = verify(first)?;
+
+        let mut table = self.0.lock();
+        if !table.swept.is_some_and(is_recent) {
+            table.by_digest.retain(|_, period| is_recent(period.last));
+            table.swept = Some(now);
+        }
+        if table.by_digest.len() < TOKENS_MAX || table.by_digest.contains_key(&digest) {
+            table.by_digest.insert(digest, UsePeriod { first, last: now });
+        }
+        Some(verified)
+    }
+}
+
 #[cfg(test)]
-mod tests;
+mod tests {
+
+    use super::*;
+
+    const LIFETIME: Duration = Duration::from_secs(300);
+    const NOW: Timestamp = Timestamp::new(1_000);
+
+    fn user(name: &str, hash: &str) -> User {
+        User { user: name.to_owned(), password: hash.to_owned(), ..User::default() }
+    }
+
+    /// Whether `token` is valid at `now`, assuming that its user exists and `hash` is the stored password
+    /// hash.
+    fn is_valid(token: &[u8], now: Timestamp, hash: &str) -> bool {
+        verify(token, now, |name| Some(user(&String::from_utf8_lossy(name), hash))).is_some()
+    }
+
+    #[test]
+    fn a_token_ends_with_its_lifetime_or_its_password() {
+        let token = sign(&user("a.b c", "hash"), NOW, LIFETIME).into_bytes();
+        let expiry = NOW.get() + u64::try_from(LIFETIME.as_millis()).unwrap();
+        assert!(is_valid(&token, Timestamp::new(expiry - 1), "hash"));
+        assert!(!is_valid(&token, Timestamp::new(expiry), "hash"));
+        assert!(!is_valid(&token, NOW, "new hash"));
+        assert!(verify(&token, NOW, |_| None).is_none());
+    }
+
+    #[test]
+    fn a_changed_or_shortened_token_is_invalid() {
+        let token = sign(&user("anna", "hash"), NOW, LIFETIME).into_bytes();
+        for position in 0..token.len() {
+            assert!(!is_valid(&token[..position], NOW, "hash"), "{position}");
+            for byte in b"09a.\xff".iter().filter(|byte| **byte != token[position]) {
+                let mut changed = token.clone();
+                changed[position] = *byte;
+                assert!(!is_valid(&changed, NOW, "hash"), "{}", changed.escape_ascii());
+            }
+        }
+    }
+
+    #[test]
+    fn a_user_without_a_password_has_no_token() {
+        assert!(!is_valid(sign(&user("anna", ""), NOW, LIFETIME).as_bytes(), NOW, ""));
+    }
+
+    #[test]
+    fn a_token_expires_only_after_it_was_idle_for_its_lifetime() {
+        let uses = TokenUses::default();
+        let is_valid = |token: &[u8], now_ms| {
+            let verify = |time: Timestamp| (time.get() < 100).then_some(());
+            uses.verify_and_extend(token, Timestamp::new(now_ms), Duration::from_millis(100), verify)
+                .is_some()
+        };
+
+        assert!(is_valid(b"used", 99));
+        assert!(!is_valid(b"idle", 100));
+        assert!(is_valid(b"used", 198));
+        assert!(is_valid(b"used", 297));
+        assert!(!is_valid(b"used", 397));
+        assert!(!is_valid(b"used", 398));
+    }
+}

@@ -1,37 +1,30 @@
-//! Lists and changes the members of the cluster, and transfers leadership.
+//! etcd's `Cluster` service, which lists and changes the members, and the method `MoveLeader`, which
+//! transfers leadership. The handlers share their implementation and their permissions with `/v2/members`.
 //!
 //! Every new member of a Spinney cluster starts as a learner, and is promoted automatically once it has
 //! caught up. So the flag `isLearner` of `MemberAdd` makes no difference, and a script that calls
 //! `MemberPromote` often finds that the promotion has already happened.
 
-use super::catch_up_as_root;
+use super::Call;
+use super::kv::latest_root;
+use super::wire::messages::*;
+use super::wire::{Code, Status};
 use crate::base::model::ids::MemberId;
 use crate::compat::peer_urls::peer_urls;
 use crate::consensus::raft::LeaderError;
 use crate::error::Error;
 use crate::http::v2::members::{self, MemberChange, MemberEntry, MembersAndLeader};
-use crate::http::v3::Call;
-use crate::http::v3::header::{current_header, header};
-use crate::http::v3::kv::latest_root;
-use crate::http::v3::wire::messages::*;
-use crate::http::v3::wire::{Code, Status};
 
 /// Lists the members. Like `/v2/members`, this requires no credentials.
-pub(in crate::http::v3) async fn list(
-    call: Call,
-    request: MemberListRequest,
-) -> Result<MemberListResponse, Status> {
+pub(super) async fn list(call: Call, request: MemberListRequest) -> Result<MemberListResponse, Status> {
     if request.linearizable {
         latest_root(&call).await?;
     }
     Ok(member_list(&call))
 }
 
-pub(in crate::http::v3) async fn add(
-    call: Call,
-    request: MemberAddRequest,
-) -> Result<MemberAddResponse, Status> {
-    catch_up_as_root(&call).await?;
+pub(super) async fn add(call: Call, request: MemberAddRequest) -> Result<MemberAddResponse, Status> {
+    call.catch_up_as_root().await?;
     let peer_urls = peer_urls(request.peer_urls).or(Err(Status::MEMBER_BAD_URLS))?;
     let added = apply_change(&call, MemberChange::Add { peer_urls }).await?;
 
@@ -42,32 +35,23 @@ pub(in crate::http::v3) async fn add(
     Ok(MemberAddResponse { header, member, members })
 }
 
-pub(in crate::http::v3) async fn promote(
-    call: Call,
-    request: MemberIdRequest,
-) -> Result<MemberListResponse, Status> {
-    catch_up_as_root(&call).await?;
+pub(super) async fn promote(call: Call, request: MemberIdRequest) -> Result<MemberListResponse, Status> {
+    call.catch_up_as_root().await?;
     let member = existing_member(&call, request.id)?;
     apply_change(&call, MemberChange::Promote(member)).await?;
     Ok(member_list(&call))
 }
 
-pub(in crate::http::v3) async fn update(
-    call: Call,
-    request: MemberUpdateRequest,
-) -> Result<MemberListResponse, Status> {
-    catch_up_as_root(&call).await?;
+pub(super) async fn update(call: Call, request: MemberUpdateRequest) -> Result<MemberListResponse, Status> {
+    call.catch_up_as_root().await?;
     let peer_urls = peer_urls(request.peer_urls).or(Err(Status::MEMBER_BAD_URLS))?;
     let member = existing_member(&call, request.id)?;
     apply_change(&call, MemberChange::Update { member, peer_urls }).await?;
     Ok(member_list(&call))
 }
 
-pub(in crate::http::v3) async fn remove(
-    call: Call,
-    request: MemberIdRequest,
-) -> Result<MemberListResponse, Status> {
-    catch_up_as_root(&call).await?;
+pub(super) async fn remove(call: Call, request: MemberIdRequest) -> Result<MemberListResponse, Status> {
+    call.catch_up_as_root().await?;
     let member = existing_member(&call, request.id)?;
     apply_change(&call, MemberChange::Remove(member)).await?;
 
@@ -78,16 +62,13 @@ pub(in crate::http::v3) async fn remove(
 }
 
 /// Transfers leadership. Unlike in etcd, any member accepts this call, and forwards it to the leader.
-pub(in crate::http::v3) async fn move_leader(
-    call: Call,
-    request: MoveLeaderRequest,
-) -> Result<HeaderResponse, Status> {
-    catch_up_as_root(&call).await?;
+pub(super) async fn move_leader(call: Call, request: MoveLeaderRequest) -> Result<HeaderResponse, Status> {
+    call.catch_up_as_root().await?;
     let successor = existing_member(&call, request.target_id).or(Err(Status::BAD_LEADER_TRANSFEREE))?;
     if MembersAndLeader::of(&call.context).leader != Some(successor) {
         apply_change(&call, MemberChange::Transfer(Some(successor))).await?;
     }
-    Ok(HeaderResponse { header: current_header(&call.context) })
+    Ok(HeaderResponse { header: call.current_header() })
 }
 
 fn member_list(call: &Call) -> MemberListResponse {
@@ -100,7 +81,7 @@ fn member_list(call: &Call) -> MemberListResponse {
     };
     let members = MembersAndLeader::of(&call.context).members.into_iter().map(to_message).collect();
     // As in etcd, this header has no revision.
-    MemberListResponse { header: header(&call.context, 0), members }
+    MemberListResponse { header: call.header(0), members }
 }
 
 /// Converts the `id` in a request, or fails if the cluster has no such member.

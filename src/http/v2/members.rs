@@ -1,11 +1,10 @@
-//! `/v2/members`: lists and changes the members of the cluster.
+//! `/v2/members` lists and changes the members of the cluster, and `/spinney/v1/leader` transfers leadership.
 //!
-//! Anyone may list the members, but changes require root permissions. This file parses the requests and
-//! writes etcd's JSON. [`data`] reads and changes the actual membership, and [`transfer`] moves the
-//! leadership.
-
-mod data;
-pub(crate) mod transfer;
+//! Anyone may list the members, but changes require the role `root`. [`MembersAndLeader`] and
+//! [`change_members`] read and change the actual membership. The v3 API and the monitoring routes use them
+//! too.
+//!
+//! A store without a cluster is presented as the only member and the leader of a cluster of its own.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -14,22 +13,22 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
+use serde::Deserialize;
 
 use crate::base::model::ids::MemberId;
 use crate::base::options::LISTEN;
 use crate::compat::json_reader::{FromJson as _, JsonValue, TypeMismatch};
 use crate::compat::json_writer;
 use crate::compat::peer_urls::peer_urls;
+#[cfg(feature = "cluster")]
+use crate::consensus::net::{RejectedConnections, Rejection};
 use crate::consensus::raft::LeaderError;
 use crate::error::Error;
 use crate::http::auth::Requester;
 use crate::http::context::ApiContext;
 use crate::http::transport::own_thread::SpawnError;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
-use data::all_members;
-pub(in crate::http) use data::{
-    MemberChange, MemberEntry, MembersAndLeader, change_members, is_member, rejected_connections,
-};
+use crate::store::Store;
 
 /// Returns the error message for a membership change in a store without a cluster.
 pub(in crate::http) fn not_a_cluster() -> String {
@@ -287,4 +286,242 @@ fn check_content_type(content_type: &[u8]) -> Result<(), String> {
         return Ok(());
     }
     Err(format!("Bad Content-Type {media_type}, accept application/json"))
+}
+
+/// The JSON body of a request to transfer leadership.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TransferRequest {
+    /// The id or name of the new leader. With `None`, the current leader chooses.
+    member: Option<String>,
+}
+
+/// Handles `PUT /spinney/v1/leader`, which transfers leadership. etcd's v2 API has no such route.
+///
+/// ```text
+///   {"member": "2"}    id or name of a member; {} leaves the choice to the leader
+///     ──► the new leader, as in `GET /v2/members/leader`
+/// ```
+pub(in crate::http) async fn handle_transfer(
+    context: &ApiContext,
+    parts: &Parts,
+    body: &mut Body,
+) -> ApiResponse {
+    if let Some(response) = response::unless_allowed(&parts.method, Method::PUT.as_str()) {
+        return response;
+    }
+    let mut response = match refuse_unless_root(context, parts).await {
+        Some(refusal) => refusal,
+        None => transfer(context, body).await.unwrap_or_else(|error| error),
+    };
+    response.headers_mut().insert(X_ETCD_CLUSTER_ID, context.cluster_id());
+    response
+}
+
+async fn transfer(context: &ApiContext, body: &mut Body) -> Result<ApiResponse, ApiResponse> {
+    let body = context
+        .read_body(body)
+        .await
+        .map_err(|error| response::message(error.status(), error.to_string()))?;
+    let request = match &*body {
+        b"" => TransferRequest::default(),
+        body => serde_json::from_slice(body)
+            .map_err(|error| response::message(StatusCode::BAD_REQUEST, error.to_string()))?,
+    };
+
+    let find = |name: String| {
+        let member = find_member(&MembersAndLeader::of(context), &name);
+        member.ok_or_else(|| response::message(StatusCode::NOT_FOUND, format!("No such member: {name}")))
+    };
+    let successor = request.member.map(find).transpose()?;
+
+    match change_members(context, MemberChange::Transfer(successor)).await.map_err(spawn_error)? {
+        // `Pointless` means that the requested member is already the leader, which counts as success.
+        Ok(_) | Err(Error::Denied { reason: LeaderError::Pointless }) => Ok(list(context, b"/leader", None)),
+        Err(error) => Err(error_response(&error, successor.unwrap_or_default())),
+    }
+}
+
+/// Finds a member by its id, or else by its name.
+fn find_member(MembersAndLeader { members, .. }: &MembersAndLeader, name: &str) -> Option<MemberId> {
+    let by_id = members.iter().find(|member| member.id.to_string() == name);
+    by_id.or_else(|| members.iter().find(|member| member.name == name)).map(|member| member.id)
+}
+
+/// A member of the cluster.
+#[derive(Clone, Debug)]
+pub(in crate::http) struct MemberEntry {
+    pub(in crate::http) id: MemberId,
+    /// Empty until the member has started for the first time.
+    pub(in crate::http) name: String,
+    pub(in crate::http) peer_urls: Vec<String>,
+    pub(in crate::http) client_urls: Vec<String>,
+    /// How many committed log entries the member is behind. `None` if the local member does not know.
+    pub(in crate::http) lag: Option<u64>,
+    pub(in crate::http) is_voter: bool,
+    /// True if this entry describes the local member, or a member that is connected to it.
+    is_reachable: bool,
+}
+
+/// The cluster's members and its leader, as the local member currently sees them.
+#[derive(Clone, Debug)]
+pub(in crate::http) struct MembersAndLeader {
+    /// Sorted by id.
+    pub(in crate::http) members: Vec<MemberEntry>,
+    pub(in crate::http) leader: Option<MemberId>,
+    /// Time since `leader` last changed. `None` for a store without a cluster, which is always its own
+    /// leader.
+    pub(in crate::http) time_since_election: Option<Duration>,
+}
+
+/// A requested change of the membership.
+#[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "without clusters, every change is refused"))]
+pub(in crate::http) enum MemberChange {
+    Add {
+        peer_urls: Vec<String>,
+    },
+    #[cfg(feature = "v3")]
+    Promote(MemberId),
+    Remove(MemberId),
+    Update {
+        member: MemberId,
+        peer_urls: Vec<String>,
+    },
+    /// Transfers leadership to the given member. With `None`, the current leader chooses its successor.
+    Transfer(Option<MemberId>),
+}
+
+impl MembersAndLeader {
+    pub(in crate::http) fn of(context: &ApiContext) -> Self {
+        #[cfg(feature = "cluster")]
+        if let Some(cluster) = context.store().cluster() {
+            return Self {
+                members: cluster
+                    .members_for_clients()
+                    .into_iter()
+                    .map(|member| cluster_member(context, cluster.peer_url_scheme(), member))
+                    .collect(),
+                leader: cluster.leader(),
+                time_since_election: Some(cluster.time_since_election()),
+            };
+        }
+
+        let id = context.member_id();
+        let info = context.info();
+        let member = MemberEntry {
+            id,
+            name: info.name.clone(),
+            peer_urls: info.peer_urls.clone(),
+            client_urls: info.client_urls.clone(),
+            lag: Some(0),
+            is_voter: true,
+            is_reachable: true,
+        };
+        Self { members: vec![member], leader: Some(id), time_since_election: None }
+    }
+
+    pub(in crate::http) fn member(&self, id: MemberId) -> Option<&MemberEntry> {
+        self.members.iter().find(|member| member.id == id)
+    }
+}
+
+/// Returns all members. Unlike [`MembersAndLeader::of`], this includes standbys (non-voting spare members)
+/// that are currently absent.
+fn all_members(context: &ApiContext) -> Vec<MemberEntry> {
+    #[cfg(feature = "cluster")]
+    if let Some(cluster) = context.store().cluster() {
+        let entry = |member| cluster_member(context, cluster.peer_url_scheme(), member);
+        return cluster.members().into_iter().map(entry).collect();
+    }
+    MembersAndLeader::of(context).members
+}
+
+/// Whether the cluster has a member with this id, even an absent standby that is not listed to clients.
+pub(in crate::http) fn is_member(context: &ApiContext, id: MemberId) -> bool {
+    all_members(context).iter().any(|member| member.id == id)
+}
+
+#[cfg(feature = "cluster")]
+fn cluster_member(context: &ApiContext, scheme: &str, member: crate::store::MemberInfo) -> MemberEntry {
+    let mut client_urls = member.client_urls;
+    if client_urls.is_empty() && member.id == context.member_id() {
+        // This member has not yet told the cluster its URLs.
+        client_urls.clone_from(&context.info().client_urls);
+    }
+    let peer_urls = member.peer_addresses.iter().map(|address| format!("{scheme}://{address}")).collect();
+    MemberEntry {
+        id: member.id,
+        name: member.name,
+        peer_urls,
+        client_urls,
+        lag: member.lag,
+        is_voter: member.is_voter,
+        is_reachable: member.is_reachable,
+    }
+}
+
+/// The result of a membership change. On success, contains the new member's id if one was added.
+type MemberChangeResult = Result<Option<MemberId>, Error>;
+
+/// Changes the membership, and waits for the change to complete on a separate thread. The outer `Err` means
+/// that the thread cannot be started. The inner result is the outcome of the change.
+#[cfg(feature = "cluster")]
+pub(in crate::http) async fn change_members(
+    context: &ApiContext,
+    change: MemberChange,
+) -> Result<MemberChangeResult, SpawnError> {
+    let Some(cluster) = context.store().cluster() else { return Ok(Err(Error::Alone)) };
+    let cluster = cluster.failing_fast();
+    let change = move || match change {
+        MemberChange::Add { peer_urls } => cluster.add("", addresses(&peer_urls)).map(Some),
+        #[cfg(feature = "v3")]
+        MemberChange::Promote(member) => cluster.promote(member).map(|()| None),
+        MemberChange::Remove(member) => cluster.remove(member).map(|()| None),
+        MemberChange::Update { member, peer_urls } => {
+            cluster.set_addresses(member, addresses(&peer_urls)).map(|()| None)
+        }
+        MemberChange::Transfer(successor) => cluster.transfer(successor).map(|()| None),
+    };
+
+    // These calls block until the change is complete.
+    context.threads().run(change).await
+}
+
+#[cfg(not(feature = "cluster"))]
+#[allow(clippy::unused_async, reason = "the same signature as with the feature `cluster`")]
+pub(in crate::http) async fn change_members(
+    _: &ApiContext,
+    _: MemberChange,
+) -> Result<MemberChangeResult, SpawnError> {
+    Ok(Err(Error::Alone))
+}
+
+/// Returns two counters of the peer port: the rejected connections, and the invalid messages. Returns `None`
+/// for a store without a cluster.
+#[cfg(feature = "cluster")]
+pub(in crate::http) fn rejected_connections(store: &Store) -> Option<(u64, u64)> {
+    let rejected = store.cluster()?.rejected_connections();
+    let mut connections = 0;
+    let mut bad_messages = 0;
+    for RejectedConnections { rejection, count, .. } in rejected {
+        if rejection == Rejection::Nonsense {
+            bad_messages += count;
+        } else {
+            connections += count;
+        }
+    }
+    Some((connections, bad_messages))
+}
+
+#[cfg(not(feature = "cluster"))]
+pub(in crate::http) fn rejected_connections(_: &Store) -> Option<(u64, u64)> {
+    None
+}
+
+/// Converts peer URLs to plain addresses such as `127.0.0.1:7001`. The scheme is dropped because members do
+/// not use HTTP among themselves.
+#[cfg(feature = "cluster")]
+fn addresses(urls: &[String]) -> Vec<String> {
+    urls.iter().map(|url| url.split_once("://").map_or(url.as_str(), |(_, rest)| rest).to_owned()).collect()
 }
