@@ -11,6 +11,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use super::session::{KEY_BYTES_MAX, WATCHES_MAX, WatchAdmission, WatchSession};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
+use crate::base::model::random::Random;
 use crate::http::v3::kv::key_value;
 use crate::http::v3::wire::messages::{
     Empty, Event, EventType, FilterType, KeyValue, WatchCancelRequest, WatchCreateRequest, WatchRequest,
@@ -26,70 +27,59 @@ const KEYS: [&[u8]; 10] =
     [b"/a", b"/a-b", b"/a/", b"/a/b", b"/a/b/c", b"/a/\xff", b"/a0", b"/b", b"a", b"a/b"];
 const PATHS: [&str; 8] = ["/a", "/a-b", "/a/b", "/a/b/c", "/a/_%value", "/b", "/~/a", "/_spinney/x"];
 
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % limit
+fn random_range(random: &mut Random) -> KeyRange {
+    let key = *random.pick(&KEYS);
+    match random.index(4) {
+        0 => KeyRange::single(key),
+        1 => KeyRange::prefix(key),
+        2 => KeyRange::new(key, [0]),
+        _ => KeyRange::new(key, *random.pick(&KEYS)),
     }
+}
 
-    fn one_in(&mut self, count: usize) -> bool {
-        self.below(count) == 0
+/// Returns a random value. Occasionally it is so large that two such values do not fit into one batch of
+/// events.
+fn random_value(random: &mut Random) -> Value {
+    let length = if random.one_in(8) { BATCH_BYTES_MAX / 2 } else { 1 };
+    Value::new(vec![random.index(256) as u8; length])
+}
+
+fn random_v3_write(random: &mut Random) -> Command {
+    let op = |_| match random.index(4) {
+        0 => Op::Delete(KeyRange::prefix(*random.pick(&KEYS))),
+        _ => Op::Put(v3::Put {
+            key: random.pick(&KEYS).to_vec(),
+            value: Some(random_value(random)),
+            lease: Some(0),
+        }),
+    };
+    let mut txn = Txn { success: (0..3).map(op).collect(), ..Txn::default() };
+    if random.one_in(2) || txn.validate().is_err() {
+        txn.success.truncate(1);
     }
+    Command::V3(Box::new(Action::Txn(txn).into()))
+}
 
-    fn pick<T: Copy>(&mut self, items: &[T]) -> T {
-        items[self.below(items.len())]
-    }
-
-    fn range(&mut self) -> KeyRange {
-        let key = self.pick(&KEYS);
-        match self.below(4) {
-            0 => KeyRange::single(key),
-            1 => KeyRange::prefix(key),
-            2 => KeyRange::new(key, [0]),
-            _ => KeyRange::new(key, self.pick(&KEYS)),
+fn random_library_write(random: &mut Random) -> Command {
+    let count = 1 + random.index(3);
+    let operation = |_| {
+        let key = Key::parse(PATHS[random.index(PATHS.len())]).unwrap();
+        if random.one_in(3) {
+            return Operation::Delete(Delete { key, dir: true, recursive: true, condition: None });
         }
-    }
-
-    /// Returns a random value. Occasionally it is so large that two such values do not fit into one batch of
-    /// events.
-    fn value(&mut self) -> Value {
-        let length = if self.one_in(8) { BATCH_BYTES_MAX / 2 } else { 1 };
-        Value::new(vec![self.below(256) as u8; length])
-    }
-
-    fn v3_write(&mut self) -> Command {
-        let op = |_| match self.below(4) {
-            0 => Op::Delete(KeyRange::prefix(self.pick(&KEYS))),
-            _ => {
-                Op::Put(v3::Put { key: self.pick(&KEYS).to_vec(), value: Some(self.value()), lease: Some(0) })
-            }
-        };
-        let mut txn = Txn { success: (0..3).map(op).collect(), ..Txn::default() };
-        if self.one_in(2) || txn.validate().is_err() {
-            txn.success.truncate(1);
-        }
-        Command::V3(Box::new(Action::Txn(txn).into()))
-    }
-
-    fn library_write(&mut self) -> Command {
-        let count = 1 + self.below(3);
-        let operation = |_| {
-            let key = Key::parse(self.pick(&PATHS)).unwrap();
-            if self.one_in(3) {
-                return Operation::Delete(Delete { key, dir: true, recursive: true, condition: None });
-            }
-            let ttl_ms = self.one_in(3).then_some(5);
-            let dir = self.one_in(8);
-            let refresh = self.one_in(6);
-            Operation::Put(PutCommand { key, mode: PutMode::Set, value: self.value(), ttl_ms, dir, refresh })
-        };
-        Command::Transaction(Transaction {
-            checks: Vec::new(),
-            operations: (0..count).map(operation).collect(),
+        let ttl_ms = random.one_in(3).then_some(5);
+        let dir = random.one_in(8);
+        let refresh = random.one_in(6);
+        Operation::Put(PutCommand {
+            key,
+            mode: PutMode::Set,
+            value: random_value(random),
+            ttl_ms,
+            dir,
+            refresh,
         })
-    }
+    };
+    Command::Transaction(Transaction { checks: Vec::new(), operations: (0..count).map(operation).collect() })
 }
 
 /// Whether the task of the stream has to be polled.
@@ -135,9 +125,10 @@ struct Model {
 
 impl Model {
     fn new(seed: u64) -> Self {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let mut tree = Tree::new();
-        let limits = HistoryLimits { revisions: random.pick(&[0, 4, 20, 1_000]), ..HistoryLimits::default() };
+        let limits =
+            HistoryLimits { revisions: *random.pick(&[0, 4, 20, 1_000]), ..HistoryLimits::default() };
         tree.apply_v3(Timestamp::default(), Action::Enable.into(), &mut Vec::new()).unwrap();
         let revisions = Arc::<Revisions>::default();
         revisions.replace(RevisionLog::restore(limits, 1, Vec::new()));
@@ -159,14 +150,14 @@ impl Model {
     }
 
     fn step(&mut self) {
-        match self.random.below(40) {
-            0..6 => self.apply(Random::v3_write),
-            6..12 => self.apply(Random::library_write),
+        match self.random.index(40) {
+            0..6 => self.apply(random_v3_write),
+            6..12 => self.apply(random_library_write),
             12..20 => self.revisions.record(&std::mem::take(&mut self.unrecorded), self.tree.revision()),
             20 => self.install_snapshot(),
             21 | 29..33 if self.revisions.last() == self.tree.revision() => self.check_pages(),
             22 if self.random.one_in(4) => {
-                let revision = self.tree.revision() - self.random.below(5) as Revision;
+                let revision = self.tree.revision() - self.random.index(5) as Revision;
                 self.apply(|_| Command::V3(Box::new(Action::Compact { revision }.into())));
             }
             23..28 if self.session.accepts_input() => self.give_input(),
@@ -207,14 +198,14 @@ impl Model {
     /// Pages through a range at a random revision, and checks the keys and the count of each page. Some
     /// listings are abandoned, so that later ones find their bookmarks.
     fn check_pages(&mut self) {
-        let mut range = self.random.range();
+        let mut range = random_range(&mut self.random);
         let first = self.revisions.first();
         let last = self.revisions.last();
-        let at = first + self.random.below((last - first + 1) as usize) as Revision;
+        let at = first + self.random.index((last - first + 1) as usize) as Revision;
         let keys = KeysAt::new(&self.revisions, self.tree.root(), at);
 
-        for _ in 0..1 + self.random.below(5) {
-            let limit = 1 + self.random.below(4);
+        for _ in 0..1 + self.random.index(5) {
+            let limit = 1 + self.random.index(4);
             let mut page = Vec::new();
             let walk = keys.visit(&range, |file| {
                 page.push(file.clone());
@@ -234,24 +225,24 @@ impl Model {
     fn give_input(&mut self) {
         let random = &mut self.random;
         let compacted = self.tree.compacted();
-        let request = match random.below(8) {
-            0 => WatchRequest::Cancel(WatchCancelRequest { watch_id: random.below(8) as i64 }),
+        let request = match random.index(8) {
+            0 => WatchRequest::Cancel(WatchCancelRequest { watch_id: random.index(8) as i64 }),
             1 | 2 => WatchRequest::Progress(Empty {}),
             3 => WatchRequest::Empty,
             _ => {
-                let KeyRange { key, end } = random.range();
-                let near = self.tree.revision() + 2 - random.below(12) as Revision;
+                let KeyRange { key, end } = random_range(random);
+                let near = self.tree.revision() + 2 - random.index(12) as Revision;
                 WatchRequest::Create(WatchCreateRequest {
                     key: key.into(),
                     range_end: end.into(),
-                    start_revision: random.pick(&[0, 1, near, near]),
+                    start_revision: *random.pick(&[0, 1, near, near]),
                     progress_notify: random.one_in(2),
                     filters: [FilterType::NoPut, FilterType::NoDelete]
                         .into_iter()
                         .filter(|_| random.one_in(5))
                         .collect(),
                     prev_kv: random.one_in(2),
-                    watch_id: random.pick(&[0, 0, 1, 3]),
+                    watch_id: *random.pick(&[0, 0, 1, 3]),
                     fragment: random.one_in(2),
                 })
             }
@@ -478,7 +469,7 @@ fn a_stream_has_limits_for_its_watches_and_their_keys() {
 #[test]
 fn the_log_begins_at_revision_1_if_one_batch_enables_v3_and_writes() {
     let mut model = Model::new(0);
-    (0..10).for_each(|_| model.apply(Random::v3_write));
+    (0..10).for_each(|_| model.apply(random_v3_write));
     let revisions = Revisions::default();
     revisions.record(&model.unrecorded, model.tree.revision());
     assert!(revisions.first() == 1 && revisions.last() > 1);
