@@ -41,7 +41,7 @@ pub enum Conflict {
     Superseded,
     /// This member's data comes from a later restore or recovery, and replaces the other member's data.
     Supersedes,
-    /// The two members belong to unrelated stores, which were created independently.
+    /// The other member belongs to a foreign cluster: the two stores were created independently.
     Strangers,
     /// The two members started from the same log, but have continued it with different entries.
     Diverged,
@@ -90,9 +90,9 @@ impl DataSummary {
         }
     }
 
-    /// Whether some term begins with different entries in the two logs. The logs have then diverged even if the entries
-    /// are not committed, because Raft assumes that entries with the same term and index are equal, and would
-    /// never repair them.
+    /// Whether some term begins with different entries in the two logs. The logs have then diverged even if
+    /// the entries are not committed, because Raft assumes that entries with the same term and index are
+    /// equal, and would never repair them.
     fn has_term_with_two_leaders(&self, other: &Self) -> bool {
         let own: SmallMap<_, _> = self.terms.iter().map(|first| (first.id.term, first)).collect();
         other.terms.iter().any(|theirs| own.get(&theirs.id.term).is_some_and(|own| *own != theirs))

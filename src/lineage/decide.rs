@@ -14,29 +14,29 @@ use crate::consensus::raft::InitialMemberReply;
 /// What a member does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Start as one of the members that form the cluster, and pass these replies of the others to Raft. Raft
-    /// takes part once the replies show that this member cannot have lost a vote or an entry that matters.
+    /// Start as an initial member, and pass these responses of the other initial members to Raft. Raft takes
+    /// part once the responses show that this member cannot have lost a vote or an entry that matters.
     Bootstrap(SmallMap<MemberId, InitialMemberReply>),
-    /// Ask the members at these addresses to add this one as a new member.
+    /// Send a join request to the members at these addresses.
     Join(Vec<String>),
     /// Take part in the cluster normally, using the data in the data directory.
     Serve,
-    /// Tell the operator what the member is waiting for, and contact the peers again. In the meantime, a
-    /// member with data still takes part in elections.
+    /// Tell the operator what the member is waiting for, and probe the peers again. In the meantime, a member
+    /// with data still takes part in elections.
     Wait(WaitReason),
     /// Stop taking part in the cluster, for the given reason.
     Retire(StopReason),
 }
 
 /// Decides whether a member bootstraps, joins, serves, waits or stops. `replies` contains either the results
-/// of asking all known addresses once, or a single profile that a peer has just sent.
+/// of probing all known addresses once, or a single profile that a peer has just sent.
 #[must_use]
 pub fn decide(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Decision {
     if own.is_bootstrapping {
         return decide_without_data(own, config, replies);
     }
 
-    // Look at all replies before deciding to wait, because a reason to stop takes priority.
+    // Check all probes before deciding to wait, because a reason to stop takes priority.
     let mut contested = None;
     for reply in replies {
         match retirement_for(own, config, reply) {
@@ -104,8 +104,8 @@ fn decide_without_data(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -
     Decision::Join(addresses)
 }
 
-/// Decides for a member that was removed after a long absence. It joins again through a peer that has a
-/// leader, and whose data does not conflict with its own.
+/// Decides for a member that was removed after a long absence. It rejoins through a peer that has a leader,
+/// and whose data does not conflict with its own.
 fn decide_rejoin(own: &OwnState, replies: &[Reply]) -> Decision {
     for peer in replies.iter().filter_map(Reply::profile) {
         if peer.phase == Phase::Serving && peer.conflict_for(&own.profile.data).is_none() {

@@ -1,8 +1,8 @@
 //! An initial member ("founder") that starts with an empty directory must find out whether its cluster
-//! already exists. This file translates the profiles of its peers into the replies that Raft needs for that
+//! already exists. This file translates the profiles of its peers into the responses that Raft needs for that
 //! check.
 //!
-//! `consensus/raft/bootstrap.rs` explains why such a member must ask, and when the replies are enough.
+//! `consensus/raft/bootstrap.rs` explains why such a member must ask, and when the responses are enough.
 
 use super::profile::Profile;
 use super::reply::{Reply, Response};
@@ -13,9 +13,10 @@ use crate::base::model::entry::LogPosition;
 use crate::base::model::ids::{ClusterId, MemberId};
 use crate::consensus::raft::InitialMemberReply;
 
-/// Translates the profile `peer` into a reply for the bootstrap check of `asking`, an initial member with an
-/// empty directory. `expected` is the member that the options place at the peer's address. Returns `None` if
-/// a different member answered there, and its profile does not show that the cluster already exists.
+/// Translates the profile `peer` into a response for the bootstrap check of `requester`, an initial member
+/// with an empty directory. `expected` is the member that the options place at the peer's address. Returns
+/// `None` if a different member responded there, and its profile does not show that the cluster already
+/// exists.
 #[must_use]
 pub fn founder_reply(
     peer: &Profile,
@@ -35,7 +36,7 @@ pub fn founder_reply(
     // A peer that has stopped reports no log position, because it may lack entries that it has acknowledged.
     let Some(reply) = peer.bootstrap else { return Some(InitialMemberReply::NoPosition) };
 
-    // If the asking member has taken part before and is empty now, it has lost its disk.
+    // If the requester has taken part before and is empty now, it has lost its disk.
     if peer.members.get(&asking).is_some_and(|known| known.was_seen) {
         return Some(InitialMemberReply::MustRejoin);
     }
@@ -53,8 +54,8 @@ pub(super) fn shows_existing_cluster(own: &Profile, config: &JoinConfig, reply: 
         return true;
     }
 
-    // A list that has grown or changed since the cluster was formed gives another cluster id. The name must match
-    // too, because an unrelated cluster with the default token may have reused the address.
+    // A list that has grown or changed since the cluster was formed gives another cluster id. The name must
+    // match too, because an unrelated cluster with the default token may have reused the address.
     let listed_name = reply.target().and_then(|target| config.name_of(target.founder?));
     if config.waits_for_peers && peer.has_same_token && listed_name == Some(peer.name.as_str()) {
         return true;
@@ -69,7 +70,7 @@ pub(super) fn shows_existing_cluster(own: &Profile, config: &JoinConfig, reply: 
         && is_meant_as_one_cluster(own, peer)
 }
 
-/// Returns one reply for each initial member that was asked, for the bootstrap check of Raft.
+/// Returns one response for each initial member that was probed, for the bootstrap check of Raft.
 #[must_use]
 pub fn founder_replies(
     own: &Profile,
@@ -87,12 +88,12 @@ pub fn founder_replies(
                 // Another member of the cluster uses this address now.
                 None if peer.data.cluster == own.data.cluster => InitialMemberReply::Unreachable,
                 // The member at this address belongs to another cluster, but may hold the real data. Counting
-                // it as unreachable could start a second cluster.
+                // it as unreachable could cause a split brain.
                 None => InitialMemberReply::NoPosition,
             },
         };
 
-        // Two members that both ask before they listen would each think that the other is down. So a peer
+        // Two members that both probe before they listen would each think that the other is down. So a peer
         // counts as unreachable only once this member listens, and never if this member must wait for all
         // peers.
         if new == InitialMemberReply::Unreachable && (config.waits_for_peers || !own.is_listening()) {
@@ -106,8 +107,8 @@ pub fn founder_replies(
     by_founder
 }
 
-/// Ranks replies by how much they tell. If a member was asked at several addresses, the highest ranked reply
-/// is used.
+/// Ranks responses by how informative they are. If a member was probed at several addresses, the highest rank
+/// wins.
 fn weight(reply: InitialMemberReply) -> u8 {
     match reply {
         InitialMemberReply::Unreachable => 0,

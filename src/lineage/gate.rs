@@ -18,8 +18,8 @@ use crate::base::model::ids::{MemberId, Term};
 use crate::consensus::raft::{Envelope, Message, Raft, RaftConfig, Role};
 use crate::state::replica::Replica;
 
-/// While the data of two members conflicts, they resend their profiles at this interval. Which of them stops
-/// depends on which has a leader, and that can change.
+/// While the data of two members conflicts, they resend their profiles at this interval. Which member stops
+/// depends on which has a leader, and leaders come and go.
 const CONFLICT_GREETING_TICKS: u64 = 25;
 
 /// After a voter connects, candidates that lack entries which it has applied are blocked for this many
@@ -99,7 +99,7 @@ impl Gate {
         self.peers.insert(member, peer);
     }
 
-    /// Handles the end of a connection.
+    /// Handles a closed connection.
     pub fn disconnected(&mut self, member: MemberId) {
         self.peers.remove(&member);
     }
@@ -214,10 +214,11 @@ impl Gate {
             Message::PreVote { last, .. } | Message::Vote { last, .. } => {
                 peer.compare(replica);
                 // Let the request of a removed member through even if its log is behind, because Raft's
-                // answer tells it of its removal.
+                // response tells it of its removal.
                 let is_removed = replica.raft().is_removed(*from);
-                // Raft would vote for this log, although it ends before entries that this member has applied. It can win
-                // only with old copies of disks, and would then be refused and elected again and again.
+                // Raft would vote for this candidate, although its log ends before entries that this member
+                // has applied. The candidate can win only if voters run on stale disk copies. The gate would
+                // then block it as leader, and it would be re-elected endlessly.
                 let would_be_refused = *last > replica.raft().last() && last.index < replica.applied().index;
                 peer.is_admitted
                     && (is_removed || !would_be_refused && !self.would_lose_entries(replica.raft(), *last))
@@ -237,8 +238,8 @@ impl Gate {
 
     /// Whether a leader whose log ends with `last` would lack entries that another voter has applied.
     ///
-    /// Normally Raft never elects such a candidate. But it can win if one of the voters has lost those
-    /// entries, for example by starting from an old copy of its disk.
+    /// Normally Raft never elects such a candidate. But the candidate can win if one of the voters has lost
+    /// those entries, for example by starting from an old copy of its disk.
     fn would_lose_entries(&self, raft: &Raft, last: EntryId) -> bool {
         self.peers.iter().any(|(&member, peer)| {
             let Some(Greeting { profile, .. }) = &peer.greeting else { return false };

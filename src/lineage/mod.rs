@@ -6,35 +6,36 @@
 //! others:
 //!
 //! ```text
-//!   replies to this member's questions ──┐
-//!   questions of other members ──────────┼──► decide ──► bootstrap, join, serve, wait or retire
+//!   responses to this member's probes ───┐
+//!   probes from other members ───────────┼──► decide ──► bootstrap, join, serve, wait or stop
 //!   greetings of connected members ──┬───┘
 //!                                    └──────► Gate ────► whether Raft receives their messages
 //! ```
 //! The [`Gate`] provides safety, by keeping members whose data conflicts from exchanging entries.
-//! [`decide()`] chooses whether one of them stops, and is the place to start reading. Nothing here uses a thread, a
-//! clock or a socket. `docs/design/lineage.md` gives the reasons for the rules.
+//! [`decide()`] chooses whether one of them stops, and is the place to start reading. Nothing here uses a
+//! thread, a clock or a socket. `docs/design/lineage.md` gives the reasons for the rules.
 //!
 //! # Vocabulary
 //!
-//! - A *history* begins when a store is created, restored or recovered. The *lineage* of some data lists the
-//!   histories that led to it. Members whose lineages share no history are *strangers*.
+//! - A *timeline* begins when a store is created, restored or recovered, as in PostgreSQL. The *lineage* of
+//!   some data lists the timelines that led to it. A cluster is *foreign* if its lineage shares no timeline
+//!   with ours.
 //! - Two logs of the same lineage have *diverged* if they were continued with different entries, for example
 //!   because a member was started from an old copy of its disk.
-//! - To *ask* an address means to send this member's profile there, and to receive the other member's
-//!   profile. A *greeting* is a profile that is sent over a Raft connection.
-//! - A *founder* is an initial member: one of those that form a cluster from the option `peers`.
-//! - A *rival* is a process that claims to serve clients with conflicting data.
-//! - A *stray* ran as a single store and was then configured for a cluster, but has not become part of it.
-//! - To *retire* means to stop taking part, with a [`StopReason`] for the operator.
+//! - To *probe* an address is to send this member's profile there, and to receive the other member's profile.
+//!   A *greeting* is a profile that is sent over a Raft connection.
+//! - The *initial members* form a cluster from the option `peers`.
+//! - An *unjoined standalone* ran as a standalone store and was then configured for a cluster, but has not
+//!   become part of that cluster.
+//! - A member that *stops* takes no further part in Raft, and has a [`StopReason`] for the operator.
 //!
-//! # Where to find it
+//! # Modules
 //!
 //! | question | open |
 //! | --- | --- |
 //! | What does a member tell the others? | `profile`, `phase` |
 //! | Which addresses does it ask? | `targets` |
-//! | What does it remember of the replies? | `tracker` |
+//! | What does it remember of the responses? | `tracker` |
 //! | Do the data of two members conflict? | `conflict` |
 //! | What does the member do next? | `decide`; with an empty directory, `founders`; in a conflict, `retirement` |
 //! | May a restored directory start? | `retirement` |

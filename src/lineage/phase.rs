@@ -15,8 +15,8 @@ pub enum Phase {
     /// The member has not applied any change to its keys, although it may have taken part in elections.
     #[default]
     Empty,
-    /// The member has data, but answers no client until it has asked its peers once whether their data
-    /// conflicts.
+    /// The member has data, but serves no client until its first round of probes has checked for conflicting
+    /// data.
     Starting,
     /// The member has had no leader since it started, or for longer than an election takes.
     Leaderless,
@@ -29,7 +29,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// Whether the member's cluster works. An ordinary election does not change that.
+    /// Whether the member's cluster has a leader, or is only in an ordinary election.
     #[must_use]
     pub fn has_leader(self) -> bool {
         matches!(self, Self::Serving | Self::Electing)
@@ -41,18 +41,18 @@ impl Phase {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RunningTime(pub u64);
 
-/// A sign of life from a rival: a process with conflicting data, for which this member may have to stop.
+/// One observation of a peer process with conflicting data, because of which this member may have to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RivalClaim {
-    /// Identifies the process that made the claim.
+    /// Identifies the peer's process.
     pub boot: BootId,
-    /// How long the claiming process had been running when it made the claim.
+    /// How long the peer's process had been running when it was observed.
     pub at: RunningTime,
 }
 
 impl RivalClaim {
-    /// Whether this claim comes from the same process as `earlier`, and so much later that both sides have found
-    /// out in between whether their clusters have a leader.
+    /// Whether this sighting is of the same process as `earlier`, and so much later that both sides have
+    /// found out in between whether their clusters have a leader.
     #[must_use]
     pub fn confirms(self, earlier: Self) -> bool {
         self.boot == earlier.boot && self.at.0.saturating_sub(earlier.at.0) > LEADERLESS_TIMEOUTS * 100

@@ -38,15 +38,15 @@ pub struct Profile {
     /// True if the sender or the receiver of this profile has found, with
     /// [`log_proves_divergence`](super::log_proves_divergence), that their logs have diverged.
     pub is_log_disputed: bool,
-    /// Ignored, and only here to keep the encoding. With this field, a member of 0.4 tells its peers to stop for a
-    /// restored cluster.
+    /// Ignored, and only here to keep the encoding. With this field, a member of 0.4 tells its peers to stop
+    /// for a restored cluster.
     pub successor: Option<Lineage>,
-    /// True if the member has confirmed that it has the receiver's cluster token. The receiver fills this in, and
-    /// only while it looks for a cluster to join.
+    /// True if the member has confirmed that it has the receiver's cluster token. The receiver fills this in,
+    /// and only while it looks for a cluster to join.
     #[serde(skip)]
     pub has_same_token: bool,
-    /// What the member answers when an initial member with an empty directory asks for its log position.
-    /// `None` if the member takes no part in Raft.
+    /// The member's response when an initial member with an empty directory requests its log position. `None`
+    /// if the member takes no part in Raft.
     pub bootstrap: Option<InitialMemberReply>,
     /// Whether any member was added, removed, promoted or demoted since the cluster was formed.
     pub has_membership_changed: bool,
@@ -126,8 +126,8 @@ impl Profile {
         }
     }
 
-    /// Whether the member listens for peers yet. A starting member first contacts its peers before it listens
-    /// or writes anything to its directory.
+    /// Whether the member listens for peers yet. A starting member probes its peers before it listens or
+    /// writes anything to its directory.
     #[must_use]
     pub fn is_listening(&self) -> bool {
         !self.addresses.is_empty()
@@ -146,14 +146,15 @@ impl Profile {
         self.runs_with_data() && !self.data.lineage.is_known()
     }
 
-    /// Whether the member ran as a single store, was then configured for a cluster, and has not become part
-    /// of that cluster. A restored member is never a stray, because the operator chose its data on purpose.
+    /// Whether the member ran as a standalone store, was then configured for a cluster, and has not become
+    /// part of that cluster. Always false for a restored member, because the operator chose its data on
+    /// purpose.
     #[must_use]
     pub fn is_stray(&self) -> bool {
         self.is_outside_options && !self.data.lineage.has_ancestors()
     }
 
-    /// Returns the addresses of this member, and of those that it is connected to.
+    /// Returns the addresses of this member, and of the peers that it is connected to.
     #[must_use]
     pub fn running_members(&self) -> SmallMap<MemberId, Vec<String>> {
         let connected = self.members.iter().filter(|(_, known)| known.is_connected);

@@ -19,14 +19,14 @@ pub struct OwnState {
     pub is_unused_restore: bool,
     /// True while this is an initial member that started with an empty directory, and may not take part yet.
     pub is_bootstrapping: bool,
-    /// True if the cluster removed this member after a long absence, so that it has to join again.
+    /// True if the cluster removed this member after a long absence, so that it has to rejoin.
     pub is_forgotten: bool,
     /// True if this member has had no leader for longer than an election takes. This is needed for a member
     /// without data, whose phase is `Empty` with or without a leader.
     pub is_leader_overdue: bool,
-    /// True if another member of this cluster has recently said that it has a leader.
+    /// True if another member of this cluster has recently reported that it has a leader.
     pub is_leader_reported: bool,
-    /// The earliest claim of each process that claims to serve conflicting data, from
+    /// The first sighting of each peer process that serves conflicting data, from
     /// [`PhaseTracker::rival_claims`](super::PhaseTracker::rival_claims).
     pub rival_claims: Vec<RivalClaim>,
     /// A restore derives the store's new index from the current time. This is the index that a restore would
@@ -42,7 +42,7 @@ impl OwnState {
     }
 }
 
-/// What a member has heard from one address.
+/// A finished attempt to exchange profiles with one server.
 #[derive(Clone, Debug)]
 pub struct Reply {
     /// Which side began the exchange.
@@ -54,13 +54,13 @@ pub struct Reply {
 /// Which side began an exchange of profiles.
 #[derive(Clone, Debug)]
 pub enum ReplySource {
-    /// This member contacted the given target and asked for its profile.
+    /// This member probed the given target.
     Asked(Target),
-    /// The other member made contact, and sent its profile without being asked.
+    /// The other member sent its profile unsolicited, in a probe or a greeting.
     Told,
 }
 
-/// The result of asking an address for the profile of the member that runs there.
+/// The result of probing one address.
 #[derive(Clone, Debug)]
 pub enum Response {
     /// No member runs at the address.
@@ -76,7 +76,7 @@ pub enum Response {
 }
 
 impl Reply {
-    /// Wraps a profile that another member has sent without being asked.
+    /// Wraps a profile that another member has sent unsolicited.
     #[must_use]
     pub fn told(profile: Profile) -> Self {
         Self { source: ReplySource::Told, response: Response::Member(Box::new(profile)) }
@@ -91,7 +91,7 @@ impl Reply {
         }
     }
 
-    /// Returns the target that this member contacted, or `None` if the other member made contact.
+    /// Returns the target that this member probed, or `None` for an incoming probe.
     #[must_use]
     pub fn target(&self) -> Option<&Target> {
         match &self.source {

@@ -1,7 +1,7 @@
 //! The rules that decide whether a member must stop ("retire") because of what a peer's profile shows.
 //!
-//! A cluster that has a leader keeps serving, whatever other data turns up beside it. So these rules stop only a
-//! member whose cluster has none, or whose directory is a copy.
+//! A cluster that has a leader keeps serving, whatever other data turns up beside it. So these rules stop
+//! only a member whose cluster has none, or whose directory is a copy.
 
 use super::conflict::Conflict;
 use super::phase::{Phase, RivalClaim};
@@ -10,14 +10,17 @@ use super::reply::{OwnState, Reply};
 use super::stop_reason::{StopKind, StopReason};
 use super::targets::JoinConfig;
 
-/// A verdict that this member must stop, either now or after a confirmation.
+/// A decision that this member must stop, either now or after a confirmation.
 pub(super) enum Retirement {
     Now(StopReason),
-    /// This member stops only if the rival is still there after the time that an election may take.
+    /// This member stops only if the conflict outlasts the time that an election may take.
     IfRivalLasts(RivalClaim),
 }
 
 /// Decides whether the local member `own` has to stop because of `reply`. Returns `None` if it may continue.
+///
+/// A cluster that has a leader keeps serving, whatever other data appears beside it. So these rules stop only
+/// a member whose cluster has no leader, or whose directory is a copy.
 pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply) -> Option<Retirement> {
     let peer = reply.profile()?;
     let data = &own.profile.data;
@@ -48,8 +51,8 @@ pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply)
         },
     };
 
-    // Restored data counts while its member runs and listens. Before that, its start may still be refused. Any other
-    // data counts only if it has a leader.
+    // A peer with restored data can displace this member once it runs and listens. Until then, the peer's own
+    // start may still be refused. A peer with any other data needs a leader to displace this member.
     let is_rival = if kind == StopKind::Superseded {
         peer.is_listening() && peer.runs_with_data()
     } else {
@@ -59,8 +62,8 @@ pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply)
         return None;
     }
 
-    // Two members that were both running meet when a partition or a pause ends. What they know about their leaders
-    // is outdated then, so the rival has to last.
+    // Two members that were both running meet when a partition or a pause ends. What they know about their
+    // leaders is stale then, so a later sighting has to confirm the conflict.
     let claim = RivalClaim { boot: peer.boot, at: peer.running_time };
     let is_either_starting = is_starting || peer.phase == Phase::Starting;
     if is_either_starting || own.rival_claims.iter().any(|earlier| claim.confirms(*earlier)) {
@@ -71,7 +74,8 @@ pub(super) fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply)
 
 /// Whether `own` continues beside the conflicting data of `peer`, because its cluster has a leader.
 fn keeps_serving(own: &OwnState, peer: &Profile) -> bool {
-    // A single store always leads itself. That does not count against the cluster that it was configured to join.
+    // A standalone store is always its own leader, which gives it no precedence over the cluster that it was
+    // configured to join.
     let is_single_stray = own.profile.is_stray() && own.profile.members.len() == 1;
     let is_unrelated = peer.conflict_for(&own.profile.data) == Some(Conflict::Strangers);
     own.has_cluster_leader() && !(is_single_stray && is_unrelated)
@@ -101,12 +105,13 @@ enum Precedence {
     Equal,
 }
 
-/// Decides which side continues when this member meets a peer from an unrelated cluster with a different id.
+/// Decides which side continues when this member meets a peer from a foreign cluster with a different id.
 fn precedence_of_clusters(state: &OwnState, peer: &Profile, reply: &Reply) -> Precedence {
     let own = &state.profile;
 
-    // A member that has run alone never stops for a cluster without keys. So that cluster has to give way.
-    // Otherwise both would serve, and the first write to the empty cluster would stop the member with the data.
+    // A member that has run alone never stops for a cluster without keys. So the empty cluster has to stop.
+    // Otherwise both would serve, and the first write to the empty cluster would stop the member with the
+    // data.
     let is_running_stray = peer.is_stray() && peer.runs_with_data() && peer.is_listening();
     if own.phase == Phase::Empty && is_running_stray && is_meant_as_one_cluster(own, peer) {
         return Precedence::Theirs;
@@ -134,16 +139,16 @@ fn precedence_of_clusters(state: &OwnState, peer: &Profile, reply: &Reply) -> Pr
         return theirs_if(is_configured && is_alone && (own.phase == Phase::Starting || has_yet_to_join));
     }
 
-    // If both members are starting, the one with the higher rank stops: a stray, or else the one with the
-    // younger store.
+    // If both members are starting, the one with the higher rank stops: an unjoined standalone, or else the
+    // member with the younger store.
     let rank = |member: &Profile| (member.is_stray(), member.data.lineage.origin());
     match (own.phase, peer.phase) {
         (Phase::Starting, Phase::Starting) => theirs_if(peer.is_older_version() || rank(own) > rank(peer)),
         // The other cluster was there first, even if it has no leader at the moment, as during an upgrade.
         (Phase::Starting, _) => Precedence::Theirs,
         (_, Phase::Starting) => Precedence::Own,
-        // A member that ran alone (a stray) gives way to a real cluster. If both are strays, the one that
-        // made contact stops.
+        // An unjoined standalone yields to a real cluster. If both members are unjoined standalones, the
+        // sender of the probe stops.
         _ if own.is_stray() => theirs_if(!peer.is_stray() || reply.target().is_some()),
         _ if peer.is_stray() || peer.is_older_version() => Precedence::Own,
         _ => Precedence::Equal,

@@ -9,8 +9,9 @@ use super::reply::Reply;
 use super::retirement::is_meant_as_one_cluster;
 use crate::base::model::ids::ClusterId;
 
-/// A cluster with conflicting data that has a leader, as this member's cluster does. Only a person can know which of
-/// the two is the right one, so both keep serving, and report the `Display` text as a problem.
+/// A split brain: this member's cluster and a second cluster with conflicting data both have a leader, and
+/// clients could mistake one for the other. Only an operator can know which cluster is right, so both keep
+/// serving, and report the `Display` text as a problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecondCluster {
     /// The id of the other cluster.
@@ -20,7 +21,7 @@ pub struct SecondCluster {
 }
 
 impl SecondCluster {
-    /// Returns the second cluster that `reply` reveals to the member `own`, if any.
+    /// Returns the split brain that `reply` reveals to the member `own`, if any.
     #[must_use]
     pub fn find(own: &Profile, reply: &Reply) -> Option<Self> {
         let peer = reply.profile()?;
@@ -36,7 +37,7 @@ impl SecondCluster {
 
         let mut sender = reply.describe_sender();
         if reply.target().is_none() {
-            // A server that runs with the flags of another one also advertises the address of that one.
+            // A server that runs with a copy of another server's flags also advertises that server's address.
             sender = format!("a server that claims to be {sender}");
         }
         let finding =

@@ -11,7 +11,8 @@
 //! need not be written atomically: even an empty file, left by a full disk, has the right effect. Versions
 //! before 0.4 ignore the file.
 //!
-//! When 0.5 refused a restored directory, it left the empty file `start-refused` instead. That has the same effect.
+//! When 0.5 refused a restored directory, it left the empty file `start-refused` instead. That file has the
+//! same effect.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -33,7 +34,8 @@ const STORED_KINDS: [(StopKind, &str); 4] = [
     (StopKind::Forked, "forked"),
 ];
 
-/// A refused start of a restored or recovered directory is stored, too, because only a person may lift it.
+/// A refused start of a restored or recovered directory is stored, too, because only an operator may lift the
+/// refusal.
 const REFUSED_RESTORE: &str = "refused-restore";
 
 /// Stores `reason` durably. Does nothing if the reason may no longer apply after a restart.
@@ -48,8 +50,8 @@ pub fn write(disk: &dyn Disk, reason: &StopReason) -> Result<(), WalError> {
     let mut file = disk.create(STOP_FILE).map_err(io_error(disk, "create", STOP_FILE))?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync());
 
-    // Sync the directory even if writing the content has failed, because the mere existence of the file keeps
-    // the member stopped.
+    // Fsync the directory even if writing the content has failed, because the mere existence of the file
+    // keeps the member stopped.
     disk.sync_directory().and(written).map_err(io_error(disk, "write", STOP_FILE))
 }
 
@@ -65,7 +67,8 @@ pub fn read(disk: &dyn Disk) -> Result<Option<StopReason>, WalError> {
         return Ok(Some(StopReason::refused_restore(finding.to_owned(), &directory, REFUSED_FILE)));
     }
 
-    // A crash or a failed sync may have left the file unsynced. An error here must not hide the reason.
+    // A crash or a failed fsync may have kept the file from becoming durable. An error here must not hide the
+    // reason.
     let _ = disk.sync_directory();
 
     let mut text = String::new();
@@ -76,14 +79,15 @@ pub fn read(disk: &dyn Disk) -> Result<Option<StopReason>, WalError> {
         return Ok(Some(reason));
     }
 
-    // A file that is damaged or unreadable still keeps the member stopped.
+    // A file that is corrupt or unreadable still keeps the member stopped.
     let path = disk.path(STOP_FILE);
     let finding =
         format!("this member has stopped for good, but the reason in {} cannot be read", path.display());
     Ok(Some(StopReason::new(StopKind::Unknown, finding, &directory)))
 }
 
-/// Removes the stored reason, if there is one, and the record of a demotion. Both are about a member that is gone.
+/// Removes the stored reason, if there is one, and the record of a demotion. Both are about a member that is
+/// gone.
 pub fn clear(disk: &dyn Disk) -> Result<(), WalError> {
     for file in [STOP_FILE, REFUSED_FILE, DEMOTED_FILE] {
         if exists(disk, file)? {

@@ -11,8 +11,8 @@ use crate::consensus::wal::STOP_FILE;
 
 /// Why a member no longer takes part in its cluster. `Cluster::stop_reason` returns it.
 ///
-/// Programs should match on [`kind`](Self::kind). The `Display` text is for operators: it describes the data
-/// of the member and of its cluster, and says what to do.
+/// Applications should match on [`kind`](Self::kind). The `Display` text is for operators: it describes the
+/// data of the member and of its cluster, and says what to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StopReason {
     kind: StopKind,
@@ -21,7 +21,8 @@ pub struct StopReason {
     directory: PathBuf,
     /// Address of the member that has caused the stop.
     known_at: Option<String>,
-    /// If a restored directory was refused because its former cluster served, the file that keeps it out.
+    /// If a restored directory was refused because its former cluster served, the file that blocks further
+    /// starts.
     pub(super) refusal_file: Option<&'static str>,
 }
 
@@ -36,20 +37,20 @@ pub enum StopKind {
     /// The member's data directory is empty, but the cluster already exists. It can only join as a new
     /// member.
     MustRejoin,
-    /// One of the member's peers belongs to an unrelated cluster, or to the one that the member was restored
-    /// from. Keep the member's data directory, because it may hold the only copy of its data.
+    /// One of the member's peers belongs to an unrelated cluster, or to the cluster that the member was
+    /// restored from. Keep the member's data directory, because it may hold the only copy of its data.
     OtherCluster,
-    /// The member's cluster had no leader, and was replaced by one that was restored from a backup, or recovered.
-    /// The member's data directory may hold the only copy of the newest writes.
+    /// The member's cluster had no leader, and was replaced by one that was restored from a backup, or
+    /// recovered. The member's data directory may hold the only copy of the newest writes.
     Superseded,
-    /// The logs have diverged: the cluster has lost writes that this member stores, and has continued without them.
-    /// The member's data directory may hold the only copy of those writes.
+    /// The logs have diverged: the cluster has lost writes that this member stores, and has continued without
+    /// them. The member's data directory may hold the only copy of those writes.
     Forked,
     /// Another process is, or has been, running as the same member.
     RunsElsewhere,
     /// The member can no longer write to its log.
     DiskFailed,
-    /// The member stopped during an earlier run, but the file that records the reason is damaged.
+    /// The member stopped during an earlier run, but the file that records the reason is corrupt.
     Unknown,
 }
 
@@ -68,7 +69,7 @@ impl StopReason {
         Self { kind, finding, directory: directory.to_owned(), known_at: None, refusal_file: None }
     }
 
-    /// Creates the reason for a restored or recovered directory that stays out while it contains `file`.
+    /// Creates the reason for a restored or recovered directory that may not start while it contains `file`.
     pub(super) fn refused_restore(finding: String, directory: &Path, file: &'static str) -> Self {
         Self { refusal_file: Some(file), ..Self::new(StopKind::OtherCluster, finding, directory) }
     }

@@ -20,12 +20,12 @@ pub struct JoinConfig {
     pub peers: Option<(Identity, Membership)>,
     /// The addresses in the option `join`.
     pub join: Vec<String>,
-    /// If set, a member with an empty directory forms a new cluster only after all its peers have answered.
+    /// If set, a member with an empty directory forms a new cluster only after all its peers have responded.
     /// If they already run a cluster, it joins that cluster.
     pub waits_for_peers: bool,
 }
 
-/// An address that this member contacts to learn which member runs there, and with which data.
+/// An address that this member probes to learn which member runs there, and with which data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Target {
     /// `HOST:PORT`. A host name may stand for several servers.
@@ -55,11 +55,11 @@ impl Target {
 }
 
 impl JoinConfig {
-    /// Returns the addresses to contact: all that the options name, and those of the other voters in the
-    /// stored `membership`.
+    /// Returns the addresses to probe: all that the options name, and those of the other voters in the stored
+    /// `membership`.
     ///
-    /// Non-voting members (standbys) are left out, because many of them may be gone for good. The ones that
-    /// still run contact the voters themselves.
+    /// Standbys are left out, because many of them may be gone permanently. Running standbys contact the
+    /// voters themselves.
     #[must_use]
     pub fn targets(&self, own: MemberId, membership: &Membership) -> Vec<Target> {
         let mut targets = Vec::new();
@@ -102,7 +102,7 @@ impl JoinConfig {
             Some((configured, peers)) => {
                 configured.cluster != own.cluster && !has_majority_of(membership, peers)
             }
-            // The member is configured to join a cluster, but is still alone in the one that it created
+            // The member is configured to join a cluster, but is still alone in the cluster that it created
             // itself.
             None => !self.join.is_empty() && is_initial_member(own.member) && membership.is_alone(own.member),
         }

@@ -9,11 +9,12 @@ use crate::base::model::ids::{BootId, ClusterId, Index};
 use crate::consensus::raft::RaftConfig;
 use crate::state::replica::Replica;
 
-/// A rival or a second cluster is forgotten after this many ticks of silence. This is longer than the slowest round
-/// of asking all peers.
+/// A conflicting peer or a split brain is forgotten after this many ticks of silence, which is longer than
+/// the slowest round of probes.
 const MEMORY_TICKS: u64 = 600;
 
-/// Maximum number of rivals, and of second clusters, that are tracked. It is enough for all members of one cluster.
+/// Maximum number of conflicting peers, and of split brains, that are tracked. It is enough for all members
+/// of one cluster.
 const TRACKED_MAX: usize = 128;
 
 /// Tracks the [`Phase`] of this member, and what it has recently heard from others. Time is counted in ticks.
@@ -23,11 +24,11 @@ pub struct PhaseTracker {
     now: u64,
     is_starting: bool,
     leader_seen_at: Option<u64>,
-    /// When another member of this cluster last said that it has a leader.
+    /// When another member of this cluster last reported that it has a leader.
     leader_reported_at: Option<u64>,
     /// The processes that currently claim to serve conflicting data.
     rivals: SmallMap<BootId, Rival>,
-    /// The clusters that serve beside this one, each with the tick at which it was last heard.
+    /// The split brains by the id of the other cluster, each with the tick at which it was last observed.
     second_clusters: SmallMap<ClusterId, (SecondCluster, u64)>,
 }
 
@@ -35,7 +36,7 @@ pub struct PhaseTracker {
 #[derive(Clone, Debug)]
 struct Rival {
     first_claim: RivalClaim,
-    /// The tick at which the process last made its claim.
+    /// The tick of the latest sighting.
     last_heard_at: u64,
 }
 
@@ -54,8 +55,8 @@ impl PhaseTracker {
         }
     }
 
-    /// Advances time by one tick, records whether there is a leader, and forgets rivals that have gone
-    /// silent.
+    /// Advances time by one tick, records whether there is a leader, and forgets conflicting peers that have
+    /// gone silent.
     pub fn tick(&mut self, replica: &Replica) {
         self.now += 1;
         if replica.raft().leader().is_some() {
@@ -79,13 +80,13 @@ impl PhaseTracker {
         }
     }
 
-    /// Whether another member of this cluster has recently said that it has a leader.
+    /// Whether another member of this cluster has recently reported that it has a leader.
     #[must_use]
     pub fn is_leader_reported(&self) -> bool {
         self.leader_reported_at.is_some_and(|at| self.is_recent(at))
     }
 
-    /// Returns the clusters that serve beside this one.
+    /// Returns the split brains that were recently observed.
     pub fn second_clusters(&self) -> impl Iterator<Item = &SecondCluster> {
         self.second_clusters.values().map(|(second, _)| second)
     }
@@ -95,14 +96,13 @@ impl PhaseTracker {
         self.now - tick < LEADERLESS_TIMEOUTS * self.election_ticks
     }
 
-    /// True until this member has finished asking its peers for their profiles for the first time since it
-    /// started.
+    /// True until this member has finished its first round of probes.
     #[must_use]
     pub fn is_starting(&self) -> bool {
         self.is_starting
     }
 
-    /// Records that this member has finished asking its peers for their profiles for the first time.
+    /// Records that this member has finished its first round of probes.
     pub fn finish_starting(&mut self) {
         self.is_starting = false;
     }
@@ -135,8 +135,8 @@ impl PhaseTracker {
         !self.is_recent(self.leader_seen_at.unwrap_or(0))
     }
 
-    /// Records that another process claims to serve conflicting data. This member will have to stop if the
-    /// claim is confirmed later.
+    /// Records a sighting of a process that serves conflicting data. This member will have to stop if a later
+    /// sighting confirms the conflict.
     pub fn note_rival(&mut self, claim: RivalClaim) {
         if let Some(rival) = self.rivals.get_mut(&claim.boot) {
             rival.last_heard_at = self.now;
@@ -151,7 +151,7 @@ impl PhaseTracker {
         self.rivals.remove(&boot);
     }
 
-    /// Returns the earliest claim of each process that currently claims to serve conflicting data.
+    /// Returns the first sighting of each process that currently serves conflicting data.
     #[must_use]
     pub fn rival_claims(&self) -> Vec<RivalClaim> {
         self.rivals.values().map(|rival| rival.first_claim).collect()

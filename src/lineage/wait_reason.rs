@@ -10,7 +10,7 @@ use crate::base::options::{CLUSTER_TOKEN, JOINING, PEERS};
 /// Why a member cannot serve yet. The `Display` text also tells the operator what to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
-    /// An initial member with an empty directory needs the replies of the members with these names.
+    /// An initial member with an empty directory needs the responses of the members with these names.
     Founders(Vec<String>),
     /// An empty member has found its cluster, which has no leader that could add it.
     NoLeaderToJoin {
@@ -42,9 +42,10 @@ pub enum WaitReason {
         /// Describes the peer's data.
         theirs: String,
     },
-    /// This member has no leader, and will stop for a peer with conflicting data if that lasts.
+    /// This member has no leader, and a peer serves conflicting data. This member will stop if both remain
+    /// true.
     Contested {
-        /// Identifies the peer's process, and the time at which it claimed to serve.
+        /// Identifies the peer's process, and the time at which it was observed.
         rival: RivalClaim,
         /// The name and address of the peer whose data conflicts.
         peer: String,
@@ -52,7 +53,8 @@ pub enum WaitReason {
     /// A member with data has no leader, and cannot resolve the host name of a voter. That voter may well be
     /// running, so a recovery is not advised. Lists the absent voters, each with its error.
     UnresolvedVoters(Vec<String>),
-    /// The same, but a voter is running, and the connection fails because of a certificate, a secret or a version.
+    /// Like `UnresolvedVoters`, but a voter is running, and the connection fails because of a certificate, a
+    /// secret or a version.
     IncompatibleVoters(Vec<String>),
     /// This member waits for another reason, and cannot dial some voters.
     Unreachable {

@@ -1,4 +1,4 @@
-//! Backups, and the recovery of a cluster that has lost its majority.
+//! Backups, and the recovery of a cluster that has lost its quorum.
 //!
 //! [`Store::backup`] writes all keys at one index while the store keeps running. [`Store::restore`] makes a
 //! new data directory from those bytes:
@@ -23,9 +23,9 @@
 //! | --- | --- |
 //! | undo a bad edit | [`Store::revert`], which needs no backup |
 //! | look up old values in a backup | [`Store::read_backup`] |
-//! | check a backup or a data directory for damage | [`Store::verify_backup`], [`Store::verify`] |
+//! | check a backup or a data directory for corruption | [`Store::verify_backup`], [`Store::verify`] |
 //! | start again after all data is lost | [`Store::restore`] |
-//! | continue with one member after the majority is lost | [`Store::recover_cluster`] |
+//! | continue with one member after the quorum is lost | [`Store::recover_cluster`] |
 //!
 //! A restored or recovered store is a new cluster, with a new id. Clients may remember indexes that are newer
 //! than the backup, as the position of a watch or the fencing token of a lock. So the index jumps ahead by
@@ -85,7 +85,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::Log`] or [`Error::Backup`] if the data is not a backup, or if it is incomplete or damaged.
+    /// [`Error::Log`] or [`Error::Backup`] if the data is not a backup, or if it is incomplete or corrupt.
     pub fn verify_backup(reader: impl Read) -> Result<BackupInfo, Error> {
         Ok(engine::verify_backup(reader)?.0.into())
     }
@@ -147,8 +147,8 @@ impl Store {
     /// Takes a snapshot, which replaces the log written so far, and waits until it is on disk. Reads and
     /// writes continue meanwhile.
     ///
-    /// The store does this itself when the log reaches [`Builder::log_bytes`](super::Builder::log_bytes). For an in-memory store, it
-    /// does nothing.
+    /// The store does this itself when the log reaches [`Builder::log_bytes`](super::Builder::log_bytes). For
+    /// an in-memory store, it does nothing.
     ///
     /// # Errors
     ///

@@ -45,8 +45,9 @@ impl Store {
 #[derive(Clone)]
 pub struct Cluster {
     pub(crate) engine: Arc<ClusterEngine>,
-    /// Whether membership changes give up after about a second without a leader, or of refusals. This is for
-    /// callers with a short timeout of their own, which would otherwise expire before they see the error.
+    /// Whether membership changes give up after about a second without a leader or with only refusals. This
+    /// is for callers with a short timeout of their own, which would otherwise expire before they see the
+    /// error.
     pub(super) fails_fast: bool,
 }
 
@@ -67,7 +68,7 @@ pub struct MemberInfo {
     pub is_voter: bool,
     /// Whether the member is the leader, as far as the local member knows.
     pub is_leader: bool,
-    /// Whether the local member is connected to this one. Always true for the local member itself.
+    /// Whether the local member is connected to the member. Always true for the local member itself.
     pub is_reachable: bool,
     /// Number of committed log entries by which the member is behind, or `None` if that is unknown. The
     /// leader knows the lag of all members, while any other member knows only its own.
@@ -193,8 +194,8 @@ impl Cluster {
     /// stopped member can still be read, but its data becomes stale.
     ///
     /// Some reasons are permanent: the member was removed, it has lost data, its cluster was superseded, or
-    /// its history has diverged from that of its peers. Such a reason is stored in the data directory, and
-    /// the next [`Builder::open`](super::Builder::open) fails with it.
+    /// its log has diverged from that of its peers. Such a reason is stored in the data directory, and the
+    /// next [`Builder::open`](super::Builder::open) fails with it.
     ///
     /// ```
     /// # let directory = tempfile::tempdir().unwrap();
@@ -232,9 +233,9 @@ impl Cluster {
         self.engine_status().has_stopped_as(StopKind::LostData)
     }
 
-    /// Whether this member has stopped, and must join again as a new member. This happens if it was started
-    /// with an empty directory to form a new cluster, but a peer reports that it was a member before, or that
-    /// the membership has changed since. If that report arrives while the store is opening,
+    /// Whether this member has stopped, and must rejoin as a new member. This happens if it was started with
+    /// an empty directory to form a new cluster, but a peer reports that it was a member before, or that the
+    /// membership has changed since. If that report arrives while the store is opening,
     /// [`Builder::open`](super::Builder::open) returns [`Error::Forgotten`] instead.
     ///
     /// Superseded by [`Cluster::stop_reason`].
@@ -336,7 +337,7 @@ impl Cluster {
     }
 
     /// Returns a handle whose membership changes stop retrying after about a second, for callers that wait
-    /// only a few seconds for an answer.
+    /// only a few seconds for a response.
     pub(crate) fn failing_fast(self) -> Self {
         Self { fails_fast: true, ..self }
     }

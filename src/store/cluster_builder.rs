@@ -60,8 +60,8 @@ impl Builder {
         self
     }
 
-    /// Adds an address at which other members reach this one. Default: the address in [`peers`](Self::peers),
-    /// or the one that it listens on.
+    /// Adds an address at which other members reach this member. Default: the address in
+    /// [`peers`](Self::peers), or the address that it listens on.
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.cluster.advertise.push(address.into());
         self
@@ -77,15 +77,15 @@ impl Builder {
     /// list includes this member, and must be the same on all of them. Repeat a name to give a member several
     /// addresses.
     ///
-    /// The cluster starts when a majority of them is running. A member with an empty directory cannot tell
+    /// The cluster starts when a quorum of them is running. A member with an empty directory cannot tell
     /// whether it is new, or has lost a disk with acknowledged writes. So it waits until all others have
-    /// reported their state, or until a majority (including itself) is known to be new and the rest cannot be
+    /// reported their state, or until a quorum (including itself) is known to be new and the rest cannot be
     /// reached. [`Cluster::bootstrap_waiting_for`](super::Cluster::bootstrap_waiting_for) and
     /// [`Status::problems`](super::Status::problems) name the members that it waits for. If one of them is
     /// permanently lost, empty the directory of the waiting member and let it [`join`](Self::join).
     ///
-    /// If another member reports that this one was a member before, or that the members have changed, opening
-    /// fails with [`Error::Forgotten`](crate::Error::Forgotten).
+    /// If another member reports that this member was a member before, or that the members have changed,
+    /// opening fails with [`Error::Forgotten`](crate::Error::Forgotten).
     ///
     /// If one of the members has run alone before and contains data, use
     /// [`wait_for_peers`](Self::wait_for_peers). Otherwise the others could form an empty cluster while that
@@ -96,8 +96,8 @@ impl Builder {
     /// with none, to start a different cluster. This is refused if the member has heard that the first
     /// cluster has started.
     ///
-    /// If one program runs several members, open each on its own thread. Otherwise, after a restart, the first
-    /// [`open`](Self::open) waits for members that the program has not opened yet.
+    /// If one process runs several members, open each on its own thread. Otherwise, after a restart, the
+    /// first [`open`](Self::open) waits for members that the process has not opened yet.
     pub fn peers<N: Into<String>, A: Into<String>>(
         mut self,
         members: impl IntoIterator<Item = (N, A)>,
@@ -108,8 +108,8 @@ impl Builder {
 
     /// Makes a member with an empty directory wait for its [`peers`](Self::peers), for up to `timeout`. As
     /// soon as it finds a peer that already belongs to a cluster, it joins that cluster. It forms a new
-    /// cluster only when all peers are running and new. Default: a majority is enough to form the cluster,
-    /// and opening does not wait.
+    /// cluster only when all peers are running and new. Default: a quorum is enough to form the cluster, and
+    /// opening does not wait.
     ///
     /// With this option, one configuration works in three situations: starting a new cluster, adding members
     /// to a store that has run alone, and bringing back a member that has lost its disk. The members can
@@ -161,8 +161,8 @@ impl Builder {
     /// times, the addresses are tried in order. If a host name resolves to several addresses, as a headless
     /// service in Kubernetes does, each of them is tried.
     ///
-    /// A new member replaces an old one with the same name, so that a member that has lost its disk can
-    /// return. While the old member is still running, the new one is refused. A cluster is limited to 128
+    /// A new member replaces an old member with the same name, so that a member that has lost its disk can
+    /// return. While the old member is still running, the new member is refused. A cluster is limited to 128
     /// members, including learners. A new member that does not connect within 20 s is removed again.
     ///
     /// Only an empty directory can join. A store that has run alone fails to open if the member at `address`
@@ -176,8 +176,8 @@ impl Builder {
         self
     }
 
-    /// Keeps trying to [`join`](Self::join) for up to `timeout` while no member answers. A refusal, such as for
-    /// a wrong secret, still fails at once.
+    /// Keeps trying to [`join`](Self::join) for up to `timeout` while no member responds. A refusal, such as
+    /// for a wrong secret, still fails at once.
     pub(crate) fn retry_join_for(mut self, timeout: Duration) -> Self {
         self.cluster.join_timeout = Some(timeout);
         self
@@ -207,18 +207,18 @@ impl Builder {
     /// at most 9, and should be the same on all members. Default: each member that joins becomes a voter, and
     /// stays one until it is removed.
     ///
-    /// This allows rolling deployments, in which replicas are replaced one at a time by others with new
-    /// names, addresses and directories:
+    /// This allows rolling deployments, in which service replicas are replaced one at a time by others with
+    /// new names, addresses and directories:
     ///
-    /// - A member that closes hands its leadership to another voter, and its vote to a standby. Without a
-    ///   standby, it keeps its vote. [`Cluster::leave`](super::Cluster::leave) removes it for good.
+    /// - A member that closes transfers its leadership to another voter, and its vote to a standby. Without a
+    ///   standby, it keeps its vote. [`Cluster::leave`](super::Cluster::leave) removes it permanently.
     /// - A voter that is unreachable for five times the longest [`election_timeout`](Self::election_timeout),
     ///   3 s by default, loses its vote to a standby that has caught up. If it returns, it is a standby.
     /// - A standby that is unreachable for longer than [`forget_after`](Self::forget_after) is removed.
     /// - A new member replaces a stopped member with the same name or address.
     /// - If the cluster is short of voters, [`open`](Self::open) waits until the new member is promoted, for
     ///   up to those 3 s plus [`request_timeout`](Self::request_timeout). Stop the next replica only after
-    ///   that, because a cluster that loses most of its voters at once cannot form a majority.
+    ///   that, because a cluster that loses most of its voters at once cannot form a quorum.
     ///
     /// The first member creates the cluster, so it is opened without [`join`](Self::join). Add `join` before
     /// that member restarts with an empty directory, or it creates a second cluster. Members that disagree
@@ -247,9 +247,9 @@ impl Builder {
     /// and its watches keep working. It looks for the cluster at the addresses in [`join`](Self::join) and
     /// [`peers`](Self::peers), and at the voters that it knew.
     ///
-    /// A running member that an operator removes, or that another one replaces, does not rejoin until it is
-    /// opened again. The others remember the last 64 such removals, and only in memory. So a member that is
-    /// cut off during 64 further removals, or while all others are down at once, rejoins after all.
+    /// A running member that an operator removes, or that another member replaces, does not rejoin until it
+    /// is opened again. The others remember the last 64 such removals, and only in memory. So a member that
+    /// is partitioned during 64 further removals, or while all others are down at once, rejoins after all.
     pub fn forget_after(mut self, absence: Duration) -> Self {
         self.cluster.forget_after = Some(absence);
         self
@@ -307,10 +307,10 @@ impl Builder {
     }
 
     /// Enables leader leases, so that [`get_latest`](super::Store::get_latest) on the leader needs no round
-    /// trip. Default: off; a majority confirms each read.
+    /// trip. Default: off; a quorum confirms each read.
     ///
-    /// With this option, a member that hears from a leader promises not to vote for another one for most of
-    /// an election timeout. While a majority has made this promise, the leader answers reads alone.
+    /// With this option, a member that hears from a leader promises not to vote for another candidate for
+    /// most of an election timeout. While a quorum has made this promise, the leader serves reads locally.
     ///
     /// Leases assume that the members' clocks run, and differ in speed by less than a tenth. A suspended
     /// machine breaks this assumption. A leader whose connections break is replaced only after its lease has
@@ -330,11 +330,11 @@ impl Builder {
         self
     }
 
-    /// Maximum time that a write, a [`get_latest`](super::Store::get_latest) or a change of the members waits
-    /// for the cluster. Default: 5 s.
+    /// Maximum time that a write, a [`get_latest`](super::Store::get_latest) or a membership change waits for
+    /// the cluster. Default: 5 s.
     ///
-    /// The time counts from the call. It includes queues and the checks of [guards](super::Store::guard), although
-    /// a check that is already running is not interrupted.
+    /// The time counts from the call. It includes queues and the checks of [guards](super::Store::guard),
+    /// although a check that is already running is not interrupted.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.cluster.request_timeout = timeout;
         self

@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::lineage::StopKind;
 
 /// How long a membership change waits for a leader, or retries a transient refusal, if its caller needs a
-/// quick answer. A leader that leaves the cluster also waits this long for a successor.
+/// quick response. A leader that leaves the cluster also waits this long for a successor.
 const FAIL_FAST_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Cluster {
@@ -51,13 +51,13 @@ impl Cluster {
         run_blocking(self.change(Change::Promote(member))).map(drop)
     }
 
-    /// Turns a voter into a learner, which receives all data but does not vote. It stays one, also after a
-    /// restart, until it is [promoted](Cluster::promote).
+    /// Turns a voter into a learner, which receives all data but does not vote. It stays a learner, even
+    /// after a restart, until it is [promoted](Cluster::promote).
     ///
     /// # Errors
     ///
-    /// [`Error::InvalidSetting`] with [`Builder::voters`](super::Builder::voters), because the leader then chooses
-    /// who votes. [`Error::Denied`] if no voter would be left, and the errors of [`Cluster::remove`].
+    /// [`Error::InvalidSetting`] with [`Builder::voters`](super::Builder::voters), because the leader then
+    /// chooses who votes. [`Error::Denied`] if no voter would be left, and the errors of [`Cluster::remove`].
     pub fn demote(&self, member: MemberId) -> Result<(), Error> {
         run_blocking(self.change(Change::Demote(member))).map(drop)
     }
@@ -79,10 +79,10 @@ impl Cluster {
     /// directory will not outlive the process.
     ///
     /// If the member is the leader, it first transfers leadership. With
-    /// [`Builder::voters`](super::Builder::voters), it also hands its vote to a standby, a spare member that
-    /// does not vote. If there is no standby, the cluster is one voter short until another member joins.
+    /// [`Builder::voters`](super::Builder::voters), it also transfers its vote to a standby, a spare member
+    /// that does not vote. If there is no standby, the cluster is one voter short until another member joins.
     ///
-    /// The hand-over takes up to 4 s by default, and the removal up to
+    /// The transfer takes up to 4 s by default, and the removal up to
     /// [`request_timeout`](super::Builder::request_timeout). Afterwards the store can still be read, but
     /// receives no more changes. Release locks and registrations before you leave.
     ///
@@ -148,7 +148,7 @@ impl Cluster {
         run_blocking(self.change(Change::Update(member, contact))).map(drop)
     }
 
-    /// Transfers leadership to another member, or to the one with the most complete log if `to` is `None`.
+    /// Transfers leadership to another member, or to the member with the most complete log if `to` is `None`.
     /// Returns when this member knows the new leader.
     ///
     /// # Errors
@@ -168,7 +168,7 @@ impl Cluster {
         let before = self.leader();
         let wanted = match self.engine.ask_leader(Request::Transfer(to), end).await {
             Ok(LeaderResponse::Transfer { to }) => Some(to),
-            // This member may learn of the election before the old leader's answer arrives.
+            // This member may learn of the election before the old leader's response arrives.
             Ok(LeaderResponse::Change { .. }) | Err(Error::Unavailable { may_have_applied: true, .. }) => to,
             Err(error) => return Err(error),
         };
@@ -205,7 +205,7 @@ impl Cluster {
         }
     }
 
-    /// Refuses the changes that Raft would make, but that would not last or exceed a limit.
+    /// Refuses the changes that Raft would make, but that would be undone or would exceed a limit.
     fn check_change(&self, change: &Change) -> Result<(), Error> {
         let status = self.engine_status();
         match (change, status.why_no_more_members()) {
@@ -220,10 +220,10 @@ impl Cluster {
         }
     }
 
-    /// Asks the leader for `change`. Retries while it refuses for a transient reason, such as another change in
-    /// progress.
+    /// Requests `change` from the leader. Retries while the leader refuses for a transient reason, such as
+    /// another change in progress.
     async fn ask_for(&self, change: &Change, end: Instant) -> Result<LeaderResponse, Error> {
-        // Stop retrying after four fifths of the timeout, so that the answer to the last attempt can still
+        // Stop retrying after four fifths of the timeout, so that the response to the last attempt can still
         // arrive. Otherwise the caller would see an unknown outcome instead of a clear refusal.
         let retry_time = self.engine.request_timeout() / 5 * 4;
         let retry_until = self.engine.deadline(if self.fails_fast {

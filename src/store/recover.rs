@@ -1,4 +1,4 @@
-//! Recovery of a cluster that has permanently lost its majority.
+//! Recovery of a cluster that has permanently lost its quorum.
 
 use std::fmt;
 use std::path::Path;
@@ -25,8 +25,8 @@ pub struct ClusterRecovery {
     /// The other members, sorted by id. The recovered cluster does not contain them and rejects their
     /// connections.
     pub lost: Vec<LostMember>,
-    /// Raft term of the last entry in this member's log. Of several survivors of the same cluster, the one with the
-    /// greatest term is the newest, whatever their indexes are. A restore starts terms anew.
+    /// Raft term of the last entry in this member's log. Of several survivors of the same cluster, the one
+    /// with the greatest term is the newest, whatever their indexes are. A restore starts terms anew.
     pub term: Term,
     /// Index of the newest change on the surviving member. Later changes that only other members received are
     /// lost.
@@ -57,14 +57,16 @@ pub struct LostMember {
 }
 
 impl Store {
-    /// Prepares to recover a cluster that has permanently lost its majority. `path` is the data directory of
-    /// a surviving member. Nothing is changed until you call [`ClusterRecovery::recover`].
+    /// Prepares to recover a cluster that has permanently lost its quorum. `path` is the data directory of a
+    /// surviving member. Nothing is changed until you call [`ClusterRecovery::recover`].
     ///
-    /// Switch the lost machines off first. If they are only cut off, they keep serving as a second cluster.
+    /// Switch the lost machines off first. If they are only partitioned, they keep serving, which is a split
+    /// brain.
     ///
-    /// If several members of the [`cluster`](ClusterRecovery::cluster) are left, choose the one with the greatest
-    /// [`term`](ClusterRecovery::term), and among those the greatest [`index`](ClusterRecovery::index). Let the others
-    /// join it with new directories. Their old ones may hold the only copy of some writes.
+    /// If several members of the [`cluster`](ClusterRecovery::cluster) are left, choose the one with the
+    /// greatest [`term`](ClusterRecovery::term), and among those the greatest
+    /// [`index`](ClusterRecovery::index). Let the others join it with new directories. Their old directories
+    /// may hold the only copy of some writes.
     ///
     /// # Errors
     ///

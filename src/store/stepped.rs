@@ -1,4 +1,5 @@
-//! The calls of a member, for a simulation. Those that wait are futures, which the public calls run too, but block on.
+//! The calls of a member, for a simulation. The `async` functions expose the futures on which the public
+//! calls block. Under a simulated clock they yield instead: see `engine/cluster/blocking.rs`.
 
 use std::sync::Arc;
 
@@ -14,8 +15,9 @@ use crate::lineage::WaitReason;
 use crate::state::replica::ReplicaConfig;
 use crate::state::tree::Command;
 
-/// Starts a member like [`Builder::open`], but does not wait until it has caught up. `run` gets the member in place of
-/// threads, once for each attempt that comes so far. `on_wait` is told what the opening waits for.
+/// Starts a member like [`Builder::open`], but does not wait until it has caught up. `run` receives the
+/// member, for which no threads are started, once for each attempt that gets that far. `on_wait` is told what
+/// the opening waits for.
 pub async fn start(
     host: Arc<dyn Host>,
     disk: Arc<dyn Disk>,
@@ -55,7 +57,7 @@ pub fn submit<T: Outcome>(store: &Store, command: Command) -> Pending<T> {
     store.engine().submit(command)
 }
 
-/// What an HTTP server does when it starts.
+/// Advertises client URLs, as an HTTP server does when it starts.
 pub fn offer_client_urls(cluster: &Cluster, urls: &[String]) {
     cluster.offer_client_urls(urls);
 }
@@ -66,7 +68,7 @@ pub fn adjust_limits(mut builder: Builder, adjust: fn(&mut ReplicaConfig)) -> Bu
     builder
 }
 
-/// What `/health` looks at before it tries a linearizable read.
+/// Runs the checks that `/health` makes before it tries a linearizable read.
 #[must_use]
 pub fn why_writes_fail(store: &Store) -> Option<String> {
     store.engine().why_read_only().or_else(|| store.engine().why_stalled())

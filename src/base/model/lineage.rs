@@ -1,8 +1,8 @@
 //! [`Lineage`]: where a store's data came from. Members compare their lineages so that they never mix
 //! unrelated data.
 //!
-//! A history begins when a store is created, restored from a backup, or recovered. The lineage lists the histories that
-//! led to the data, oldest first:
+//! A *timeline* begins when a store is created, restored from a backup, or recovered. The lineage lists the
+//! timelines that led to the data, oldest first:
 //!
 //! ```text
 //!   created ──┬── restored on Monday ── recovered on Friday       A, B, D
@@ -10,12 +10,14 @@
 //!             └── restored on Tuesday                             A, C
 //!                        C
 //! ```
-//! Most histories are identified by their cluster id alone, because that id is random. The exception is a
+//! Most timelines are identified by their cluster id alone, because that id is random. The exception is a
 //! cluster with several initial members. Its id is a hash of their options, so it gets the same id again if
-//! all its disks are wiped. To tell the two apart, its first leader adds a random number, the *stamp*.
+//! all its disks are wiped. To tell the two incarnations apart, the first leader adds a random number, the
+//! *incarnation id*.
 //!
-//! A store that was created before version 0.4 has no stamp, and its lineage consists of just its cluster id.
-//! An upgrade therefore never changes a lineage, and backups from before the upgrade are still recognized.
+//! A store that was created before version 0.4 has no incarnation id, and its lineage consists of just its
+//! cluster id. An upgrade therefore never changes a lineage, and backups from before the upgrade are still
+//! recognized.
 
 use std::fmt;
 use std::str::FromStr;
@@ -29,7 +31,7 @@ use super::ids::{ClusterId, Timestamp};
 /// still recognized as related.
 pub const HISTORIES_MAX: usize = 16;
 
-/// The ancestry of a store's data. It lists one *history* for the store's creation, and one for each later
+/// The ancestry of a store's data. It lists one *timeline* for the store's creation, and one for each later
 /// restore or recovery, oldest first.
 ///
 /// The default value is empty, and means *unknown*. It is used for a store that was never written to, and for
@@ -40,11 +42,11 @@ pub const HISTORIES_MAX: usize = 16;
 #[serde(try_from = "Vec<HistoryId>", into = "Vec<HistoryId>")]
 pub struct Lineage(Vec<HistoryId>);
 
-/// Identifies one history, which is the life of a store from its creation, restore or recovery onwards. Ids
-/// are ordered by the time at which their histories began.
+/// Identifies one timeline, which is the life of a store from its creation, restore or recovery onwards. Ids
+/// are ordered by the time at which their timelines began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct HistoryId {
-    /// When the history began. Zero if that was not recorded.
+    /// When the timeline began. Zero if the time was not recorded.
     began: Timestamp,
     cluster: ClusterId,
     /// A random number that distinguishes clusters with the same id, or zero if none was assigned.
@@ -52,7 +54,7 @@ pub struct HistoryId {
 }
 
 impl HistoryId {
-    /// Returns whether both ids name the same history. `began` is ignored, because it is lost when an older
+    /// Returns whether both ids name the same timeline. `began` is ignored, because it is lost when an older
     /// version of Spinney writes a snapshot.
     fn is_same(&self, other: &Self) -> bool {
         self.cluster == other.cluster && self.stamp == other.stamp
@@ -62,15 +64,15 @@ impl HistoryId {
 /// How the data of two stores is related, as returned by [`Lineage::relation_to`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
-    /// Both stem from the same creation, restore or recovery. One of them may still be an outdated copy.
+    /// Both stem from the same creation, restore or recovery. One of them may still be a stale copy.
     Same,
-    /// The other one was restored or recovered from this one.
+    /// The other store was restored or recovered from this store.
     Ancestor,
-    /// This one was restored or recovered from the other one.
+    /// This store was restored or recovered from the other store.
     Descendant,
-    /// Both were restored or recovered from a common ancestor, and this one first.
+    /// Both were restored or recovered from a common ancestor, and this store first.
     EarlierSibling,
-    /// Both were restored or recovered from a common ancestor, and this one last.
+    /// Both were restored or recovered from a common ancestor, and this store last.
     LaterSibling,
     /// The two stores are unrelated: they share no ancestor.
     Stranger,
@@ -143,8 +145,9 @@ impl Lineage {
         self.0.len() > 1
     }
 
-    /// Returns whether the current cluster is identified by a random stamp in addition to its id. Versions
-    /// before 0.4 cannot be members of such a cluster, because their snapshots would drop the stamp.
+    /// Returns whether the current cluster is identified by a random incarnation id in addition to its
+    /// cluster id. Versions before 0.4 cannot be members of such a cluster, because their snapshots would
+    /// drop the incarnation id.
     #[must_use]
     pub fn is_stamped(&self) -> bool {
         self.0.last().is_some_and(|current| current.stamp != 0)
@@ -156,7 +159,7 @@ impl Lineage {
         self.0.iter().any(|history| history.cluster == cluster)
     }
 
-    /// Returns the oldest history, which began when the store was first created. `None` if the lineage is
+    /// Returns the oldest timeline, which began when the store was first created. `None` if the lineage is
     /// unknown.
     #[must_use]
     pub fn origin(&self) -> Option<HistoryId> {
@@ -208,7 +211,8 @@ impl From<Lineage> for Vec<HistoryId> {
     }
 }
 
-/// Writes `CLUSTER-STAMP-TIME` in hexadecimal for each history, with dots between them. The unknown lineage is empty.
+/// Writes `CLUSTER-INCARNATION-TIME` in hexadecimal for each timeline, with dots between them. The unknown
+/// lineage is empty.
 impl fmt::Display for Lineage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (position, HistoryId { began, cluster, stamp }) in self.0.iter().enumerate() {

@@ -51,7 +51,8 @@ impl TermHistory {
         self.0.push_back(first);
     }
 
-    /// Returns the first entry of the term to which the entry at `index` belongs, unless that term is forgotten.
+    /// Returns the first entry of the term to which the entry at `index` belongs, unless that term is
+    /// forgotten.
     #[must_use]
     pub fn term_start_at(&self, index: LogIndex) -> Option<EntryMark> {
         self.0.iter().rev().find(|first| first.id.index <= index).copied()

@@ -1,4 +1,4 @@
-//! [`Asker`]: sends the questions of the [join protocol](super::join_protocol) to other servers.
+//! [`Asker`]: sends the requests of the [join protocol](super::join_protocol) to other servers.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,17 +11,17 @@ use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
 use crate::base::model::codec;
 use crate::consensus::net::{NetConfig, NetError, Responder, Secret};
 
-/// Who has answered, and the response if this version understands it.
+/// The identity of the server, and its response if this version can decode it.
 pub(super) type Answer = (Responder, Option<JoinResponse>);
 
-/// How long a question waits.
+/// The timeouts of one RPC.
 #[derive(Clone, Copy)]
 pub(super) struct Timeouts {
     pub(super) handshake: Duration,
     pub(super) response: Duration,
 }
 
-/// Everything that a server needs to contact others, whether it is a member or not.
+/// Sends RPCs to other servers. The local server need not be a member.
 #[derive(Clone)]
 pub(super) struct Asker {
     pub(super) host: Arc<dyn Host>,
@@ -39,12 +39,12 @@ impl Asker {
         self.config.resolver.resolve(without_scheme(address), self.config.connect_timeout, self.config.clock)
     }
 
-    /// Returns the timeouts of a question that is answered from memory, and so waits for no commit.
+    /// Returns the timeouts of a request that is served from memory, and so waits for no commit.
     pub(super) fn quickly(&self) -> Timeouts {
         Timeouts { handshake: self.config.handshake_timeout, response: self.config.handshake_timeout }
     }
 
-    /// Asks the server at `candidate`, one of the IP addresses of `address`.
+    /// Sends a request to the server at `candidate`, one of the IP addresses of `address`.
     pub(super) async fn ask(
         &self,
         address: &str,
@@ -68,7 +68,7 @@ impl Asker {
         Ok((responder, codec::decode(&response).ok()))
     }
 
-    /// Runs `task` beside the caller, so that a slow address delays nothing else.
+    /// Runs `task` in the background, so that a slow address delays nothing else.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
         self.host.spawn("spinney-ask", Box::pin(task))
     }

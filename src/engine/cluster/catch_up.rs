@@ -22,7 +22,7 @@ use crate::lineage::{StopKind, StopReason};
 pub(super) fn open_error(reason: &StopReason, peers_option: Option<StoreOption>) -> Error {
     match (reason.kind(), peers_option) {
         // A configured peer belongs to another cluster. Report that as `InvalidSetting`, because existing
-        // programs match on that variant to detect this case.
+        // applications match on that variant to detect this case.
         (StopKind::OtherCluster | StopKind::Superseded, Some(option)) => {
             Error::invalid_option(option, format!("leads to another cluster: {reason}"))
         }
@@ -32,21 +32,22 @@ pub(super) fn open_error(reason: &StopReason, peers_option: Option<StoreOption>)
 
 impl ClusterEngine {
     /// Waits until this member has applied everything that its cluster had committed when the store was
-    /// opened.
+    /// opened. The driver finds that out with a linearizable read, which waits for a leader and is retried if
+    /// the leader fails.
     ///
     /// Gives up if the member stops, or if it receives nothing from a leader for a whole request timeout.
-    /// This is usually not an error, but the data may then be stale. It fails with [`Error::NoDataYet`] if a
-    /// newly joined member has received nothing at all, because an empty store is not even a stale copy. It
-    /// fails with [`open_error`] if the member's data conflicts with a peer's.
+    /// Giving up is usually not an error, but the data may then be stale. Fails with [`Error::NoDataYet`] if
+    /// a newly joined member has received nothing at all, because an empty store is not even a stale copy.
+    /// Fails with [`open_error`] if the member's data conflicts with a peer's.
     pub(crate) async fn catch_up(&self) -> Result<(), Error> {
-        // Wait until the member has checked that its data belongs to the same cluster and history as its
+        // Wait until the member has checked that its data belongs to the same cluster and timeline as its
         // peers' data. This needs no timeout, because each request to a peer has its own.
         let _ = self.wait_for(Duration::MAX, |status| !status.is_checking_peers).await;
         self.wait_for_data().await?;
 
         // If the cluster needs this member as a voter, wait for the promotion. In a rolling deploy, the next
-        // old server is stopped as soon as this one is open, which could otherwise cost the cluster its
-        // majority.
+        // old server is stopped as soon as this member is open, which could otherwise cost the cluster its
+        // quorum.
         let _ = self
             .wait_for(self.vote_timeout(), |status| !status.is_caught_up || !status.votes.awaits_vote)
             .await;
@@ -54,13 +55,13 @@ impl ClusterEngine {
         let Some(reason) = self.status.get().stopped else { return Ok(()) };
         match reason.kind() {
             // The member has stopped taking part, but its data does not conflict with the cluster's and is
-            // stale at worst. So let `open` succeed, and the program read that data.
+            // stale at worst. So let `open` succeed, and the application read that data.
             StopKind::Removed | StopKind::LostData | StopKind::MustRejoin => Ok(()),
             _ => Err(open_error(&reason, self.peers_option)),
         }
     }
 
-    /// Returns how long a starting non-voting member waits to be promoted if its cluster is short of voters.
+    /// Returns how long a starting standby waits to be promoted if its cluster is short of voters.
     pub(crate) fn vote_timeout(&self) -> Duration {
         self.replace_after.unwrap_or_default().saturating_add(self.request_timeout)
     }

@@ -28,8 +28,8 @@ pub(super) const TICK: Duration = Duration::from_millis(10);
 /// 10 %.
 const LEASE: raft::Lease = raft::Lease { tick_ms: TICK.as_millis() as u32, drift_percent: 10 };
 
-/// A disk stalls if it takes longer than this to make the log durable. Shared storage can need 1.5 s for a sync, and
-/// sometimes there are two files to sync.
+/// A disk stalls if it takes longer than this to make the log durable. Shared storage can need 1.5 s for an
+/// fsync, and sometimes there are two files to fsync.
 const DISK_STALL_MIN: Duration = Duration::from_millis(3_500);
 
 /// When voters are chosen automatically, an unreachable voter is replaced by another member after this many
@@ -49,7 +49,7 @@ pub(crate) struct ClusterConfig {
     pub(crate) listen: Option<String>,
     /// Further addresses where the member listens for peers.
     pub(crate) also_listen: Vec<String>,
-    /// Addresses at which peers reach the member. Default: see `own_addresses` in `open/listen.rs`.
+    /// Addresses at which peers reach the member. Default: see `own_addresses` in `open/identity.rs`.
     pub(crate) advertise: Vec<String>,
     /// URLs at which clients reach the member. They are stored in the membership, so that every member can
     /// list them.
@@ -57,7 +57,7 @@ pub(crate) struct ClusterConfig {
     /// Names and addresses of the initial members, including this one. A name may have several addresses.
     pub(crate) peers: Vec<(String, String)>,
     /// The option `wait_for_peers`: how long a member with an empty directory waits for the other initial
-    /// members. If `None`, a majority of the initial members is enough to start the cluster.
+    /// members. If `None`, a quorum of the initial members is enough to start the cluster.
     pub(crate) peers_timeout: Option<Duration>,
     /// Names and addresses of further members, which are not among the initial ones in `peers`. They are
     /// dialled if a member cannot be reached at the addresses stored in the Raft membership.
@@ -154,8 +154,8 @@ impl Default for ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// Stores the value of an option from a URL or a flag. Ignores options that are not part of this config, and
-    /// those whose meaning depends on others, such as `join`.
+    /// Stores the value of an option from a URL or a flag. Ignores options that are not part of this config,
+    /// and those whose meaning depends on others, such as `join`.
     pub(crate) fn set(&mut self, option: StoreOption, value: &OptionValue) {
         use OptionValue::{Number, Switch, Text, Time};
 
@@ -191,8 +191,8 @@ impl ClusterConfig {
         if has_other_peers { self.peers_timeout } else { None }
     }
 
-    /// Returns how long a new member repeats its attempts to form or join a cluster, or `None` if it makes only
-    /// one attempt.
+    /// Returns how long a new member keeps trying to form or join a cluster, or `None` if it makes only one
+    /// attempt.
     pub(super) fn retries_for(&self) -> Option<Duration> {
         self.waits_for_peers().or(self.join_timeout)
     }
@@ -281,7 +281,7 @@ impl ClusterConfig {
         }
     }
 
-    /// Returns how long a voter may be unreachable before a non-voting member is promoted in its place.
+    /// Returns how long a voter may be unreachable before a standby is promoted in its place.
     pub(super) fn replace_after(&self) -> Duration {
         self.election.1.saturating_mul(TIMEOUTS_UNTIL_REPLACED)
     }
@@ -345,7 +345,8 @@ impl ClusterConfig {
             lease: self.leases.then_some(LEASE),
             ..raft::RaftConfig::default()
         };
-        // A user who allows writes more time, for example on slow links, does not want them taken for a stuck leader.
+        // If the user allows writes more time, for example on slow links, slow commits must not count as a
+        // stalled leader.
         raft::RaftConfig { commit_ticks: config.store_ticks().max(ticks(self.request_timeout)), ..config }
     }
 }

@@ -1,5 +1,5 @@
-//! [`Host`]: the sockets and threads that a member gets from its machine. `system` has the real ones, and a simulation
-//! brings its own, as it does for the [`Disk`](crate::consensus::wal::Disk).
+//! [`Host`]: the sockets and threads that a member gets from its machine. `system` has the real ones, and a
+//! simulation brings its own, as it does for the [`Disk`](crate::consensus::wal::Disk).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,16 +16,16 @@ use crate::consensus::net::{
     RejectedConnections, Responder, Secret, SendError,
 };
 
-/// Steps that may wait in between.
+/// A boxed future whose `poll` may block the thread, as the module `blocking` explains.
 pub type Task<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A request to a server that need not be a peer.
 pub struct Question<'a> {
     /// The server's address, as it was configured or published.
     pub address: &'a str,
-    /// The one of its IP addresses that is asked.
+    /// The IP address to connect to, which `address` resolves to.
     pub candidate: SocketAddr,
-    /// Returns the request, once the handshake has shown who answers.
+    /// Encodes the request, once the handshake has identified the server.
     pub request_for: &'a (dyn Fn(Responder) -> Vec<u8> + Sync),
     /// The cluster's secret.
     pub secret: Option<&'a Secret>,
@@ -35,22 +35,23 @@ pub struct Question<'a> {
 
 /// The machine on which a member runs.
 pub trait Host: Send + Sync {
-    /// Listens at `addresses`, of which there is at least one. An error names the one that has failed.
+    /// Listens at `addresses`, of which there is at least one. An error names the address that has failed.
     fn listen(&self, addresses: &[&str]) -> Result<Box<dyn Listener>, (String, io::Error)>;
 
-    /// Sends a question, and returns who has answered, and what.
+    /// Sends a request, and returns the identity of the server and its encoded response.
     fn ask<'a>(&'a self, question: Question<'a>) -> Task<'a, Result<(Responder, Vec<u8>), NetError>>;
 
-    /// Runs `task` beside the caller. Nobody joins it, so its own timeouts must end it.
+    /// Runs `task` in the background. The task is detached, so it must have timeouts of its own.
     fn spawn(&self, name: &str, task: Task<'static, ()>) -> io::Result<()>;
 }
 
-/// Sockets that take connections, but do not answer yet.
+/// Bound sockets that queue connections, but do not serve them yet.
 pub trait Listener {
-    /// Returns the addresses of the sockets, beginning with the first one that was asked for.
+    /// Returns the addresses of the sockets, beginning with the first address passed to [`Host::listen`].
     fn addresses(&self) -> &[SocketAddr];
 
-    /// Begins to answer as `local`. After each event that it puts into the channel, the network calls `on_events`.
+    /// Starts serving connections as `local`. After each event that it puts into the channel, the network
+    /// calls `on_events`.
     fn start(
         self: Box<Self>,
         local: LocalIdentity,
@@ -60,8 +61,8 @@ pub trait Listener {
     ) -> Result<(Arc<dyn Network>, Receiver<Event>), NetError>;
 }
 
-/// A member's connections to its peers. The methods of [`Endpoint`](crate::consensus::net::Endpoint) with the same
-/// names have the details.
+/// A member's connections to its peers. The methods of [`Endpoint`](crate::consensus::net::Endpoint) with the
+/// same names have the details.
 pub trait Network: Send + Sync {
     /// Queues a message for a peer.
     fn send(&self, to: MemberId, priority: Priority, message: Vec<u8>) -> Result<(), SendError>;
@@ -84,7 +85,8 @@ pub trait Network: Send + Sync {
     /// Returns why the latest attempt to connect to `member` was refused.
     fn refused_connection(&self, member: MemberId) -> Option<RefusedConnection>;
 
-    /// Returns why the latest attempt to dial `member` failed. Only messages use it, so a simulated network need not know.
+    /// Returns why the latest attempt to dial `member` failed. Only error messages use the reason, so a
+    /// simulated network need not provide it.
     fn dial_error(&self, _member: MemberId) -> Option<DialError> {
         None
     }
@@ -92,7 +94,7 @@ pub trait Network: Send + Sync {
     /// Returns why no snapshot can be sent to `member`.
     fn bulk_error(&self, member: MemberId) -> Option<String>;
 
-    /// Whether a peer has refused this process, because it has seen a newer one of the same member.
+    /// Whether a peer has refused this process, because it has seen a newer process of the same member.
     fn has_later_boot(&self) -> bool;
 
     /// Returns the connections and messages that were rejected.

@@ -1,4 +1,4 @@
-//! Decides whether a joining server is added as a new member, takes a reserved place, or replaces a member.
+//! Decides whether a joining server is added as a new member, takes a reserved entry, or replaces a member.
 
 use std::fmt;
 
@@ -152,7 +152,7 @@ mod tests {
     }
 
     proptest! {
-        /// Servers join a cluster that is almost full and has two reserved places. Their names and addresses
+        /// Servers join a cluster that is almost full and has two reserved entries. Their names and addresses
         /// come from small sets, so that they often collide.
         #[test]
         fn joins_keep_names_and_addresses_unique_and_remove_only_namesakes(

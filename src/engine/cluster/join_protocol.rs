@@ -1,8 +1,8 @@
-//! The protocol for joining a cluster, and for asking a server which cluster its data belongs to. It is used
+//! The protocol for joining a cluster, and for probing which cluster a server's data belongs to. It is used
 //! between servers that are not connected as members of one cluster.
 //!
-//! A request is one frame ([`crate::consensus::net`]) with an encoded [`JoinMessage`], and its response is one with an
-//! encoded [`JoinResponse`]. A member that does not know the request's version answers with
+//! A request is one frame ([`crate::consensus::net`]) with an encoded [`JoinMessage`], and its response is a
+//! frame with an encoded [`JoinResponse`]. A member that does not know the request's version responds with
 //! [`JoinResponse::Refused`], which has the same encoding in all versions.
 
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ pub const OUTSIDER: MemberId = MemberId::new(1 << 63);
 
 /// Returns the pseudo id that a server uses as the sender of a [`JoinQuestion::CheckInitialMember`] when its
 /// data belongs to a different cluster than the recipient's. The id encodes `index`, the change counter of
-/// the sender's tree. A version that does not know such ids replies as it would to any new member.
+/// the sender's tree. A version that does not know such ids responds as it would to any new member.
 #[must_use]
 pub fn outsider(index: Index) -> MemberId {
     MemberId::new(OUTSIDER.get() | index.get())
@@ -53,29 +53,30 @@ pub enum JoinQuestion {
     Join(MemberAddresses),
     /// Sent by an initial member that starts with an empty directory. It asks whether it may help to form the
     /// cluster, which it may not if it has taken part before and lost its data. Only the member `to` may
-    /// answer.
+    /// respond.
     CheckInitialMember {
         /// The cluster to which the sender expects both members to belong.
         cluster: ClusterId,
-        /// The member that asks.
+        /// The sender.
         from: MemberId,
-        /// The member that is asked.
+        /// The intended recipient.
         to: MemberId,
     },
-    /// Which members of this cluster are running? Versions before 0.3 refuse the question.
+    /// Requests the running members of a cluster. Versions before 0.3 refuse the request.
     FindMembers {
         /// The cluster of the sender, which is looking for members because it cannot reach a leader.
         cluster: ClusterId,
     },
-    /// Describes the sender's state and data, and asks the recipient for the same, so that both can detect
+    /// A probe: carries the sender's profile and requests the recipient's, so that both can detect
     /// conflicting data. Since version 0.4, members use this instead of `CheckInitialMember` and
     /// `FindMembers`.
     Introduce(Box<Profile>),
-    /// Does the recipient have this cluster token? A member with an empty directory asks if the cluster ids differ,
-    /// because that may also be due to a newer list of peers. Versions before 0.5 refuse the question.
+    /// Checks whether the recipient has this cluster token. A member with an empty directory sends this
+    /// request if the cluster ids differ, because a newer list of peers also changes the id. Versions before
+    /// 0.5 refuse the request.
     CheckToken(String),
-    /// How far has the cluster committed? A member asks while its disk blocks it from reading Raft's messages. Versions
-    /// before 0.7 refuse the question.
+    /// Requests the commit index. A member sends this request while its disk blocks it from reading Raft's
+    /// messages. Versions before 0.7 refuse the request.
     CommitIndex,
 }
 
@@ -91,25 +92,26 @@ pub enum JoinResponse {
     },
     /// The request was refused, for this reason.
     Refused(String),
-    /// The initial member that asked may not start with an empty directory, because it has taken part before
+    /// The requesting initial member may not start with an empty directory, because it has taken part before
     /// or the membership has changed since the cluster was formed. It must join as a new member.
     AlreadyMember,
-    /// As far as the responder knows, the initial member that asked has not taken part in the cluster before.
+    /// As far as the responder knows, the requesting initial member has not taken part in the cluster before.
     NotSeen {
-        /// Newest term and log entry of the member that answers.
+        /// Newest term and log entry of the responder.
         position: LogPosition,
         /// Current addresses of the other members.
         addresses: Addresses,
     },
     /// The request was for another member, or for another cluster.
     WrongMember,
-    /// Addresses of the member that answers, and of those that it is connected to.
+    /// Addresses of the responder, and of the peers that it is connected to.
     Members(Addresses),
-    /// Describes the member that answers.
+    /// The responder's profile.
     Profile(Box<Profile>),
-    /// The answer to [`JoinQuestion::CheckToken`].
+    /// The response to [`JoinQuestion::CheckToken`].
     HasToken(bool),
-    /// The answer to [`JoinQuestion::CommitIndex`]. `None` unless the responder and its leader are both fit.
+    /// The response to [`JoinQuestion::CommitIndex`]. `None` unless the responder and its leader are both
+    /// healthy.
     CommitIndex(Option<LogIndex>),
 }
 

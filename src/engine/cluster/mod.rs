@@ -4,16 +4,16 @@
 //!
 //! ```text
 //!   caller ─────── write, read ─┐                             ┌─► results for callers
-//!   net reader ─── messages ────┤                             ├─► disk thread: sync the log, send messages
-//!   disk thread ── sync done ───┼─► event queue ─► driver ────┤
+//!   net reader ─── messages ────┤                             ├─► disk thread: fsync the log, send messages
+//!   disk thread ── fsync done ──┼─► event queue ─► driver ────┤
 //!   job threads ── job done ────┤    Replica::step, flush     ├─► job threads: new segments, snapshots
 //!   tick thread ── tick ────────┘                             └─► net: messages to other members
 //! ```
 //! The [`driver`] feeds events to the replica and executes its outputs. It has no thread of its own: the
 //! thread that pushes an event also runs the driver, unless another thread is already running it (see
 //! [`driver::combiner`]). So a single write reaches the log and the peers without a switch to another thread.
-//! The driver does not wait for syncs or sockets, so a slow sync does not delay heartbeats. It does write to
-//! the page cache, and it reads entries and snapshots for members that are behind.
+//! The driver does not wait for fsyncs or sockets, so a slow fsync does not delay heartbeats. It does write
+//! to the page cache, and it reads entries and snapshots for members that are behind.
 //!
 //! Start reading at [`ClusterEngine::write`], and follow the request into the driver.
 //!
@@ -29,7 +29,7 @@
 //! | [`local`] | the replica, requests and connections, which the driver lends to `join` and `discovery` |
 //! | [`status`] | what the driver publishes for other threads to read |
 //! | [`standing`] | what this member has learned from comparing its data with other servers |
-//! | [`asker`] | sends questions to other servers |
+//! | [`asker`] | sends requests to other servers |
 //! | [`system`], [`host`] | the real sockets and threads, and the traits behind which a simulation replaces them |
 //! | [`wait`](mod@wait) | waiting, in a way that a simulation can step |
 //! | [`config`] | the options of a member |
@@ -41,10 +41,10 @@
 //! | thread | runs |
 //! | --- | --- |
 //! | `spinney-core` | ticks, and the events that other threads leave behind ([`driver::threads`]) |
-//! | `spinney-disk` | syncs of the log, one at a time |
+//! | `spinney-disk` | fsyncs of the log, one at a time |
 //! | `spinney-pulse` | keepalives and the watchdog, while the driver is busy ([`driver::pulse`]) |
 //! | `spinney-jobs` | two threads that create log segments and snapshots |
-//! | `spinney-ask` | the questions to one address, for [`discovery`], [`join::request`] or [`driver::watchdog`] |
+//! | `spinney-ask` | the requests to one address, for [`discovery`], [`join::request`] or [`driver::watchdog`] |
 //! | `spinney-watch` | delivery of events to slow watchers, and the callbacks of subscriptions |
 //! | `spinney-callback` | callbacks of submitted writes |
 //!
@@ -64,8 +64,8 @@
 //! - Writes of one caller enter the replica in the order in which they were submitted: see
 //!   [`local::pending_requests`].
 //! - Each request gets one result: its own, or an error at its deadline or when the store is closed.
-//! - The deadline of a request is fixed at the call, by this member's monotonic clock. No queue extends it, and no
-//!   leader appends a write after it.
+//! - The deadline of a request is fixed at the call, by this member's monotonic clock. No queue extends it,
+//!   and no leader appends a write after it.
 //! - A successful write is applied on this member, and its watchers have the event, before the caller gets
 //!   the result.
 
@@ -131,11 +131,11 @@ pub(crate) use system::System;
 pub(crate) use wait::run_blocking;
 use wait::{receive, sleep, wait};
 
-/// Pause before a membership change is tried again.
+/// Backoff before a membership change is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// A standby is a non-voting member that the leader may promote at any time. When one shuts down, it waits at
-/// most this long for the leader to learn that it must not be promoted any more.
+/// A standby that shuts down waits at most this long for the leader to learn that it must not be promoted any
+/// more.
 const STANDBY_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The handle through which a store talks to its running cluster member. The member runs until
@@ -143,24 +143,24 @@ const STANDBY_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct ClusterEngine {
     pub(super) shared: Arc<Shared>,
     event_queue: Arc<EventQueue>,
-    /// The latch on which blocking writers wait, so that all writers of a batch wake together. The member's
-    /// event loop replaces it whenever it starts a batch.
+    /// The latch on which blocking writers wait, so that all writers of a batch wake together. The driver
+    /// replaces it whenever it starts a batch.
     next_latch: Arc<NextLatch>,
     status: Arc<SharedStatus>,
     endpoint: Arc<dyn Network>,
     /// Where this member listens for its peers.
     address: SocketAddr,
-    /// Closes when the driver has ended.
+    /// Disconnects when the driver is dropped.
     ended: Receiver<Infallible>,
     request_timeout: Duration,
-    /// How long a voter may be unreachable before a non-voting member is promoted in its place. `None` unless
-    /// the option `voters` turns on such automatic replacement.
+    /// How long a voter may be unreachable before a standby is promoted in its place. `None` unless the
+    /// option `voters` turns on such automatic replacement.
     replace_after: Option<Duration>,
-    /// Addresses at which the other members reach this one.
+    /// Addresses at which the other members reach this member.
     peer_addresses: Vec<String>,
     /// Whether the cluster existed already when this member was opened, as far as this member knows.
     cluster_existed: bool,
-    /// The last applied entry when a caller last waited for a leader in vain.
+    /// The last applied entry when a caller last timed out waiting for a leader.
     missed_leader_at: Mutex<Option<EntryId>>,
     /// The option that lists the other members, for error messages.
     peers_option: Option<StoreOption>,
@@ -178,7 +178,7 @@ impl ClusterEngine {
         pending::wait(&result)
     }
 
-    /// Queues `command` without waiting for it. Returns the place where its result will arrive.
+    /// Queues `command` without waiting for it. Returns the slot in which its result will arrive.
     pub(super) fn submit(
         &self,
         command: &Command,
@@ -216,7 +216,7 @@ impl ClusterEngine {
         }
     }
 
-    /// Runs the member's event loop, so that it starts the writes that are only queued so far.
+    /// Runs the driver, so that it starts the writes that are only queued so far.
     #[cfg(feature = "http")]
     pub(super) fn start_deferred(&self) {
         self.event_queue.run_pending();
@@ -230,9 +230,9 @@ impl ClusterEngine {
         }
 
         let status = self.status.lock();
-        // A peer's version is 0 (unknown) if we have never been connected to it. But writes that record their
-        // author ("signed" writes) are only made once all voters support them. So if the log contains one,
-        // such a voter supports at least `VERSION_WITH_SIGNATURES`. This proves nothing about later versions.
+        // A peer's version is 0 (unknown) if we have never been connected to it. But attributed writes, which
+        // record their author, are only made once all voters support them. So if the log contains one, such a
+        // voter supports at least `VERSION_WITH_SIGNATURES`. This proves nothing about later versions.
         let is_known_to_support = |peer: &PeerStatus| {
             peer.version == 0
                 && version <= VERSION_WITH_SIGNATURES
@@ -299,7 +299,7 @@ impl ClusterEngine {
         if self.event_queue.push(DriverEvent::Request(request)) { Ok(()) } else { Err(Error::Closed) }
     }
 
-    /// Returns this member's estimate of the log time, the cluster-wide clock with which leaders stamp
+    /// Returns this member's estimate of the log time, the cluster-wide clock with which leaders timestamp
     /// entries. It is never earlier than the last applied entry.
     pub(crate) fn now(&self) -> Timestamp {
         self.status.log_time(&self.shared.clock).max(self.shared.state.tree().time())
@@ -420,7 +420,7 @@ impl ClusterEngine {
         self.shared.until(deadline)
     }
 
-    /// Pauses before a retry. Returns false if `deadline` has passed.
+    /// Sleeps for the retry backoff. Returns false if `deadline` has passed.
     pub(crate) async fn pause_before_retry(&self, deadline: Instant) -> bool {
         sleep(RETRY_PAUSE.min(self.until(deadline))).await;
         !self.until(deadline).is_zero()
@@ -439,17 +439,16 @@ impl ClusterEngine {
         super::offline::backup::write(header, content, self.now(), writer)
     }
 
-    /// Tells the other members whether this one is willing to be a voter, which the leader considers when it
-    /// chooses voters automatically. Returns false if the store is closed.
+    /// Tells the other members whether this member is willing to be a voter, which the leader considers when
+    /// it chooses voters automatically. Returns false if the store is closed.
     pub(crate) fn set_intent(&self, intent: Intent) -> bool {
         self.send(HandleRequest::SetIntent(intent)).is_ok()
     }
 
-    /// Asks the cluster to make another member a voter, and if necessary the leader, in place of this one,
-    /// before it shuts down or leaves. Does nothing unless voters are chosen automatically (the option
-    /// `voters`).
+    /// Transfers this member's vote, and if necessary its leadership, to another member before it shuts down
+    /// or leaves. Does nothing unless voters are chosen automatically (the option `voters`).
     ///
-    /// Waits until this member is demoted or no handover is possible, but no longer than the cluster would
+    /// Waits until this member is demoted or no transfer is possible, but no longer than the cluster would
     /// take to replace an unreachable voter anyway.
     pub(crate) async fn hand_over(&self, intent: Intent) {
         let Some(timeout) = self.replace_after else { return };
@@ -475,8 +474,8 @@ impl ClusterEngine {
         let _ = self.wait_for(self.until(deadline), is_over).await;
     }
 
-    /// Closes the store: hands over vote and leadership if this member has them, answers all requests, ends all
-    /// watches and connections, and joins the threads. Further calls do nothing.
+    /// Closes the store: transfers vote and leadership if this member has them, completes all requests,
+    /// closes all watches and connections, and joins the threads. Further calls do nothing.
     pub(crate) fn close(&self) {
         run_blocking(self.close_in_steps());
     }
@@ -486,8 +485,8 @@ impl ClusterEngine {
         let _ = self.send(HandleRequest::Close);
         let threads = std::mem::take(&mut *self.threads.lock());
 
-        // Once the driver has ended, no more entries are applied, so the watches can be closed without missing an
-        // event.
+        // Once the driver has shut down, no more entries are applied, so the watches can be closed without
+        // missing an event.
         receive(&self.ended, Duration::MAX).await;
         self.shared.state.close();
         for thread in threads {

@@ -18,9 +18,9 @@ pub(super) struct Standing {
     pub(super) config: JoinConfig,
     pub(super) token: String,
     pub(super) phases: PhaseTracker,
-    /// Where other members reach this one. Empty until it listens.
+    /// Where other members reach this member. Empty until it listens.
     pub(super) addresses: Vec<String>,
-    /// True while this member is joining again, after the cluster removed it during its absence.
+    /// True while this member is rejoining, after the cluster removed it during its absence.
     pub(super) is_forgotten: bool,
     pub(super) waiting: Option<WaitReason>,
     /// The members whose committed log entries contradict this member's. They are reported as a problem.
@@ -28,8 +28,8 @@ pub(super) struct Standing {
     has_stopped: bool,
     stored_boot: Option<BootId>,
     is_unused_restore: bool,
-    /// True if the membership is managed automatically (the option `voters`). A removed member then joins
-    /// again at its next start, so the removal is not stored on disk as a reason to stay stopped.
+    /// True if the membership is managed automatically (the option `voters`). A removed member then rejoins
+    /// at its next start, so the removal is not stored on disk as a reason to stay stopped.
     rejoins_after_removal: bool,
     pub(super) disk: Arc<dyn Disk>,
 }
@@ -62,14 +62,15 @@ impl Standing {
         self.has_stopped
     }
 
-    /// Whether this is the first start of a restored or recovered directory, and a peer may still refuse it. The member
-    /// must not begin a term yet, because the directory would then count as used at the next start.
+    /// Whether this is the first start of a restored or recovered directory, and a peer may still refuse it.
+    /// The member must not begin a term yet, because the directory would then count as used at the next
+    /// start.
     pub(super) fn may_be_refused(&self) -> bool {
         self.is_unused_restore && self.phases.is_starting()
     }
 
-    /// Marks this member as stopped. A reason that should also prevent the next start is synced to disk
-    /// before this returns.
+    /// Marks this member as stopped. A reason that should also prevent the next start is fsynced before this
+    /// returns.
     pub(super) fn stop(&mut self, reason: &StopReason) -> Result<(), WalError> {
         self.has_stopped = true;
         self.is_forgotten = false;
@@ -92,7 +93,7 @@ impl Standing {
     }
 
     /// Returns the facts about this member from which [`decide`](crate::lineage::decide) determines whether
-    /// it should serve, wait, join again or stop.
+    /// it should serve, wait, rejoin or stop.
     pub(super) fn own_state(&self, replica: &Replica, is_connected: impl Fn(MemberId) -> bool) -> OwnState {
         let profile = self.profile(replica, is_connected);
         let changed_at = replica.state().tree().time();
@@ -102,9 +103,9 @@ impl Standing {
             token: self.token.clone(),
             is_unused_restore: self.is_unused_restore,
             stored_boot: self.stored_boot,
-            // An initial member with an empty log is bootstrapping until the other initial members' replies
+            // An initial member with an empty log is bootstrapping until the other initial members' responses
             // have shown whether it may take part. This becomes false as soon as Raft has decided, even
-            // before the outcome is on disk, so that late replies are ignored.
+            // before the outcome is on disk, so that late responses are ignored.
             is_bootstrapping: !replica.raft().bootstrap_peers().is_empty(),
             is_forgotten: self.is_forgotten,
             is_leader_overdue: self.phases.is_leader_overdue(),

@@ -1,4 +1,4 @@
-//! [`System`]: the [`Host`] with real sockets and threads. It decides nothing.
+//! [`System`]: the [`Host`] with real sockets and threads. It contains no cluster logic.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,7 +22,7 @@ use crate::consensus::net::{
 /// Maximum number of further attempts to listen at an address that is in use.
 const BIND_RETRIES_MAX: u32 = 50;
 
-/// The pause between attempts to listen at an address that is in use.
+/// The backoff between attempts to listen at an address that is in use.
 const BIND_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The operating system.
@@ -35,8 +35,8 @@ impl Host for System {
             sockets.add(bind(address)).map_err(|error| (address.to_owned(), error))?;
         }
 
-        // As in etcd, listening at 0.0.0.0 includes IPv6. Errors are ignored, because the machine may lack IPv6,
-        // or another program may use the IPv6 port.
+        // As in etcd, listening at 0.0.0.0 includes IPv6. Errors are ignored, because the machine may lack
+        // IPv6, or another program may use the IPv6 port.
         for address in sockets.addresses.clone() {
             if address.ip() == Ipv4Addr::UNSPECIFIED {
                 let _ = sockets.add(bind_all_ipv6(address.port()));

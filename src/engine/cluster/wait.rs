@@ -1,9 +1,9 @@
 //! Waiting, in a way that a simulation can step.
 //!
-//! Opening, joining, probing and changing the members are sequences of steps with waits between them. They are written
-//! as `async` functions, so that the compiler turns them into states. They need no runtime: in a real process, each
-//! wait blocks its thread, and the future is ready when it is first polled. Only under a simulated clock does a wait
-//! return to the simulation, which polls again later.
+//! Opening, joining, probing and changing the members are sequences of steps with waits between them. They
+//! are written as `async` functions, so that the compiler turns them into states. They need no runtime: in a
+//! real process, each wait blocks its thread, and the future is ready when it is first polled. Only under a
+//! simulated clock does a wait return to the simulation, which polls again later.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -14,7 +14,8 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError};
 
 use crate::engine::clock::{Clock, simulated};
 
-/// Runs `steps` to their end, and blocks this thread while they wait.
+/// Runs a `_blocking` future to completion on this thread. Panics if the future yields, as it may in a
+/// simulation.
 pub(crate) fn run_blocking<T>(steps: impl Future<Output = T>) -> T {
     match pin!(steps).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
@@ -22,7 +23,8 @@ pub(crate) fn run_blocking<T>(steps: impl Future<Output = T>) -> T {
     }
 }
 
-/// Waits up to `timeout` for a result of `attempt`, which must block for as long as it is told unless it has one.
+/// Waits up to `timeout` for a result of `attempt`. `attempt(d)` must block until it has a result or `d`
+/// elapses.
 pub(super) async fn wait<T>(timeout: Duration, mut attempt: impl FnMut(Duration) -> Option<T>) -> Option<T> {
     let deadline = Clock::deadline(timeout);
     if simulated::environment().is_none() {

@@ -71,13 +71,13 @@ pub(crate) fn read_backup(reader: impl Read) -> Result<(LoadedSnapshot, Timestam
 /// cluster gets a new id, and the tree's index jumps ahead so that clients never see an index twice.
 ///
 /// The log is created last. A directory without a log does not count as a data directory, so an interrupted
-/// restore can be repeated.
+/// restore can be retried.
 pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupSummary, Error> {
     restore_as(NewHistory::draw(), reader, || Ok(Arc::new(FileDisk::open(path, true)?)))
 }
 
-/// Does the work of [`restore`]. The disk is opened only after the backup was read, so that a damaged backup creates no
-/// directory.
+/// Does the work of [`restore`]. The disk is opened only after the backup was read, so that a corrupt backup
+/// creates no directory.
 pub(super) fn restore_as(
     new: NewHistory,
     reader: impl Read,

@@ -1,4 +1,4 @@
-//! Reads the snapshot and the log of a data directory into a tree, without asking any peer.
+//! Reads the snapshot and the log of a data directory into a tree, without contacting any peer.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -69,8 +69,8 @@ fn recover_to(
 /// Uses a snapshot that the log does not refer to in order to detect a truncated log.
 ///
 /// Such a snapshot is never loaded, because it may belong to another log or be left over from an interrupted
-/// transfer. But a member syncs its log before it writes a snapshot. So if this member wrote the snapshot and
-/// the log ends before it, the log has lost entries.
+/// transfer. But a member fsyncs its log before it writes a snapshot. So if this member wrote the snapshot
+/// and the log ends before it, the log has lost entries.
 fn check_unmarked_snapshot(disk: &Arc<dyn Disk>, index: LogIndex, recovery: &Recovery) -> Result<(), Error> {
     let snapshot = wal::open_snapshot(disk, index)?;
     let SnapshotHeader { identity, last, .. } = snapshot.header();

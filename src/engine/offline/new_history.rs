@@ -22,7 +22,7 @@ pub struct NewHistory {
     /// Reading of the wall clock.
     pub now: Timestamp,
     /// The config of the new write-ahead log. Restoring a backup uses all of it. Recovering a member's
-    /// directory after the loss of the majority uses only `salt_seed`.
+    /// directory after a loss of quorum uses only `salt_seed`.
     pub wal: WalConfig,
 }
 

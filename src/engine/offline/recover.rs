@@ -1,5 +1,5 @@
-//! Cluster recovery: after a permanent loss of the majority, turns one member's directory into a new cluster
-//! of one.
+//! Cluster recovery: after a permanent loss of quorum, turns one member's directory into a new cluster of
+//! one.
 //!
 //! ```text
 //!   read: lock, scan, read all ─► recover: write a snapshot ─► replace the log ─► remove old files
@@ -62,7 +62,7 @@ impl RecoverableDirectory {
         let membership = raft_state.membership();
         let last = raft_state.last();
 
-        // A cluster of one cannot lose its majority, so it needs no recovery. The exception is a member whose
+        // A cluster of one cannot lose its quorum, so it needs no recovery. The exception is a member whose
         // directory is marked as permanently stopped, because it can only run again after a recovery.
         let is_alone = membership.is_alone(identity.member) && stop_file::read(&*disk)?.is_none();
         // An empty log cannot be recovered either, because the membership is stored in its first entry.

@@ -22,8 +22,8 @@ use crate::base::model::stamp::Revision;
 /// since a backup.
 ///
 /// With a correct clock, the new index is this number plus the microseconds since 1970. So it is beyond the
-/// indexes of earlier restores, too. Watchers of the lost store never see an index twice, and a watch that resumes
-/// gets a [`Resync`](crate::Resync).
+/// indexes of earlier restores, too. Watchers of the lost store never see an index twice, and a watch that
+/// resumes gets a [`Resync`](crate::Resync).
 pub const RESTORE_INDEX_JUMP: u64 = 1_000_000_000;
 
 /// No store sustains a million changes per second. This line reaches [`CLOCK_VALUE_MAX`] in the year 2112.
@@ -33,8 +33,8 @@ const INDEX_LINE: ClockLine = ClockLine { start_ms: 0, per_ms: 1_000 };
 /// 2056. A revision stands for a whole transaction, and only the average rate between two restores counts.
 const REVISION_LINE: ClockLine = ClockLine { start_ms: 1_735_689_600_000, per_ms: 100 };
 
-/// Versions up to 0.4 put revisions on [`INDEX_LINE`], which passed this number in 2001. Such a store stays on
-/// that line, so that it never goes back. [`REVISION_LINE`] needs three centuries to get here.
+/// Versions up to 0.4 put revisions on [`INDEX_LINE`], which passed this number in 2001. Such a store stays
+/// on that line, so that its revision never decreases. [`REVISION_LINE`] needs three centuries to get here.
 const REVISION_ON_INDEX_LINE_MIN: u64 = 1_000_000_000_000_000;
 
 /// The highest value that a restored store derives from the wall clock, even if the clock is far in the

@@ -27,11 +27,11 @@ pub(in crate::engine::cluster) struct InitialMemberMemory {
 }
 
 impl InitialMemberMemory {
-    /// Records what another server's `reply` reveals about the cluster's initial members: who is running, and
-    /// at which addresses.
+    /// Records what `reply` reveals about the cluster's initial members: who is running, and at which
+    /// addresses.
     ///
-    /// If our request could not reach a member that was seen earlier, that member may only be restarting or
-    /// suspended. The reply is then changed to [`Response::Silent`], so that the member is not taken to be
+    /// If the probe could not reach a member that was seen earlier, that member may only be restarting or
+    /// suspended. The response is then changed to [`Response::Silent`], so that the member is not taken to be
     /// down.
     pub(in crate::engine::cluster) fn review(&mut self, cluster: ClusterId, reply: &mut Reply, now: Instant) {
         let Some(founder) = reply.target().and_then(|target| target.founder) else { return };
@@ -48,9 +48,8 @@ impl InitialMemberMemory {
             Response::Member(_) | Response::Silent => {
                 self.seen_at.insert(founder, now);
             }
-            // Our request timed out, but the member was running earlier, so treat it as running but silent,
-            // and not as down. It may be suspended: connections to a suspended process time out once its
-            // listen backlog is full.
+            // The member was running earlier, and may be suspended: connections to a suspended process time
+            // out once its listen backlog is full.
             Response::TimedOut if seen_at.is_some() => reply.response = Response::Silent,
             Response::Absent if seen_at.is_some_and(|seen_at| now < seen_at + RESTART_TIMEOUT) => {
                 reply.response = Response::Silent;

@@ -1,15 +1,15 @@
-//! Finds out whether this member's data fits the data of the servers around it. It may not, for example after
-//! an operator has restored a backup, wiped a disk, or started an old copy of one.
+//! Detects conflicts between this member's data and the data of other servers. They arise, for example, after
+//! an operator has restored a backup, wiped a disk, or started a member from an old copy of its disk.
 //!
 //! Each member describes itself and its data in a [`Profile`]. To *probe* an address is to send our profile
-//! there and receive the other server's. A *round* probes several addresses in parallel. The replies go to
-//! [`decide`], which tells this member to serve, wait, join again or stop, and this module carries out that
+//! there and receive the other server's. A *round* probes several addresses in parallel. The results go to
+//! [`decide`], which tells this member to serve, wait, rejoin or stop, and this module carries out that
 //! decision.
 //!
 //! A member runs one round after it starts listening, and serves no client until that round has ended. So if
-//! two members start together, at least one finds the other. Further rounds run only while something is in
-//! doubt (see [`Discovery::targets`]), so a healthy cluster sends no probes. Start reading at
-//! [`Discovery::tick`].
+//! two members start together, at least one finds the other. Further rounds run only while a conflict is
+//! possible or the leader is missing (see [`Discovery::targets`]), so a healthy cluster sends no probes.
+//! Start reading at [`Discovery::tick`].
 
 mod founder_memory;
 mod older_versions;
@@ -36,38 +36,36 @@ use crate::state::replica::ReplicaInput;
 pub(super) use founder_memory::InitialMemberMemory;
 pub(super) use prober::Prober;
 
-/// The average number of ticks between two rounds of probes, in which this member asks other servers which
-/// cluster and history their data belongs to.
+/// The average number of ticks between two rounds of probes.
 const PAUSE_TICKS: u32 = 50;
 
-/// A restored member listens for this long before its first term. It may know no address of its former cluster, but
-/// those members dial it twice per second, and then refuse the restore.
+/// A restored member listens for this long before its first term. It may know no address of its former
+/// cluster, but those members dial it twice per second, and then refuse the restore.
 const RESTORE_LISTEN_TIME: Duration = Duration::from_secs(2);
 
-/// A member without a leader asks at most this many non-voting members (standbys) where the cluster's current
-/// members are. If every member probed all the others, a large cluster would flood itself with connections.
+/// A member without a leader probes at most this many standbys to find the cluster's current members. If
+/// every member probed all the others, a large cluster would flood itself with connections.
 const STANDBYS_ASKED_MAX: usize = 3;
 
-/// While a cluster is being formed, each initial member repeatedly asks the others about their state. The
-/// pause between these rounds starts at the minimum and doubles up to the maximum. It starts short because
-/// initial members are usually started together.
+/// The limits of the exponential backoff between rounds of probes while a cluster is being formed. The
+/// backoff starts short because initial members are usually started together.
 const BOOTSTRAP_PAUSE_TICKS_MIN: u32 = 2;
 const BOOTSTRAP_PAUSE_TICKS_MAX: u32 = 25;
 
-/// Asks other servers which cluster and history their data belongs to, while this member runs. Depending on
-/// the replies, the member keeps serving, waits, joins again or stops.
+/// Probes other servers while this member runs. Depending on the results, the member keeps serving, waits,
+/// rejoins or stops.
 pub(super) struct Discovery {
     prober: Prober,
     founders: InitialMemberMemory,
-    /// Set while this member is asking other servers to describe their data. It holds the channel on which
-    /// its replies arrive, and the replies received so far.
+    /// The round in progress: the channel on which its finished probes arrive, and the probes received so
+    /// far.
     round: Option<(Receiver<Reply>, Vec<Reply>)>,
     ticks_until_round: u32,
     restore_listens_until: Instant,
     bootstrap_pause_ticks: u32,
     ticks_without_leader: u32,
     election_ticks: u32,
-    /// The addresses of members that can add this one again, after the cluster has removed it for being
+    /// The addresses of members that can add this member again, after the cluster has removed it for being
     /// absent.
     rejoin_at: Option<Vec<String>>,
 }
@@ -88,23 +86,21 @@ impl Discovery {
     }
 
     /// If the cluster has removed this member during its absence, and running members have just been found,
-    /// returns their addresses so that it can ask to join again. They are returned only once.
+    /// returns their addresses so that it can rejoin. The addresses are returned only once.
     pub(super) fn take_rejoin_addresses(&mut self) -> Option<Vec<String>> {
         self.rejoin_at.take()
     }
 
-    /// Makes this member ask the other servers about their state at the next tick, instead of after the usual
-    /// pause.
+    /// Schedules the next round of probes for the next tick.
     pub(super) fn ask_soon(&mut self) {
         self.ticks_until_round = 0;
     }
 
-    /// Asks other servers to describe their cluster and data, if that is due, and acts on the replies that
-    /// have arrived. This is how a member notices that its own data conflicts with theirs.
+    /// Starts a round of probes if one is due, and acts on the probes that have finished.
     pub(super) fn tick(&mut self, local: &mut LocalMember) {
         if local.endpoint.has_later_boot() && !local.status.lock().is_caught_up {
             // A peer has seen a more recently started process with our member id, for example one that runs
-            // on a copy of our data directory. It will never accept this process, so stop.
+            // on a copy of our data directory. The peer will never accept this process, so stop.
             local.retire(local.stop_reason_of_kind(StopKind::RunsElsewhere));
         }
         if local.has_stopped() || local.close_deadline.is_some() {
@@ -112,8 +108,8 @@ impl Discovery {
             return local.finish_starting();
         }
         if local.standing.may_be_refused() && Clock::instant() < self.restore_listens_until {
-            // Ask the peers meanwhile. A server that waits to join does not reply, and could give up if both waits
-            // added up.
+            // Probe the peers meanwhile. A server that waits to join does not respond, and could give up if
+            // both waits added up.
             if self.round.is_none() && !self.targets(local).is_empty() {
                 self.begin_round(local);
             }
@@ -140,8 +136,7 @@ impl Discovery {
         };
         self.ticks_without_leader = 0;
         if !local.found_members.is_empty() && raft.membership().contains(leader) {
-            // `found_members` holds addresses that other servers gave us while we had no leader. Now our own
-            // membership contains the leader, so the log provides current addresses, and these can go.
+            // Our membership contains the leader, so the log provides current addresses.
             local.found_members.clear();
             local.set_peers();
         }
@@ -149,8 +144,7 @@ impl Discovery {
     }
 
     fn begin_round(&mut self, local: &mut LocalMember) {
-        // Randomize the pause until the next round, so that members which started together do not all query
-        // their peers at the same moment.
+        // Add jitter, so that members which started together do not all probe at the same moment.
         self.ticks_until_round = PAUSE_TICKS / 2 + random() as u32 % PAUSE_TICKS;
         if local.replica.raft().is_bootstrapping() {
             self.ticks_until_round = self.bootstrap_pause_ticks;
@@ -158,15 +152,15 @@ impl Discovery {
         }
 
         let targets = self.targets(local);
-        // Without a leader, even a round without targets has to run, because its end sets the reason for waiting.
+        // Without a leader, even a round without targets has to run, because its end sets the reason for
+        // waiting.
         if targets.is_empty() && self.ticks_without_leader < self.election_ticks {
             return local.finish_starting();
         }
         self.round = Some((self.prober.ask(local.own_state(), targets), Vec::new()));
     }
 
-    /// Returns the addresses of the servers that this member should now ask to describe their cluster and
-    /// data. In a healthy cluster there are none.
+    /// Returns the addresses to probe in the next round. In a healthy cluster there are none.
     fn targets(&self, local: &LocalMember) -> Vec<Target> {
         let raft = local.replica.raft();
         let membership = raft.membership();
@@ -179,10 +173,10 @@ impl Discovery {
 
         let is_searching = local.standing.is_forgotten || self.ticks_without_leader >= self.election_ticks;
         if !is_searching && !local.standing.phases.is_starting() {
-            // A member that has a leader normally need not ask other servers about their data. But in two
-            // cases, a separate cluster that knows nothing of ours could appear at the configured addresses,
-            // so we keep asking there: if our config describes a different cluster than our data does, and if
-            // we lead a cluster restored from a backup, whose former members may start again.
+            // A member that has a leader normally sends no probes. But in two cases, a separate cluster that
+            // knows nothing of ours could appear at the configured addresses, so we keep probing there: if
+            // our config describes a different cluster than our data does, and if we lead a cluster restored
+            // from a backup, whose former members may start again.
             let was_restored = local.replica.state().tree().lineage().has_ancestors();
             let keeps_watch = config.describes_other_cluster(local.replica.identity(), membership)
                 || was_restored && raft.role() == Role::Leader;
@@ -196,7 +190,7 @@ impl Discovery {
 
         if is_searching && local.votes.is_automatic() {
             // This member finds no leader, perhaps because all voters that it knows have been replaced. So
-            // also ask a few connected non-voting members, which may know the new voters.
+            // also probe a few connected standbys, which may know the new voters.
             let standbys = membership.learners.iter().filter(|member| local.sessions.contains_key(member));
             for standby in standbys.take(STANDBYS_ASKED_MAX) {
                 Target::add_all(&mut targets, &membership.contacts[standby].peer_addresses);
@@ -216,9 +210,9 @@ impl Discovery {
         targets
     }
 
-    /// Handles the replies of the servers that were asked to describe their cluster and data. Each reply is
-    /// acted on as soon as it arrives, because other addresses may take seconds to reply. Decisions that need
-    /// all replies are made when the round is complete.
+    /// Handles the finished probes of the current round. Each is acted on as soon as it arrives, because
+    /// other addresses may take seconds to respond. Decisions that need all probes are made when the round is
+    /// complete.
     fn collect_replies(&mut self, local: &mut LocalMember) {
         let Some((receiver, mut replies)) = self.round.take() else { return };
         loop {
@@ -247,14 +241,14 @@ impl Discovery {
             Decision::Bootstrap(founders) => pass_to_raft(local, founders),
             Decision::Wait(reason) => local.standing.waiting = Some(reason),
             Decision::Serve => local.standing.waiting = None,
-            // A single reply is enough to make this member rejoin or stop, so `consider` already did that
-            // when the reply arrived. Do not act again, because the reply may be seconds old by now.
+            // A single probe is enough to make this member rejoin or stop, so `consider` has already acted.
+            // Do not act again, because the probe may be seconds old by now.
             Decision::Join(_) | Decision::Retire(_) => {}
         }
     }
 
-    /// Compares another server's description of its cluster and data with our own. As a result, this member
-    /// may stop, join again, or report a problem.
+    /// Compares another server's profile with our own. As a result, this member may stop, rejoin, or report a
+    /// problem.
     pub(super) fn consider(&mut self, local: &mut LocalMember, reply: &Reply) {
         if local.has_stopped() {
             return;
@@ -276,15 +270,13 @@ impl Discovery {
                 local.standing.phases.note_rival(rival);
                 local.standing.waiting = Some(reason);
             }
-            // One server's reply is not enough for these decisions. `collect_replies` makes them once all
-            // servers that we asked have replied.
+            // These decisions need the whole round, so `collect_replies` makes them.
             Decision::Bootstrap(_) | Decision::Join(_) | Decision::Serve | Decision::Wait(_) => {}
         }
     }
 
-    /// Another server has sent its profile, which describes its cluster and data. Returns our own profile as
-    /// the response. We compare the two first, so that if a conflict makes this member stop, the response
-    /// already says so.
+    /// Responds to an incoming probe with our own profile. The profiles are compared first, so that if a
+    /// conflict makes this member stop, the response already says so.
     pub(super) fn answer_introduction(&mut self, local: &mut LocalMember, mut peer: Profile) -> JoinResponse {
         let is_log_disputed = log_proves_divergence(&local.replica, &peer.data);
         peer.is_log_disputed = is_log_disputed;
@@ -310,13 +302,13 @@ impl Discovery {
     }
 }
 
-/// Answers a server that looks for the running members of `cluster`.
+/// Responds to a server that looks for the running members of `cluster`.
 pub(super) fn answer_search(local: &LocalMember, cluster: ClusterId) -> JoinResponse {
     older_versions::answer_search(&local.profile(), cluster)
 }
 
-/// If this member has no leader, connects to the members that `peer` reports as running, because all members that we
-/// know may have been replaced or have moved. If this member was removed meanwhile, they tell it so.
+/// If this member has no leader, connects to the members that `peer` reports as running, because all members
+/// that we know may have been replaced or have moved. If this member was removed meanwhile, they tell it so.
 fn dial_members_of(local: &mut LocalMember, peer: &Profile) {
     let raft = local.replica.raft();
     let is_searching = raft.leader().is_none() && !raft.is_bootstrapping();
@@ -327,9 +319,9 @@ fn dial_members_of(local: &mut LocalMember, peer: &Profile) {
     }
 }
 
-/// Records whether the member that sent `reply` has committed log entries that contradict ours, which means
-/// that it stores writes that we lack. That member may exit, so this one has to warn the operator about the
-/// lost writes.
+/// Records whether the peer in `reply` has committed log entries that contradict ours, which means that it
+/// stores writes that we lack. The peer may exit, so this member has to warn the operator about the lost
+/// writes.
 fn note_divergence(local: &mut LocalMember, own: &DataSummary, reply: &Reply) {
     let Some(peer) = reply.profile() else { return };
     match peer.conflict_for(own) {
@@ -343,7 +335,7 @@ fn note_divergence(local: &mut LocalMember, own: &DataSummary, reply: &Reply) {
     }
 }
 
-/// Passes the replies of the other initial members to Raft, which decides from them whether this member may
+/// Passes the responses of the other initial members to Raft, which decides from them whether this member may
 /// take part with an empty log.
 fn pass_to_raft(local: &mut LocalMember, mut replies: SmallMap<MemberId, InitialMemberReply>) {
     // Raft should be told that an initial member is unreachable only if it really seems to be down, and a

@@ -13,8 +13,7 @@ use crate::lineage::{
     is_meant_as_one_cluster,
 };
 
-/// Members check each other's data by exchanging descriptions of it (profiles), which versions before 0.4 do
-/// not understand. Returns the closest request that such an older member does understand.
+/// Returns the closest equivalent of a probe that an older member understands.
 pub(super) fn question(own: &OwnState, target: &Target, responder: Responder) -> JoinQuestion {
     let Profile { member, data, .. } = &own.profile;
     let (cluster, to) = expected_identity(own, target);
@@ -34,9 +33,8 @@ fn expected_identity(own: &OwnState, target: &Target) -> (ClusterId, MemberId) {
     (cluster, target.founder.unwrap_or_default())
 }
 
-/// Converts the response of a member older than version 0.4 into a [`Profile`], the description of its state
-/// and data that a newer member would send. Such a response does not say whether the member has a leader, so
-/// we assume that it does.
+/// Converts the response of an older member into a [`Profile`]. The response does not say whether the member
+/// has a leader, so we assume that it does.
 pub(super) fn interpret(
     own: &OwnState,
     target: &Target,
@@ -81,9 +79,8 @@ pub(super) fn interpret(
     Response::Member(Box::new(profile))
 }
 
-/// Builds a [`Profile`] (a description of a member's state and data) for a member whose data belongs to
-/// another cluster, and which sends none because it is older than version 0.4. `configured` is the cluster id
-/// derived from its option `peers`, and `index` is the change counter of its tree.
+/// Builds the [`Profile`] of an older member of a foreign cluster. `configured` is the cluster id derived
+/// from its option `peers`, and `index` is the change counter of its tree.
 pub(super) fn outsider_profile(configured: ClusterId, index: Index) -> Profile {
     Profile {
         configured: Some((configured, MemberId::default())),
@@ -93,9 +90,8 @@ pub(super) fn outsider_profile(configured: ClusterId, index: Index) -> Profile {
     }
 }
 
-/// Answers a starting member that is older than version 0.4, and whose data belongs to another cluster than
-/// ours. If the configs show that both should be in one cluster, the answer is
-/// [`JoinResponse::AlreadyMember`], which makes that member stop.
+/// Responds to a starting older member of a foreign cluster. If the configs show that both members should be
+/// in one cluster, the response is [`JoinResponse::AlreadyMember`], which makes the older member stop.
 pub(super) fn answer_outsider(own: &Profile, outsider: &Profile) -> JoinResponse {
     if !own.runs_with_data() {
         JoinResponse::stopped()

@@ -14,12 +14,10 @@ use crate::engine::cluster::join_protocol::{JoinQuestion, JoinResponse};
 use crate::lineage::{OwnState, Reply, ReplySource, Response, Target};
 use crate::state::tree::VERSION_WITH_LINEAGE;
 
-/// Asks other servers for their profiles, which say what state they are in, and which cluster and history
-/// their data belongs to.
+/// Runs rounds of probes.
 pub(in crate::engine::cluster) struct Prober(Asker);
 
-/// The state shared by the tasks that probe a list of addresses. When the last task ends, this is
-/// dropped, which closes the channel of replies.
+/// The state shared by the tasks of one round. The last task to finish drops it, which closes the channel.
 struct ProbeRound {
     asker: Asker,
     own: OwnState,
@@ -31,8 +29,8 @@ impl Prober {
         Self(asker)
     }
 
-    /// Sends this member's profile (a description of its state and data) to all `targets` and asks for
-    /// theirs. The returned channel receives one reply per address, and closes after the last one.
+    /// Probes all `targets` in parallel. The returned channel receives one result per address, and then
+    /// closes.
     pub(in crate::engine::cluster) fn ask(&self, own: OwnState, targets: Vec<Target>) -> Receiver<Reply> {
         let (replies, receiver) = unbounded();
         let round = Arc::new(ProbeRound { asker: self.0.clone(), own, replies });
@@ -102,14 +100,14 @@ impl ProbeRound {
     }
 
     fn report(&self, target: Target, response: Response) {
-        // Sending fails if nobody waits for replies any more, because the member was closed or has already
+        // Sending fails if nobody waits for the round any more, because the member was closed or has already
         // decided.
         let _ = self.replies.send(Reply { source: ReplySource::Asked(target), response });
     }
 }
 
 /// Classifies the error of a request to another server's address: no member runs there (`Absent`), one does
-/// but gave no answer (`Silent`), connecting timed out (`TimedOut`), or the failure was local (`NotAsked`).
+/// but gave no response (`Silent`), connecting timed out (`TimedOut`), or the failure was local (`NotAsked`).
 fn response_for(error: &NetError) -> Response {
     match error {
         NetError::TimedOut | NetError::Unanswered | NetError::Refused(_) | NetError::Tls { .. } => {

@@ -1,19 +1,19 @@
 //! Flat combining: the thread that holds the lock also does the work of the threads that find it taken.
 //!
 //! ```text
-//!   a thread has pushed an event ─► try the lock ─┬─ free ──► run turns until no event is left
+//!   a thread has pushed an event ─► try the lock ─┬─ free ──► run iterations until no event is left
 //!                                                 └─ taken ─► return: the lock holder checks again
 //! ```
-//! Waking a sleeping thread takes a considerable fraction of the time of a disk sync, and one write would
-//! need four such wake-ups. So the state has no thread of its own. Instead, each thread that pushes an event
-//! tries to handle it. A *turn* is one call of the function that handles the waiting events.
+//! Waking a sleeping thread takes a considerable fraction of the time of an fsync, and one write would need
+//! four such wake-ups. So the state has no thread of its own. Instead, each thread that pushes an event tries
+//! to handle it. An *iteration* is one call of the function that handles the waiting events.
 //!
 //! Invariants:
 //! - No event waits for the next tick. A thread sets `is_wanted` before it tries the lock, and the lock
 //!   holder checks the flag after unlocking.
-//! - No thread works for others without end. After `TURNS_MAX` turns it returns, and reports whether events
-//!   are left.
-//! - If a turn panics, the state is dropped, so that no thread goes on with it half changed.
+//! - No thread works for others indefinitely. After `TURNS_MAX` iterations it returns, and reports whether
+//!   events are left.
+//! - If an iteration panics, the state is dropped, so that no thread continues with inconsistent state.
 
 use super::sync_primitives::{AtomicBool, Mutex, MutexGuard, Ordering, fence};
 

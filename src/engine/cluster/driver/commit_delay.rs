@@ -1,11 +1,13 @@
-//! Decides whether a leader with a slow disk delays its next batch of writes, so that all callers share one fsync.
+//! Decides whether a leader with a slow disk delays its next batch of writes, so that all callers share one
+//! fsync.
 //!
 //! ```text
 //!   without a delay   │ fsync of A │ fsync of B │ fsync of A │ fsync of B │
 //!   with a delay      │ fsync of A │··│ fsync of A, B │··│ fsync of A, B │
 //! ```
-//! The callers A get their results just after their fsync, when the next one has already begun for the callers B. So
-//! two groups form, and each write takes two fsyncs. A short wait for A joins the groups. A single caller never waits.
+//! The callers A get their results just after their fsync, when the next one has already begun for the
+//! callers B. So two groups form, and each write takes two fsyncs. A short wait for A joins the groups. A
+//! single caller never waits.
 
 use std::time::Duration;
 
@@ -15,13 +17,13 @@ const FSYNC_MIN: Duration = Duration::from_millis(2);
 /// A delay lasts for half an fsync, and at most this long.
 const DELAY_MAX: Duration = Duration::from_millis(10);
 
-/// A batch that lacks over a quarter of the callers adds this much to the penalty, and any other takes one off. So
-/// the end of a burst does not reach [`PENALTY_MAX`], but a miss in every second batch does.
+/// A batch that lacks over a quarter of the callers adds this much to the penalty, and any other batch
+/// subtracts 1. So the end of a burst does not reach [`PENALTY_MAX`], but a miss in every second batch does.
 const MISS_PENALTY: u32 = 3;
 const PENALTY_MAX: u32 = 9;
 
-/// Number of fsyncs without a delay once the penalty is at its maximum. Callers that are far away, or write only once,
-/// thus lose only a few percent.
+/// Number of fsyncs without a delay once the penalty is at its maximum. Callers that are far away, or write
+/// only once, thus lose only a few percent.
 const BACKOFF_FSYNCS: u32 = 32;
 
 /// All times are those of the member's monotonic clock.
@@ -47,7 +49,7 @@ impl CommitDelay {
 
     /// Records the number of writes that are queued or in progress.
     pub(super) fn count_pending(&mut self, writes: usize) {
-        // During a delay, new writes count as those of returning callers.
+        // During a delay, new writes are attributed to returning callers.
         if !self.is_delaying {
             self.callers = self.callers.max(writes);
         }

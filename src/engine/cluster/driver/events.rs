@@ -10,15 +10,14 @@ use crate::engine::cluster::local::pending_requests::PendingRequest;
 use crate::engine::result::responder::Responder;
 use crate::state::replica::{BackgroundJob, CapturedSnapshot, JobResult, SyncJob};
 
-/// An event that another thread of this process sends to the member's event loop (the driver). Network events
-/// use a separate channel.
+/// An event that another thread of this process sends to the driver. Network events use a separate channel.
 pub(crate) enum DriverEvent {
     Request(HandleRequest),
     Synced(Result<u64, WalError>),
     JobDone(JobResult),
 }
 
-/// A request that a call on the store passes to the member's event loop (the driver).
+/// A request that a call on the store passes to the driver.
 pub(crate) enum HandleRequest {
     Submit { request: PendingRequest, deadline: Instant },
     Capture { responder: Responder<Option<CapturedSnapshot>> },
@@ -27,15 +26,14 @@ pub(crate) enum HandleRequest {
     Close,
 }
 
-/// The channels on which the member's event loop sends work to the threads that do disk I/O. Dropping them
-/// ends those threads.
+/// The channels on which the driver sends work to the threads that do disk I/O. Dropping them ends those
+/// threads.
 pub(crate) struct Workers {
     pub(crate) syncs: Sender<SyncJob>,
     pub(crate) jobs: Sender<BackgroundJob>,
 }
 
-/// Wakes the background thread that drives the member's timer ticks, so that it runs the event loop now
-/// instead of at the next tick.
+/// Wakes the tick thread, so that it runs the driver now instead of at the next tick.
 #[derive(Clone)]
 pub(crate) struct WakeSignal(Sender<()>);
 

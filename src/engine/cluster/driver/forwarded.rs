@@ -47,7 +47,8 @@ impl ForwardedWrites {
     }
 
     /// Keeps the tree space that is reserved for a follower's forwarded writes until everything that is now
-    /// in the log has been applied. Call this after Raft has handled the message for which they were made.
+    /// in the log has been applied. Call this after Raft has handled the message for which the reservations
+    /// were made.
     pub(crate) fn hold(&mut self, raft: &Raft, reservations: Vec<Reservation>) {
         if !reservations.is_empty() {
             self.reserved.push_back((raft.last().index, reservations));

@@ -1,12 +1,12 @@
 //! The event loop of a cluster member. The driver feeds events to the replica, and executes the replica's
 //! outputs.
 //!
-//! Start reading at [`Driver::turn`]. A *turn* handles the waiting events, starts one sync for everything
-//! that they appended to the log, sends messages and results, and publishes the member's status. Any thread
-//! may run a turn, but only one at a time: see [`combiner`]. Every 10 ms, a turn also includes a *tick*,
-//! which drives timeouts.
+//! Start reading at [`Driver::turn`]. An *iteration* handles the waiting events, starts one fsync for
+//! everything that they appended to the log, sends messages and results, and publishes the member's status.
+//! Any thread may run an iteration, but only one at a time: see [`combiner`]. Every 10 ms, an iteration also
+//! includes a *tick*, which drives timeouts.
 //!
-//! Each request gets a number, its *token*, which the replica returns with the answer. [`LocalMember`]
+//! Each request gets a number, its *token*, which the replica returns with the response. [`LocalMember`]
 //! stores the requests until then. [`publish`] copies the state of the member into its status.
 
 pub(super) mod combiner;
@@ -58,15 +58,17 @@ use publish::Publisher;
 use pulse::Pulse;
 use watchdog::Watchdog;
 
-/// Maximum number of events handled before the log is synced.
+/// Maximum number of events that are handled before the next fsync of the log is started.
 const EVENTS_PER_TURN_MAX: usize = 1024;
 
-/// New requests are normally collected until the previous batch has finished. Once this many writes, or this
-/// many reads, are queued, they are passed to Raft without waiting for that.
+/// New writes are normally queued while a local fsync of the log is running, and go to Raft as one batch when
+/// that fsync finishes. They do not wait for the previous batch to commit. New reads are queued until the
+/// previous reads have completed. Once this many writes, or this many reads, are queued, they go to Raft at
+/// once.
 const BATCH_REQUESTS: usize = 1024;
 
-/// If the member's event loop has just answered at least this many reads, it assumes that several callers are
-/// active, and yields its thread so that their next reads can share a batch.
+/// If the driver has just completed at least this many reads, it assumes that several callers are active, and
+/// yields its thread so that their next reads can share a batch.
 const CONCURRENT_READS_MIN: usize = 2;
 
 /// How long a member that shuts down waits for the transfer of its leadership and for pending requests.
@@ -76,22 +78,22 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 /// collide with the tokens of callers, which count up from 1.
 const CATCH_UP: u64 = u64::MAX;
 
-/// How long a starting member waits for the leader to expire overdue keys. That takes a tick and a sync. The
-/// limit lets a member serve reads in a cluster that cannot write.
+/// How long a starting member waits for the leader to expire overdue keys. Expiry takes a tick and an fsync.
+/// The limit lets a member serve reads in a cluster that cannot write.
 const OVERDUE_KEYS_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// An fsync or a gap between two ticks is logged if it takes this long, which is a third of the default election timeout.
+/// An fsync or a gap between two ticks is logged if it takes this long, which is a third of the default
+/// election timeout.
 const LOGGED_DELAY_MIN: Duration = Duration::from_millis(100);
 
-/// The state of a member's event loop. Whichever thread holds the lock of the [`combiner`] runs it. It feeds
-/// requests, messages and ticks to Raft, and carries out the resulting actions.
+/// The state of a member's event loop. Whichever thread holds the lock of the [`combiner`] runs the loop.
 pub(super) struct Driver {
     pub(super) local: LocalMember,
     pub(super) events: Receiver<DriverEvent>,
     pub(super) peer_events: Receiver<net::Event>,
     pub(super) workers: Workers,
-    /// Wakes the background thread that drives the timer ticks. The event loop uses this when it is ready to
-    /// shut down, because that thread performs the shutdown, and when it needs a turn before the next tick.
+    /// Wakes the tick thread when the driver is ready to shut down, because that thread performs the
+    /// shutdown, and when the driver needs an iteration before the next tick.
     pub(super) tick_thread: WakeSignal,
     pub(super) forwarded: ForwardedWrites,
     pub(super) join: JoinState,
@@ -106,12 +108,12 @@ pub(super) struct Driver {
     pub(super) watchdog: Arc<Watchdog>,
     /// The latch on which the callers of the next batch of writes wait for their results.
     pub(super) next_latch: Arc<NextLatch>,
-    /// Whether a sync of the log has ended since the queued writes were last considered.
+    /// Whether an fsync of the log has finished since the queued writes were last considered.
     pub(super) has_sync_ended: bool,
     pub(super) commit_delay: CommitDelay,
     /// Callers that wait for a snapshot to be on disk.
     pub(super) snapshot_waiters: Vec<Responder<Result<(), String>>>,
-    /// Whether this member has asked another one to lead, because it is closing.
+    /// Whether this member has requested a leadership transfer because it is closing.
     pub(super) has_transferred_leadership: bool,
     /// The highest log index received from a leader, and the bytes received of an incoming snapshot. While
     /// this pair grows, a starting member is making progress, so `open` keeps waiting for it to catch up.
@@ -124,15 +126,15 @@ pub(super) struct Driver {
     /// True once the commit index seen at the last tick has been written to the log file, so that it is not
     /// written again.
     pub(super) is_last_commit_recorded: bool,
-    /// The applied entries that a simulation has yet to look at. `None` outside of one.
+    /// The applied entries that a simulation has yet to check. `None` outside of simulations.
     #[cfg(feature = "testing")]
     pub(super) applied: Option<Vec<crate::base::model::entry::Entry>>,
-    /// Its channel closes when the driver has ended.
+    /// Never sends. The channel disconnects when the driver is dropped.
     pub(super) _is_running: Sender<Infallible>,
 }
 
-/// How many requests the event loop has just answered. It uses the counts to decide whether to yield briefly,
-/// so that those callers' next requests can form one batch.
+/// How many requests the driver has just completed. The counts decide whether it yields briefly, so that
+/// those callers' next requests can form one batch.
 #[derive(Default)]
 struct AnswerCount {
     writes: usize,
@@ -140,7 +142,7 @@ struct AnswerCount {
 }
 
 impl AnswerCount {
-    /// Whether the callers are likely to send their next requests soon, so that these can share a sync or a
+    /// Whether the callers are likely to send their next requests soon, so that these can share an fsync or a
     /// heartbeat.
     fn expects_more(&self) -> bool {
         self.writes > 0 || self.others >= CONCURRENT_READS_MIN
@@ -206,14 +208,14 @@ impl Driver {
 
         if self.execute_outputs().expects_more() {
             // Most callers send their next request as soon as they get a result. Yield so that all of them
-            // can do so. Their writes then share one log record, one sync and one message to each peer, and
+            // can do so. Their writes then share one log record, one fsync and one message to each peer, and
             // that message also carries the new commit index.
             std::thread::yield_now();
             has_more |= self.handle_events();
         }
 
-        // Start the queued requests, and then flush, so that their entries share a sync with all others that
-        // are not being synced yet.
+        // Start the queued requests, and then flush, so that their entries share an fsync with all other
+        // entries that still need one.
         self.begin_requests();
         self.execute_outputs();
         let now = self.local.clock.read();
@@ -234,18 +236,15 @@ impl Driver {
     /// Proposes the first command of a new cluster. Call this only on the leader.
     ///
     /// Initial members derive the cluster id from their options, so a cluster that is wiped gets the same id
-    /// again. To tell the two apart, the command carries a random stamp, provided that all members understand
-    /// it.
+    /// again. To tell the two incarnations apart, the command carries a random incarnation id, provided that
+    /// all members understand it.
     fn begin_cluster(&mut self) {
         let LocalMember { replica, versions, clock, .. } = &self.local;
         let identity = replica.identity();
-        // The first command normally carries a random stamp, which distinguishes this cluster from an earlier
-        // one with the same id. A member that starts alone needs none, because its cluster id is random
-        // already.
+        // A member that starts alone needs no incarnation id, because its cluster id is random already.
         let is_alone = replica.raft().membership().is_alone(identity.member);
-        // Members older than 0.4 cannot apply the command that gives the cluster a random stamp. We do not
-        // know the version of a member that has not connected, so if it has taken part before, assume that it
-        // may be that old.
+        // Members older than 0.4 cannot apply `BeginLineage`. We do not know the version of a member that has
+        // not connected, so if it has taken part before, assume that it may be that old.
         let may_be_older = |member| match versions.get(&member) {
             Some(version) => *version < VERSION_WITH_LINEAGE,
             None => member != identity.member && replica.has_seen(member),
@@ -270,8 +269,8 @@ impl Driver {
         is_idle_leader && replica.state().tree().index() == Index::default()
     }
 
-    /// Handles events in the order in which they came. Returns whether some are left because the limit for
-    /// one call was reached.
+    /// Handles events in order of arrival. Returns whether some are left because the limit for one call was
+    /// reached.
     fn handle_events(&mut self) -> bool {
         for _ in 0..EVENTS_PER_TURN_MAX {
             let mut is_idle = true;
@@ -391,14 +390,14 @@ impl Driver {
         }
     }
 
-    /// If this member is the leader, asks another one to take over before it shuts down. This is postponed
-    /// during a joint membership change, because the others may lack the majority to complete the change by
-    /// themselves.
+    /// If this member is the leader, transfers leadership before it shuts down. The transfer is postponed
+    /// during a joint membership change, because the other members may lack the quorum to complete the change
+    /// by themselves.
     fn transfer_leadership(&mut self) {
         let raft = self.local.replica.raft();
         if !self.has_transferred_leadership && raft.role() == Role::Leader && !raft.membership().is_joint() {
             self.has_transferred_leadership = true;
-            // Nobody waits for the answer to this request. The shutdown notices that the transfer has
+            // Nobody waits for the response to this request. The shutdown notices that the transfer has
             // succeeded when this member is no longer the leader.
             self.local.step(ReplicaInput::Ask { token: NO_TOKEN, request: Request::Transfer(None) });
         }
@@ -436,9 +435,9 @@ impl Driver {
         }
     }
 
-    /// Fails the requests whose deadlines have passed, and gives the queued ones to the replica with the time that
-    /// they have left. A batch of writes takes one log record, one sync, and one message to each peer. A batch of
-    /// reads takes one heartbeat round.
+    /// Fails the requests whose deadlines have passed, and gives the queued ones to the replica with the time
+    /// that they have left. A batch of writes takes one log record, one fsync, and one message to each peer.
+    /// A batch of reads takes one heartbeat round.
     fn begin_requests(&mut self) {
         if self.local.requests.is_empty() {
             return;
@@ -459,10 +458,11 @@ impl Driver {
         // that they share the next round. Raft could queue them too, but it would start the next round
         // immediately, with only a few reads in it.
         let has_round = self.local.requests.reads() > 0;
-        // While the log is being synced, keep new writes queued, so that they go out as one batch. Sending
-        // each at once would cost more, because every message makes several threads work on every member.
-        // Under load, one sync follows another without a gap, so a write waits for only one of them. On a very slow
-        // disk it could time out here, unseen by Raft, and the member would still call itself healthy.
+        // During an fsync of the log, keep new writes queued, so that they go out as one batch. Sending each
+        // at once would cost more, because every message makes several threads work on every member. Under
+        // load, one fsync follows another without a gap, so a write waits for only one of them. On a very
+        // slow disk a write could time out here, unseen by Raft, and the member would still report itself as
+        // healthy.
         let has_sync_ended = std::mem::take(&mut self.has_sync_ended);
         let is_syncing =
             self.local.replica.is_syncing() && !has_sync_ended && !self.local.replica.raft().is_disk_slow();
@@ -504,7 +504,7 @@ impl Driver {
         is_delayed
     }
 
-    /// Returns how soon the next turn is needed if no event arrives, apart from ticks.
+    /// Returns how soon the next iteration is needed if no event arrives, apart from ticks.
     fn idle_time_max(&self) -> Duration {
         self.commit_delay.time_left(self.local.clock.read().running).unwrap_or(Duration::MAX)
     }
@@ -529,8 +529,8 @@ impl Driver {
         }
     }
 
-    /// Decodes and handles one message from a peer: a summary of its data (greeting), a report on whether it
-    /// wants to be a voter, or a Raft message.
+    /// Decodes and handles one message from a peer: a greeting, a report on whether it wants to be a voter,
+    /// or a Raft message.
     fn handle_frame(&mut self, from: MemberId, bytes: &[u8]) {
         if let Some(greeting) = message_codec::decode_greeting(bytes) {
             if let Some(profile) = self.local.receive_greeting(from, greeting) {
@@ -591,8 +591,8 @@ impl Driver {
         }
     }
 
-    /// Carries out the actions that Raft and the state machine have asked for, in order: sending messages,
-    /// syncing the log and answering requests. Returns how many requests it answered.
+    /// Executes the replica's outputs in order: sends messages, starts fsyncs and responds to requests.
+    /// Returns how many requests it completed.
     fn execute_outputs(&mut self) -> AnswerCount {
         self.demotion.check(&mut self.local);
         self.forwarded.release(self.local.replica.raft());
@@ -673,9 +673,9 @@ impl Driver {
     /// Blocking writers do not wake until the caller of this function drops `openers`.
     fn answer(&mut self, token: u64, answer: CallerAnswer, openers: &mut Vec<Opener>) {
         if token == CATCH_UP {
-            // This answers the read that a member makes at startup to catch up with its cluster. If the
-            // member has stopped meanwhile, for example because its disk turned out to be an old copy, its
-            // data is still stale.
+            // This is the read that a member makes at startup to catch up with its cluster. If the member has
+            // stopped meanwhile, for example because its disk turned out to be an old copy, its data is still
+            // stale.
             if matches!(answer, CallerAnswer::Readable) && !self.local.replica.raft().is_stopped() {
                 self.first_read_at = Some(self.local.replica.log_time(self.local.clock.read()));
                 self.finish_catching_up();
@@ -684,8 +684,7 @@ impl Driver {
         }
 
         let Some((request, deadline)) = self.local.requests.take(token) else { return };
-        // While a removed member joins again, Raft is stopped. Let requests wait as they do during an
-        // election.
+        // While a removed member rejoins, Raft is stopped. Let requests wait as they do during an election.
         let answer = match answer {
             CallerAnswer::Refused(ProposalError::Stopped) if !self.local.has_stopped() => {
                 CallerAnswer::Refused(ProposalError::NoLeader)

@@ -1,13 +1,14 @@
 //! Shows the peers that this member is alive while its driver is busy.
 //!
-//! One turn can take longer than an election timeout, for example when it applies the deletion of many keys. The
-//! followers would then replace a healthy leader, or the leader would step down for lack of answers. So the driver
-//! leaves [keepalives](crate::consensus::raft::Raft::keepalives) here, and a thread sends them
-//! whenever the ticks stop.
+//! One iteration can take longer than an election timeout, for example when it applies the deletion of many
+//! keys. The followers would then replace a healthy leader, or the leader would step down for lack of
+//! responses. So the driver stores [keepalives](crate::consensus::raft::Raft::keepalives) here, and a thread
+//! sends them whenever the ticks stop.
 //!
-//! A driver that neither ticks nor works on the tree is *blocked*, usually in a write to the disk. A blocked leader sends
-//! no keepalives, so that it is replaced as quickly as a dead one. A blocked follower does, because a healthy leader
-//! would otherwise step down whenever its followers' disks pause together.
+//! A driver that neither ticks nor works on the tree is *blocked*, usually in a write to the disk. A blocked
+//! leader sends no keepalives, so that it is replaced as quickly as a dead one. A blocked follower keeps
+//! sending them, because a healthy leader would otherwise step down whenever its followers' disks pause
+//! together.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -24,19 +25,20 @@ use crate::engine::cluster::host::Network;
 use crate::engine::cluster::local::message_codec;
 use crate::state::replica::StateMachine;
 
-/// For how long keepalives are sent at most. A driver that hangs must not keep its leadership.
+/// The maximum time for which keepalives are sent. A driver that hangs must not keep its leadership.
 const BUSY_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// If the pulse thread wakes this late too, the whole process was paused or throttled, and the disk is not to blame.
+/// If the keepalive thread also wakes this late, the whole process was paused or throttled, and the disk is
+/// not the cause.
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 
-/// The driver's end of the thread `spinney-pulse`. Dropping it ends the thread.
+/// The driver's handle to the keepalive thread, `spinney-pulse`. The thread exits when the handle is dropped.
 pub(crate) struct Pulse {
     latest: Arc<Mutex<Keepalives>>,
     _is_open: Sender<Infallible>,
 }
 
-/// The end that the thread owns.
+/// The state of the keepalive thread.
 pub(crate) struct PulseSender {
     latest: Arc<Mutex<Keepalives>>,
     closed: Receiver<Infallible>,
@@ -48,8 +50,8 @@ struct Keepalives {
     envelopes: Vec<Envelope>,
     role: Role,
     last_tick: Instant,
-    /// For how much longer they may be sent. Each tick gives back only its own length, so that a driver that is
-    /// busy nearly all the time runs out.
+    /// For how much longer keepalives may be sent. Each tick refills the budget by only one `TICK`, so that a
+    /// driver that is busy nearly all the time exhausts it.
     budget: Duration,
 }
 
@@ -100,7 +102,8 @@ impl PulseSender {
         }
     }
 
-    /// Stands in for the driver if its ticks have stopped. Call this once per interval. `overslept` says how late the call is.
+    /// Sends the keepalives and feeds the watchdog if the driver's ticks have stopped. Call this once per
+    /// interval. `overslept` says how late the call is.
     pub(super) fn step(&self, network: &dyn Network, is_busy: bool, overslept: Duration) {
         let mut latest = self.latest.lock();
         if Clock::since(latest.last_tick) < self.interval {

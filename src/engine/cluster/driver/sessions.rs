@@ -40,18 +40,16 @@ impl LocalMember {
         }
     }
 
-    /// Checks the summary of its data that `member` has sent, and starts or stops exchanging Raft messages
-    /// with it accordingly. Returns the sender's description of itself, from which the caller decides whether
-    /// this member must stop, or `None` if the sender is not connected.
+    /// Checks the greeting of `member`, and starts or stops exchanging Raft messages with it accordingly.
+    /// Returns the sender's profile, from which the caller decides whether this member must stop, or `None`
+    /// if the sender is not connected.
     pub(crate) fn receive_greeting(&mut self, member: MemberId, greeting: Greeting) -> Option<Profile> {
         let profile = self.gate.receive(&self.replica, member, greeting);
         self.update_admission(member);
         profile
     }
 
-    /// Returns true if this message from a peer may be passed to Raft. On connecting, peers exchange
-    /// summaries of their Raft logs, to check that both continue the same cluster's history. The message is
-    /// dropped if its sender has not passed that check.
+    /// Returns true if the [`Gate`] allows this message from a peer to reach Raft.
     pub(crate) fn lets_pass(&mut self, envelope: &Envelope) -> bool {
         let passes = self.gate.lets_pass(&self.replica, envelope);
         if !passes {
@@ -60,7 +58,7 @@ impl LocalMember {
         passes
     }
 
-    /// Sends a greeting, the summary of this member's data, to each connected peer that needs a new one.
+    /// Sends a greeting to each connected peer for which one is due.
     pub(crate) fn greet_peers(&mut self) {
         let is_due = |member: &MemberId| self.gate.is_greeting_due(*member, self.replica.raft());
         let due: Vec<_> = self.connections.keys().copied().filter(is_due).collect();

@@ -1,11 +1,14 @@
 //! Decides when a member sheds its clients, so that they move to other members.
 //!
-//! A member whose disk is full or stalls stops applying entries. Its watches go silent, and its writes and lease
-//! renewals time out. Clients do not leave a server that keeps their connections open, so the member has to send
-//! them away. It does so only if it is *left behind*, which means that a fit leader commits without it. Otherwise no
-//! other member would serve them better.
+//! A member whose disk is full or stalls stops applying entries. Its watches go silent, and its writes and
+//! lease renewals time out. Clients do not leave a server that keeps their connections open, so the member
+//! has to disconnect them. It does so only if it is *left behind*, which means that a healthy leader commits
+//! without it. Otherwise no other member would serve them better.
 //!
-//! This file reads no clock and does no I/O. [`watchdog`](super::watchdog) supplies the inputs.
+//! [`SheddingRule`] decides without a clock or I/O, and [`Watchdog`] feeds it and publishes its decision.
+//! Normally the driver supplies the inputs at each tick. But a frozen file system blocks the driver in a
+//! write, and the member then reads no messages. The keepalive thread takes over in that case, and polls the
+//! voters for their commit index over separate connections.
 
 use std::time::Duration;
 
@@ -31,7 +34,7 @@ pub(super) struct LeaderReport {
 pub(super) enum LogCondition {
     #[default]
     Working,
-    /// Syncs are slow, but do not stall.
+    /// Fsyncs are slow, but do not stall.
     Slow,
     /// The log is full, stalled or failed.
     Faulty,
@@ -51,14 +54,15 @@ pub(super) struct SheddingRule {
     leader_silence: Duration,
 
     applied: LogIndex,
-    /// An earlier value of `committed`. In a busy cluster, even a healthy follower may never reach the newest value.
+    /// An earlier value of `committed`. In a busy cluster, even a healthy follower may never reach the newest
+    /// value.
     target: LogIndex,
     /// Time for which `applied` has been below `target`.
     lag: Duration,
 
     log: LogCondition,
-    /// Time for which the driver has been blocked. Each tick takes off only its own length, so that a series of slow
-    /// writes adds up.
+    /// Time for which the driver has been blocked. Each tick subtracts only one `TICK`, so that a series of
+    /// slow writes adds up.
     blocked: Duration,
 }
 
@@ -99,8 +103,9 @@ impl SheddingRule {
     fn advance(&mut self, elapsed: Duration) {
         let is_log_faulty = match self.log {
             LogCondition::Working => false,
-            // Catching up can take a segment, a snapshot and several syncs, of which none stalls by itself. Slow syncs
-            // only begin the shedding, because such a member may never reach the newest entry.
+            // Catching up can take a segment, a snapshot and several fsyncs, of which none stalls by itself.
+            // Slow fsyncs can start the shedding but do not prolong it, because such a member may never reach
+            // the newest entry.
             LogCondition::Slow => {
                 !self.is_left_behind && self.is_leader_fit && self.lag > self.stall_timeout + LAG_MIN
             }

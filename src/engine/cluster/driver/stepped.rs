@@ -10,8 +10,8 @@ use crate::base::model::ids::Timestamp;
 use crate::lineage::{StopReason, WaitReason};
 use crate::state::replica::{BackgroundJob, Replica, SyncJob};
 
-/// A running member whose owner does the work of its threads, one step at a time. Dropping it is like killing its
-/// process. Do that before dropping its store, which would otherwise wait for the next step.
+/// A running member whose owner does the work of its threads, one step at a time. Dropping it is like killing
+/// its process. Drop it before its store, which would otherwise wait for the next step.
 pub struct SteppedMember(StartedMember);
 
 impl SteppedMember {
@@ -37,17 +37,17 @@ impl SteppedMember {
         self.0.event_queue.run_pending();
     }
 
-    /// Returns the sync of the log that the member has asked for.
+    /// Returns the fsync of the log that the member has requested.
     pub fn take_sync(&self) -> Option<SyncJob> {
         self.0.syncs.try_recv().ok()
     }
 
-    /// Runs a sync. The member learns the result in its next turn.
+    /// Runs an fsync. The member learns the result in its next iteration.
     pub fn finish_sync(&self, job: SyncJob) {
         self.0.event_queue.post(run_sync(job, &*self.0.network));
     }
 
-    /// Returns the oldest background job that the member has asked for.
+    /// Returns the oldest background job that the member has requested.
     pub fn take_job(&self) -> Option<BackgroundJob> {
         self.0.jobs.try_recv().ok()
     }
@@ -57,13 +57,14 @@ impl SteppedMember {
         run_job(job, &self.0.event_queue);
     }
 
-    /// Runs the keepalive thread of a member that is busy applying entries. Call this once per heartbeat interval.
+    /// Runs the keepalive thread of a member that is busy applying entries. Call this once per heartbeat
+    /// interval.
     pub fn pulse(&self) {
         self.0.pulse.step(&*self.0.network, true, Duration::ZERO);
     }
 
-    /// Like [`Self::pulse`], for a member whose driver is blocked in a write. That member polls its peers in tasks of
-    /// its host.
+    /// Like [`Self::pulse`], for a member whose driver is blocked in a write. That member polls its peers in
+    /// tasks of its host.
     pub fn pulse_while_blocked(&self) {
         self.0.pulse.step(&*self.0.network, false, Duration::ZERO);
     }
@@ -74,7 +75,7 @@ impl SteppedMember {
         self.driver(|driver| driver.local.status.is_left_behind())
     }
 
-    /// Looks at the replica.
+    /// Calls `inspect` with the replica.
     pub fn replica<T>(&self, look: impl FnOnce(&Replica) -> T) -> T {
         self.driver(|driver| look(&driver.local.replica))
     }

@@ -1,5 +1,5 @@
-//! The background threads of a member: one for timer ticks, three for disk I/O, one for keepalives, and one for slow
-//! watchers.
+//! The background threads of a member: one for timer ticks, three for disk I/O, one for keepalives, and one
+//! for slow watchers.
 
 use std::cell::Cell;
 use std::io;
@@ -23,8 +23,8 @@ use crate::state::replica::{BackgroundJob, StateMachine, SyncJob};
 /// Number of threads for background jobs. With two, a new segment does not wait for a snapshot to be written.
 const JOB_THREADS: usize = 2;
 
-/// The queue of events for the member's event loop (the driver). That loop has no thread of its own, and is
-/// run by whichever thread pushes an event: see [`Combiner`].
+/// The queue of events for the driver. The driver has no thread of its own, and is run by whichever thread
+/// pushes an event: see [`Combiner`].
 pub(crate) struct EventQueue {
     events: Sender<DriverEvent>,
     pub(super) combiner: Combiner<Driver>,
@@ -36,8 +36,8 @@ impl EventQueue {
         Arc::new(Self { events, combiner: Combiner::new(), tick_thread })
     }
 
-    /// Queues an event, and runs the member's event loop on this thread unless another thread is running it.
-    /// Returns false if the member has shut down.
+    /// Queues an event, and runs the driver on this thread unless another thread is running it. Returns false
+    /// if the member has shut down.
     pub(crate) fn push(&self, event: DriverEvent) -> bool {
         let is_open = self.events.send(event).is_ok();
         self.run_pending();
@@ -60,7 +60,7 @@ impl EventQueue {
     }
 
     /// Handles the queued local and network events on this thread. If another thread is already running the
-    /// event loop, leaves them to that thread.
+    /// driver, leaves them to that thread.
     pub(crate) fn run_pending(&self) {
         if self.combiner.run(Driver::turn) == TurnResult::MoreEvents {
             self.tick_thread.wake();
@@ -72,8 +72,8 @@ impl EventQueue {
         self.combiner.start(driver);
     }
 
-    /// Waits for the lock, and runs one turn. It includes a tick if `is_tick` says so by then. Returns how soon
-    /// the next turn is needed apart from ticks, or `None` if the member has ended.
+    /// Waits for the lock, and runs one iteration. It includes a tick if `is_tick` says so by then. Returns
+    /// how soon the next iteration is needed apart from ticks, or `None` if the member is ready to close.
     pub(super) fn turn(&self, is_tick: impl Fn() -> bool) -> Option<Duration> {
         let idle_time_max = Cell::new(None);
         self.combiner.wait_and_run(|driver| {
@@ -95,7 +95,7 @@ impl EventQueue {
     }
 }
 
-/// A member that handles events, but still needs somebody to tick it and to do its disk work.
+/// A member that handles events, but still needs threads or a simulation for its ticks and disk I/O.
 pub(crate) struct StartedMember {
     pub(in crate::engine::cluster) event_queue: Arc<EventQueue>,
     pub(crate) network: Arc<dyn Network>,
@@ -144,11 +144,10 @@ pub(super) fn run_job(job: BackgroundJob, results: &EventQueue) {
     results.push(DriverEvent::JobDone(job.run()));
 }
 
-/// The main function of the tick thread. It runs the member's event loop (the driver) at each tick, and
-/// whenever another thread wakes it to handle leftover events. When the member shuts down, this thread closes
-/// the driver.
+/// The main function of the tick thread. It runs the driver at each tick, and whenever another thread wakes
+/// it to handle leftover events. When the member shuts down, this thread closes the driver.
 fn run_ticks(event_queue: &EventQueue, wake: &Receiver<()>) {
-    // Handle the events that other threads queued before the event loop was started.
+    // Handle the events that other threads queued before the driver was started.
     event_queue.run_pending();
 
     let next_tick = Cell::new(Clock::deadline(TICK));

@@ -1,8 +1,8 @@
 //! [`Watchdog`]: feeds the [`SheddingRule`], and publishes its decision.
 //!
-//! Normally the driver supplies the inputs at each tick. But a frozen file system blocks the driver in a write, and the
-//! member then reads no messages. The keepalive thread takes over in that case, and polls the voters for their commit
-//! index over separate connections.
+//! Normally the driver supplies the inputs at each tick. But a frozen file system blocks the driver in a
+//! write, and the member then reads no messages. The keepalive thread takes over in that case, and polls the
+//! voters for their commit index over separate connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +80,7 @@ impl Watchdog {
         self.status.set_left_behind(state.rule.is_left_behind());
     }
 
-    /// Takes the place of the ticks for the time that has `elapsed`.
+    /// Replaces [`Self::tick`] while the driver is blocked. `elapsed` is the time to account for.
     pub(super) fn driver_blocked(self: &Arc<Self>, elapsed: Duration) {
         let mut state = self.state.lock();
         state.rule.driver_blocked(elapsed);

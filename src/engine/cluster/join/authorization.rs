@@ -42,8 +42,8 @@ pub(super) fn is_trusted(local: &LocalMember, request: &JoinRequest) -> bool {
     !matches!(request.credential(), Credential::None) || !authenticates_clients(local)
 }
 
-/// Requires that the certificate names every host that the joining server advertises. If one were enough, the
-/// server could list the address of another member beside its own, and take that member's entry.
+/// Requires that the certificate names every host that the joining server advertises. If one host were
+/// enough, the server could list the address of another member beside its own, and take that member's entry.
 fn check_own_hosts(server: &MemberAddresses, certificate: &PeerCertificate) -> Result<(), String> {
     if server.peer_addresses.is_empty() {
         return Err("the new member has no address: give it one that its certificate names".to_owned());
@@ -105,7 +105,7 @@ fn how_to_add(local: &LocalMember, server: &MemberAddresses, place: JoinPlace) -
     )
 }
 
-/// Whether the cluster asks its clients for passwords.
+/// Whether client authentication is enabled.
 fn authenticates_clients(local: &LocalMember) -> bool {
     let key = Key::parse(AUTH_ENABLED).expect("the constant is a valid key");
     local.replica.state().tree().get(&key).is_ok_and(|node| node.value() == b"true")

@@ -1,19 +1,23 @@
-//! A learner asks for a vote by itself, unless somebody has taken that away. The membership does not say why a member
-//! is a learner, so a demoted member records it in an empty file.
+//! A learner asks for a vote by itself, unless somebody has taken that away. The membership does not say why
+//! a member is a learner, so a demoted member records it in an empty file.
 
 use crate::consensus::wal::{DEMOTED_FILE, Disk, WalError};
 use crate::engine::cluster::local::LocalMember;
 
-/// Watches for this member to lose its vote.
+/// Detects that this member was demoted.
+///
+/// A learner requests its own promotion, unless it was demoted. The membership does not say why a member is a
+/// learner, so a demoted member records its demotion in an empty file.
 #[derive(Default)]
 pub(in crate::engine::cluster) struct Demotion {
     was_voter: bool,
 }
 
 impl Demotion {
-    /// Makes this member stay a learner if it has just been demoted. With the option `voters`, the leader chooses.
+    /// Makes this member stay a learner if it has just been demoted. With the option `voters`, the leader
+    /// chooses the voters instead.
     ///
-    /// Call this at the start, and after each batch of events before any caller is answered.
+    /// Call this at the start, and after each batch of events before any caller gets a response.
     pub(in crate::engine::cluster) fn check(&mut self, local: &mut LocalMember) {
         let raft = local.replica.raft();
         self.was_voter = self.was_voter || raft.applied_membership().is_voter(raft.id());

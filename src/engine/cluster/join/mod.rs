@@ -1,15 +1,15 @@
-//! Adds servers to a running cluster. A new server may ask any member, which checks the request and asks the
-//! leader for the membership change. Start reading at [`JoinState::handle_request`].
+//! Adds servers to a running cluster. A new server may send its request to any member, which checks it and
+//! requests the membership change from the leader. Start reading at [`JoinState::handle_request`].
 //!
 //! ```text
 //!   new server ──── Join: name, addresses ──► any member: may it join? ──► leader: add a learner
 //!              ◄─── Welcome: cluster, id ────      once that is committed and applied
-//!   learner ─────── promote this member ────► leader, repeated until the learner has caught up
+//!   learner ─────── promote this member ────► leader, retried until the learner has caught up
 //!   initial member with an empty directory: see `discovery`
 //! ```
 //! A server that joins under the name of an existing member replaces that member, unless the member is still
 //! running. This is how a member that lost its disk comes back. It must get a new id, because it no longer
-//! remembers the votes and acknowledgements that it gave under the old one.
+//! remembers the votes and acknowledgements that it gave under the old id.
 //!
 //! In this folder, a member's *entry* is its id, name and addresses in the membership.
 //!
@@ -21,7 +21,7 @@
 //! | What happens if it never connects? | [`newcomers`] |
 //! | How does a member publish its addresses, and get a vote? | [`own_entry`] |
 //! | Why does a demoted member not ask for its vote again? | [`demotion`] |
-//! | How does a member that was removed for being absent join again? | [`rejoin`] |
+//! | How does a member that was removed for being absent rejoin? | [`rejoin`] |
 
 mod authorization;
 mod demotion;
@@ -150,7 +150,7 @@ impl JoinState {
             JoinQuestion::Join(_)
                 if local.replica.raft().is_bootstrapping() || local.replica.raft().is_stopped() => {}
             JoinQuestion::Join(addresses) => {
-                // If the same server has an earlier request waiting, it has given up on that one.
+                // If the same server has an earlier request waiting, it has given up on that request.
                 self.retries.retain(|earlier| earlier.addresses != addresses);
                 local.begin_new(PendingRequest::CheckJoin { addresses, joiner: request });
             }
@@ -178,7 +178,7 @@ impl JoinState {
     fn add_member(&mut self, local: &mut LocalMember, pending: PendingJoin) {
         let PendingJoin { addresses, joiner, deadline } = pending;
 
-        // Drop the request if the server has hung up, because it may have joined through another member
+        // Drop the request if the server has disconnected, because it may have joined through another member
         // since. A join replaces a stopped member of the same name, so this stale request could later evict
         // that very server.
         if joiner.is_abandoned() {
@@ -220,7 +220,7 @@ impl JoinState {
         }
 
         // If the membership is managed automatically, servers come and go and their addresses are reused. So
-        // a disconnected member with the same address is removed to make room.
+        // a disconnected member with the same address is evicted.
         let may_evict = local.votes.is_automatic() && authorization::is_trusted(local, &joiner);
         let is_gone = |member| may_evict && member != raft.id() && !local.sessions.contains_key(&member);
         let changes = match place.changes(raft.membership(), addresses.clone(), is_gone) {
@@ -273,7 +273,7 @@ impl JoinState {
         };
         match response {
             Ok(LeaderResponse::Change { added: Some(member), .. }) => welcome(local, joiner, member),
-            // The change is pointless if the reserved entry has the server's name and addresses already.
+            // The change is a no-op if the reserved entry has the server's name and addresses already.
             Ok(_) | Err(LeaderError::Pointless) => match updated {
                 Some(member) => welcome(local, joiner, member),
                 None => refuse(joiner, LeaderError::Pointless.to_string()),

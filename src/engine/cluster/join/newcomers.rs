@@ -5,10 +5,13 @@ use crate::base::collections::SmallMap;
 use crate::base::model::entry::{MemberAddresses, Membership};
 use crate::base::model::ids::MemberId;
 
-/// Number of ticks in which a new member must connect: 20 s. It has to create its log first, perhaps on a slow disk.
+/// Number of ticks in which a new member must connect: 20 s. It has to create its log first, perhaps on a
+/// slow disk.
 const ARRIVAL_TICKS: u32 = 2_000;
 
-/// The servers that this member has asked the leader to add, and that have not connected yet.
+/// The joining members that this member has asked the leader to add, and that have not connected yet. A
+/// server that fails to start after it was added would stay in the membership forever, so this member removes
+/// it again.
 ///
 /// They are keyed by name and addresses, because the leader's response with the new id may be lost. The id is
 /// looked up in the membership instead.
@@ -18,7 +21,7 @@ pub(super) struct Newcomers(SmallMap<MemberAddresses, Newcomer>);
 #[derive(Debug)]
 struct Newcomer {
     /// The member that this server replaces. It may have the same addresses, and must not be mistaken for the
-    /// new one.
+    /// new member.
     replaced: Option<MemberId>,
     /// The id of the new member, once it has appeared in the membership.
     member: Option<MemberId>,

@@ -9,9 +9,9 @@ use crate::engine::cluster::local::{LocalMember, NO_TOKEN};
 use crate::state::replica::ReplicaInput;
 use crate::state::tree::Command;
 
-/// The longest pause, in ticks, before a member repeats a request for a membership change.
+/// The longest backoff, in ticks, before a member retries a request for a membership change.
 ///
-/// The pause starts short and doubles up to this limit. Retries are common in a new cluster, where all
+/// The backoff starts short and doubles up to this limit. Retries are common in a new cluster, where all
 /// members publish their addresses at once and the leader makes only one change at a time.
 pub(super) const REQUEST_TICKS_MAX: u64 = 10;
 
@@ -26,11 +26,9 @@ pub(super) struct OwnEntry {
     /// True once the cluster has committed `addresses`. If someone else changes them after that, this member
     /// does not change them back until it restarts.
     pub(super) has_published_addresses: bool,
-    /// The earliest tick at which this member may send its next request to the leader to publish its
-    /// addresses or to promote it.
+    /// The earliest tick at which this member may send its next request to the leader.
     next_request: u64,
-    /// How many ticks to wait before repeating a request to the leader to publish this member's addresses or
-    /// to promote it. It doubles each time, up to a limit.
+    /// The current backoff between requests to the leader.
     request_ticks: u64,
 }
 
@@ -121,7 +119,7 @@ impl OwnEntry {
     }
 }
 
-/// Proposes a harmless log entry if no proposal of this member has been applied since it started. The entry
+/// Proposes a no-op log entry if no proposal of this member has been applied since it started. The entry
 /// proves to the others that this member has taken part. If it later loses its disk, they will not mistake it
 /// for an initial member that is starting for the first time.
 pub(super) fn propose_first_entry(local: &mut LocalMember) {

@@ -16,16 +16,22 @@ use crate::engine::cluster::join::request::{Applicant, JoinFailure};
 use crate::engine::cluster::local::LocalMember;
 use crate::lineage::StopKind;
 
-/// Joins the cluster again under a new id, after the cluster has removed this member for being absent.
+/// Rejoins the cluster under a new id, after a cluster with the option `voters` has removed this member for
+/// being absent. `discovery` finds a member on the same timeline, a join request yields the id, and
+/// `Replica::rejoin` switches to it.
+///
+/// This applies only to automatic removals. A running member that an operator removes, that leaves, or that
+/// is replaced stays out until it is opened again. It recognizes such a removal because the entry is in its
+/// own log, or because the peer that announces the removal reports it as requested.
 pub(in crate::engine::cluster) struct Rejoin {
     applicant: Applicant,
-    /// While a task is asking to join, the channel on which its result will arrive.
+    /// While a join request is in flight, the channel on which its result will arrive.
     request: Option<Receiver<Result<Identity, JoinFailure>>>,
-    /// The member id that the cluster assigned when this removed member joined again. It is kept here until
-    /// the local Raft state is ready to switch to it.
+    /// The member id that the cluster assigned when this removed member rejoined. It is kept here until the
+    /// local Raft state is ready to switch to it.
     new_id: Option<MemberId>,
     /// The log index of the membership when this member started or last joined. If an operator removes it
-    /// after this index, it stays out. An earlier removal does not keep it from joining again.
+    /// after this index, it stays out. An earlier removal does not keep it from rejoining.
     first_membership: LogIndex,
     /// How many leaders this process had seen when it last joined the cluster again. If the current count is
     /// higher, it has had a leader under its current member id, and so has really taken part.
@@ -38,18 +44,18 @@ impl Rejoin {
         Self { applicant, request: None, new_id: None, first_membership, earlier_leaders: 0 }
     }
 
-    /// Handles the news that this member was removed. Returns true if it will join again, and false if it
+    /// Handles the notification that this member was removed. Returns true if it will rejoin, and false if it
     /// must stay out because the removal was requested.
     pub(in crate::engine::cluster) fn handle_removal(&self, local: &mut LocalMember) -> bool {
         let raft = local.replica.raft();
 
-        // Find out whether we were removed automatically, in which case we join again, or on request. A
-        // leader sends no entries to a member that it removes for being absent. So if the removal is in our
-        // own log, someone requested it.
+        // Find out whether we were removed automatically, in which case we rejoin, or on request. A leader
+        // sends no entries to a member that it removes for being absent. So if the removal is in our own log,
+        // someone requested it.
         let in_log = if raft.membership().contains(raft.id()) { None } else { Some(raft.membership_index()) };
 
         // A peer may also tell us that an operator requested our removal, which normally keeps us from
-        // joining again. Ignore that if we have not had a leader yet. This member was then started after its
+        // rejoining. Ignore that if we have not had a leader yet. This member was then started after its
         // removal, or never connected, and may join.
         let has_had_leader = local.status.get().leader_changes > self.earlier_leaders;
         let reported = if has_had_leader { local.votes.requested_removal(raft.id()) } else { None };
@@ -66,9 +72,9 @@ impl Rejoin {
         true
     }
 
-    /// Advances this member's attempt to join again after the cluster removed it for being unreachable.
-    /// `found` contains the addresses of members that can add this one, if any were just discovered. Returns
-    /// the new member id once the replica is ready to switch to it.
+    /// Advances this member's attempt to rejoin after the cluster removed it for being unreachable. `found`
+    /// contains the addresses of members that can add this member, if any were just discovered. Returns the
+    /// new member id once the replica is ready to switch to it.
     pub(in crate::engine::cluster) fn tick(
         &mut self,
         local: &mut LocalMember,

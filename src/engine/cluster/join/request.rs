@@ -19,7 +19,7 @@ use crate::engine::cluster::join_protocol::{JoinQuestion, JoinResponse};
 use crate::engine::cluster::wait::{receive, sleep};
 use crate::error::Error;
 
-/// The pause before a server repeats its request to join, after no member has accepted it.
+/// The backoff before a join request is retried, after no member has accepted it.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A joining server waits at least this long for a member's response, even if its overall deadline is closer.
@@ -47,7 +47,7 @@ impl From<JoinFailure> for Error {
     }
 }
 
-/// A server that wants to join a cluster, with everything that it needs to contact the members.
+/// Sends the join requests of a joining member.
 #[derive(Clone)]
 pub(in crate::engine::cluster) struct Applicant {
     pub(crate) addresses: MemberAddresses,
@@ -57,8 +57,7 @@ pub(in crate::engine::cluster) struct Applicant {
 }
 
 impl Applicant {
-    /// Asks the members at the addresses `asked`, one after the other, to add this server. Returns the
-    /// identity that the cluster assigns.
+    /// Sends a join request to each of `targets` in sequence. Returns the identity that the cluster assigns.
     ///
     /// If a member is unreachable or has no leader, the cluster may still be starting, so all addresses are
     /// retried until the timeout. The timeout starts over while host names are still being resolved.
@@ -74,9 +73,9 @@ impl Applicant {
         let mut deadline = Clock::deadline(self.timeout);
         // Remember a refusal across retries. It is a more useful error than a later failure to connect.
         let mut refusal = None;
-        // If our name belongs to a running member, the member that we ask waits up to half of the timeout for
-        // it to stop, and only then refuses. Wait longer than that on the first attempt, so that we receive
-        // the refusal instead of timing out.
+        // If our name belongs to a running member, the member that receives the request waits up to half of
+        // the timeout for it to stop, and only then refuses. Wait longer than that on the first attempt, so
+        // that we receive the refusal instead of timing out.
         let mut timeouts = Timeouts { handshake: FIRST_HANDSHAKE_TIMEOUT, response: self.timeout / 4 * 3 };
 
         loop {
@@ -106,8 +105,8 @@ impl Applicant {
         }
     }
 
-    /// Asks to join at each IP address that `address` resolves to, until a member responds. `is_only` is true
-    /// if the caller has no other address to try. The timeouts are at `least` these, even beyond the `deadline`.
+    /// Sends a join request to each IP address that `address` resolves to, until a member responds. `is_only`
+    /// is true if the caller has no other address to try. `min_timeouts` apply even beyond the `deadline`.
     async fn join_at(
         &self,
         address: &str,
@@ -159,8 +158,8 @@ impl Applicant {
         Err(member_failure.or(probe_failure).unwrap_or_else(nowhere))
     }
 
-    /// Asks all `candidates`, the IP addresses of `address`, in parallel whether they are members. Returns the channel
-    /// that receives those that are, and the errors of the others.
+    /// Asks all `candidates`, the IP addresses of `address`, in parallel whether they are members. Returns
+    /// the channel that receives the address of each member, and an error for each other candidate.
     fn find_members(
         &self,
         address: &str,

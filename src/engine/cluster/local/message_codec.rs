@@ -57,16 +57,15 @@ pub(crate) fn decode_report(bytes: &[u8]) -> Option<Report> {
     codec::decode(bytes.strip_prefix(&[0])?).ok()
 }
 
-/// Sends a greeting, the summary of our data that a peer checks before it accepts our Raft messages. No later
-/// message overtakes it, because it has the highest priority. Returns whether it was queued.
+/// Sends a greeting. No later message overtakes it, because it has the highest priority. Returns whether it
+/// was queued.
 pub(crate) fn send_greeting(endpoint: &dyn Network, to: MemberId, greeting: &Greeting) -> bool {
     let mut bytes = GREETING_PREFIX.to_vec();
     codec::encode_into(greeting, &mut bytes);
     endpoint.send(to, Priority::Urgent, bytes).is_ok()
 }
 
-/// Decodes a greeting, in which a peer summarizes its data so that we can check it for conflicts with ours.
-/// Returns `None` for any other message.
+/// Decodes a greeting. Returns `None` for any other message.
 pub(crate) fn decode_greeting(bytes: &[u8]) -> Option<Greeting> {
     codec::decode(bytes.strip_prefix(&GREETING_PREFIX)?).ok()
 }

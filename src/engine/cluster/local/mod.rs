@@ -1,5 +1,9 @@
-//! [`LocalMember`]: the replica of this member, with its requests and its connections. The driver owns
-//! it, and lends it to the code that handles joins and publishes the status.
+//! [`LocalMember`]: the replica of this member, with its requests and its connections. The driver owns it,
+//! and lends it to the code that handles joins and publishes the status.
+//!
+//! On a new connection, both members send a *greeting* that summarizes their data. The rest of the engine
+//! treats a peer as connected only after the [`Gate`] has *admitted* it, which means that its data does not
+//! conflict with ours.
 
 mod event_log;
 pub(super) mod message_codec;
@@ -33,16 +37,14 @@ use event_log::EventLog;
 use pending_requests::{PendingRequest, PendingRequests};
 use votes::Votes;
 
-/// Each request to Raft carries a token, a number that comes back with the answer and identifies the caller.
-/// This one is for internal requests whose answer nobody waits for.
+/// Each request to Raft carries a token, a number that comes back with the response and identifies the
+/// caller. This token is for internal requests whose response nobody waits for.
 pub(crate) const NO_TOKEN: u64 = 0;
 
-/// This member's Raft state machine, pending requests and connections. The event loop owns it, and lends it
-/// to the code that handles joins and publishes the status.
+/// This member's replica, pending requests and connections.
 pub(crate) struct LocalMember {
     pub(crate) replica: Replica,
-    /// The actions that Raft and the state machine have asked for, such as sending a message or syncing the
-    /// log, and that the event loop has yet to carry out.
+    /// The outputs of the replica that the driver has yet to execute, such as messages and fsyncs.
     pub(crate) outputs: Vec<ReplicaOutput>,
     pub(crate) clock: Clock,
     pub(crate) endpoint: Arc<dyn Network>,
@@ -70,7 +72,8 @@ pub(crate) struct LocalMember {
     /// dialled until our own membership contains the current leader.
     pub(crate) found_members: Addresses,
     pub(crate) votes: Votes,
-    /// `Some` while the member is shutting down. At this instant it ends even if requests are still pending.
+    /// `Some` while the member is shutting down. At this instant the member closes even if requests are still
+    /// pending.
     pub(crate) close_deadline: Option<Instant>,
 }
 
@@ -105,8 +108,7 @@ impl LocalMember {
         }
     }
 
-    /// Passes `input` to the replica, which combines Raft, the log and the tree. The actions that it asks for
-    /// collect in `self.outputs`.
+    /// Passes `input` to the replica, whose outputs collect in `self.outputs`.
     pub(crate) fn step(&mut self, input: ReplicaInput) {
         self.step_at(self.clock.read(), input);
     }
@@ -146,7 +148,7 @@ impl LocalMember {
     }
 
     /// Returns true if this member has stopped taking part in the cluster. A member that was removed and is
-    /// joining again does not count as stopped: its requests wait, as they do during an election.
+    /// rejoining does not count as stopped: its requests wait, as they do during an election.
     pub(crate) fn has_stopped(&self) -> bool {
         let rejoins = self.standing.is_forgotten && self.replica.failure().is_none();
         self.replica.raft().is_stopped() && !rejoins
@@ -175,8 +177,8 @@ impl LocalMember {
     /// Stores why the replica has stopped, tells the peers, and publishes the reason in the status. Only the
     /// first call has an effect.
     ///
-    /// The event loop waits for a disk sync here. The reason must be on disk first,
-    /// because the program may exit as soon as it sees the status.
+    /// The driver waits for an fsync here. The reason must be on disk first, because the application may exit
+    /// as soon as it sees the status.
     pub(crate) fn record_stop(&mut self, reason: StopReason) {
         if self.standing.has_stopped() {
             return;
@@ -198,8 +200,8 @@ impl LocalMember {
         self.versions.contains_key(&member) || self.replica.has_seen(member)
     }
 
-    /// Returns the log index up to which this member knows all membership changes. It goes with a request that is
-    /// right only if there is no later one.
+    /// Returns the log index up to which this member knows all membership changes. A membership request
+    /// carries the index as a precondition: the leader refuses the request if there is a later change.
     pub(crate) fn membership_known_at(&self) -> LogIndex {
         let raft = self.replica.raft();
         // A leader before 0.6 accepts only the index that it has for the membership itself.
@@ -250,9 +252,9 @@ impl LocalMember {
             return;
         }
 
-        // A peer accepts our Raft messages only after our greeting, which summarizes our data, so send that
-        // first if it is due. Likewise, before telling a peer that it was removed, tell it whether that was
-        // on request, so that it knows whether to join again.
+        // A peer accepts our Raft messages only after our greeting, so send the greeting first if it is due.
+        // Likewise, before telling a peer that it was removed, tell it whether the removal was requested, so
+        // that it knows whether to rejoin.
         self.greet_if_due(envelope.to);
         if matches!(envelope.message, Message::Removed { .. }) {
             self.votes.explain_removal(&*self.endpoint, envelope.to);
@@ -320,9 +322,9 @@ impl LocalMember {
     }
 }
 
-/// Returns the addresses to try for `member`: first the ones that it has published, then the ones configured
+/// Returns the addresses to try for `member`: first its published addresses, then the addresses configured
 /// for its name. This lets members find each other even if all of them have moved. A wrong address is
-/// harmless, because the handshake checks which member answers.
+/// harmless, because the handshake checks which member responds.
 fn addresses_to_dial(member: &MemberAddresses, known_peers: &[(String, String)]) -> Vec<String> {
     let mut addresses = member.peer_addresses.clone();
     for (_, address) in known_peers.iter().filter(|(name, _)| *name == member.name) {

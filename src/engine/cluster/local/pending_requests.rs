@@ -6,9 +6,9 @@
 //!                               ▲                           │ no leader
 //!                               └── parked until there is one ◄┘
 //! ```
-//! Writes begin in the order of their tokens, and a parked write keeps its token. Later writes park behind it, so
-//! that writes keep their order through an election. A write in progress stays so until it is applied on this member,
-//! even if the leader changes.
+//! Writes begin in the order of their tokens, and a parked write keeps its token. Later writes park behind
+//! it, so that writes keep their order through an election. A write in progress stays so until it is applied
+//! on this member, even if the leader changes.
 //!
 //! A request that is still queued or parked at its deadline fails, and has certainly not been applied. A
 //! write that is in progress at its deadline fails too, but may still be applied.
@@ -70,7 +70,7 @@ pub(crate) enum PendingRequest {
     Read {
         responder: Responder<WriteAnswer>,
     },
-    /// A request that only the leader can do, such as a membership change.
+    /// A request that only the leader can handle, such as a membership change.
     AskLeader {
         request: Request,
         responder: Responder<Result<LeaderResponse, RequestError>>,
@@ -274,8 +274,8 @@ impl PendingRequests {
         inputs
     }
 
-    /// Removes the request that the replica has answered, and returns it with its deadline. Returns `None` if
-    /// no request has this token, for example because it has already timed out.
+    /// Removes the request that the replica has completed, and returns it with its deadline. Returns `None`
+    /// if no request has this token, for example because it has already timed out.
     pub(crate) fn take(&mut self, token: u64) -> Option<(PendingRequest, Instant)> {
         let RequestSlot { request, deadline, is_in_progress } = self.by_token.remove(&token)?;
         debug_assert!(is_in_progress, "the replica answers each input once");

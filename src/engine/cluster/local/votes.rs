@@ -1,7 +1,7 @@
 //! Connects [`Voters`], the policy that chooses voters automatically, to the clock and the network.
 //!
 //! A member with the option `voters` sends a [`Report`] on each new connection, when its intent changes, and
-//! before it announces a removal. A member without the option only replies to reports, so that both sides
+//! before it announces a removal. A member without the option only responds to reports, so that both sides
 //! can warn that their options differ.
 
 use std::collections::BTreeSet;
@@ -17,8 +17,8 @@ use crate::engine::cluster::host::Network;
 use crate::engine::cluster::status::VoteStatus;
 
 /// The leader measures how long each member has been unreachable, in order to replace it. One tick adds at
-/// most this much to that time. If a tick comes later, this process was itself stalled, and the gap says
-/// nothing about the others.
+/// most this much to that time. If the gap between two ticks is longer, this process was itself stalled, and
+/// the gap says nothing about the others.
 const TICK_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// Passes ticks and connection events to the policy that chooses voters, and exchanges its reports with the
@@ -73,7 +73,7 @@ impl Votes {
         self.usual_intent == Intent::Vote && self.voters.as_ref().is_none_or(is_needed)
     }
 
-    /// Makes this member stop asking for a vote.
+    /// Makes this member stop requesting its promotion.
     pub(crate) fn stay_learner(&mut self) {
         self.usual_intent = Intent::Abstain;
     }
@@ -133,7 +133,7 @@ impl Votes {
     }
 
     /// Tells the peers about members that were just removed on request and not for being unreachable, because
-    /// such members must not join again by themselves. Call this after each Raft step that can change the
+    /// such members must not rejoin by themselves. Call this after each Raft step that can change the
     /// membership, before the messages of that step are sent.
     pub(crate) fn note_membership(&mut self, endpoint: &dyn Network, raft: &Raft) {
         if self.voters.as_mut().is_some_and(|voters| voters.note_membership(raft)) {
@@ -142,7 +142,7 @@ impl Votes {
     }
 
     /// Tells `peer`, which is about to learn that it was removed from the cluster, whether someone requested
-    /// that. It joins again by itself only if it was removed for being unreachable.
+    /// the removal. The peer rejoins by itself only if it was removed for being unreachable.
     pub(crate) fn explain_removal(&self, endpoint: &dyn Network, peer: MemberId) {
         self.report(endpoint, self.report_recipients.get(&peer));
     }

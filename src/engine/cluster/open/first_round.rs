@@ -15,12 +15,12 @@ use crate::engine::cluster::wait::receive;
 use crate::lineage::{Decision, OwnState, Reply, Target, decide, founder_replies};
 use crate::state::replica::Replica;
 
-/// How long a starting member waits for other servers to describe their data. The wait is short because the
-/// cluster may need this member's vote. Slower servers are probed again once the member runs.
+/// How long a starting member waits for its first probes. The wait is short because the cluster may need this
+/// member's vote. Slower servers are probed again once the member runs.
 const REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What an initial member with an empty directory learned about the other initial members before it started.
-/// For any other member, this is empty.
+/// The result of the probes that a member sends before it listens: what an initial member with an empty
+/// directory learned about the other initial members. For any other member, the result is empty.
 #[derive(Default)]
 pub(super) struct FirstRound {
     pub(super) founders: InitialMemberMemory,
@@ -46,7 +46,7 @@ impl FirstRound {
         if !own.is_bootstrapping
             && let Some(stored) = own.profile.members.get(&member)
         {
-            // Probe our own stored address too. We are not listening yet, so if this member answers there,
+            // Probe our own stored address too. We are not listening yet, so if this member responds there,
             // our directory is a copy of a running member's.
             Target::add_all(&mut targets, &stored.addresses);
         }
@@ -79,7 +79,7 @@ impl FirstRound {
         (decide(&own, &standing.config, &replies), round)
     }
 
-    /// Whether an initial member has replied that the cluster has started.
+    /// Whether an initial member has responded that the cluster has started.
     pub(super) fn has_found_running_cluster(&self) -> bool {
         self.founder_replies.values().any(|reply| match reply {
             InitialMemberReply::Position(position) => *position != LogPosition::default(),
@@ -88,8 +88,7 @@ impl FirstRound {
     }
 }
 
-/// Asks the servers at `targets` to describe their cluster and data. Usually returns only the replies that arrive
-/// within [`REPLIES_TIMEOUT`].
+/// Probes `targets`. Usually returns only the probes that finish within [`REPLIES_TIMEOUT`].
 async fn ask(prober: &Prober, own: &OwnState, targets: Vec<Target>) -> Vec<Reply> {
     let receiver = prober.ask(own.clone(), targets);
     let deadline = Clock::deadline(REPLIES_TIMEOUT);
@@ -98,7 +97,7 @@ async fn ask(prober: &Prober, own: &OwnState, targets: Vec<Target>) -> Vec<Reply
         replies.push(reply);
     }
 
-    // If the start depends on whether some cluster has a leader, wait for the slow answers too.
+    // If the start depends on whether some cluster has a leader, wait for the slow probes too.
     let has_conflict =
         replies.iter().filter_map(Reply::profile).any(|peer| peer.conflict_for(&own.profile.data).is_some());
     if own.is_unused_restore || (has_conflict && !own.is_bootstrapping) {

@@ -21,7 +21,8 @@ const CLUSTER_ID_CONTEXT: &str = "spinney cluster id, version 1";
 /// Returns the identity of the member that owns the directory, or `None` if the directory is to be treated as
 /// new. A leftover log without entries is then deleted, here or after the join.
 ///
-/// If this deletes the log of a member that may get its id again, it stores that log's boot id in `discarded_boot`.
+/// If this deletes the log of a member that may get its id again, it stores that log's boot id in
+/// `discarded_boot`.
 pub(super) fn existing_member(
     disk: &Arc<dyn Disk>,
     cluster: &ClusterConfig,
@@ -36,7 +37,8 @@ pub(super) fn existing_member(
     let has_joined = !is_initial_member(existing.member);
     let may_join = !cluster.join.is_empty() || cluster.waits_for_peers().is_some();
     if has_joined && may_join && recovery.has_no_entries() {
-        // With `join`, the log stays until the cluster has answered, because the member may get the same id again.
+        // With `join`, the log stays until the cluster has responded, because the member may get the same id
+        // again.
         if cluster.join.is_empty() {
             *discarded_boot = recovery.hard_state().unwrap_or_default().boot;
             recovery.discard_replaced()?;

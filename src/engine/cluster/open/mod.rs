@@ -4,14 +4,14 @@
 //! ```text
 //!   stored stop reason ──────────────────────────────────────────────────► refuse
 //!   empty directory, option `join` ──────────────────────────────────────► join, then start
-//!   otherwise: read the directory ──► ask the peers ──► decide ─┬─ Serve, Bootstrap ──► start
+//!   otherwise: read the directory ──► probe peers ────► decide ─┬─ Serve, Bootstrap ──► start
 //!                       ▲                                       ├─ Join ──────────────► join, then start
-//!                       │                                       ├─ Retire ────────────► refuse
+//!                       │                                       ├─ Stop ──────────────► refuse
 //!                       └──── with `wait_for_peers` ────────────┴─ Wait
 //! ```
-//! The member asks its peers about their data before it listens and before it writes to its directory. So a
-//! directory that was opened by mistake keeps its data, and a copy of a directory does not displace the
-//! member that is running. The member asks again once it listens: see [`discovery`](super::discovery).
+//! The member probes its peers before it listens and before it writes to its directory. So a directory that
+//! was opened by mistake keeps its data, and a copy of a directory does not displace the member that is
+//! running. The member probes again once it listens: see [`discovery`](super::discovery).
 
 mod addresses;
 mod first_round;
@@ -46,7 +46,7 @@ use first_round::FirstRound;
 use identity::{check_name, existing_member, initial_members, join_config};
 use start::{BoundListeners, persist_rejection, replica_config, start};
 
-/// The pause between attempts to start while a member waits for its peers.
+/// The backoff between attempts to start while a member waits for its peers.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl ClusterEngine {
@@ -105,11 +105,11 @@ struct MemberOpener<'a> {
     /// `wait_for_peers` or `retry_join_for` is set.
     deadline: Instant,
     /// If an earlier attempt to form a new cluster was told that the cluster already exists, the address of
-    /// the member that said so. The next attempt asks there too, because the address may not be in the
-    /// config.
+    /// the member that said so. The next attempt probes that member too, because the address may not be in
+    /// the config.
     cluster_known_at: Option<String>,
-    /// The boot id of an empty log that an attempt has deleted. A new log counts on from it, because peers refuse a
-    /// boot id that goes back.
+    /// The boot id of an empty log that an attempt has deleted. A new log continues from this id, because
+    /// peers refuse a boot id that decreases.
     discarded_boot: BootId,
 }
 
@@ -166,7 +166,7 @@ impl MemberOpener<'_> {
         match stop_file::read(&*self.disk)? {
             None => Ok(()),
             // This member stopped because it was removed from the cluster. The operator has since set the
-            // option `voters`, with which a removed member joins again by itself, so delete the file that
+            // option `voters`, with which a removed member rejoins by itself, so delete the file that
             // prevents its start.
             Some(reason) if reason.kind() == StopKind::Removed && self.cluster.voters.is_some() => {
                 Ok(stop_file::clear(&*self.disk)?)
@@ -187,9 +187,9 @@ impl MemberOpener<'_> {
 
         match decision {
             Decision::Retire(reason) => {
-                // The peers' replies show that this member must not start. Record that on disk, but ignore a
-                // failure to do so: the reason for not starting is the more useful error, and the next start
-                // asks the peers again.
+                // The peers' responses show that this member must not start. Record that on disk, but ignore
+                // a failure to do so: the reason for not starting is the more useful error, and the next
+                // start probes the peers again.
                 if is_bootstrapping {
                     let _ = persist_rejection(unopened, first_round.founder_replies);
                 } else {
@@ -218,7 +218,7 @@ impl MemberOpener<'_> {
         }
     }
 
-    /// Asks the members at `addresses` to add this one, and starts it with the identity that it gets.
+    /// Asks the members at `addresses` to add this member, and starts it with the identity that it gets.
     async fn join(&self, addresses: &[String]) -> Result<OpenAttempt, Error> {
         let net = BoundListeners::bind(self.host, self.cluster)?;
         let identity = match net.applicant(self.cluster).join(addresses).await {
@@ -231,8 +231,8 @@ impl MemberOpener<'_> {
         self.start_joined(identity, net)
     }
 
-    /// Asks to join at the addresses in [`ClusterConfig::join_if_running`]. Returns `None` if nobody responds.
-    /// A refusal is an error, because it shows that a cluster exists.
+    /// Sends a join request to the addresses in [`ClusterConfig::join_if_running`]. Returns `None` if nobody
+    /// responds. A refusal is an error, because it shows that a cluster exists.
     async fn join_if_running(&self, net: &BoundListeners) -> Result<Option<Identity>, Error> {
         let addresses = &self.cluster.join_if_running;
         if addresses.iter().all(|address| net.addresses.peer_addresses.contains(address)) {
@@ -246,8 +246,8 @@ impl MemberOpener<'_> {
     }
 
     fn start_joined(&self, identity: Identity, net: BoundListeners) -> Result<OpenAttempt, Error> {
-        // An earlier attempt may have left a log without entries. If it has this identity, it stays, because it counts
-        // the member's starts, and peers refuse a count that goes back.
+        // An earlier attempt may have left a log without entries. Keep the log if it has this identity,
+        // because it stores the boot id, and peers refuse a boot id that decreases.
         let recovery = Recovery::scan(Arc::clone(&self.disk))?;
         if recovery.identity() != Some(identity) {
             recovery.discard_replaced()?;
@@ -307,7 +307,8 @@ impl MemberOpener<'_> {
         Ok(replica)
     }
 
-    /// Waits until all other initial members have replied. The member runs meanwhile, so that it can reply to them.
+    /// Waits until all other initial members have responded. The member runs meanwhile, so that it can
+    /// respond to them.
     async fn wait_for_founders(&mut self, engine: Arc<ClusterEngine>) -> OpenAttempt {
         let reason = loop {
             let has_all_replies = |status: &ClusterStatus| status.bootstrap_waiting_for.is_empty();

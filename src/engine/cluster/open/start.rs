@@ -111,7 +111,7 @@ pub(super) fn start(
     cluster: &ClusterConfig,
 ) -> Result<Arc<ClusterEngine>, Error> {
     // If the membership is managed automatically, the cluster removes members that are unreachable for long.
-    // So keep what this member needs in order to join again while it runs.
+    // So keep what this member needs in order to rejoin while it runs.
     let has_automatic_voters = cluster.voters.is_some();
     let applicant = if has_automatic_voters { Some(net.applicant(cluster)) } else { None };
     let BoundListeners { listener, asker, addresses } = net;
@@ -132,7 +132,7 @@ pub(super) fn start(
     let clock = Clock::start(replica.state().tree().time()).with_faults(cluster.clock_faults);
     let outputs = persist_boot(&mut replica, &clock)?;
 
-    // Start the network. Its events queue up until the member's event loop runs.
+    // Start the network. Its events queue up until the driver runs.
     let local =
         LocalIdentity { cluster: identity.cluster, member: identity.member, boot: replica.raft().boot() };
     let (event_sender, events) = unbounded();
@@ -156,7 +156,7 @@ pub(super) fn start(
     let watchdog = Watchdog::new(stall_timeout, identity.cluster, asker, Arc::clone(&status));
     let (pulse, pulse_sender) = Pulse::new(cluster.heartbeat, Arc::clone(&watchdog));
 
-    // Assemble the state of the member's event loop (the driver).
+    // Assemble the state of the driver.
     let peer_addresses = addresses.peer_addresses.clone();
     let shared = Shared::new(identity, config, clock, replica.state());
     let next_latch = Arc::default();
@@ -245,13 +245,13 @@ pub(super) fn persist_rejection(
 }
 
 /// Writes the boot id, which identifies this start of the member, to disk before any peer can see it. Returns
-/// the other actions that Raft has asked for meanwhile, which the event loop has to carry out.
+/// the replica's other outputs, which the driver has to execute.
 fn persist_boot(replica: &mut Replica, clock: &Clock) -> Result<Vec<ReplicaOutput>, Error> {
     step_durably(replica, clock, ReplicaInput::Tick)
 }
 
-/// Passes `input` to the replica, and performs the disk syncs that it asks for on this thread. Returns its
-/// other requested actions, such as messages to send.
+/// Passes `input` to the replica, and runs the resulting fsyncs on this thread. Returns the other outputs,
+/// such as messages to send.
 fn step_durably(
     replica: &mut Replica,
     clock: &Clock,
@@ -261,7 +261,7 @@ fn step_durably(
     replica.step(clock.read(), input, &mut outputs);
     replica.flush(clock.read(), &mut outputs);
 
-    // Finishing a sync can append further outputs, so walk the list by index, and leave a placeholder for
+    // Finishing an fsync can append further outputs, so walk the list by index, and leave a placeholder for
     // each output that is taken out.
     let mut others = Vec::new();
     let mut next = 0;

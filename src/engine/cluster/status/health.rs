@@ -1,4 +1,4 @@
-//! Health checks of this member: slow syncs of its disk, and a clock that differs from the leader's.
+//! Health checks of this member: slow fsyncs of its disk, and a clock that differs from the leader's.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::engine::SyncTimes;
 use crate::state::replica::ClockReading;
 
-/// A sync that has been running for this long is reported as a stalled disk. This is longer than an election
-/// takes.
+/// An fsync that has been running for this long is reported as a stalled disk. This is longer than an
+/// election takes.
 const STALL_MIN: Duration = Duration::from_secs(1);
 
-/// The disk is reported as slow if syncs take at least this long on average. A write needs at least two
-/// syncs.
+/// The disk is reported as slow if fsyncs take at least this long on average. A write needs at least two
+/// fsyncs.
 const SLOW_SYNC_MIN: Duration = Duration::from_millis(100);
 
-/// A slow disk is reported for only this long after the last sync, because it may have recovered since.
+/// A slow disk is reported for only this long after the last fsync, because it may have recovered since.
 const SLOW_SYNC_REPORT_TIME: Duration = Duration::from_secs(60);
 
 /// A problem is reported if this member's clock differs from the leader's by at least this much. The leader
@@ -33,13 +33,13 @@ pub(crate) const LAG_ENTRIES_MAX: u64 = 10_000;
 /// State of this member's disk and clock.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
-    /// Start of the running sync, by the monotonic clock.
+    /// Start of the running fsync, by the monotonic clock.
     sync_start: Option<Duration>,
-    /// The exponential moving average of sync durations. The newest sync has a weight of 1/8.
+    /// The exponential moving average of fsync durations. The newest fsync has a weight of 1/8.
     mean_sync: Duration,
-    /// Duration of the last sync.
+    /// Duration of the last fsync.
     last_sync_time: Duration,
-    /// End of the last sync, by the monotonic clock.
+    /// End of the last fsync, by the monotonic clock.
     last_sync: Duration,
     pub(crate) syncs: SyncTimes,
     /// Durations from the arrival of writes at this member until they are applied.
@@ -66,7 +66,7 @@ impl Health {
         }
     }
 
-    /// Returns how long the last sync took, or how long the current one has been running if that is longer.
+    /// Returns how long the last fsync took, or how long the current one has been running if that is longer.
     pub(crate) fn sync_time(&self, now: Duration) -> Duration {
         self.sync_start.map_or(Duration::ZERO, |began| now.saturating_sub(began)).max(self.last_sync_time)
     }
@@ -92,7 +92,7 @@ impl Health {
         self.clocks_differ_since = None;
     }
 
-    /// Reports slow syncs and clock differences.
+    /// Reports slow fsyncs and clock differences.
     pub(crate) fn problems(&self, now: Duration) -> Vec<HealthProblem> {
         let mut problems = Vec::new();
         let running = self.sync_start.map(|began| now.saturating_sub(began));

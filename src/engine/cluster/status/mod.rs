@@ -30,8 +30,8 @@ use crate::lineage::{StopKind, StopReason, WaitReason};
 use crate::state::replica::Replica;
 use replication_stats::Traffic;
 
-/// The member's event loop publishes its status at every tick. If it has not done so for this long, the
-/// member is reported as stalled. Shorter gaps are normal on a busy machine.
+/// The driver publishes its status at every tick. If it has not done so for this long, the member is reported
+/// as stalled. Shorter gaps are normal on a busy machine.
 const STALL_MIN: Duration = Duration::from_secs(2);
 
 /// Status of a member and of its cluster, as far as the member knows. Published at each tick, and when it
@@ -58,15 +58,15 @@ pub(crate) struct ClusterStatus {
     /// Why this member cannot serve yet, for example because another server has conflicting data. Waiting for
     /// the other initial members of a new cluster is recorded separately, in `bootstrap_waiting_for`.
     pub(super) waiting: Option<WaitReason>,
-    /// The URLs at which this process serves HTTP clients, waiting for the member's event loop to pick them
-    /// up. The member advertises them if no client URLs are configured.
+    /// The URLs at which this process serves HTTP clients, waiting for the driver to pick them up. The member
+    /// advertises them if no client URLs are configured.
     pub(super) offered_client_urls: Vec<String>,
     /// Whether this member stays a learner, because its config says so or it was demoted.
     pub(crate) stays_learner: bool,
     /// Whether the cluster has committed this member's current addresses.
     pub(crate) has_published_addresses: bool,
     pub(crate) votes: VoteStatus,
-    /// While this member is joining again after being removed, a message that describes its progress.
+    /// While this member is rejoining after being removed, a message that describes its progress.
     pub(crate) rejoining: Option<String>,
     /// Reason why this member does not take part any more.
     pub(crate) stopped: Option<StopReason>,
@@ -74,7 +74,7 @@ pub(crate) struct ClusterStatus {
     pub(crate) failure: Option<String>,
     /// Whether the log has failed because its files were deleted.
     pub(crate) is_log_removed: bool,
-    /// Initial members whose replies this one needs before it takes part.
+    /// Initial members whose responses this member needs before it takes part.
     pub(crate) bootstrap_waiting_for: Vec<MemberId>,
     pub(crate) traffic: Arc<Traffic>,
     /// Number of leaders that this member has seen, itself included.
@@ -91,7 +91,7 @@ pub(crate) struct ClusterStatus {
     pub(crate) refusal: Option<String>,
     /// If writes through this member would time out, the reason.
     pub(crate) why_stalled: Option<String>,
-    /// How long a sync of this member takes at present.
+    /// How long an fsync of this member takes at present.
     pub(crate) sync_time: Duration,
     pub(crate) snapshot_error: Option<String>,
 }
@@ -121,7 +121,7 @@ impl ClusterStatus {
         self.awaited_founders().or_else(|| Some(self.with_dial_errors(self.waiting.clone()?)))
     }
 
-    /// The initial members whose replies this one waits for, if there are any.
+    /// The initial members whose responses this member waits for, if there are any.
     pub(super) fn awaited_founders(&self) -> Option<WaitReason> {
         if self.bootstrap_waiting_for.is_empty() {
             return None;
@@ -164,8 +164,8 @@ impl ClusterStatus {
         }
     }
 
-    /// Returns a problem if this status is old. The member's event loop publishes one at every tick, so it
-    /// must be stuck.
+    /// Returns a problem if this status is stale. The driver publishes a status at every tick, so it must
+    /// have stalled.
     pub(super) fn stall(&self) -> Option<HealthProblem> {
         let silence = Clock::since(self.published);
         if silence < STALL_MIN {
@@ -270,8 +270,8 @@ impl ClusterStatus {
             problems.push(HealthProblem::new(kind, text).about(subject));
         };
 
-        // If voters are chosen automatically, do not report unreachable non-voting members (standbys). They
-        // are usually servers that were shut down for good and have been replaced.
+        // If voters are chosen automatically, do not report unreachable standbys. They are usually servers
+        // that were shut down permanently and have been replaced.
         let is_missed = |peer: &&PeerStatus| self.absent_standbys().all(|standby| standby != peer.member);
         for peer in self.peers.iter().filter(|peer| !peer.is_connected).filter(is_missed) {
             let name = self.name_of(peer.member);
@@ -324,15 +324,15 @@ impl ClusterStatus {
 
     /// Iterates over the peers that must support a command before it may be written to the log.
     ///
-    /// If voters are chosen automatically, this skips the non-voting members that have not been connected
-    /// since this member started. Most of them never return, and the cluster does not depend on them.
+    /// If voters are chosen automatically, this skips the standbys that have not been connected since this
+    /// member started. Most of them never return, and the cluster does not depend on them.
     pub(super) fn peers_with_versions(&self) -> impl Iterator<Item = &PeerStatus> {
         let is_needed =
             |peer: &PeerStatus| self.votes.count.is_none() || self.membership.is_voter(peer.member);
         self.peers.iter().filter(move |peer| peer.version > 0 || is_needed(peer))
     }
 
-    /// Returns warnings if one more failed voter would cost the majority, or if members are configured for
+    /// Returns warnings if one more failed voter would cost the quorum, or if members are configured for
     /// different numbers of voters.
     pub(crate) fn voter_problems(&self) -> impl Iterator<Item = HealthProblem> {
         let shown = |count: Option<usize>| count.map_or("none".to_owned(), |count| count.to_string());
@@ -349,7 +349,7 @@ impl ClusterStatus {
         self.no_spare_voter().into_iter().chain(differing)
     }
 
-    /// Returns a warning if so many voters are unreachable that one more failure would cost the majority.
+    /// Returns a warning if so many voters are unreachable that one more failure would cost the quorum.
     fn no_spare_voter(&self) -> Option<HealthProblem> {
         let voters = &self.membership.voters;
         let absent = || self.peers.iter().filter(|peer| !peer.is_connected && voters.contains(&peer.member));
@@ -375,9 +375,8 @@ impl ClusterStatus {
         Some(HealthProblem::new(ProblemKind::NoSpareVoter, text))
     }
 
-    /// Iterates over the non-voting members (standbys) that once joined but are not connected now. Most of
-    /// them have been replaced for good. Yields nothing unless voters are chosen automatically (the option
-    /// `voters`).
+    /// Iterates over the standbys that once joined but are not connected now. Most of them have been replaced
+    /// permanently. Yields nothing unless voters are chosen automatically (the option `voters`).
     pub(crate) fn absent_standbys(&self) -> impl Iterator<Item = MemberId> {
         let has_run =
             |member| self.membership.contacts.get(member).is_some_and(|known| !known.name.is_empty());
@@ -402,8 +401,8 @@ pub(crate) struct VoteStatus {
     /// The number of voters that this member is configured to keep. `None` without the option `voters`.
     pub(crate) count: Option<usize>,
     pub(crate) intent: Intent,
-    /// True while this non-voting member expects to be promoted, because the cluster has fewer voters than
-    /// configured. See `Voters::awaits_vote`.
+    /// True while this standby expects to be promoted, because the cluster has fewer voters than configured.
+    /// See `Voters::awaits_vote`.
     pub(crate) awaits_vote: bool,
     /// True while this voter waits for the leader to demote it. See `Voters::is_handing_over`.
     pub(crate) is_handing_over: bool,
@@ -447,8 +446,8 @@ impl PeerStatus {
     }
 }
 
-/// The newest status, which the member's event loop writes and other threads read. Values that change with
-/// each request are atomics, so that publishing them wakes no reader.
+/// The newest status, which the driver writes and other threads read. Values that change with each request
+/// are atomics, so that publishing them wakes no reader.
 #[derive(Debug)]
 pub(crate) struct SharedStatus {
     cluster: Mutex<ClusterStatus>,
@@ -465,8 +464,7 @@ pub(crate) struct SharedStatus {
     is_taking_snapshot: AtomicBool,
     is_left_behind: AtomicBool,
     times_left_behind: AtomicU64,
-    /// The cluster-wide time with which leaders stamp entries, minus this member's clock, in milliseconds. A
-    /// negative offset wraps around.
+    /// The log time minus this member's clock, in milliseconds. A negative offset wraps around.
     log_time_offset: AtomicU64,
 }
 
@@ -495,7 +493,7 @@ impl SharedStatus {
     }
 
     /// Locks the status to read it without copying it. Release the guard quickly, because it can block the
-    /// member's event loop.
+    /// driver.
     pub(super) fn lock(&self) -> parking_lot::MutexGuard<'_, ClusterStatus> {
         self.cluster.lock()
     }
@@ -566,8 +564,8 @@ impl SharedStatus {
         self.progress.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns a counter that grows while this member receives entries or a snapshot, and when it has joined
-    /// again. Compare two values to see whether catching up is making progress.
+    /// Returns a counter that grows while this member receives entries or a snapshot, and when it has
+    /// rejoined. Compare two values to see whether catching up is making progress.
     pub(super) fn progress(&self) -> usize {
         self.progress.load(Ordering::Relaxed)
     }
@@ -577,8 +575,7 @@ impl SharedStatus {
         self.applied_term.store(applied.term.get(), Ordering::Relaxed);
     }
 
-    /// Stores the cluster-wide time with which leaders stamp entries. It is stored as an offset from `clock`,
-    /// so that it keeps advancing between calls.
+    /// Stores the log time as an offset from `clock`, so that it keeps advancing between calls.
     pub(super) fn set_log_time(&self, clock: &Clock, log_time: Timestamp) {
         let offset = log_time.get().wrapping_sub(clock.now().get());
         self.log_time_offset.store(offset, Ordering::Relaxed);

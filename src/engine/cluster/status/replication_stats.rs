@@ -44,7 +44,7 @@ pub struct Flow {
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Follower {
-    /// Number of replies that acknowledged entries.
+    /// Number of responses that acknowledged entries.
     pub acknowledged: u64,
     /// Number of times that the connection broke before entries were acknowledged.
     pub failed: u64,
@@ -137,7 +137,7 @@ impl StatsRecorder {
         follower.latency = samples.add(now().saturating_sub(sent), follower.latency);
     }
 
-    /// Notes that the connection to a member has ended.
+    /// Notes that the connection to a member has closed.
     pub(crate) fn disconnected(&mut self, member: MemberId) {
         let samples = self.samples.get_mut(&member);
         if samples.is_some_and(|samples| samples.in_flight.take().is_some()) {

@@ -15,7 +15,7 @@ enum RequestStep {
     /// A request for the leader arrives.
     Ask,
     Begin(RequestKind),
-    /// The replica answers all requests in progress. Without a leader, it refuses them.
+    /// The replica completes all requests in progress. Without a leader, it refuses them.
     Answer {
         has_leader: bool,
     },
