@@ -1,14 +1,19 @@
-//! [`decide`]: what a member does next, given what it has heard from others.
+//! [`decide`]: what a member does next, given the profiles of other servers.
+//!
+//! A member with data may have to stop because of a conflict: see `retirement_for`. An initial member with an
+//! empty directory must find out whether its cluster already exists. [`founder_replies`] translates the
+//! profiles of its peers into the responses that Raft needs for that check, which
+//! `consensus/raft/bootstrap.rs` explains.
 
-use super::founders::{founder_replies, shows_existing_cluster};
-use super::phase::Phase;
-use super::reply::{OwnState, Reply};
-use super::retirement::{Retirement, retirement_for};
+use super::conflict::{Conflict, is_meant_as_one_cluster};
+use super::phase::{Phase, RivalClaim};
+use super::probe::{JoinConfig, Reply, Response};
+use super::profile::Profile;
 use super::stop_reason::{StopKind, StopReason};
-use super::targets::JoinConfig;
 use super::wait_reason::WaitReason;
 use crate::base::collections::SmallMap;
-use crate::base::model::ids::MemberId;
+use crate::base::model::entry::LogPosition;
+use crate::base::model::ids::{BootId, ClusterId, Index, MemberId};
 use crate::consensus::raft::InitialMemberReply;
 
 /// What a member does next.
@@ -26,6 +31,43 @@ pub enum Decision {
     Wait(WaitReason),
     /// Stop taking part in the cluster, for the given reason.
     Retire(StopReason),
+}
+
+/// What a member knows about itself.
+#[derive(Clone, Debug, Default)]
+pub struct OwnState {
+    /// The description of itself that this member sends to its peers.
+    pub profile: Profile,
+    /// The option `cluster_token`.
+    pub token: String,
+    /// The id of this member's previous start, according to its data directory. `None` if the directory was
+    /// empty.
+    pub stored_boot: Option<BootId>,
+    /// True if the directory was [unused](super::DataSummary::is_unused_restore) before this start.
+    pub is_unused_restore: bool,
+    /// True while this is an initial member that started with an empty directory, and may not take part yet.
+    pub is_bootstrapping: bool,
+    /// True if the cluster removed this member after a long absence, so that it has to rejoin.
+    pub is_forgotten: bool,
+    /// True if this member has had no leader for longer than an election takes. This is needed for a member
+    /// without data, whose phase is `Empty` with or without a leader.
+    pub is_leader_overdue: bool,
+    /// True if another member of this cluster has recently reported that it has a leader.
+    pub is_leader_reported: bool,
+    /// The first sighting of each peer process that serves conflicting data, from
+    /// [`PhaseTracker::rival_claims`](super::PhaseTracker::rival_claims).
+    pub rival_claims: Vec<RivalClaim>,
+    /// A restore derives the store's new index from the current time. This is the index that a restore would
+    /// have produced at the time of this member's last change. Versions before 0.4 do not record what a store
+    /// was restored from, so a greater index is the only sign that a peer's data was restored later.
+    pub restored_index: Index,
+}
+
+impl OwnState {
+    /// Whether this member's cluster has a leader, even if this member is not connected to it yet.
+    fn has_cluster_leader(&self) -> bool {
+        self.profile.phase.has_leader() || self.is_leader_reported
+    }
 }
 
 /// Decides whether a member bootstraps, joins, serves, waits or stops. `replies` contains either the results
@@ -144,4 +186,254 @@ fn why_no_leader(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Wait
         }
     }
     WaitReason::NoMajority { missing, directory: config.directory.clone() }
+}
+
+/// A decision that this member must stop, either now or after a confirmation.
+enum Retirement {
+    Now(StopReason),
+    /// This member stops only if the conflict outlasts the time that an election may take.
+    IfRivalLasts(RivalClaim),
+}
+
+/// Decides whether the local member `own` has to stop because of `reply`. Returns `None` if it may continue.
+///
+/// A cluster that has a leader keeps serving, whatever other data appears beside it. So these rules stop only
+/// a member whose cluster has no leader, or whose directory is a copy.
+fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply) -> Option<Retirement> {
+    let peer = reply.profile()?;
+    let data = &own.profile.data;
+    let is_starting = own.profile.phase == Phase::Starting;
+    let stop_now = |kind| Some(Retirement::Now(StopReason::because_of(kind, config, data, reply)));
+
+    // Never stop because of an empty peer, since it has no data that could replace the local data.
+    if peer.phase == Phase::Empty {
+        return None;
+    }
+
+    let kind = match peer.conflict_for(data) {
+        None if is_running_original(&own.profile, peer) => return stop_now(StopKind::RunsElsewhere),
+        None if knows_lost_boot(own, peer) => return stop_now(StopKind::LostData),
+        None => return None,
+        Some(Conflict::Supersedes) if is_starting && own.is_unused_restore && peer.phase.has_leader() => {
+            return Some(Retirement::Now(StopReason::former_cluster_serves(config, data, reply)));
+        }
+        Some(Conflict::Supersedes) => return None,
+        Some(_) if keeps_serving(own, peer) => return None,
+        Some(Conflict::Superseded) => StopKind::Superseded,
+        Some(Conflict::Diverged) => StopKind::Forked,
+        Some(Conflict::Strangers) if peer.data.cluster == data.cluster => StopKind::OtherCluster,
+        Some(Conflict::Strangers) => match precedence_of_clusters(own, peer, reply) {
+            Precedence::Own => return None,
+            Precedence::Theirs => return stop_now(StopKind::OtherCluster),
+            Precedence::Equal => StopKind::OtherCluster,
+        },
+    };
+
+    // A peer with restored data can displace this member once it runs and listens. Until then, the peer's own
+    // start may still be refused. A peer with any other data needs a leader to displace this member.
+    let is_rival = if kind == StopKind::Superseded {
+        peer.is_listening() && peer.runs_with_data()
+    } else {
+        peer.phase.has_leader()
+    };
+    if !is_rival {
+        return None;
+    }
+
+    // Two members that were both running meet when a partition or a pause ends. What they know about their
+    // leaders is stale then, so a later sighting has to confirm the conflict.
+    let claim = RivalClaim { boot: peer.boot, at: peer.running_time };
+    let is_either_starting = is_starting || peer.phase == Phase::Starting;
+    if is_either_starting || own.rival_claims.iter().any(|earlier| claim.confirms(*earlier)) {
+        return stop_now(kind);
+    }
+    Some(Retirement::IfRivalLasts(claim))
+}
+
+/// Whether `own` continues beside the conflicting data of `peer`, because its cluster has a leader.
+fn keeps_serving(own: &OwnState, peer: &Profile) -> bool {
+    // A standalone store is always its own leader, which gives it no precedence over the cluster that it was
+    // configured to join.
+    let is_single_stray = own.profile.is_stray() && own.profile.members.len() == 1;
+    let is_unrelated = peer.conflict_for(&own.profile.data) == Some(Conflict::Strangers);
+    own.has_cluster_leader() && !(is_single_stray && is_unrelated)
+}
+
+/// Whether `own` is about to start with a copy of the directory of `peer`.
+fn is_running_original(own: &Profile, peer: &Profile) -> bool {
+    peer.member == own.member && peer.runs_with_data() && !own.is_listening()
+}
+
+/// Whether `peer` knows of a start of this member that the member's own directory does not record. The
+/// directory must then be a copy from before that start, and lacks all later votes and entries.
+fn knows_lost_boot(own: &OwnState, peer: &Profile) -> bool {
+    let (Some(stored_boot), Some(known)) = (own.stored_boot, peer.members.get(&own.profile.member)) else {
+        return false;
+    };
+    known.boot > stored_boot && known.boot != own.profile.boot
+}
+
+/// Which of two unrelated clusters with different ids continues.
+enum Precedence {
+    /// This member continues. The other cluster may continue too, if the two are meant to be separate.
+    Own,
+    /// The other cluster continues, and this member stops.
+    Theirs,
+    /// Neither cluster takes precedence, so this member stops if only the other cluster has a leader.
+    Equal,
+}
+
+/// Decides which side continues when this member meets a peer from a foreign cluster with a different id.
+fn precedence_of_clusters(state: &OwnState, peer: &Profile, reply: &Reply) -> Precedence {
+    let own = &state.profile;
+
+    // A member that has run alone never stops for a cluster without keys. So the empty cluster has to stop.
+    // Otherwise both would serve, and the first write to the empty cluster would stop the member with the
+    // data.
+    let is_running_stray = peer.is_stray() && peer.runs_with_data() && peer.is_listening();
+    if own.phase == Phase::Empty && is_running_stray && is_meant_as_one_cluster(own, peer) {
+        return Precedence::Theirs;
+    }
+    if !own.runs_with_data() || !peer.runs_with_data() {
+        return Precedence::Own;
+    }
+
+    let theirs_if = |condition| if condition { Precedence::Theirs } else { Precedence::Own };
+
+    // Versions before 0.4 do not record what a store was restored from, so the restored cluster looks
+    // unrelated. Only its higher index shows that this member is left over from the cluster that it replaces.
+    let is_from_older_restore = !peer.data.lineage.has_ancestors() && peer.data.index > state.restored_index;
+    if is_from_older_restore && own.phase == Phase::Leaderless && peer.phase == Phase::Starting {
+        return Precedence::Theirs;
+    }
+
+    if !is_meant_as_one_cluster(own, peer) {
+        // Normally the peer is ignored, because its address may have been reused for an unrelated cluster.
+        // The exception is a member that is still alone, and whose options tell it to form a cluster with
+        // whatever runs at this address.
+        let is_configured = reply.target().is_some_and(|target| target.is_configured);
+        let is_alone = own.is_outside_options && own.members.len() == 1;
+        let has_yet_to_join = own.is_stray() && own.configured.is_none();
+        return theirs_if(is_configured && is_alone && (own.phase == Phase::Starting || has_yet_to_join));
+    }
+
+    // If both members are starting, the one with the higher rank stops: an unjoined standalone, or else the
+    // member with the younger store.
+    let rank = |member: &Profile| (member.is_stray(), member.data.lineage.origin());
+    match (own.phase, peer.phase) {
+        (Phase::Starting, Phase::Starting) => theirs_if(peer.is_older_version() || rank(own) > rank(peer)),
+        // The other cluster was there first, even if it has no leader at the moment, as during an upgrade.
+        (Phase::Starting, _) => Precedence::Theirs,
+        (_, Phase::Starting) => Precedence::Own,
+        // An unjoined standalone yields to a real cluster. If both members are unjoined standalones, the
+        // sender of the probe stops.
+        _ if own.is_stray() => theirs_if(!peer.is_stray() || reply.target().is_some()),
+        _ if peer.is_stray() || peer.is_older_version() => Precedence::Own,
+        _ => Precedence::Equal,
+    }
+}
+
+/// Translates the profile `peer` into a response for the bootstrap check of `requester`, an initial member
+/// with an empty directory. `expected` is the member that the options place at the peer's address. Returns
+/// `None` if a different member responded there, and its profile does not show that the cluster already
+/// exists.
+#[must_use]
+pub fn founder_reply(
+    peer: &Profile,
+    asking: MemberId,
+    expected: (ClusterId, MemberId),
+) -> Option<InitialMemberReply> {
+    let (cluster, _) = expected;
+    if (peer.data.cluster, peer.member) != expected {
+        // If the peer is configured as the expected member but its data has another identity, it has run
+        // alone, or was restored or recovered. The others must join it. Otherwise they would form a second
+        // cluster without its data.
+        let has_expected_options = peer.configured == Some(expected);
+        let is_in_changed_cluster = peer.data.cluster == cluster && peer.has_membership_changed;
+        return (has_expected_options || is_in_changed_cluster).then_some(InitialMemberReply::MustRejoin);
+    }
+
+    // A peer that has stopped reports no log position, because it may lack entries that it has acknowledged.
+    let Some(reply) = peer.bootstrap else { return Some(InitialMemberReply::NoPosition) };
+
+    // If the requester has taken part before and is empty now, it has lost its disk.
+    if peer.members.get(&asking).is_some_and(|known| known.was_seen) {
+        return Some(InitialMemberReply::MustRejoin);
+    }
+    Some(reply)
+}
+
+/// Whether `reply` shows that the cluster already exists, so that the empty member `own` must join it as a
+/// new member.
+fn shows_existing_cluster(own: &Profile, config: &JoinConfig, reply: &Reply) -> bool {
+    let Some(peer) = reply.profile() else { return false };
+    if let Some(founder) = reply.target().and_then(|target| target.founder)
+        && founder_reply(peer, own.member, (own.data.cluster, founder))
+            == Some(InitialMemberReply::MustRejoin)
+    {
+        return true;
+    }
+
+    // A list that has grown or changed since the cluster was formed gives another cluster id. The name must
+    // match too, because an unrelated cluster with the default token may have reused the address.
+    let listed_name = reply.target().and_then(|target| config.name_of(target.founder?));
+    if config.waits_for_peers && peer.has_same_token && listed_name == Some(peer.name.as_str()) {
+        return true;
+    }
+
+    // The cluster may also exist under a different id, for example if a backup was restored on a machine that
+    // is not among the configured peers.
+    let has_heard_of_no_cluster = own.bootstrap == Some(InitialMemberReply::Position(LogPosition::default()));
+    (has_heard_of_no_cluster || peer.data.lineage.includes_cluster(own.data.cluster))
+        && peer.runs_with_data()
+        && peer.data.cluster != own.data.cluster
+        && is_meant_as_one_cluster(own, peer)
+}
+
+/// Returns one response for each initial member that was probed, for the bootstrap check of Raft.
+#[must_use]
+pub fn founder_replies(
+    own: &Profile,
+    config: &JoinConfig,
+    replies: &[Reply],
+) -> SmallMap<MemberId, InitialMemberReply> {
+    let mut by_founder = SmallMap::new();
+    for reply in replies {
+        let Some(founder) = reply.target().and_then(|target| target.founder) else { continue };
+        let mut new = match &reply.response {
+            Response::Absent | Response::TimedOut => InitialMemberReply::Unreachable,
+            Response::NotAsked | Response::Silent => InitialMemberReply::NoPosition,
+            Response::Member(peer) => match founder_reply(peer, own.member, (own.data.cluster, founder)) {
+                Some(reply) => reply,
+                // Another member of the cluster uses this address now.
+                None if peer.data.cluster == own.data.cluster => InitialMemberReply::Unreachable,
+                // The member at this address belongs to another cluster, but may hold the real data. Counting
+                // it as unreachable could cause a split brain.
+                None => InitialMemberReply::NoPosition,
+            },
+        };
+
+        // Two members that both probe before they listen would each think that the other is down. So a peer
+        // counts as unreachable only once this member listens, and never if this member must wait for all
+        // peers.
+        if new == InitialMemberReply::Unreachable && (config.waits_for_peers || !own.is_listening()) {
+            new = InitialMemberReply::NoPosition;
+        }
+        let known = by_founder.get_or_insert_with(founder, || new);
+        if weight(new) > weight(*known) {
+            *known = new;
+        }
+    }
+    by_founder
+}
+
+/// Ranks responses by how informative they are. If a member was probed at several addresses, the highest rank
+/// wins.
+fn weight(reply: InitialMemberReply) -> u8 {
+    match reply {
+        InitialMemberReply::Unreachable => 0,
+        InitialMemberReply::NoPosition => 1,
+        InitialMemberReply::Position(_) => 2,
+        InitialMemberReply::MustRejoin => 3,
+    }
 }

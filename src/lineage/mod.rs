@@ -31,42 +31,32 @@
 //!
 //! # Modules
 //!
-//! | question | open |
+//! | module | purpose |
 //! | --- | --- |
-//! | What does a member tell the others? | `profile`, `phase` |
-//! | Which addresses does it ask? | `targets` |
-//! | What does it remember of the responses? | `tracker` |
-//! | Do the data of two members conflict? | `conflict` |
-//! | What does the member do next? | `decide`; with an empty directory, `founders`; in a conflict, `retirement` |
-//! | May a restored directory start? | `retirement` |
-//! | What is the operator told? | `stop_reason`, `wait_reason`, `second_cluster` |
-//! | How does a stop outlast a restart? | [`stop_file`] |
+//! | `profile` | what a member reports about itself |
+//! | `probe` | the addresses to probe, and the results |
+//! | `phase` | whether a member has data and a leader, and what it remembers between probes |
+//! | `conflict` | detects conflicting data and split brain |
+//! | `gate` | keeps the messages of conflicting members from Raft |
+//! | `decide` | what the member does next, including whether a restored directory may start |
+//! | `stop_reason`, `wait_reason` | the messages to the operator |
+//! | [`stop_file`] | persists a stop across restarts |
 
 mod conflict;
 mod decide;
-mod founders;
 mod gate;
 mod phase;
+mod probe;
 mod profile;
-mod reply;
-mod retirement;
-mod second_cluster;
 pub mod stop_file;
 mod stop_reason;
-mod targets;
-mod tracker;
 mod wait_reason;
 
-pub use conflict::{Conflict, DataSummary, log_proves_divergence};
-pub use decide::{Decision, decide};
-pub use founders::{founder_replies, founder_reply};
+pub use conflict::{Conflict, DataSummary, SecondCluster, is_meant_as_one_cluster, log_proves_divergence};
+pub use decide::{Decision, OwnState, decide, founder_replies, founder_reply};
 pub use gate::{Gate, Greeting};
-pub use phase::{Phase, RivalClaim, RunningTime};
+pub use phase::{Phase, PhaseTracker, RivalClaim, RunningTime};
+pub use probe::{JoinConfig, Reply, ReplySource, Response, Target};
 pub use profile::{KnownMember, Profile};
-pub use reply::{OwnState, Reply, ReplySource, Response};
-pub use retirement::is_meant_as_one_cluster;
-pub use second_cluster::SecondCluster;
 pub use stop_reason::{StopKind, StopReason};
-pub use targets::{JoinConfig, Target};
-pub use tracker::PhaseTracker;
 pub use wait_reason::WaitReason;

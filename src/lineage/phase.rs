@@ -1,13 +1,27 @@
-//! Whether a member has data and a leader: its [`Phase`]. If the data of two members conflicts, their
-//! phases decide which of them stops.
+//! A member's [`Phase`] says whether it has data and a leader. If the data of two members conflicts, their
+//! phases decide which member stops. [`PhaseTracker`] derives the phase, and remembers recent conflicts.
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::model::ids::BootId;
+use super::conflict::SecondCluster;
+use super::probe::Reply;
+use super::profile::Profile;
+use crate::base::collections::SmallMap;
+use crate::base::model::ids::{BootId, ClusterId, Index};
+use crate::consensus::raft::RaftConfig;
+use crate::state::replica::Replica;
 
 /// After this many maximum election timeouts without a leader, a member no longer assumes that an ordinary
 /// election is in progress.
-pub(super) const LEADERLESS_TIMEOUTS: u64 = 8;
+const LEADERLESS_TIMEOUTS: u64 = 8;
+
+/// A conflicting peer or a split brain is forgotten after this many ticks of silence, which is longer than
+/// the slowest round of probes.
+const MEMORY_TICKS: u64 = 600;
+
+/// Maximum number of conflicting peers, and of split brains, that are tracked. It is enough for all members
+/// of one cluster.
+const TRACKED_MAX: usize = 128;
 
 /// How close a member is to serving clients: whether it has data, and whether it has a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,5 +70,146 @@ impl RivalClaim {
     #[must_use]
     pub fn confirms(self, earlier: Self) -> bool {
         self.boot == earlier.boot && self.at.0.saturating_sub(earlier.at.0) > LEADERLESS_TIMEOUTS * 100
+    }
+}
+
+/// Tracks the [`Phase`] of this member, and what it has recently heard from others. Time is counted in ticks.
+#[derive(Clone, Debug)]
+pub struct PhaseTracker {
+    election_ticks: u64,
+    now: u64,
+    is_starting: bool,
+    leader_seen_at: Option<u64>,
+    /// When another member of this cluster last reported that it has a leader.
+    leader_reported_at: Option<u64>,
+    /// The processes that currently claim to serve conflicting data.
+    rivals: SmallMap<BootId, Rival>,
+    /// The split brains by the id of the other cluster, each with the tick at which it was last observed.
+    second_clusters: SmallMap<ClusterId, (SecondCluster, u64)>,
+}
+
+/// A process that claims to serve data which conflicts with the local data.
+#[derive(Clone, Debug)]
+struct Rival {
+    first_claim: RivalClaim,
+    /// The tick of the latest sighting.
+    last_heard_at: u64,
+}
+
+impl PhaseTracker {
+    /// Creates the tracker of a member that has just started.
+    #[must_use]
+    pub fn new(config: &RaftConfig) -> Self {
+        Self {
+            election_ticks: u64::from(config.election_ticks_max),
+            now: 0,
+            is_starting: true,
+            leader_seen_at: None,
+            leader_reported_at: None,
+            rivals: SmallMap::new(),
+            second_clusters: SmallMap::new(),
+        }
+    }
+
+    /// Advances time by one tick, records whether there is a leader, and forgets conflicting peers that have
+    /// gone silent.
+    pub fn tick(&mut self, replica: &Replica) {
+        self.now += 1;
+        if replica.raft().leader().is_some() {
+            self.leader_seen_at = Some(self.now);
+            self.rivals.clear();
+        }
+        self.rivals.retain(|_, rival| self.now - rival.last_heard_at < MEMORY_TICKS);
+        self.second_clusters.retain(|_, (_, heard_at)| self.now - *heard_at < MEMORY_TICKS);
+    }
+
+    /// Records what `reply` shows about the leaders of this cluster and of others. Call it before deciding.
+    pub fn note_reply(&mut self, own: &Profile, reply: &Reply) {
+        let Some(peer) = reply.profile() else { return };
+        if own.runs_with_data() && peer.phase.has_leader() && peer.conflict_for(&own.data).is_none() {
+            self.leader_reported_at = Some(self.now);
+        }
+        if let Some(second) = SecondCluster::find(own, reply)
+            && self.second_clusters.len() < TRACKED_MAX
+        {
+            self.second_clusters.insert(second.id, (second, self.now));
+        }
+    }
+
+    /// Whether another member of this cluster has recently reported that it has a leader.
+    #[must_use]
+    pub fn is_leader_reported(&self) -> bool {
+        self.leader_reported_at.is_some_and(|at| self.is_recent(at))
+    }
+
+    /// Returns the split brains that were recently observed.
+    pub fn second_clusters(&self) -> impl Iterator<Item = &SecondCluster> {
+        self.second_clusters.values().map(|(second, _)| second)
+    }
+
+    /// Whether less time has passed since `tick` than an election may take.
+    fn is_recent(&self, tick: u64) -> bool {
+        self.now - tick < LEADERLESS_TIMEOUTS * self.election_ticks
+    }
+
+    /// True until this member has finished its first round of probes.
+    #[must_use]
+    pub fn is_starting(&self) -> bool {
+        self.is_starting
+    }
+
+    /// Records that this member has finished its first round of probes.
+    pub fn finish_starting(&mut self) {
+        self.is_starting = false;
+    }
+
+    /// Returns the phase of a member that has not stopped.
+    #[must_use]
+    pub fn phase(&self, replica: &Replica) -> Phase {
+        if replica.state().tree().index() == Index::default() {
+            Phase::Empty
+        } else if self.is_starting {
+            Phase::Starting
+        } else if replica.raft().leader().is_some() {
+            Phase::Serving
+        } else if self.leader_seen_at.is_some_and(|at| self.is_recent(at)) {
+            Phase::Electing
+        } else {
+            Phase::Leaderless
+        }
+    }
+
+    /// Returns the value for [`Profile::running_time`].
+    #[must_use]
+    pub fn running_time(&self) -> RunningTime {
+        RunningTime(self.now * 100 / self.election_ticks)
+    }
+
+    /// Whether this member has run without a leader for longer than an election takes.
+    #[must_use]
+    pub fn is_leader_overdue(&self) -> bool {
+        !self.is_recent(self.leader_seen_at.unwrap_or(0))
+    }
+
+    /// Records a sighting of a process that serves conflicting data. This member will have to stop if a later
+    /// sighting confirms the conflict.
+    pub fn note_rival(&mut self, claim: RivalClaim) {
+        if let Some(rival) = self.rivals.get_mut(&claim.boot) {
+            rival.last_heard_at = self.now;
+        } else if self.rivals.len() < TRACKED_MAX {
+            self.rivals.insert(claim.boot, Rival { first_claim: claim, last_heard_at: self.now });
+        }
+    }
+
+    /// Stops tracking the process `boot`, because its latest profile no longer gives this member a reason to
+    /// stop.
+    pub fn forget_rival(&mut self, boot: BootId) {
+        self.rivals.remove(&boot);
+    }
+
+    /// Returns the first sighting of each process that currently serves conflicting data.
+    #[must_use]
+    pub fn rival_claims(&self) -> Vec<RivalClaim> {
+        self.rivals.values().map(|rival| rival.first_claim).collect()
     }
 }

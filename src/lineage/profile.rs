@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::conflict::{Conflict, DataSummary};
 use super::phase::{Phase, RunningTime};
-use super::targets::JoinConfig;
+use super::probe::JoinConfig;
 use crate::base::collections::SmallMap;
 use crate::base::model::ids::{BootId, ClusterId, MemberId};
 use crate::base::model::lineage::Lineage;

@@ -4,8 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use super::conflict::DataSummary;
-use super::reply::Reply;
-use super::targets::JoinConfig;
+use super::probe::{JoinConfig, Reply};
 use crate::base::options::{JOINING, PEERS};
 use crate::consensus::wal::STOP_FILE;
 

@@ -22,7 +22,6 @@
 //! | module | purpose |
 //! | --- | --- |
 //! | [`open`] | starts a member |
-//! | [`catch_up`] | waits until the member's data is current |
 //! | [`driver`] | the event loop of a running member |
 //! | [`join`] | adds servers to the cluster |
 //! | [`discovery`] | compares this member's data with other servers, and stops it if they conflict |
@@ -44,7 +43,7 @@
 //! | `spinney-disk` | fsyncs of the log, one at a time |
 //! | `spinney-pulse` | keepalives and the watchdog, while the driver is busy ([`driver::pulse`]) |
 //! | `spinney-jobs` | two threads that create log segments and snapshots |
-//! | `spinney-ask` | the requests to one address, for [`discovery`], [`join::request`] or [`driver::watchdog`] |
+//! | `spinney-ask` | the requests to one address, for [`discovery`], [`join::client`] or [`driver::watchdog`] |
 //! | `spinney-watch` | delivery of events to slow watchers, and the callbacks of subscriptions |
 //! | `spinney-callback` | callbacks of submitted writes |
 //!
@@ -70,7 +69,6 @@
 //!   the result.
 
 mod asker;
-pub(super) mod catch_up;
 mod config;
 mod discovery;
 mod driver;
@@ -104,24 +102,23 @@ use super::shared::{Deadline, Shared, SubmitMode};
 use super::{BackupSummary, LogStats};
 use crate::base::model::codec;
 use crate::base::model::entry::EntryId;
-use crate::base::model::ids::Timestamp;
-use crate::base::model::ids::{LogIndex, Term};
+use crate::base::model::ids::{LogIndex, Term, Timestamp};
 use crate::base::options::StoreOption;
 use crate::base::problem::HealthProblem;
 #[cfg(feature = "tls")]
 use crate::consensus::net::PeerTls;
 use crate::consensus::net::{RejectedConnections, wire};
-use crate::consensus::raft::{LeaderError, LeaderResponse, Request};
+use crate::consensus::raft::{LeaderError, LeaderResponse, Request, is_initial_member};
 use crate::consensus::voters::Intent;
 use crate::consensus::wal::Identity;
 use crate::error::Error;
+use crate::lineage::{StopKind, StopReason};
 use crate::state::tree::{Command, VERSION_WITH_SIGNATURES};
 use crate::state::watch::{Watch, WatchRequest};
 pub(crate) use config::ClusterConfig;
-use driver::events::{DriverEvent, HandleRequest};
 #[cfg(feature = "testing")]
 pub use driver::stepped::SteppedMember;
-use driver::threads::EventQueue;
+use driver::threads::{DriverEvent, EventQueue, HandleRequest};
 pub(crate) use driver::threads::{RunMember, start_threads};
 use host::Network;
 use local::pending_requests::{PendingRequest, RequestError};
@@ -426,6 +423,78 @@ impl ClusterEngine {
         !self.until(deadline).is_zero()
     }
 
+    /// Waits until this member has applied everything that its cluster had committed when the store was
+    /// opened. The driver finds that out with a linearizable read, which waits for a leader and is retried if
+    /// the leader fails.
+    ///
+    /// Gives up if the member stops, or if it receives nothing from a leader for a whole request timeout.
+    /// Giving up is usually not an error, but the data may then be stale. Fails with [`Error::NoDataYet`] if
+    /// a newly joined member has received nothing at all, because an empty store is not even a stale copy.
+    /// Fails with [`open_error`] if the member's data conflicts with a peer's.
+    pub(crate) async fn catch_up(&self) -> Result<(), Error> {
+        // Wait until the member has checked that its data belongs to the same cluster and timeline as its
+        // peers' data. This needs no timeout, because each request to a peer has its own.
+        let _ = self.wait_for(Duration::MAX, |status| !status.is_checking_peers).await;
+        self.wait_for_data().await?;
+
+        // If the cluster needs this member as a voter, wait for the promotion. In a rolling deploy, the next
+        // old server is stopped as soon as this member is open, which could otherwise cost the cluster its
+        // quorum.
+        let _ = self
+            .wait_for(self.vote_timeout(), |status| !status.is_caught_up || !status.votes.awaits_vote)
+            .await;
+
+        let Some(reason) = self.status.get().stopped else { return Ok(()) };
+        match reason.kind() {
+            // The member has stopped taking part, but its data does not conflict with the cluster's and is
+            // stale at worst. So let `open` succeed, and the application read that data.
+            StopKind::Removed | StopKind::LostData | StopKind::MustRejoin => Ok(()),
+            _ => Err(open_error(&reason, self.peers_option)),
+        }
+    }
+
+    /// Returns how long a starting standby waits to be promoted if its cluster is short of voters.
+    pub(crate) fn vote_timeout(&self) -> Duration {
+        self.replace_after.unwrap_or_default().saturating_add(self.request_timeout)
+    }
+
+    /// Waits for this member to catch up, for as long as it keeps receiving data from a leader.
+    async fn wait_for_data(&self) -> Result<(), Error> {
+        let is_over = |status: &ClusterStatus| {
+            status.is_caught_up || status.stopped.is_some() || status.failure.is_some()
+        };
+        let mut before = self.status.progress();
+        while self.cluster_existed && self.wait_for(self.request_timeout, is_over).await.is_err() {
+            let progress = self.status.progress();
+            if progress == before {
+                self.note_missing_leader();
+                return self.check_has_data();
+            }
+            before = progress;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn note_missing_leader(&self) {
+        *self.missed_leader_at.lock() = Some(self.status.applied());
+    }
+
+    /// Whether this member runs, and has had no leader since [`ClusterEngine::note_missing_leader`].
+    pub(crate) fn still_misses_leader(&self) -> bool {
+        let has_applied_nothing = *self.missed_leader_at.lock() == Some(self.status.applied());
+        let has_closed = self.ended.try_recv().is_err_and(|error| error.is_disconnected());
+        let status = self.status.lock();
+        has_applied_nothing && status.leader.is_none() && status.why_stopped().is_none() && !has_closed
+    }
+
+    /// Fails if this member joined an existing cluster and has not applied any entry yet.
+    fn check_has_data(&self) -> Result<(), Error> {
+        if is_initial_member(self.shared.identity().member) || self.status.applied() != EntryId::default() {
+            return Ok(());
+        }
+        Err(Error::NoDataYet { peer_addresses: self.peer_addresses.clone() })
+    }
+
     /// Takes a snapshot and returns when it is on disk.
     pub(crate) fn take_snapshot(&self) -> Result<(), Error> {
         let result = run_blocking(self.call(|responder| HandleRequest::TakeSnapshot { responder }))?;
@@ -493,5 +562,18 @@ impl ClusterEngine {
             let _ = thread.join();
         }
         self.shared.callbacks.close();
+    }
+}
+
+/// Converts the reason why a member stopped into the error that opening the store returns. `peers_option`
+/// is the option that lists the other members, if there is one.
+fn open_error(reason: &StopReason, peers_option: Option<StoreOption>) -> Error {
+    match (reason.kind(), peers_option) {
+        // A configured peer belongs to another cluster. Report that as `InvalidSetting`, because existing
+        // applications match on that variant to detect this case.
+        (StopKind::OtherCluster | StopKind::Superseded, Some(option)) => {
+            Error::invalid_option(option, format!("leads to another cluster: {reason}"))
+        }
+        _ => Error::Stopped { why: reason.to_string() },
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::config::ClusterConfig;
 use crate::base::model::ids::{BootId, MemberId};
 use crate::consensus::wal::{Disk, WalError};
-use crate::engine::offline::restored_index::restored_index;
+use crate::engine::offline::timeline::restored_index;
 use crate::lineage::{
     JoinConfig, OwnState, Phase, PhaseTracker, Profile, StopKind, StopReason, WaitReason, stop_file,
 };

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::load::recover_committed;
-use super::new_history::NewHistory;
-use super::restored_index::{restored_index, restored_revision};
+use super::timeline::{NewHistory, restored_index, restored_revision};
 use crate::base::model::codec;
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::{EntryId, Membership};

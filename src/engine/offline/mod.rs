@@ -9,6 +9,5 @@
 
 pub(super) mod backup;
 pub(super) mod load;
-pub(super) mod new_history;
 pub(super) mod recover;
-pub(super) mod restored_index;
+pub(super) mod timeline;

@@ -15,8 +15,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::backup::BackupSummary;
 use super::load::recover;
-use super::new_history::NewHistory;
-use super::restored_index::{restored_index, restored_revision};
+use super::timeline::{NewHistory, restored_index, restored_revision};
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::{EntryId, HardState, LogPosition, Membership};
 use crate::base::model::ids::{MemberId, Term};

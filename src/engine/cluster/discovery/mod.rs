@@ -11,7 +11,6 @@
 //! possible or the leader is missing (see [`Discovery::targets`]), so a healthy cluster sends no probes.
 //! Start reading at [`Discovery::tick`].
 
-mod founder_memory;
 mod older_versions;
 mod prober;
 
@@ -33,8 +32,7 @@ use crate::lineage::{
     log_proves_divergence,
 };
 use crate::state::replica::ReplicaInput;
-pub(super) use founder_memory::InitialMemberMemory;
-pub(super) use prober::Prober;
+pub(super) use prober::{InitialMemberMemory, Prober};
 
 /// The average number of ticks between two rounds of probes.
 const PAUSE_TICKS: u32 = 50;
@@ -135,10 +133,9 @@ impl Discovery {
             return;
         };
         self.ticks_without_leader = 0;
-        if !local.found_members.is_empty() && raft.membership().contains(leader) {
+        if raft.membership().contains(leader) {
             // Our membership contains the leader, so the log provides current addresses.
-            local.found_members.clear();
-            local.set_peers();
+            local.forget_found_members();
         }
         local.standing.waiting = None;
     }
@@ -182,7 +179,7 @@ impl Discovery {
                 || was_restored && raft.role() == Role::Leader;
             let is_connected = |address: &String| {
                 let mut connected =
-                    local.sessions.keys().filter_map(|member| membership.contacts.get(member));
+                    local.connected_peers().filter_map(|member| membership.contacts.get(member));
                 connected.any(|known| known.peer_addresses.contains(address))
             };
             targets.retain(|target| keeps_watch && target.is_configured && !is_connected(&target.address));
@@ -191,7 +188,7 @@ impl Discovery {
         if is_searching && local.votes.is_automatic() {
             // This member finds no leader, perhaps because all voters that it knows have been replaced. So
             // also probe a few connected standbys, which may know the new voters.
-            let standbys = membership.learners.iter().filter(|member| local.sessions.contains_key(member));
+            let standbys = membership.learners.iter().filter(|member| local.is_connected(**member));
             for standby in standbys.take(STANDBYS_ASKED_MAX) {
                 Target::add_all(&mut targets, &membership.contacts[standby].peer_addresses);
             }
@@ -314,8 +311,7 @@ fn dial_members_of(local: &mut LocalMember, peer: &Profile) {
     let is_searching = raft.leader().is_none() && !raft.is_bootstrapping();
     if is_searching && peer.runs_with_data() && peer.conflict_for(&DataSummary::of(&local.replica)).is_none()
     {
-        local.found_members.extend(peer.running_members());
-        local.set_peers();
+        local.dial_found_members(peer.running_members());
     }
 }
 
@@ -342,9 +338,9 @@ fn pass_to_raft(local: &mut LocalMember, mut replies: SmallMap<MemberId, Initial
     // failed request does not prove that. If it is connected to us, it is running. And if a member that
     // joined later is connected, the membership has changed, so any initial member may be running at an
     // address that we do not know.
-    let has_later_member = local.sessions.keys().any(|&member| !is_initial_member(member));
+    let has_later_member = local.connected_peers().any(|&member| !is_initial_member(member));
     for (member, reply) in replies.iter_mut() {
-        let is_running = has_later_member || local.sessions.contains_key(member);
+        let is_running = has_later_member || local.is_connected(*member);
         if is_running && *reply == InitialMemberReply::Unreachable {
             *reply = InitialMemberReply::NoPosition;
         }

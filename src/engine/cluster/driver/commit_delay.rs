@@ -28,7 +28,7 @@ const BACKOFF_FSYNCS: u32 = 32;
 
 /// All times are those of the member's monotonic clock.
 #[derive(Default)]
-pub(in crate::engine::cluster) struct CommitDelay {
+pub(super) struct CommitDelay {
     /// The most writes that were pending at once since the last batch began.
     callers: usize,
     /// End of the time in which writes may be delayed. Set from the end of an fsync until the next batch.

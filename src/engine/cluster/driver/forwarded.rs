@@ -15,7 +15,7 @@ use crate::engine::admission::{Admission, Reservation};
 use crate::state::tree::Command;
 
 /// The space in the tree that the leader has reserved for forwarded writes that it has not applied yet.
-pub(crate) struct ForwardedWrites {
+pub(super) struct ForwardedWrites {
     admission: Arc<Admission>,
     /// The space in the tree that is reserved for each batch of writes that a follower has forwarded, oldest
     /// first. Each group is released when the log index stored with it has been applied.
@@ -23,14 +23,14 @@ pub(crate) struct ForwardedWrites {
 }
 
 impl ForwardedWrites {
-    pub(crate) fn new(admission: &Arc<Admission>) -> Self {
+    pub(super) fn new(admission: &Arc<Admission>) -> Self {
         Self { admission: Arc::clone(admission), reserved: VecDeque::new() }
     }
 
     /// Reserves space in the tree for the commands that a follower forwards in `message`. A command that does
     /// not fit is replaced by one without effect. Does nothing for other messages, or if this member is not
     /// the leader.
-    pub(crate) fn admit(&mut self, raft: &Raft, message: &mut Message) -> Vec<Reservation> {
+    pub(super) fn admit(&mut self, raft: &Raft, message: &mut Message) -> Vec<Reservation> {
         let (Message::Forward { commands, .. }, Role::Leader) = (message, raft.role()) else {
             return Vec::new();
         };
@@ -49,7 +49,7 @@ impl ForwardedWrites {
     /// Keeps the tree space that is reserved for a follower's forwarded writes until everything that is now
     /// in the log has been applied. Call this after Raft has handled the message for which the reservations
     /// were made.
-    pub(crate) fn hold(&mut self, raft: &Raft, reservations: Vec<Reservation>) {
+    pub(super) fn hold(&mut self, raft: &Raft, reservations: Vec<Reservation>) {
         if !reservations.is_empty() {
             self.reserved.push_back((raft.last().index, reservations));
         }
@@ -57,7 +57,7 @@ impl ForwardedWrites {
 
     /// Releases the tree space that was reserved for forwarded writes which have now been applied. Releases
     /// all of it if this member is no longer the leader.
-    pub(crate) fn release(&mut self, raft: &Raft) {
+    pub(super) fn release(&mut self, raft: &Raft) {
         let is_over = |end: LogIndex| raft.role() != Role::Leader || end <= raft.applied().index;
         while self.reserved.front().is_some_and(|(end, _)| is_over(*end)) {
             self.reserved.pop_front();

@@ -10,52 +10,49 @@
 //! stores the requests until then. [`publish`] copies the state of the member into its status.
 
 pub(super) mod combiner;
-pub(super) mod commit_delay;
-pub(super) mod events;
+mod commit_delay;
 pub(super) mod forwarded;
-pub(super) mod publish;
+mod publish;
 pub(super) mod pulse;
-pub(super) mod sessions;
-mod shedding;
 #[cfg(feature = "testing")]
 pub(super) mod stepped;
-pub(super) mod sync_primitives;
+mod sync_primitives;
 pub(super) mod threads;
 pub(super) mod watchdog;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender};
-
+use super::asker::Asker;
+use super::config::{ClusterConfig, TICK};
 use super::discovery::Discovery;
+use super::join::client::Applicant;
 use super::join::{Demotion, JoinState, PendingJoin, Rejoin};
 use super::local::pending_requests::{
     PendingRequest, RequestError, RequestKind, RequestStage, read_confirmed,
 };
 use super::local::{LocalMember, NO_TOKEN, message_codec};
 use crate::base::model::codec;
-use crate::base::model::entry::EntryId;
+use crate::base::model::entry::{EntryId, MemberAddresses};
 use crate::base::model::ids::{Index, LogIndex, MemberId, Timestamp};
 use crate::base::model::lineage::Lineage;
 use crate::consensus::net::{self, LocalIdentity};
 use crate::consensus::raft::{LeaderError, Message, ProposalError, Request, Role, StopReason};
 use crate::engine::clock::Clock;
 use crate::engine::ids::random;
-use crate::engine::result::latch::{NextLatch, Opener};
+use crate::engine::result::latch::Opener;
 use crate::engine::result::responder::Responder;
 use crate::engine::shared::Shared;
 use crate::error::{Error, explain};
 use crate::lineage::{Reply, StopKind};
-use crate::state::replica::wire::{Extras, SpaceReport};
+use crate::state::replica::wire::Extras;
 use crate::state::replica::{CallerAnswer, ReplicaInput, ReplicaOutput};
 use crate::state::tree::{Command, VERSION_WITH_LINEAGE};
 use commit_delay::CommitDelay;
-use events::{DriverEvent, HandleRequest, WakeSignal, Workers};
 use forwarded::ForwardedWrites;
 use publish::Publisher;
-use pulse::Pulse;
+use pulse::{Pulse, PulseSender};
+use threads::{DriverChannels, DriverEvent, HandleRequest};
 use watchdog::Watchdog;
 
 /// Maximum number of events that are handled before the next fsync of the log is started.
@@ -88,49 +85,40 @@ const LOGGED_DELAY_MIN: Duration = Duration::from_millis(100);
 
 /// The state of a member's event loop. Whichever thread holds the lock of the [`combiner`] runs the loop.
 pub(super) struct Driver {
-    pub(super) local: LocalMember,
-    pub(super) events: Receiver<DriverEvent>,
-    pub(super) peer_events: Receiver<net::Event>,
-    pub(super) workers: Workers,
-    /// Wakes the tick thread when the driver is ready to shut down, because that thread performs the
-    /// shutdown, and when the driver needs an iteration before the next tick.
-    pub(super) tick_thread: WakeSignal,
-    pub(super) forwarded: ForwardedWrites,
-    pub(super) join: JoinState,
-    pub(super) demotion: Demotion,
+    local: LocalMember,
+    channels: DriverChannels,
+    forwarded: ForwardedWrites,
+    join: JoinState,
+    demotion: Demotion,
     /// Joins the cluster again if it removes this member for being absent. `None` unless the membership is
     /// managed automatically (the option `voters`).
-    pub(super) rejoin: Option<Rejoin>,
-    pub(super) shared: Arc<Shared>,
-    pub(super) discovery: Discovery,
-    pub(super) publisher: Publisher,
-    pub(super) pulse: Pulse,
-    pub(super) watchdog: Arc<Watchdog>,
-    /// The latch on which the callers of the next batch of writes wait for their results.
-    pub(super) next_latch: Arc<NextLatch>,
+    rejoin: Option<Rejoin>,
+    shared: Arc<Shared>,
+    discovery: Discovery,
+    publisher: Publisher,
+    pulse: Pulse,
+    watchdog: Arc<Watchdog>,
     /// Whether an fsync of the log has finished since the queued writes were last considered.
-    pub(super) has_sync_ended: bool,
-    pub(super) commit_delay: CommitDelay,
+    has_sync_ended: bool,
+    commit_delay: CommitDelay,
     /// Callers that wait for a snapshot to be on disk.
-    pub(super) snapshot_waiters: Vec<Responder<Result<(), String>>>,
+    snapshot_waiters: Vec<Responder<Result<(), String>>>,
     /// Whether this member has requested a leadership transfer because it is closing.
-    pub(super) has_transferred_leadership: bool,
+    has_transferred_leadership: bool,
     /// The highest log index received from a leader, and the bytes received of an incoming snapshot. While
     /// this pair grows, a starting member is making progress, so `open` keeps waiting for it to catch up.
-    pub(super) received: (LogIndex, u64),
+    received: (LogIndex, u64),
     /// The log time at which the read at startup completed. `None` before that, and once this member counts as
     /// caught up.
-    pub(super) first_read_at: Option<Timestamp>,
+    first_read_at: Option<Timestamp>,
     /// The commit index at the last tick.
-    pub(super) last_commit: LogIndex,
+    last_commit: LogIndex,
     /// True once the commit index seen at the last tick has been written to the log file, so that it is not
     /// written again.
-    pub(super) is_last_commit_recorded: bool,
+    is_last_commit_recorded: bool,
     /// The applied entries that a simulation has yet to check. `None` outside of simulations.
     #[cfg(feature = "testing")]
-    pub(super) applied: Option<Vec<crate::base::model::entry::Entry>>,
-    /// Never sends. The channel disconnects when the driver is dropped.
-    pub(super) _is_running: Sender<Infallible>,
+    applied: Option<Vec<crate::base::model::entry::Entry>>,
 }
 
 /// How many requests the driver has just completed. The counts decide whether it yields briefly, so that
@@ -150,6 +138,52 @@ impl AnswerCount {
 }
 
 impl Driver {
+    /// Creates the driver of the member that publishes `addresses`, and the state of its keepalive thread.
+    pub(super) fn new(
+        local: LocalMember,
+        shared: Arc<Shared>,
+        channels: DriverChannels,
+        discovery: Discovery,
+        asker: Asker,
+        addresses: MemberAddresses,
+        cluster: &ClusterConfig,
+    ) -> (Self, PulseSender) {
+        let rejoin = local.votes.is_automatic().then(|| {
+            Rejoin::new(Applicant::new(addresses.clone(), asker.clone(), cluster.request_timeout), &local)
+        });
+
+        let stall_timeout = TICK * cluster.raft().stall_ticks;
+        let cluster_id = local.replica.identity().cluster;
+        let watchdog = Watchdog::new(stall_timeout, cluster_id, asker, Arc::clone(&local.status));
+        let (pulse, pulse_sender) = Pulse::new(cluster.heartbeat, Arc::clone(&watchdog));
+
+        let last_commit = local.replica.raft().committed();
+        let driver = Self {
+            local,
+            channels,
+            forwarded: ForwardedWrites::new(&shared.admission),
+            join: JoinState::new(addresses, cluster),
+            demotion: Demotion::default(),
+            rejoin,
+            shared,
+            discovery,
+            publisher: Publisher::default(),
+            pulse,
+            watchdog,
+            has_sync_ended: false,
+            commit_delay: CommitDelay::default(),
+            snapshot_waiters: Vec::new(),
+            has_transferred_leadership: false,
+            received: Default::default(),
+            first_read_at: None,
+            last_commit,
+            is_last_commit_recorded: true,
+            #[cfg(feature = "testing")]
+            applied: None,
+        };
+        (driver, pulse_sender)
+    }
+
     /// Connects to the peers, and starts a linearizable read. When that read completes, this member has
     /// caught up with what the cluster committed while it was down.
     pub(super) fn start(&mut self) {
@@ -184,13 +218,13 @@ impl Driver {
     }
 
     /// Handles the waiting events, up to a limit. Returns true if more may be waiting.
-    pub(super) fn turn(&mut self) -> bool {
+    fn turn(&mut self) -> bool {
         self.turn_with(false)
     }
 
     /// Handles the waiting events and one timer tick. Missed ticks are not made up for. Returns true if more
     /// events may be waiting.
-    pub(super) fn turn_and_tick(&mut self) -> bool {
+    fn turn_and_tick(&mut self) -> bool {
         self.turn_with(true)
     }
 
@@ -224,11 +258,11 @@ impl Driver {
 
         if self.publisher.publish(&mut self.local, &self.shared, is_tick) {
             let mut keepalives = self.local.replica.raft().keepalives();
-            keepalives.retain(|envelope| self.local.sessions.contains_key(&envelope.to));
+            keepalives.retain(|envelope| self.local.is_connected(envelope.to));
             self.pulse.set_keepalives(self.local.replica.raft().role(), keepalives);
         }
         if self.has_ended() {
-            self.tick_thread.wake();
+            self.channels.tick_thread.wake();
         }
         has_more
     }
@@ -239,14 +273,14 @@ impl Driver {
     /// again. To tell the two incarnations apart, the command carries a random incarnation id, provided that
     /// all members understand it.
     fn begin_cluster(&mut self) {
-        let LocalMember { replica, versions, clock, .. } = &self.local;
+        let LocalMember { replica, clock, .. } = &self.local;
         let identity = replica.identity();
         // A member that starts alone needs no incarnation id, because its cluster id is random already.
         let is_alone = replica.raft().membership().is_alone(identity.member);
         // Members older than 0.4 cannot apply `BeginLineage`. We do not know the version of a member that has
         // not connected, so if it has taken part before, assume that it may be that old.
-        let may_be_older = |member| match versions.get(&member) {
-            Some(version) => *version < VERSION_WITH_LINEAGE,
+        let may_be_older = |member| match self.local.peer_version(member) {
+            Some(version) => version < VERSION_WITH_LINEAGE,
             None => member != identity.member && replica.has_seen(member),
         };
 
@@ -274,11 +308,11 @@ impl Driver {
     fn handle_events(&mut self) -> bool {
         for _ in 0..EVENTS_PER_TURN_MAX {
             let mut is_idle = true;
-            if let Ok(event) = self.events.try_recv() {
+            if let Ok(event) = self.channels.events.try_recv() {
                 self.handle_event(event);
                 is_idle = false;
             }
-            if let Ok(event) = self.peer_events.try_recv() {
+            if let Ok(event) = self.channels.peer_events.try_recv() {
                 self.handle_peer_event(event);
                 is_idle = false;
             }
@@ -311,9 +345,7 @@ impl Driver {
         self.record_commit_index();
 
         // Keep checking that this member's data is compatible with the data of other servers.
-        self.local.standing.phases.tick(&self.local.replica);
-        self.local.gate.tick();
-        self.local.greet_peers();
+        self.local.tick_lineage();
         self.discovery.tick(&mut self.local);
         if may_be_refused && self.local.close_deadline.is_none() {
             self.lead_if_alone();
@@ -478,7 +510,7 @@ impl Driver {
                 continue;
             }
             if kind == RequestKind::Write {
-                self.next_latch.renew();
+                self.channels.next_latch.renew();
                 self.commit_delay.batch_began(self.local.requests.writes());
             }
             for input in self.local.requests.begin(kind, now) {
@@ -499,7 +531,7 @@ impl Driver {
         let has_timer = self.commit_delay.time_left(now).is_some();
         let is_delayed = self.commit_delay.should_delay(now, queued);
         if is_delayed && !has_timer {
-            self.tick_thread.wake();
+            self.channels.tick_thread.wake();
         }
         is_delayed
     }
@@ -539,9 +571,7 @@ impl Driver {
             return;
         }
         if let Some(report) = message_codec::decode_report(bytes) {
-            if self.local.gate.is_admitted(from) {
-                self.local.votes.receive(&*self.local.endpoint, from, report);
-            }
+            self.local.receive_voters_report(from, report);
             return;
         }
 
@@ -572,8 +602,7 @@ impl Driver {
                 self.local.replica.learn_log_time(now, time);
             }
             if let Some(space) = space {
-                self.local.space_reporters.insert(from);
-                self.handle_space_report(from, space);
+                self.local.receive_space_report(from, space);
             }
         }
         self.watchdog.observe(&envelope, self.local.replica.raft());
@@ -582,13 +611,6 @@ impl Driver {
         let reservations = self.forwarded.admit(self.local.replica.raft(), &mut envelope.message);
         self.local.step(ReplicaInput::Receive(envelope));
         self.forwarded.hold(self.local.replica.raft(), reservations);
-    }
-
-    /// Passes a peer's report about the free space in its log to the replica, unless the report is unchanged.
-    fn handle_space_report(&mut self, member: MemberId, report: SpaceReport) {
-        if self.local.replica.is_new_report(member, &report) {
-            self.local.step(ReplicaInput::Space { member, report });
-        }
     }
 
     /// Executes the replica's outputs in order: sends messages, starts fsyncs and responds to requests.
@@ -611,10 +633,10 @@ impl Driver {
                 ReplicaOutput::Send(envelope) => self.local.send(&envelope),
                 ReplicaOutput::Sync(job) => {
                     self.local.health.sync_started(self.local.clock.read().running);
-                    let _ = self.workers.syncs.send(job);
+                    let _ = self.channels.syncs.send(job);
                 }
                 ReplicaOutput::Run(job) => {
-                    let _ = self.workers.jobs.send(job);
+                    let _ = self.channels.jobs.send(job);
                 }
                 ReplicaOutput::Answer { token, answer } => {
                     if matches!(answer, CallerAnswer::Written { .. }) {
@@ -714,7 +736,7 @@ impl Driver {
             }
             (PendingRequest::Read { responder }, CallerAnswer::Readable) => responder.send(read_confirmed()),
             (PendingRequest::CheckJoin { addresses, joiner }, CallerAnswer::Readable) => {
-                self.join.checked.push(PendingJoin { addresses, joiner, deadline });
+                self.join.queue_checked(PendingJoin { addresses, joiner, deadline });
             }
             (
                 request @ PendingRequest::AskLeader { .. },
@@ -753,7 +775,7 @@ impl Driver {
 
     /// Returns true if the member is shutting down and has nothing left to wait for, or has waited long
     /// enough.
-    pub(super) fn has_ended(&self) -> bool {
+    fn has_ended(&self) -> bool {
         let Some(deadline) = self.local.close_deadline else { return false };
         let leads_others = self.local.replica.raft().role() == Role::Leader
             && self.local.replica.raft().membership().voters.len() > 1;
@@ -761,7 +783,7 @@ impl Driver {
         is_finished || Clock::until(deadline).is_zero()
     }
 
-    pub(super) fn close(mut self) {
+    fn close(mut self) {
         self.local.requests.close();
         // Stop the network before closing the log, so that this member acknowledges nothing that it cannot
         // persist.

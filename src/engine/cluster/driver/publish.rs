@@ -32,7 +32,7 @@ struct PublishedState {
 
 /// Publishes the member's status, and remembers what it published last in order to detect changes.
 #[derive(Default)]
-pub(crate) struct Publisher {
+pub(super) struct Publisher {
     published: Option<PublishedState>,
     #[cfg(feature = "tracing")]
     traced: crate::base::problem::tracker::ProblemTracker,
@@ -41,7 +41,7 @@ pub(crate) struct Publisher {
 impl Publisher {
     /// Makes the next [`publish`](Self::publish) treat everything as changed. Needed when the member gets a
     /// new id.
-    pub(crate) fn publish_all_again(&mut self) {
+    pub(super) fn publish_all_again(&mut self) {
         self.published = None;
     }
 
@@ -183,18 +183,18 @@ fn snapshot_problems(local: &LocalMember) -> Vec<HealthProblem> {
         Some(HealthProblem::new(ProblemKind::SnapshotUndeliverable, text).about(member))
     };
     let members = raft.membership().contacts.iter();
-    members.filter(|(member, _)| local.sessions.contains_key(member)).filter_map(problem_of).collect()
+    members.filter(|(member, _)| local.is_connected(**member)).filter_map(problem_of).collect()
 }
 
 fn peer_statuses(local: &LocalMember) -> Vec<PeerStatus> {
     let raft = local.replica.raft();
     let status_of = |member| {
-        let is_connected = local.sessions.contains_key(&member);
+        let is_connected = local.is_connected(member);
         let matched = raft.matched(member);
         PeerStatus {
             member,
             is_connected,
-            version: local.versions.get(&member).copied().unwrap_or_default(),
+            version: local.peer_version(member).unwrap_or_default(),
             refused: if is_connected { None } else { local.endpoint.refused_connection(member) },
             dial_error: if is_connected { None } else { local.endpoint.dial_error(member) },
             matched,

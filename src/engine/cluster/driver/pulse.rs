@@ -33,7 +33,7 @@ const BUSY_TIME_MAX: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 
 /// The driver's handle to the keepalive thread, `spinney-pulse`. The thread exits when the handle is dropped.
-pub(crate) struct Pulse {
+pub(super) struct Pulse {
     latest: Arc<Mutex<Keepalives>>,
     _is_open: Sender<Infallible>,
 }
@@ -56,10 +56,7 @@ struct Keepalives {
 }
 
 impl Pulse {
-    pub(in crate::engine::cluster) fn new(
-        interval: Duration,
-        watchdog: Arc<Watchdog>,
-    ) -> (Self, PulseSender) {
+    pub(super) fn new(interval: Duration, watchdog: Arc<Watchdog>) -> (Self, PulseSender) {
         let none = Keepalives {
             envelopes: Vec::new(),
             role: Role::Follower,

@@ -1,24 +1,30 @@
-//! The background threads of a member: one for timer ticks, three for disk I/O, one for keepalives, and one
-//! for slow watchers.
+//! The driver's event queue, and the background threads of a member: one for timer ticks, three for disk I/O,
+//! one for keepalives, and one for slow watchers.
 
 use std::cell::Cell;
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use super::Driver;
 use super::combiner::{Combiner, TurnResult};
-use super::events::{DriverEvent, WakeSignal};
 use super::pulse::PulseSender;
 use crate::base::os::threads::spawn;
+use crate::consensus::net;
+use crate::consensus::voters::Intent;
+use crate::consensus::wal::WalError;
 use crate::engine::clock::Clock;
 use crate::engine::cluster::config::TICK;
 use crate::engine::cluster::host::Network;
 use crate::engine::cluster::local::message_codec;
-use crate::state::replica::{BackgroundJob, StateMachine, SyncJob};
+use crate::engine::cluster::local::pending_requests::PendingRequest;
+use crate::engine::result::latch::NextLatch;
+use crate::engine::result::responder::Responder;
+use crate::state::replica::{BackgroundJob, CapturedSnapshot, JobResult, StateMachine, SyncJob};
 
 /// Number of threads for background jobs. With two, a new segment does not wait for a snapshot to be written.
 const JOB_THREADS: usize = 2;
@@ -168,4 +174,51 @@ fn run_ticks(event_queue: &EventQueue, wake: &Receiver<()>) {
         });
     }
     event_queue.close();
+}
+
+/// An event that another thread of this process sends to the driver. Network events use a separate channel.
+pub(crate) enum DriverEvent {
+    Request(HandleRequest),
+    Synced(Result<u64, WalError>),
+    JobDone(JobResult),
+}
+
+/// A request that a call on the store passes to the driver.
+pub(crate) enum HandleRequest {
+    Submit { request: PendingRequest, deadline: Instant },
+    Capture { responder: Responder<Option<CapturedSnapshot>> },
+    TakeSnapshot { responder: Responder<Result<(), String>> },
+    SetIntent(Intent),
+    Close,
+}
+
+/// The driver's ends of the channels to the other threads. The disk and job threads exit when this is dropped.
+pub(in crate::engine::cluster) struct DriverChannels {
+    pub(crate) events: Receiver<DriverEvent>,
+    pub(crate) peer_events: Receiver<net::Event>,
+    pub(crate) syncs: Sender<SyncJob>,
+    pub(crate) jobs: Sender<BackgroundJob>,
+    /// Wakes the tick thread when the driver is ready to shut down, because that thread performs the
+    /// shutdown, and when the driver needs an iteration before the next tick.
+    pub(crate) tick_thread: WakeSignal,
+    /// The latch on which the callers of the next batch of writes wait for their results.
+    pub(crate) next_latch: Arc<NextLatch>,
+    /// Never sends. The channel disconnects when the driver is dropped.
+    pub(crate) _is_running: Sender<Infallible>,
+}
+
+/// Wakes the tick thread, so that it runs the driver now instead of at the next tick.
+#[derive(Clone)]
+pub(crate) struct WakeSignal(Sender<()>);
+
+impl WakeSignal {
+    pub(crate) fn new() -> (Self, Receiver<()>) {
+        let (sender, receiver) = bounded(1);
+        (Self(sender), receiver)
+    }
+
+    pub(crate) fn wake(&self) {
+        // The channel holds one signal. If it is full, the thread is about to wake.
+        let _ = self.0.try_send(());
+    }
 }

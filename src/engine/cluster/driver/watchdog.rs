@@ -1,5 +1,11 @@
-//! [`Watchdog`]: feeds the [`SheddingRule`], and publishes its decision.
+//! Decides when a member sheds its clients, so that they move to other members.
 //!
+//! A member whose disk is full or stalls stops applying entries. Its watches go silent, and its writes and
+//! lease renewals time out. Clients do not leave a server that keeps their connections open, so the member
+//! has to disconnect them. It does so only if it is *left behind*, which means that a healthy leader commits
+//! without it. Otherwise no other member would serve them better.
+//!
+//! [`SheddingRule`] decides without a clock or I/O, and [`Watchdog`] feeds it and publishes its decision.
 //! Normally the driver supplies the inputs at each tick. But a frozen file system blocks the driver in a
 //! write, and the member then reads no messages. The keepalive thread takes over in that case, and polls the
 //! voters for their commit index over separate connections.
@@ -9,10 +15,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::shedding::{LeaderReport, LogCondition, SheddingRule};
 use crate::base::model::ids::{ClusterId, LogIndex};
 use crate::consensus::raft::{Envelope, Message, Raft, Role};
 use crate::engine::cluster::asker::Asker;
+use crate::engine::cluster::config::TICK;
 use crate::engine::cluster::join_protocol::{JoinQuestion, JoinResponse};
 use crate::engine::cluster::status::SharedStatus;
 use crate::state::replica::Replica;
@@ -20,8 +26,14 @@ use crate::state::replica::Replica;
 /// Each poll costs a thread and a handshake per voter, but several must fit into the stall timeout.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A shorter lag does not count, because disks that have stalled together recover moments apart.
+const LAG_MIN: Duration = Duration::from_secs(1);
+
+/// A leader counts as gone after the stall timeout plus this margin, which leaves time for an election.
+const ELECTION_MARGIN: Duration = Duration::from_millis(1500);
+
 /// Notices that this member is left behind, even while its driver is blocked.
-pub(in crate::engine::cluster) struct Watchdog {
+pub(super) struct Watchdog {
     state: Mutex<WatchdogState>,
     cluster: ClusterId,
     asker: Asker,
@@ -34,7 +46,7 @@ struct WatchdogState {
 }
 
 impl Watchdog {
-    pub(in crate::engine::cluster) fn new(
+    pub(super) fn new(
         stall_timeout: Duration,
         cluster: ClusterId,
         asker: Asker,
@@ -114,5 +126,202 @@ impl Watchdog {
                 return self.hear_leader(committed, true);
             }
         }
+    }
+}
+
+/// What a member has just learned about the leader.
+#[derive(Clone, Copy)]
+struct LeaderReport {
+    committed: LogIndex,
+    /// Whether the leader's disk works, and the leader can commit.
+    is_fit: bool,
+}
+
+/// How well a member's log works.
+#[derive(Clone, Copy, Default, PartialEq)]
+enum LogCondition {
+    #[default]
+    Working,
+    /// Fsyncs are slow, but do not stall.
+    Slow,
+    /// The log is full, stalled or failed.
+    Faulty,
+}
+
+/// Whether a member is left behind, and the timers that decide it.
+#[derive(Default)]
+struct SheddingRule {
+    stall_timeout: Duration,
+    is_left_behind: bool,
+
+    /// The highest commit index that a leader has reported.
+    committed: LogIndex,
+    is_leader_fit: bool,
+    /// Time since the last report. Raft cannot tell that a leader is gone: a voter with a stalled disk never
+    /// campaigns, and so never forgets its leader.
+    leader_silence: Duration,
+
+    applied: LogIndex,
+    /// An earlier value of `committed`. In a busy cluster, even a healthy follower may never reach the newest
+    /// value.
+    target: LogIndex,
+    /// Time for which `applied` has been below `target`.
+    lag: Duration,
+
+    log: LogCondition,
+    /// Time for which the driver has been blocked. Each tick subtracts only one `TICK`, so that a series of
+    /// slow writes adds up.
+    blocked: Duration,
+}
+
+impl SheddingRule {
+    fn new(stall_timeout: Duration) -> Self {
+        Self { stall_timeout, ..Self::default() }
+    }
+
+    fn is_left_behind(&self) -> bool {
+        self.is_left_behind
+    }
+
+    /// Whether the driver has been blocked for so long that reports about the leader must come from elsewhere.
+    fn needs_polling(&self) -> bool {
+        self.blocked >= LAG_MIN
+    }
+
+    fn hear_leader(&mut self, report: LeaderReport) {
+        self.committed = self.committed.max(report.committed);
+        self.is_leader_fit = report.is_fit;
+        self.leader_silence = Duration::ZERO;
+    }
+
+    /// Advances by one tick of a running driver.
+    fn tick(&mut self, applied: LogIndex, log: LogCondition) {
+        self.applied = applied;
+        self.log = log;
+        self.blocked = self.blocked.saturating_sub(TICK);
+        self.advance(TICK);
+    }
+
+    /// Advances by the time that has `elapsed` while the driver was blocked.
+    fn driver_blocked(&mut self, elapsed: Duration) {
+        self.blocked = (self.blocked + elapsed).min(self.stall_timeout + LAG_MIN);
+        self.advance(elapsed);
+    }
+
+    fn advance(&mut self, elapsed: Duration) {
+        let is_log_faulty = match self.log {
+            LogCondition::Working => false,
+            // Catching up can take a segment, a snapshot and several fsyncs, of which none stalls by itself.
+            // Slow fsyncs can start the shedding but do not prolong it, because such a member may never reach
+            // the newest entry.
+            LogCondition::Slow => {
+                !self.is_left_behind && self.is_leader_fit && self.lag > self.stall_timeout + LAG_MIN
+            }
+            LogCondition::Faulty => true,
+        };
+        let is_disk_faulty = is_log_faulty || self.blocked >= self.stall_timeout;
+        let is_behind = self.applied < self.target;
+        self.lag = if is_behind { self.lag + elapsed } else { Duration::ZERO };
+        if is_disk_faulty || !is_behind {
+            self.target = self.committed;
+        }
+
+        let is_leader_healthier = is_disk_faulty && self.is_leader_fit;
+        self.is_left_behind = if self.is_left_behind {
+            let is_leader_gone = self.leader_silence > self.stall_timeout + ELECTION_MARGIN;
+            !is_leader_gone && (is_behind || is_leader_healthier)
+        } else {
+            is_leader_healthier && self.lag > LAG_MIN && self.leader_silence <= LAG_MIN
+        };
+        self.leader_silence += elapsed;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STALL_TIMEOUT: Duration = Duration::from_millis(3500);
+    const FAULTY: LogCondition = LogCondition::Faulty;
+    const WORKING: LogCondition = LogCondition::Working;
+
+    fn leader(committed: u64, is_fit: bool) -> Option<LeaderReport> {
+        Some(LeaderReport { committed: LogIndex::new(committed), is_fit })
+    }
+
+    /// Runs `ticks` equal ticks, and returns whether the member is left behind then.
+    fn run(
+        rule: &mut SheddingRule,
+        ticks: u32,
+        leader: Option<LeaderReport>,
+        applied: u64,
+        log: LogCondition,
+    ) -> bool {
+        for _ in 0..ticks {
+            if let Some(report) = leader {
+                rule.hear_leader(report);
+            }
+            rule.tick(LogIndex::new(applied), log);
+        }
+        rule.is_left_behind()
+    }
+
+    /// Returns a member that has applied 5 of 9 entries.
+    fn left_behind() -> SheddingRule {
+        let mut rule = SheddingRule::new(STALL_TIMEOUT);
+        assert!(!run(&mut rule, 100, leader(9, true), 5, FAULTY), "its disk may recover a moment later");
+        assert!(run(&mut rule, 2, leader(9, true), 5, FAULTY));
+        rule
+    }
+
+    #[test]
+    fn shedding_needs_a_faulty_disk_a_lag_and_a_fit_leader() {
+        let sheds = |leader, log| run(&mut SheddingRule::new(STALL_TIMEOUT), 2000, leader, 5, log);
+        assert!(sheds(leader(9, true), FAULTY));
+        assert!(!sheds(leader(9, true), WORKING), "a slow link, or a snapshot transfer");
+        assert!(!sheds(leader(5, true), FAULTY), "its data is current");
+        assert!(!sheds(leader(9, false), FAULTY), "all disks stall");
+        assert!(!sheds(None, FAULTY));
+    }
+
+    #[test]
+    fn shedding_does_not_begin_after_the_leader_has_gone() {
+        let mut rule = SheddingRule::new(STALL_TIMEOUT);
+        run(&mut rule, 1, leader(9, true), 5, WORKING);
+        run(&mut rule, 200, None, 5, WORKING);
+        assert!(!run(&mut rule, 1, None, 5, FAULTY));
+    }
+
+    #[test]
+    fn shedding_lasts_until_the_entries_of_the_outage_are_applied() {
+        let mut rule = left_behind();
+        assert!(run(&mut rule, 1000, leader(50, true), 5, FAULTY));
+        assert!(run(&mut rule, 1000, leader(60, true), 49, WORKING));
+        assert!(!run(&mut rule, 1, leader(70, true), 50, WORKING));
+    }
+
+    #[test]
+    fn shedding_outlasts_an_election_but_not_the_majority() {
+        let mut rule = left_behind();
+        assert!(run(&mut rule, 490, None, 5, FAULTY));
+        assert!(!run(&mut rule, 20, None, 5, FAULTY));
+        assert!(run(&mut rule, 1, leader(10, true), 5, FAULTY));
+    }
+
+    #[test]
+    fn a_member_with_current_data_serves_once_the_leader_is_no_healthier() {
+        let mut rule = left_behind();
+        assert!(run(&mut rule, 1000, leader(9, true), 9, FAULTY));
+        assert!(!run(&mut rule, 1, leader(9, false), 9, FAULTY));
+    }
+
+    #[test]
+    fn slow_writes_add_up_to_a_stall() {
+        let mut rule = SheddingRule::new(STALL_TIMEOUT);
+        for write in 1..10 {
+            rule.driver_blocked(Duration::from_secs(1));
+            assert_eq!(run(&mut rule, 1, leader(9, true), 5, WORKING), write > 3, "{write}");
+        }
+        assert!(!run(&mut rule, 100, leader(9, true), 9, WORKING));
     }
 }

@@ -84,7 +84,7 @@ fn was_added_by_root(local: &LocalMember, server: &MemberAddresses, place: JoinP
     let membership = local.replica.raft().membership();
     membership.learners.contains(&member)
         && membership.contacts.get(&member).is_some_and(|known| shares_address(known, server))
-        && !local.sessions.contains_key(&member)
+        && !local.is_connected(member)
         && !local.replica.has_seen(member)
 }
 

@@ -13,22 +13,17 @@
 //!
 //! In this folder, a member's *entry* is its id, name and addresses in the membership.
 //!
-//! | question | open |
+//! | module | purpose |
 //! | --- | --- |
-//! | What does the new server do, and what is sent? | [`request`], [`join_protocol`](super::join_protocol) |
-//! | May a server join? | [`authorization`] |
-//! | Which entry does a server get? | [`join_place`](super::join_place) |
-//! | What happens if it never connects? | [`newcomers`] |
-//! | How does a member publish its addresses, and get a vote? | [`own_entry`] |
-//! | Why does a demoted member not ask for its vote again? | [`demotion`] |
-//! | How does a member that was removed for being absent rejoin? | [`rejoin`] |
+//! | [`client`] | the joining member's side, including a rejoin after an automatic removal |
+//! | [`join_protocol`](super::join_protocol) | the requests and responses |
+//! | [`authorization`] | decides whether a server may join |
+//! | [`join_place`](super::join_place) | decides which entry a server gets |
+//! | [`own_entry`] | publishes this member's addresses, and requests its promotion |
 
 mod authorization;
-mod demotion;
-mod newcomers;
+pub(super) mod client;
 mod own_entry;
-mod rejoin;
-pub(crate) mod request;
 
 use std::time::{Duration, Instant};
 
@@ -38,17 +33,17 @@ use super::join_place::{JoinPlace, Refused};
 use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse, VERSION};
 use super::local::pending_requests::PendingRequest;
 use super::local::{LocalMember, NO_TOKEN};
+use crate::base::collections::SmallMap;
 use crate::base::model::codec;
-use crate::base::model::entry::MemberAddresses;
+use crate::base::model::entry::{MemberAddresses, Membership};
 use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::net::JoinRequest;
 use crate::consensus::raft::{Change, LeaderError, LeaderResponse, Request};
 use crate::state::replica::ReplicaInput;
 use crate::state::tree::{VERSION_WITH_GRACE, VERSION_WITH_V3};
-pub(super) use demotion::{Demotion, is_demoted};
-use newcomers::Newcomers;
+pub(super) use client::Rejoin;
+pub(super) use own_entry::{Demotion, is_demoted};
 use own_entry::{OwnEntry, REQUEST_TICKS_MAX, propose_first_entry};
-pub(super) use rejoin::Rejoin;
 
 /// Once in this many ticks, the member tries to reconnect to one of the disconnected learners.
 const REDIAL_TICKS: u64 = 25;
@@ -67,6 +62,10 @@ const TOO_OLD_FOR_LINEAGE: &str = "the cluster was created by version 0.4 or lat
 /// The message that refuses a joining server that is older than 0.4, if the cluster has enabled grace periods.
 const TOO_OLD_FOR_GRACE: &str = "the cluster keeps registrations and leases through outages, which the version of the new member cannot do: upgrade it to 0.4 or later";
 
+/// Number of ticks in which a new member must connect: 20 s. It has to create its log first, perhaps on a
+/// slow disk.
+const ARRIVAL_TICKS: u32 = 2_000;
+
 /// A request to join that is waiting for its membership change to be requested from the leader.
 pub(super) struct PendingJoin {
     pub(super) addresses: MemberAddresses,
@@ -83,7 +82,7 @@ pub(super) struct JoinState {
     ticks: u64,
     /// The requests to join that the next tick will authorize. Each has first waited for a linearizable read,
     /// so that this member knows whether authentication has been enabled.
-    pub(super) checked: Vec<PendingJoin>,
+    checked: Vec<PendingJoin>,
     /// The requests to join that are waiting for another membership change to finish, or for the member that
     /// they replace to stop.
     retries: Vec<PendingJoin>,
@@ -109,7 +108,7 @@ impl JoinState {
     /// Makes this member check again that the membership lists its current addresses. Needed when it gets a
     /// new id.
     pub(super) fn publish_again(&mut self) {
-        self.own.has_published_addresses = false;
+        self.own.publish_again();
     }
 
     /// A joining server replaces a member with the same name, but only once that member has stopped. Returns
@@ -174,6 +173,11 @@ impl JoinState {
         }
     }
 
+    /// Queues a join request whose linearizable read has completed. The next tick authorizes it.
+    pub(super) fn queue_checked(&mut self, pending: PendingJoin) {
+        self.checked.push(pending);
+    }
+
     /// Requests the membership change that lets a server join.
     fn add_member(&mut self, local: &mut LocalMember, pending: PendingJoin) {
         let PendingJoin { addresses, joiner, deadline } = pending;
@@ -211,7 +215,7 @@ impl JoinState {
         // A joining server replaces the member with the same name. Do not replace a member that is running,
         // or that has just joined and is still starting.
         if let Some(replaced) = place.replaced() {
-            let is_running = replaced == raft.id() || local.sessions.contains_key(&replaced);
+            let is_running = replaced == raft.id() || local.is_connected(replaced);
             let is_starting =
                 self.newcomers.awaits(replaced) && self.may_wait_to_replace(local.waited(deadline));
             if is_running || is_starting {
@@ -222,7 +226,7 @@ impl JoinState {
         // If the membership is managed automatically, servers come and go and their addresses are reused. So
         // a disconnected member with the same address is evicted.
         let may_evict = local.votes.is_automatic() && authorization::is_trusted(local, &joiner);
-        let is_gone = |member| may_evict && member != raft.id() && !local.sessions.contains_key(&member);
+        let is_gone = |member| may_evict && member != raft.id() && !local.is_connected(member);
         let changes = match place.changes(raft.membership(), addresses.clone(), is_gone) {
             Ok(changes) => changes,
             Err(refused) => return refuse(joiner, refused.to_string()),
@@ -350,4 +354,110 @@ fn welcome(local: &LocalMember, request: JoinRequest, member: MemberId) {
 
 fn refuse(request: JoinRequest, why: String) {
     request.respond(codec::encode(&JoinResponse::Refused(why)));
+}
+
+/// The joining members that this member has asked the leader to add, and that have not connected yet. A
+/// server that fails to start after it was added would stay in the membership forever, so this member removes
+/// it again.
+///
+/// They are keyed by name and addresses, because the leader's response with the new id may be lost. The id is
+/// looked up in the membership instead.
+#[derive(Debug, Default)]
+struct Newcomers(SmallMap<MemberAddresses, Newcomer>);
+
+#[derive(Debug)]
+struct Newcomer {
+    /// The member that this server replaces. It may have the same addresses, and must not be mistaken for the
+    /// new member.
+    replaced: Option<MemberId>,
+    /// The id of the new member, once it has appeared in the membership.
+    member: Option<MemberId>,
+    ticks_left: u32,
+}
+
+impl Newcomers {
+    /// Starts waiting for `server` to connect. Call this when asking the leader to add it.
+    fn expect(&mut self, server: MemberAddresses, replaced: Option<MemberId>) {
+        self.0.insert(server, Newcomer { replaced, member: None, ticks_left: ARRIVAL_TICKS });
+    }
+
+    /// Whether `member` was added, and has not connected yet.
+    fn awaits(&self, member: MemberId) -> bool {
+        self.0.values().any(|newcomer| newcomer.member == Some(member))
+    }
+
+    /// Advances the timers, and stops tracking the servers that have connected or were removed from the
+    /// committed `membership`. Returns a learner that has not connected in time. It is returned at every tick
+    /// until it is removed.
+    fn tick(&mut self, membership: &Membership, has_arrived: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+        self.0.retain(|server, newcomer| {
+            newcomer.ticks_left = newcomer.ticks_left.saturating_sub(1);
+            if newcomer.member.is_none() {
+                let is_new_member = |id: &MemberId| {
+                    Some(*id) != newcomer.replaced && membership.contacts.get(id) == Some(server)
+                };
+                newcomer.member = membership.learners.iter().copied().find(is_new_member);
+            }
+            match newcomer.member {
+                Some(member) => membership.learners.contains(&member) && !has_arrived(member),
+                None => newcomer.ticks_left > 0,
+            }
+        });
+        self.0.values().find(|newcomer| newcomer.ticks_left == 0)?.member
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OLD: MemberId = MemberId::new(1);
+    const NEW: MemberId = MemberId::new(2);
+
+    fn server() -> MemberAddresses {
+        MemberAddresses { name: "n2".to_owned(), ..MemberAddresses::default() }
+    }
+
+    fn with_learner(member: MemberId) -> Membership {
+        Membership {
+            learners: [member].into(),
+            contacts: [(member, server())].into(),
+            ..Membership::default()
+        }
+    }
+
+    /// Returns a tracker for one server that replaces [`OLD`], one tick before its time to connect runs out.
+    fn almost_overdue(membership: &Membership) -> Newcomers {
+        let mut newcomers = Newcomers::default();
+        newcomers.expect(server(), Some(OLD));
+        assert!((1..ARRIVAL_TICKS).all(|_| newcomers.tick(membership, |_| false).is_none()));
+        newcomers
+    }
+
+    #[test]
+    fn a_learner_that_never_connects_is_overdue_until_it_is_removed() {
+        let mut newcomers = almost_overdue(&with_learner(NEW));
+        assert!(newcomers.awaits(NEW));
+        assert!((0..2).all(|_| newcomers.tick(&with_learner(NEW), |_| false) == Some(NEW)));
+        assert_eq!(
+            newcomers.tick(&with_learner(MemberId::new(3)), |_| false),
+            None,
+            "it has joined again elsewhere"
+        );
+        assert!(newcomers.0.is_empty());
+    }
+
+    #[test]
+    fn a_learner_that_has_connected_once_stays() {
+        let mut newcomers = almost_overdue(&with_learner(NEW));
+        assert_eq!(newcomers.tick(&with_learner(NEW), |member| member == NEW), None);
+        assert_eq!(newcomers.tick(&with_learner(NEW), |_| false), None);
+    }
+
+    #[test]
+    fn a_member_that_was_not_replaced_stays() {
+        let mut newcomers = almost_overdue(&with_learner(OLD));
+        assert_eq!(newcomers.tick(&with_learner(OLD), |_| false), None);
+        assert!(newcomers.0.is_empty());
+    }
 }

@@ -1,9 +1,10 @@
-//! Keeps what the membership says about this member up to date: publishes its addresses, and asks the leader
-//! to promote it from learner to voter.
+//! Keeps this member's entry in the membership up to date: publishes its addresses, and requests its
+//! promotion from learner to voter unless it was demoted.
 
 use crate::base::model::codec;
 use crate::base::model::entry::MemberAddresses;
 use crate::consensus::raft::{Change, Request};
+use crate::consensus::wal::{DEMOTED_FILE, Disk, WalError};
 use crate::engine::cluster::join_place::shares_address;
 use crate::engine::cluster::local::{LocalMember, NO_TOKEN};
 use crate::state::replica::ReplicaInput;
@@ -19,13 +20,13 @@ pub(super) const REQUEST_TICKS_MAX: u64 = 10;
 /// changes.
 pub(super) struct OwnEntry {
     /// This member's name and addresses.
-    pub(super) addresses: MemberAddresses,
+    addresses: MemberAddresses,
     /// True if no client URLs are configured, so that the URLs of this process's HTTP server are published
     /// instead.
     takes_offered_urls: bool,
     /// True once the cluster has committed `addresses`. If someone else changes them after that, this member
     /// does not change them back until it restarts.
-    pub(super) has_published_addresses: bool,
+    has_published_addresses: bool,
     /// The earliest tick at which this member may send its next request to the leader.
     next_request: u64,
     /// The current backoff between requests to the leader.
@@ -42,6 +43,10 @@ impl OwnEntry {
             next_request: 0,
             request_ticks: 1,
         }
+    }
+
+    pub(super) fn publish_again(&mut self) {
+        self.has_published_addresses = false;
     }
 
     /// Adopts the URLs of this process's HTTP server as the member's client URLs, unless some are configured.
@@ -128,6 +133,42 @@ pub(super) fn propose_first_entry(local: &mut LocalMember) {
         let command = codec::encode(&Command::Expire).into();
         local.step(ReplicaInput::Propose { token: NO_TOKEN, command });
     }
+}
+
+/// Detects that this member was demoted.
+///
+/// A learner requests its own promotion, unless it was demoted. The membership does not say why a member is a
+/// learner, so a demoted member records its demotion in an empty file.
+#[derive(Default)]
+pub(in crate::engine::cluster) struct Demotion {
+    was_voter: bool,
+}
+
+impl Demotion {
+    /// Makes this member stay a learner if it has just been demoted. With the option `voters`, the leader
+    /// chooses the voters instead.
+    ///
+    /// Call this at the start, and after each batch of events before any caller gets a response.
+    pub(in crate::engine::cluster) fn check(&mut self, local: &mut LocalMember) {
+        let raft = local.replica.raft();
+        self.was_voter = self.was_voter || raft.applied_membership().is_voter(raft.id());
+        if !self.was_voter || !raft.membership().learners.contains(&raft.id()) {
+            return;
+        }
+        if !local.votes.is_automatic() && local.votes.asks_for_vote(raft) {
+            local.votes.stay_learner();
+            local.status.update(|status| status.stays_learner = true);
+            // If even an empty file cannot be created, the demotion lasts only until the next start.
+            let disk = &local.standing.disk;
+            let _ = disk.create(DEMOTED_FILE).and_then(|_| disk.sync_directory());
+        }
+    }
+}
+
+/// Whether the member on `disk` has been demoted.
+pub(in crate::engine::cluster) fn is_demoted(disk: &dyn Disk) -> Result<bool, WalError> {
+    let names = disk.names().map_err(|source| WalError::io("list", disk.path(""), source))?;
+    Ok(names.iter().any(|name| name == DEMOTED_FILE))
 }
 
 #[cfg(test)]

@@ -26,13 +26,16 @@ use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::net::SessionId;
 use crate::consensus::raft::{Envelope, InitialMemberReply, Message};
+use crate::consensus::voters::Report;
 use crate::engine::clock::Clock;
 use crate::error::{Error, explain};
-use crate::lineage::{DataSummary, Gate, OwnState, Profile, StopKind, StopReason};
+use crate::lineage::{DataSummary, Gate, Greeting, OwnState, Profile, StopKind, StopReason};
 use crate::state::replica::wire::{
-    Extras, StallReport, VERSION_WITH_EXTRAS, VERSION_WITH_SPACE_REPORT, VERSION_WITH_STALL_REPORT,
+    Extras, SpaceReport, StallReport, VERSION_WITH_EXTRAS, VERSION_WITH_SPACE_REPORT,
+    VERSION_WITH_STALL_REPORT,
 };
 use crate::state::replica::{ClockReading, Replica, ReplicaInput, ReplicaOutput};
+use crate::state::tree::VERSION_WITH_LINEAGE;
 use event_log::EventLog;
 use pending_requests::{PendingRequest, PendingRequests};
 use votes::Votes;
@@ -54,23 +57,23 @@ pub(crate) struct LocalMember {
     pub(crate) stats: StatsRecorder,
     pub(crate) standing: Standing,
     /// Blocks Raft messages from peers whose data conflicts with this member's.
-    pub(crate) gate: Gate,
+    gate: Gate,
     /// The session id and protocol version of every open connection, including connections to peers whose
     /// data has not been checked yet or conflicts with ours.
-    pub(crate) connections: SmallMap<MemberId, (SessionId, u16)>,
+    connections: SmallMap<MemberId, (SessionId, u16)>,
     /// The id of the current connection with each peer whose data is compatible with ours. Only these peers
     /// count as connected.
-    pub(crate) sessions: SmallMap<MemberId, SessionId>,
+    sessions: SmallMap<MemberId, SessionId>,
     /// Version of the protocol that each peer uses.
-    pub(crate) versions: SmallMap<MemberId, u16>,
+    versions: SmallMap<MemberId, u16>,
     /// The peers that have reported how much space is left in their log. They expect the same report in each
     /// of our messages, even if they use protocol version 2, which does not require it.
-    pub(crate) space_reporters: BTreeSet<MemberId>,
+    space_reporters: BTreeSet<MemberId>,
     /// The configured members, as pairs of name and address.
     known_peers: Vec<(String, String)>,
     /// The addresses of running members that we learned from other servers while we had no leader. They are
     /// dialled until our own membership contains the current leader.
-    pub(crate) found_members: Addresses,
+    found_members: Addresses,
     pub(crate) votes: Votes,
     /// `Some` while the member is shutting down. At this instant the member closes even if requests are still
     /// pending.
@@ -131,11 +134,11 @@ impl LocalMember {
 
     /// Returns what this member tells others about itself.
     pub(crate) fn profile(&self) -> Profile {
-        self.standing.profile(&self.replica, |member| self.sessions.contains_key(&member))
+        self.standing.profile(&self.replica, |member| self.is_connected(member))
     }
 
     pub(crate) fn own_state(&self) -> OwnState {
-        self.standing.own_state(&self.replica, |member| self.sessions.contains_key(&member))
+        self.standing.own_state(&self.replica, |member| self.is_connected(member))
     }
 
     /// Records that this member has finished comparing its data with its peers at startup, so it may serve
@@ -241,12 +244,132 @@ impl LocalMember {
         self.requests.waited(deadline, self.clock.monotonic())
     }
 
+    /// Whether `member` has an open connection, and the [`Gate`] has admitted it.
+    pub(crate) fn is_connected(&self, member: MemberId) -> bool {
+        self.sessions.contains_key(&member)
+    }
+
+    pub(crate) fn connected_peers(&self) -> impl Iterator<Item = &MemberId> {
+        self.sessions.keys()
+    }
+
+    /// Returns the protocol version of the latest admitted connection with `member`.
+    pub(crate) fn peer_version(&self, member: MemberId) -> Option<u16> {
+        self.versions.get(&member).copied()
+    }
+
+    pub(crate) fn connection_opened(&mut self, member: MemberId, session: SessionId, version: u16) {
+        let log = self.event_log();
+        log.emit(format_args!("connected to {} with protocol version {version}", log.name(member)));
+
+        // A new connection replaces the old one, whose last messages may be lost. So report a disconnect
+        // first.
+        if self.sessions.remove(&member).is_some() {
+            self.votes.disconnected(member);
+            self.step(ReplicaInput::Disconnected(member));
+        }
+        self.connections.insert(member, (session, version));
+        self.gate.connected(member, version < VERSION_WITH_LINEAGE);
+        self.greet_if_due(member);
+        self.update_admission(member);
+    }
+
+    pub(crate) fn connection_closed(&mut self, member: MemberId, session: SessionId) {
+        if self.connections.get(&member).is_some_and(|(current, _)| *current == session) {
+            let log = self.event_log();
+            log.emit(format_args!("disconnected from {}", log.name(member)));
+            self.connections.remove(&member);
+            self.gate.disconnected(member);
+            self.update_admission(member);
+        }
+    }
+
+    /// Checks the greeting of `member`, and starts or stops exchanging Raft messages with it accordingly.
+    /// Returns the sender's profile, from which the caller decides whether this member must stop, or `None`
+    /// if the sender is not connected.
+    pub(crate) fn receive_greeting(&mut self, member: MemberId, greeting: Greeting) -> Option<Profile> {
+        let profile = self.gate.receive(&self.replica, member, greeting);
+        self.update_admission(member);
+        profile
+    }
+
+    /// Returns true if the [`Gate`] allows this message from a peer to reach Raft.
+    pub(crate) fn lets_pass(&mut self, envelope: &Envelope) -> bool {
+        let passes = self.gate.lets_pass(&self.replica, envelope);
+        if !passes {
+            self.update_admission(envelope.from);
+        }
+        passes
+    }
+
+    /// Handles a peer's report on whether it wants to be a voter. Ignores a peer that is not admitted.
+    pub(crate) fn receive_voters_report(&mut self, member: MemberId, report: Report) {
+        if self.gate.is_admitted(member) {
+            self.votes.receive(&*self.endpoint, member, report);
+        }
+    }
+
+    /// Passes a peer's report about the free space in its log to the replica, unless the report is unchanged.
+    pub(crate) fn receive_space_report(&mut self, member: MemberId, report: SpaceReport) {
+        self.space_reporters.insert(member);
+        if self.replica.is_new_report(member, &report) {
+            self.step(ReplicaInput::Space { member, report });
+        }
+    }
+
+    /// Advances the timers of the lineage checks, and sends the greetings that are due.
+    pub(crate) fn tick_lineage(&mut self) {
+        self.standing.phases.tick(&self.replica);
+        self.gate.tick();
+        self.greet_peers();
+    }
+
+    /// Sends a greeting to each connected peer for which one is due.
+    fn greet_peers(&mut self) {
+        let is_due = |member: &MemberId| self.gate.is_greeting_due(*member, self.replica.raft());
+        let due: Vec<_> = self.connections.keys().copied().filter(is_due).collect();
+        for member in due {
+            self.greet_if_due(member);
+        }
+    }
+
+    fn greet_if_due(&mut self, member: MemberId) {
+        if self.gate.is_greeting_due(member, self.replica.raft()) {
+            let profile = self.profile();
+            self.gate.greet(member, profile, |greeting| {
+                message_codec::send_greeting(&*self.endpoint, member, &greeting)
+            });
+        }
+    }
+
+    /// Reports `member` to the replica as connected or disconnected, if that has changed. A member counts as
+    /// connected while it has an open connection and its data is compatible with ours.
+    fn update_admission(&mut self, member: MemberId) {
+        let is_admitted = self.gate.is_admitted(member);
+        if is_admitted == self.is_connected(member) {
+            return;
+        }
+        if is_admitted {
+            let (session, version) = self.connections[&member];
+            self.sessions.insert(member, session);
+            self.versions.insert(member, version);
+            self.space_reporters.remove(&member);
+            self.votes.connected(&*self.endpoint, member, version);
+            self.step(ReplicaInput::Connected(member));
+        } else {
+            self.sessions.remove(&member);
+            self.votes.disconnected(member);
+            self.stats.disconnected(member);
+            self.step(ReplicaInput::Disconnected(member));
+        }
+    }
+
     /// Sends a Raft message to a peer.
     pub(crate) fn send(&mut self, envelope: &Envelope) {
         // Drop the message if the peer is connected but its data is unchecked or conflicts with ours. If
         // voters are replaced automatically, also drop it if the peer is not connected: replaced members stay
         // in the membership for a long time, and must not slow down every round of heartbeats.
-        if !self.sessions.contains_key(&envelope.to)
+        if !self.is_connected(envelope.to)
             && (self.votes.is_automatic() || self.connections.contains_key(&envelope.to))
         {
             return;
@@ -280,6 +403,19 @@ impl LocalMember {
 
         let bytes = message_codec::send(&*self.endpoint, envelope, extras);
         self.stats.sent(envelope.to, &envelope.message, bytes, || clock.read().running);
+    }
+
+    /// Dials the members that another server has reported, until [`Self::forget_found_members`] is called.
+    pub(crate) fn dial_found_members(&mut self, found: Addresses) {
+        self.found_members.extend(found);
+        self.set_peers();
+    }
+
+    pub(crate) fn forget_found_members(&mut self) {
+        if !self.found_members.is_empty() {
+            self.found_members.clear();
+            self.set_peers();
+        }
     }
 
     /// Tells the network layer which members to connect to, and drops what is stored about former members.

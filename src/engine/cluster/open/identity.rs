@@ -1,15 +1,15 @@
-//! Determines a member's cluster id and member id, from its data directory or from its config.
+//! Determines a member's cluster id, member id and published addresses, from its data directory or from its
+//! config.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::addresses::configured_addresses;
 use crate::base::model::entry::{EntryId, HardState, MemberAddresses, Membership};
 use crate::base::model::ids::{BootId, ClusterId, MemberId, Term};
-use crate::base::options::DIR;
+use crate::base::options::{ADVERTISE, DIR};
 use crate::consensus::raft::is_initial_member;
 use crate::consensus::wal::{Disk, Identity, Recovery};
-use crate::engine::ClusterConfig;
-use crate::engine::cluster::config::without_scheme;
+use crate::engine::cluster::config::{ClusterConfig, without_scheme};
 use crate::engine::ids::{FIRST_MEMBER, random_cluster};
 use crate::error::Error;
 use crate::lineage::JoinConfig;
@@ -165,4 +165,33 @@ pub(super) fn initial_members(cluster: &ClusterConfig, addresses: &MemberAddress
     id.copy_from_slice(&hash.finalize().as_bytes()[..16]);
     let identity = Identity { cluster: ClusterId::new(u128::from_le_bytes(id)), member: local };
     (identity, StartMode::Bootstrap(Membership::initial(members)))
+}
+
+/// Returns the name and addresses that this member publishes to the cluster. The peer addresses come from the
+/// option `advertise`, or else from this member's entries in `peers`, or else from its listener's `address`.
+pub(super) fn own_addresses(cluster: &ClusterConfig, address: SocketAddr) -> Result<MemberAddresses, Error> {
+    let mut peer_addresses: Vec<String> =
+        cluster.advertise.iter().map(|address| without_scheme(address).to_owned()).collect();
+    if peer_addresses.is_empty() {
+        peer_addresses = configured_addresses(cluster, &cluster.name);
+    }
+    if peer_addresses.is_empty() {
+        if address.ip().is_unspecified() {
+            let reason =
+                format!("is missing: peers cannot connect to {address}, which stands for all addresses");
+            return Err(Error::invalid_option(ADVERTISE, reason));
+        }
+        peer_addresses.push(address.to_string());
+    }
+    Ok(MemberAddresses {
+        name: cluster.name.clone(),
+        peer_addresses,
+        client_addresses: cluster.client_urls.clone(),
+    })
+}
+
+/// Returns the addresses that the option `peers` lists for the member `name`.
+pub(super) fn configured_addresses(cluster: &ClusterConfig, name: &str) -> Vec<String> {
+    let of_member = cluster.peers.iter().filter(|(member, _)| member == name);
+    of_member.map(|(_, address)| without_scheme(address).to_owned()).collect()
 }

@@ -13,8 +13,6 @@
 //! was opened by mistake keeps its data, and a copy of a directory does not displace the member that is
 //! running. The member probes again once it listens: see [`discovery`](super::discovery).
 
-mod addresses;
-mod first_round;
 mod identity;
 mod start;
 
@@ -25,29 +23,37 @@ use std::time::{Duration, Instant};
 use super::ClusterEngine;
 use super::asker::Asker;
 use super::config::ClusterConfig;
+use super::discovery::{InitialMemberMemory, Prober};
 use super::driver::threads::RunMember;
 use super::host::Host;
-use super::join::request::JoinFailure;
+use super::join::client::JoinFailure;
 use super::standing::Standing;
 use super::status::ClusterStatus;
-use super::wait::sleep;
-use crate::base::model::entry::MemberAddresses;
-use crate::base::model::ids::BootId;
+use super::wait::{receive, sleep};
+use crate::base::collections::SmallMap;
+use crate::base::model::entry::{LogPosition, MemberAddresses};
+use crate::base::model::ids::{BootId, MemberId};
 use crate::base::options::DIR;
-use crate::consensus::raft::is_initial_member;
+use crate::consensus::raft::{InitialMemberReply, is_initial_member};
 use crate::consensus::wal::{Disk, Identity, Recovery};
 use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
 use crate::engine::ids::random;
 use crate::error::Error;
-use crate::lineage::{DataSummary, Decision, StopKind, StopReason, WaitReason, stop_file};
+use crate::lineage::{
+    DataSummary, Decision, OwnState, Reply, StopKind, StopReason, Target, WaitReason, decide,
+    founder_replies, stop_file,
+};
 use crate::state::replica::{OpenError, Replica, StartMode, UnopenedReplica};
-use first_round::FirstRound;
 use identity::{check_name, existing_member, initial_members, join_config};
 use start::{BoundListeners, persist_rejection, replica_config, start};
 
 /// The backoff between attempts to start while a member waits for its peers.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// How long a starting member waits for its first probes. The wait is short because the cluster may need this
+/// member's vote. Slower servers are probed again once the member runs.
+const REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ClusterEngine {
     /// Starts the member whose data is on `disk`. The data may be stale until [`ClusterEngine::catch_up`]
@@ -337,6 +343,95 @@ impl MemberOpener<'_> {
             let known_at = reason.known_at().unwrap_or("another member").to_owned();
             return Error::Forgotten { member: self.cluster.name.clone(), known_at };
         }
-        super::catch_up::open_error(reason, self.cluster.peers_option())
+        super::open_error(reason, self.cluster.peers_option())
     }
+}
+
+/// The result of the probes that a member sends before it listens: what an initial member with an empty
+/// directory learned about the other initial members. For any other member, the result is empty.
+#[derive(Default)]
+struct FirstRound {
+    founders: InitialMemberMemory,
+    founder_replies: SmallMap<MemberId, InitialMemberReply>,
+}
+
+impl FirstRound {
+    /// Probes the members listed in the config and in the stored membership, and the servers at
+    /// `further_addresses`. Returns what this member should do next, and what it learned about the other
+    /// initial members.
+    async fn run(
+        replica: &Replica,
+        standing: &mut Standing,
+        asker: Asker,
+        further_addresses: &[String],
+    ) -> (Decision, Self) {
+        let prober = Prober::new(asker);
+        let own = standing.own_state(replica, |_| false);
+        let member = own.profile.member;
+
+        let mut targets = standing.config.targets(member, replica.raft().membership());
+        Target::add_all(&mut targets, further_addresses);
+        if !own.is_bootstrapping
+            && let Some(stored) = own.profile.members.get(&member)
+        {
+            // Probe our own stored address too. We are not listening yet, so if this member responds there,
+            // our directory is a copy of a running member's.
+            Target::add_all(&mut targets, &stored.addresses);
+        }
+        let mut replies = run_round(&prober, &own, targets.clone()).await;
+
+        let mut round = Self::default();
+        if own.is_bootstrapping {
+            for reply in &mut replies {
+                round.founders.review(own.profile.data.cluster, reply, Clock::instant());
+            }
+            round.founder_replies = founder_replies(&own.profile, &standing.config, &replies);
+        } else {
+            // If our directory is a copy, the original member may have moved since. So also probe the
+            // addresses at which peers say that this member is running.
+            let asked = targets.len();
+            for peer in replies.iter().filter_map(Reply::profile) {
+                if peer.data.cluster == own.profile.data.cluster
+                    && let Some(addresses) = peer.running_members().get(&member)
+                {
+                    Target::add_all(&mut targets, addresses);
+                }
+            }
+            replies.extend(run_round(&prober, &own, targets.split_off(asked)).await);
+        }
+
+        for reply in &replies {
+            standing.phases.note_reply(&own.profile, reply);
+        }
+        let own = standing.own_state(replica, |_| false);
+        (decide(&own, &standing.config, &replies), round)
+    }
+
+    /// Whether an initial member has responded that the cluster has started.
+    fn has_found_running_cluster(&self) -> bool {
+        self.founder_replies.values().any(|reply| match reply {
+            InitialMemberReply::Position(position) => *position != LogPosition::default(),
+            _ => false,
+        })
+    }
+}
+
+/// Probes `targets`. Usually returns only the probes that finish within [`REPLIES_TIMEOUT`].
+async fn run_round(prober: &Prober, own: &OwnState, targets: Vec<Target>) -> Vec<Reply> {
+    let receiver = prober.ask(own.clone(), targets);
+    let deadline = Clock::deadline(REPLIES_TIMEOUT);
+    let mut replies = Vec::new();
+    while let Some(reply) = receive(&receiver, Clock::until(deadline)).await {
+        replies.push(reply);
+    }
+
+    // If the start depends on whether some cluster has a leader, wait for the slow probes too.
+    let has_conflict =
+        replies.iter().filter_map(Reply::profile).any(|peer| peer.conflict_for(&own.profile.data).is_some());
+    if own.is_unused_restore || (has_conflict && !own.is_bootstrapping) {
+        while let Some(reply) = receive(&receiver, Duration::MAX).await {
+            replies.push(reply);
+        }
+    }
+    replies
 }

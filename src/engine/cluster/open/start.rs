@@ -2,13 +2,12 @@
 //! cluster.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use crossbeam_channel::{bounded, unbounded};
 use parking_lot::Mutex;
 
-use super::addresses::own_addresses;
-use super::first_round::FirstRound;
+use super::FirstRound;
+use super::identity::own_addresses;
 use crate::base::collections::SmallMap;
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::MemberId;
@@ -16,28 +15,24 @@ use crate::base::options::LISTEN;
 use crate::consensus::net::{self, LocalIdentity};
 use crate::consensus::raft::InitialMemberReply;
 use crate::consensus::wal::WalConfig;
+use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
 use crate::engine::cluster::ClusterEngine;
 use crate::engine::cluster::asker::Asker;
-use crate::engine::cluster::config::{ClusterConfig, TICK, without_scheme};
+use crate::engine::cluster::config::{ClusterConfig, without_scheme};
 use crate::engine::cluster::discovery::{Discovery, Prober};
 use crate::engine::cluster::driver::Driver;
-use crate::engine::cluster::driver::commit_delay::CommitDelay;
-use crate::engine::cluster::driver::events::{WakeSignal, Workers};
-use crate::engine::cluster::driver::forwarded::ForwardedWrites;
-use crate::engine::cluster::driver::publish::Publisher;
-use crate::engine::cluster::driver::pulse::Pulse;
-use crate::engine::cluster::driver::threads::{EventQueue, RunMember, StartedMember};
-use crate::engine::cluster::driver::watchdog::Watchdog;
+use crate::engine::cluster::driver::threads::{
+    DriverChannels, EventQueue, RunMember, StartedMember, WakeSignal,
+};
 use crate::engine::cluster::host::{Host, Listener};
-use crate::engine::cluster::join::request::Applicant;
-use crate::engine::cluster::join::{Demotion, JoinState, Rejoin, is_demoted};
+use crate::engine::cluster::join::client::Applicant;
+use crate::engine::cluster::join::is_demoted;
 use crate::engine::cluster::local::LocalMember;
 use crate::engine::cluster::standing::Standing;
-use crate::engine::cluster::status::{ClusterStatus, PeerStatus, SharedStatus};
+use crate::engine::cluster::status::{ClusterStatus, SharedStatus};
 use crate::engine::ids::random;
 use crate::engine::shared::Shared;
-use crate::engine::{StoreConfig, SyncTimes};
 use crate::error::Error;
 use crate::state::replica::{self, Replica, ReplicaInput, ReplicaOutput, UnopenedReplica};
 
@@ -72,11 +67,7 @@ impl BoundListeners {
     }
 
     pub(super) fn applicant(&self, cluster: &ClusterConfig) -> Applicant {
-        Applicant {
-            addresses: self.addresses.clone(),
-            asker: self.asker.clone(),
-            timeout: cluster.request_timeout,
-        }
+        Applicant::new(self.addresses.clone(), self.asker.clone(), cluster.request_timeout)
     }
 }
 
@@ -110,10 +101,7 @@ pub(super) fn start(
     config: StoreConfig,
     cluster: &ClusterConfig,
 ) -> Result<Arc<ClusterEngine>, Error> {
-    // If the membership is managed automatically, the cluster removes members that are unreachable for long.
-    // So keep what this member needs in order to rejoin while it runs.
     let has_automatic_voters = cluster.voters.is_some();
-    let applicant = if has_automatic_voters { Some(net.applicant(cluster)) } else { None };
     let BoundListeners { listener, asker, addresses } = net;
     let identity = replica.identity();
     let is_demoted = !has_automatic_voters && is_demoted(&*standing.disk)?;
@@ -148,55 +136,34 @@ pub(super) fn start(
     let (job_sender, jobs) = unbounded();
     let (is_running, ended) = bounded(0);
 
-    let mut status = initial_status(&replica, cluster.stays_learner);
+    let mut status = ClusterStatus::new(&replica, cluster.stays_learner);
     status.is_checking_peers = standing.phases.is_starting();
     let status = Arc::new(SharedStatus::new(status));
     status.set_applied(replica.applied());
-    let stall_timeout = TICK * cluster.raft().stall_ticks;
-    let watchdog = Watchdog::new(stall_timeout, identity.cluster, asker, Arc::clone(&status));
-    let (pulse, pulse_sender) = Pulse::new(cluster.heartbeat, Arc::clone(&watchdog));
 
-    // Assemble the state of the driver.
+    // Assemble the driver.
     let peer_addresses = addresses.peer_addresses.clone();
     let shared = Shared::new(identity, config, clock, replica.state());
     let next_latch = Arc::default();
-    let last_commit = replica.raft().committed();
     let mut local = LocalMember::new(replica, standing, clock, &endpoint, &status, cluster);
     local.outputs = outputs;
     if is_bootstrapping {
         local.step(ReplicaInput::BootstrapReplies(first_round.founder_replies));
     }
     status.update(|status| status.votes = local.votes.status(local.replica.raft()));
-    let mut driver = Box::new(Driver {
-        rejoin: applicant.map(|applicant| Rejoin::new(applicant, &local)),
-        local,
-        shared: Arc::clone(&shared),
+    let channels = DriverChannels {
         events,
         peer_events,
-        workers: Workers { syncs: sync_sender, jobs: job_sender },
+        syncs: sync_sender,
+        jobs: job_sender,
         tick_thread,
-        forwarded: ForwardedWrites::new(&shared.admission),
-        join: JoinState::new(addresses, cluster),
-        demotion: Demotion::default(),
-        discovery,
-        publisher: Publisher::default(),
-        pulse,
-        watchdog,
         next_latch: Arc::clone(&next_latch),
-        snapshot_waiters: Vec::new(),
-        has_sync_ended: false,
-        commit_delay: CommitDelay::default(),
-        has_transferred_leadership: false,
-        received: Default::default(),
-        last_commit,
-        first_read_at: None,
-        is_last_commit_recorded: true,
-        #[cfg(feature = "testing")]
-        applied: None,
         _is_running: is_running,
-    });
+    };
+    let (mut driver, pulse_sender) =
+        Driver::new(local, Arc::clone(&shared), channels, discovery, asker, addresses, cluster);
     driver.start();
-    event_queue.start(driver);
+    event_queue.start(Box::new(driver));
 
     let member = StartedMember {
         event_queue: Arc::clone(&event_queue),
@@ -282,44 +249,6 @@ fn step_durably(
         next += 1;
     }
     Ok(others)
-}
-
-fn initial_status(replica: &Replica, stays_learner: bool) -> ClusterStatus {
-    let raft = replica.raft();
-    let peers = raft.membership().members().filter(|member| *member != replica.identity().member);
-    ClusterStatus {
-        role: raft.role(),
-        term: raft.hard_state().term,
-        leader: raft.leader(),
-        leader_since: Clock::instant(),
-        published: Clock::instant(),
-        membership: Arc::new(raft.membership().clone()),
-        membership_index: raft.membership_index(),
-        is_membership_committed: raft.committed() >= raft.membership_index(),
-        is_caught_up: false,
-        is_checking_peers: false,
-        waiting: None,
-        offered_client_urls: Vec::new(),
-        stays_learner,
-        has_published_addresses: false,
-        votes: Default::default(),
-        rejoining: None,
-        stopped: None,
-        failure: None,
-        is_log_removed: false,
-        bootstrap_waiting_for: raft.bootstrap_waiting_for(),
-        traffic: Arc::default(),
-        leader_changes: 0,
-        syncs: SyncTimes::default(),
-        commits: SyncTimes::default(),
-        peers: peers.map(PeerStatus::unconnected).collect(),
-        problems: Vec::new(),
-        why_full: None,
-        refusal: None,
-        why_stalled: None,
-        sync_time: Duration::ZERO,
-        snapshot_error: None,
-    }
 }
 
 #[cfg(test)]

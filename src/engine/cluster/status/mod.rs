@@ -44,7 +44,7 @@ pub(crate) struct ClusterStatus {
     /// Time of the last change of leader or term.
     pub(crate) leader_since: Instant,
     /// Time at which this status was published.
-    pub(super) published: Instant,
+    published: Instant,
     pub(crate) membership: Arc<Membership>,
     /// Log index of the membership.
     pub(crate) membership_index: LogIndex,
@@ -60,7 +60,7 @@ pub(crate) struct ClusterStatus {
     pub(super) waiting: Option<WaitReason>,
     /// The URLs at which this process serves HTTP clients, waiting for the driver to pick them up. The member
     /// advertises them if no client URLs are configured.
-    pub(super) offered_client_urls: Vec<String>,
+    offered_client_urls: Vec<String>,
     /// Whether this member stays a learner, because its config says so or it was demoted.
     pub(crate) stays_learner: bool,
     /// Whether the cluster has committed this member's current addresses.
@@ -97,6 +97,45 @@ pub(crate) struct ClusterStatus {
 }
 
 impl ClusterStatus {
+    /// Returns the status of a member that is about to start.
+    pub(super) fn new(replica: &Replica, stays_learner: bool) -> Self {
+        let raft = replica.raft();
+        let peers = raft.membership().members().filter(|member| *member != replica.identity().member);
+        Self {
+            role: raft.role(),
+            term: raft.hard_state().term,
+            leader: raft.leader(),
+            leader_since: Clock::instant(),
+            published: Clock::instant(),
+            membership: Arc::new(raft.membership().clone()),
+            membership_index: raft.membership_index(),
+            is_membership_committed: raft.committed() >= raft.membership_index(),
+            is_caught_up: false,
+            is_checking_peers: false,
+            waiting: None,
+            offered_client_urls: Vec::new(),
+            stays_learner,
+            has_published_addresses: false,
+            votes: Default::default(),
+            rejoining: None,
+            stopped: None,
+            failure: None,
+            is_log_removed: false,
+            bootstrap_waiting_for: raft.bootstrap_waiting_for(),
+            traffic: Arc::default(),
+            leader_changes: 0,
+            syncs: SyncTimes::default(),
+            commits: SyncTimes::default(),
+            peers: peers.map(PeerStatus::unconnected).collect(),
+            problems: Vec::new(),
+            why_full: None,
+            refusal: None,
+            why_stalled: None,
+            sync_time: Duration::ZERO,
+            snapshot_error: None,
+        }
+    }
+
     /// Returns why this member has stopped, which includes a failed disk. Returns `None` while it is running.
     pub(crate) fn stop_reason(&self) -> Option<StopReason> {
         if let (None, Some(failure)) = (&self.stopped, &self.failure) {
@@ -432,7 +471,7 @@ pub(crate) struct PeerStatus {
 
 impl PeerStatus {
     /// Returns the initial status of a peer: not connected, and with nothing known about it.
-    pub(super) fn unconnected(member: MemberId) -> Self {
+    fn unconnected(member: MemberId) -> Self {
         Self {
             member,
             is_connected: false,

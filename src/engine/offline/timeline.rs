@@ -1,4 +1,4 @@
-//! Chooses the index from which a store continues after a restore or a recovery.
+//! The timeline that a restore or a recovery starts: its cluster id ([`NewHistory`]) and its first index.
 //!
 //! The new index must be higher than any that clients have seen, either from the lost store or from an
 //! earlier attempt to restore it. No file records those indexes, so the new one is derived from the wall
@@ -14,8 +14,18 @@
 //! Stores make fewer than a million changes per second, so their indexes always stay below the clock's line.
 //! The revision of the v3 API follows a lower line, because some of its clients lose digits of large numbers.
 
-use crate::base::model::ids::{Index, Timestamp};
+use std::sync::Arc;
+
+use super::backup;
+use super::recover::RecoverableDirectory;
+use crate::base::model::ids::{ClusterId, Index, Timestamp};
 use crate::base::model::stamp::Revision;
+use crate::consensus::wal::{Disk, WalConfig};
+use crate::engine::StoreConfig;
+use crate::engine::clock::Clock;
+use crate::engine::ids::{random, random_cluster};
+use crate::error::Error;
+use crate::state::replica::Replica;
 
 /// The minimum index of a restored or recovered store. If the new index cannot be derived from the clock, the
 /// old index is raised by at least this amount, which exceeds the number of changes that can have been made
@@ -40,6 +50,53 @@ const REVISION_ON_INDEX_LINE_MIN: u64 = 1_000_000_000_000_000;
 /// The highest value that a restored store derives from the wall clock, even if the clock is far in the
 /// future. JSON parsers read integers exactly up to 2^53, so half of that range remains for later changes.
 const CLOCK_VALUE_MAX: u64 = 1 << 52;
+
+/// The non-deterministic inputs of a restore or a recovery. They are passed in so that reproducible tests can
+/// choose them.
+#[derive(Clone, Copy, Debug)]
+pub struct NewHistory {
+    /// Id of the new cluster.
+    pub cluster: ClusterId,
+    /// Reading of the wall clock.
+    pub now: Timestamp,
+    /// The config of the new write-ahead log. Restoring a backup uses all of it. Recovering a member's
+    /// directory after a loss of quorum uses only `salt_seed`.
+    pub wal: WalConfig,
+}
+
+impl NewHistory {
+    /// Creates the inputs for a real restore or recovery: the current time, a random cluster id and a random
+    /// seed for the log.
+    pub(crate) fn draw() -> Self {
+        let segment_bytes = StoreConfig::default().segment_bytes;
+        Self {
+            cluster: random_cluster(),
+            now: Clock::start(Timestamp::default()).now(),
+            wal: WalConfig { segment_bytes, salt_seed: random() },
+        }
+    }
+
+    /// Restores `backup` on the empty `disk`.
+    pub fn restore(self, backup: &[u8], disk: Arc<dyn Disk>) -> Result<(), Error> {
+        backup::restore_as(self, backup, || Ok(disk))?;
+        Ok(())
+    }
+
+    /// Turns the member on `disk` into a cluster of one.
+    pub fn recover(self, disk: Arc<dyn Disk>) -> Result<(), Error> {
+        RecoverableDirectory::read_from(disk)?.recover(self)?;
+        Ok(())
+    }
+}
+
+/// Returns a backup of a replica that a test drives directly, without an engine. [`NewHistory::restore`] can
+/// restore it.
+pub fn backup_of(replica: &Replica, now: Timestamp) -> Result<Vec<u8>, Error> {
+    let (header, content) = replica.capture();
+    let mut bytes = Vec::new();
+    backup::write(header, content, now, &mut bytes)?;
+    Ok(bytes)
+}
 
 /// Returns the index at which a store continues if it is restored at `now`, from data that had reached
 /// `index` at the time `backed_up`.

@@ -1,12 +1,93 @@
-//! The options with which a member finds its cluster, and the addresses that it contacts to compare its
-//! data.
+//! Probes: the addresses that a member probes according to its options, and the result of each probe.
 
 use std::path::PathBuf;
 
+use super::profile::Profile;
 use crate::base::model::entry::{MemberAddresses, Membership};
 use crate::base::model::ids::MemberId;
 use crate::consensus::raft::is_initial_member;
 use crate::consensus::wal::Identity;
+
+/// A finished attempt to exchange profiles with one server.
+#[derive(Clone, Debug)]
+pub struct Reply {
+    /// Which side began the exchange.
+    pub source: ReplySource,
+    /// The other member's profile, or the reason why none was received.
+    pub response: Response,
+}
+
+/// Which side began an exchange of profiles.
+#[derive(Clone, Debug)]
+pub enum ReplySource {
+    /// This member probed the given target.
+    Asked(Target),
+    /// The other member sent its profile unsolicited, in a probe or a greeting.
+    Told,
+}
+
+/// The result of probing one address.
+#[derive(Clone, Debug)]
+pub enum Response {
+    /// No member runs at the address.
+    Absent,
+    /// A connection timed out. The machine may be off, or the member may be suspended.
+    TimedOut,
+    /// The request could not be sent because of a local error, such as too many open files.
+    NotAsked,
+    /// A member runs at the address, or did a moment ago, but has sent no profile.
+    Silent,
+    /// A member has described itself.
+    Member(Box<Profile>),
+}
+
+impl Reply {
+    /// Wraps a profile that another member has sent unsolicited.
+    #[must_use]
+    pub fn told(profile: Profile) -> Self {
+        Self { source: ReplySource::Told, response: Response::Member(Box::new(profile)) }
+    }
+
+    /// The profile of the other member, if it has sent one.
+    #[must_use]
+    pub fn profile(&self) -> Option<&Profile> {
+        match &self.response {
+            Response::Member(profile) => Some(profile),
+            _ => None,
+        }
+    }
+
+    /// Returns the target that this member probed, or `None` for an incoming probe.
+    #[must_use]
+    pub fn target(&self) -> Option<&Target> {
+        match &self.source {
+            ReplySource::Asked(target) => Some(target),
+            ReplySource::Told => None,
+        }
+    }
+
+    /// The address of the other member, if it is known.
+    #[must_use]
+    pub fn address(&self) -> Option<&str> {
+        match self.target() {
+            Some(target) => Some(&target.address),
+            None => self.profile()?.addresses.first().map(String::as_str),
+        }
+    }
+
+    /// Names the other member for messages to the operator, such as `n2 at 10.0.0.2:2380`.
+    #[must_use]
+    pub fn describe_sender(&self) -> String {
+        let name = match self.profile() {
+            Some(profile) if !profile.name.is_empty() => profile.name.escape_debug().to_string(),
+            _ => "a member".to_owned(),
+        };
+        match self.address() {
+            Some(address) => format!("{name} at {}", address.escape_debug()),
+            None => name,
+        }
+    }
+}
 
 /// The options with which a member finds its cluster.
 #[derive(Clone, Debug, Default)]
