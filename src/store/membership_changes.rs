@@ -38,7 +38,7 @@ impl Cluster {
             peer_addresses: addresses.into_iter().map(Into::into).collect(),
             client_addresses: Vec::new(),
         };
-        let added = run_blocking(self.change(Change::Add(contact)))?;
+        let added = run_blocking(self.change_blocking(Change::Add(contact)))?;
         added.ok_or_else(|| Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::NoLeader) })
     }
 
@@ -48,7 +48,7 @@ impl Cluster {
     ///
     /// [`Error::Denied`] if it has not caught up, and the errors of [`Cluster::remove`].
     pub fn promote(&self, member: MemberId) -> Result<(), Error> {
-        run_blocking(self.change(Change::Promote(member))).map(drop)
+        run_blocking(self.change_blocking(Change::Promote(member))).map(drop)
     }
 
     /// Turns a voter into a learner, which receives all data but does not vote. It stays a learner, even
@@ -59,7 +59,7 @@ impl Cluster {
     /// [`Error::InvalidSetting`] with [`Builder::voters`](super::Builder::voters), because the leader then
     /// chooses who votes. [`Error::Denied`] if no voter would be left, and the errors of [`Cluster::remove`].
     pub fn demote(&self, member: MemberId) -> Result<(), Error> {
-        run_blocking(self.change(Change::Demote(member))).map(drop)
+        run_blocking(self.change_blocking(Change::Demote(member))).map(drop)
     }
 
     /// Removes a member permanently. Its id is never reused.
@@ -72,7 +72,7 @@ impl Cluster {
     /// - [`Error::Unavailable`] if the leader did not confirm the change. Check [`members`](Cluster::members)
     ///   for the result.
     pub fn remove(&self, member: MemberId) -> Result<(), Error> {
-        run_blocking(self.change(Change::Remove(member))).map(drop)
+        run_blocking(self.change_blocking(Change::Remove(member))).map(drop)
     }
 
     /// Removes this member from the cluster permanently. Call this before you close the store if its data
@@ -103,11 +103,11 @@ impl Cluster {
     /// [`Error::Denied`] if this is the last voter, and the errors of [`Cluster::remove`]. The member then
     /// takes part as before.
     pub fn leave(&self) -> Result<(), Error> {
-        run_blocking(self.hand_over_and_leave())
+        run_blocking(self.leave_blocking())
     }
 
-    pub(super) async fn hand_over_and_leave(&self) -> Result<(), Error> {
-        self.engine.hand_over(Intent::Leave).await;
+    pub(super) async fn leave_blocking(&self) -> Result<(), Error> {
+        self.engine.transfer_roles_blocking(Intent::Leave).await;
         if self.is_removed() {
             return Ok(());
         }
@@ -116,13 +116,13 @@ impl Cluster {
             // Transfer leadership first. A leader could remove itself, but writes would then stall until an
             // election.
             let end = self.engine.deadline(FAIL_FAST_TIMEOUT);
-            if self.engine.ask_leader(Request::Transfer(None), end).await.is_ok() {
+            if self.engine.call_leader_blocking(Request::Transfer(None), end).await.is_ok() {
                 let _ =
                     self.engine.wait_for(self.engine.until(end), |status| status.role != Role::Leader).await;
             }
         }
 
-        let removed = self.change(Change::Remove(self.member_id())).await.map(drop);
+        let removed = self.change_blocking(Change::Remove(self.member_id())).await.map(drop);
         if removed.is_ok() || self.is_removed() {
             return Ok(());
         }
@@ -145,7 +145,7 @@ impl Cluster {
         let status = self.engine_status();
         let mut contact = status.membership.contacts.get(&member).cloned().unwrap_or_default();
         contact.peer_addresses = addresses.into_iter().map(Into::into).collect();
-        run_blocking(self.change(Change::Update(member, contact))).map(drop)
+        run_blocking(self.change_blocking(Change::Update(member, contact))).map(drop)
     }
 
     /// Transfers leadership to another member, or to the member with the most complete log if `to` is `None`.
@@ -156,17 +156,17 @@ impl Cluster {
     /// [`Error::Denied`] if the member is not a voter. [`Error::TimedOut`] if leadership was not transferred
     /// in time.
     pub fn transfer(&self, to: Option<MemberId>) -> Result<(), Error> {
-        run_blocking(self.transfer_in_steps(to))
+        run_blocking(self.transfer_blocking(to))
     }
 
-    pub(super) async fn transfer_in_steps(&self, to: Option<MemberId>) -> Result<(), Error> {
+    pub(super) async fn transfer_blocking(&self, to: Option<MemberId>) -> Result<(), Error> {
         let end = self.engine.request_deadline();
         if self.fails_fast {
             self.wait_for_leader(FAIL_FAST_TIMEOUT).map_err(|_| Error::NoLeader)?;
         }
 
         let before = self.leader();
-        let wanted = match self.engine.ask_leader(Request::Transfer(to), end).await {
+        let wanted = match self.engine.call_leader_blocking(Request::Transfer(to), end).await {
             Ok(LeaderResponse::Transfer { to }) => Some(to),
             // This member may learn of the election before the old leader's response arrives.
             Ok(LeaderResponse::Change { .. }) | Err(Error::Unavailable { may_have_applied: true, .. }) => to,
@@ -179,11 +179,11 @@ impl Cluster {
     }
 
     /// Makes one membership change, and waits until it is complete. Returns the id of an added member.
-    pub(super) async fn change(&self, change: Change) -> Result<Option<MemberId>, Error> {
+    pub(super) async fn change_blocking(&self, change: Change) -> Result<Option<MemberId>, Error> {
         self.check_change(&change)?;
         let end = self.engine.request_deadline();
         let is_removed = |status: &ClusterStatus| status.has_stopped_as(StopKind::Removed);
-        let (entry, added) = match self.ask_for(&change, end).await {
+        let (entry, added) = match self.request_change_blocking(&change, end).await {
             Ok(LeaderResponse::Change { entry, added }) => (entry, added),
             Ok(LeaderResponse::Transfer { .. }) => return Ok(None),
             // A member that removes itself may learn of its removal without applying the change.
@@ -222,7 +222,7 @@ impl Cluster {
 
     /// Requests `change` from the leader. Retries while the leader refuses for a transient reason, such as
     /// another change in progress.
-    async fn ask_for(&self, change: &Change, end: Instant) -> Result<LeaderResponse, Error> {
+    async fn request_change_blocking(&self, change: &Change, end: Instant) -> Result<LeaderResponse, Error> {
         // Stop retrying after four fifths of the timeout, so that the response to the last attempt can still
         // arrive. Otherwise the caller would see an unknown outcome instead of a clear refusal.
         let retry_time = self.engine.request_timeout() / 5 * 4;
@@ -237,7 +237,7 @@ impl Cluster {
 
         loop {
             let request = Request::Change { changes: vec![change.clone()], expected: None };
-            let denied = match self.engine.ask_leader(request, end).await {
+            let denied = match self.engine.call_leader_blocking(request, end).await {
                 Err(Error::Denied { reason }) => reason,
                 result => return result,
             };
@@ -245,7 +245,7 @@ impl Cluster {
                 denied,
                 LeaderError::NotNow | LeaderError::NotCaughtUp | LeaderError::WouldLoseQuorum
             );
-            if !is_transient || !self.engine.pause_before_retry(retry_until).await {
+            if !is_transient || !self.engine.back_off_blocking(retry_until).await {
                 return Err(Error::Denied { reason: denied });
             }
         }

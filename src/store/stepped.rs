@@ -39,17 +39,17 @@ pub async fn catch_up(cluster: &Cluster) -> Result<(), Error> {
 
 /// Like [`Cluster::add`] and its siblings. Returns the id of an added member.
 pub async fn change(cluster: &Cluster, change: Change) -> Result<Option<MemberId>, Error> {
-    cluster.change(change).await
+    cluster.change_blocking(change).await
 }
 
 /// Like [`Cluster::leave`].
 pub async fn leave(cluster: &Cluster) -> Result<(), Error> {
-    cluster.hand_over_and_leave().await
+    cluster.leave_blocking().await
 }
 
 /// Like [`Cluster::transfer`].
 pub async fn transfer(cluster: &Cluster, to: Option<MemberId>) -> Result<(), Error> {
-    cluster.transfer_in_steps(to).await
+    cluster.transfer_blocking(to).await
 }
 
 /// Submits any command of the tree, as all writes do once they have checked their sizes.
@@ -81,5 +81,5 @@ pub fn read_for_recovery(disk: Arc<dyn Disk>) -> Result<ClusterRecovery, Error> 
 
 /// Like [`Store::close`].
 pub async fn close(cluster: &Cluster) {
-    cluster.engine.close_in_steps().await;
+    cluster.engine.close_blocking().await;
 }

@@ -45,7 +45,7 @@ impl Asker {
     }
 
     /// Sends a request to the server at `candidate`, one of the IP addresses of `address`.
-    pub(super) async fn ask(
+    pub(super) async fn call_blocking(
         &self,
         address: &str,
         candidate: SocketAddr,

@@ -30,7 +30,7 @@
 //! | [`standing`] | what this member has learned from comparing its data with other servers |
 //! | [`asker`] | sends requests to other servers |
 //! | [`system`], [`host`] | the real sockets and threads, and the traits behind which a simulation replaces them |
-//! | [`wait`](mod@wait) | waiting, in a way that a simulation can step |
+//! | [`blocking`] | the waits behind the `async` functions named `*_blocking`, which block their thread |
 //! | [`config`] | the options of a member |
 //! | [`join_place`] | decides how a new server fits into the membership |
 //! | [`join_protocol`] | the messages that `join` and `discovery` exchange with other servers |
@@ -69,6 +69,7 @@
 //!   the result.
 
 mod asker;
+mod blocking;
 mod config;
 mod discovery;
 mod driver;
@@ -81,7 +82,6 @@ mod open;
 mod standing;
 mod status;
 mod system;
-mod wait;
 
 use std::convert::Infallible;
 use std::io::Write;
@@ -115,6 +115,7 @@ use crate::error::Error;
 use crate::lineage::{StopKind, StopReason};
 use crate::state::tree::{Command, VERSION_WITH_SIGNATURES};
 use crate::state::watch::{Watch, WatchRequest};
+pub(crate) use blocking::run_blocking;
 pub(crate) use config::ClusterConfig;
 #[cfg(feature = "testing")]
 pub use driver::stepped::SteppedMember;
@@ -125,8 +126,6 @@ use local::pending_requests::{PendingRequest, RequestError};
 pub use status::replication_stats::{Flow, Follower, Latency, Traffic};
 pub(crate) use status::{ClusterStatus, PeerStatus, SharedStatus};
 pub(crate) use system::System;
-pub(crate) use wait::run_blocking;
-use wait::{receive, sleep, wait};
 
 /// Backoff before a membership change is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -261,7 +260,7 @@ impl ClusterEngine {
     }
 
     /// Sends a request to the leader, and waits for its response until `deadline`.
-    pub(crate) async fn ask_leader(
+    pub(crate) async fn call_leader_blocking(
         &self,
         request: Request,
         deadline: Instant,
@@ -270,7 +269,7 @@ impl ClusterEngine {
             request: PendingRequest::AskLeader { request, responder },
             deadline,
         };
-        self.call(ask).await?.map_err(|error| match error {
+        self.call_driver_blocking(ask).await?.map_err(|error| match error {
             RequestError::Denied(LeaderError::NoLeader) => Error::NoLeader,
             RequestError::Denied(reason) => Error::Denied { reason },
             RequestError::Unknown => {
@@ -282,13 +281,13 @@ impl ClusterEngine {
     }
 
     /// Sends a request to the driver, and waits for its result.
-    async fn call<R: ResultIfDropped>(
+    async fn call_driver_blocking<R: ResultIfDropped>(
         &self,
         request: impl FnOnce(Responder<R>) -> HandleRequest,
     ) -> Result<R, Error> {
         let (responder, result) = Responder::new();
         self.send(request(responder))?;
-        let result = wait(Duration::MAX, |time| result.wait(|| Some(time))).await;
+        let result = blocking::wait(Duration::MAX, |time| result.wait(|| Some(time))).await;
         Ok(result.expect("a dropped responder sends a result, too"))
     }
 
@@ -399,7 +398,7 @@ impl ClusterEngine {
         condition: impl Fn(&ClusterStatus) -> bool,
     ) -> Result<(), Error> {
         let attempt = |time| self.status.wait_for(time, &condition).then_some(());
-        wait(timeout, attempt).await.ok_or(Error::TimedOut)
+        blocking::wait(timeout, attempt).await.ok_or(Error::TimedOut)
     }
 
     /// Returns the instant that lies `timeout` from now on this member's monotonic clock.
@@ -418,8 +417,8 @@ impl ClusterEngine {
     }
 
     /// Sleeps for the retry backoff. Returns false if `deadline` has passed.
-    pub(crate) async fn pause_before_retry(&self, deadline: Instant) -> bool {
-        sleep(RETRY_PAUSE.min(self.until(deadline))).await;
+    pub(crate) async fn back_off_blocking(&self, deadline: Instant) -> bool {
+        blocking::sleep(RETRY_PAUSE.min(self.until(deadline))).await;
         !self.until(deadline).is_zero()
     }
 
@@ -435,7 +434,7 @@ impl ClusterEngine {
         // Wait until the member has checked that its data belongs to the same cluster and timeline as its
         // peers' data. This needs no timeout, because each request to a peer has its own.
         let _ = self.wait_for(Duration::MAX, |status| !status.is_checking_peers).await;
-        self.wait_for_data().await?;
+        self.wait_for_data_blocking().await?;
 
         // If the cluster needs this member as a voter, wait for the promotion. In a rolling deploy, the next
         // old server is stopped as soon as this member is open, which could otherwise cost the cluster its
@@ -459,7 +458,7 @@ impl ClusterEngine {
     }
 
     /// Waits for this member to catch up, for as long as it keeps receiving data from a leader.
-    async fn wait_for_data(&self) -> Result<(), Error> {
+    async fn wait_for_data_blocking(&self) -> Result<(), Error> {
         let is_over = |status: &ClusterStatus| {
             status.is_caught_up || status.stopped.is_some() || status.failure.is_some()
         };
@@ -497,13 +496,15 @@ impl ClusterEngine {
 
     /// Takes a snapshot and returns when it is on disk.
     pub(crate) fn take_snapshot(&self) -> Result<(), Error> {
-        let result = run_blocking(self.call(|responder| HandleRequest::TakeSnapshot { responder }))?;
+        let result =
+            run_blocking(self.call_driver_blocking(|responder| HandleRequest::TakeSnapshot { responder }))?;
         result.map_err(|why| Error::NotSaved { why })
     }
 
     /// Writes a backup of this member's current content to `writer`.
     pub(crate) fn backup(&self, writer: impl Write) -> Result<BackupSummary, Error> {
-        let captured = run_blocking(self.call(|responder| HandleRequest::Capture { responder }))?;
+        let captured =
+            run_blocking(self.call_driver_blocking(|responder| HandleRequest::Capture { responder }))?;
         let (header, content) = captured.ok_or(Error::Closed)?;
         super::offline::backup::write(header, content, self.now(), writer)
     }
@@ -519,7 +520,7 @@ impl ClusterEngine {
     ///
     /// Waits until this member is demoted or no transfer is possible, but no longer than the cluster would
     /// take to replace an unreachable voter anyway.
-    pub(crate) async fn hand_over(&self, intent: Intent) {
+    pub(crate) async fn transfer_roles_blocking(&self, intent: Intent) {
         let Some(timeout) = self.replace_after else { return };
         if !self.set_intent(intent) {
             return;
@@ -536,7 +537,7 @@ impl ClusterEngine {
             let deadline = self.deadline(STANDBY_CLOSE_TIMEOUT);
             let read =
                 |responder| HandleRequest::Submit { request: PendingRequest::Read { responder }, deadline };
-            let _ = self.call(read).await;
+            let _ = self.call_driver_blocking(read).await;
         }
 
         let is_over = |status: &ClusterStatus| status.votes.intent >= intent && !status.votes.is_handing_over;
@@ -546,17 +547,17 @@ impl ClusterEngine {
     /// Closes the store: transfers vote and leadership if this member has them, completes all requests,
     /// closes all watches and connections, and joins the threads. Further calls do nothing.
     pub(crate) fn close(&self) {
-        run_blocking(self.close_in_steps());
+        run_blocking(self.close_blocking());
     }
 
-    pub(crate) async fn close_in_steps(&self) {
-        self.hand_over(Intent::Abstain).await;
+    pub(crate) async fn close_blocking(&self) {
+        self.transfer_roles_blocking(Intent::Abstain).await;
         let _ = self.send(HandleRequest::Close);
         let threads = std::mem::take(&mut *self.threads.lock());
 
         // Once the driver has shut down, no more entries are applied, so the watches can be closed without
         // missing an event.
-        receive(&self.ended, Duration::MAX).await;
+        blocking::receive(&self.ended, Duration::MAX).await;
         self.shared.state.close();
         for thread in threads {
             let _ = thread.join();

@@ -9,8 +9,8 @@ use std::time::Duration;
 use crossbeam_channel::Receiver;
 use socket2::{Domain, Socket, Type};
 
+use super::blocking::run_blocking;
 use super::host::{Host, Listener, Network, Question, Task};
-use super::wait::run_blocking;
 use crate::base::collections::SmallMap;
 use crate::base::model::ids::MemberId;
 use crate::base::os::threads::spawn;

@@ -154,7 +154,7 @@ impl Discovery {
         if targets.is_empty() && self.ticks_without_leader < self.election_ticks {
             return local.finish_starting();
         }
-        self.round = Some((self.prober.ask(local.own_state(), targets), Vec::new()));
+        self.round = Some((self.prober.start_round(local.own_state(), targets), Vec::new()));
     }
 
     /// Returns the addresses to probe in the next round. In a healthy cluster there are none.

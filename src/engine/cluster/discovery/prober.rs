@@ -44,11 +44,15 @@ impl Prober {
 
     /// Probes all `targets` in parallel. The returned channel receives one result per address, and then
     /// closes.
-    pub(in crate::engine::cluster) fn ask(&self, own: OwnState, targets: Vec<Target>) -> Receiver<Reply> {
+    pub(in crate::engine::cluster) fn start_round(
+        &self,
+        own: OwnState,
+        targets: Vec<Target>,
+    ) -> Receiver<Reply> {
         let (replies, receiver) = unbounded();
         let round = Arc::new(ProbeRound { asker: self.0.clone(), own, replies });
         for target in targets {
-            round.spawn(target.clone(), Arc::clone(&round).ask_target(target));
+            round.spawn(target.clone(), Arc::clone(&round).probe_target_blocking(target));
         }
         receiver
     }
@@ -62,7 +66,7 @@ impl ProbeRound {
     }
 
     /// Resolves the target's host name and probes each of its IP addresses.
-    async fn ask_target(self: Arc<Self>, target: Target) {
+    async fn probe_target_blocking(self: Arc<Self>, target: Target) {
         let candidates = match self.asker.resolve(&target.address) {
             Ok(candidates) => candidates,
             Err(error) => return self.report(target, response_for(&error)),
@@ -71,12 +75,12 @@ impl ProbeRound {
             return self.report(target, Response::Absent);
         };
         for &candidate in others.iter().take(MEMBERS_MAX) {
-            self.spawn(target.clone(), Arc::clone(&self).ask_at(target.clone(), candidate));
+            self.spawn(target.clone(), Arc::clone(&self).probe_address_blocking(target.clone(), candidate));
         }
-        self.ask_at(target, first).await;
+        self.probe_address_blocking(target, first).await;
     }
 
-    async fn ask_at(self: Arc<Self>, target: Target, candidate: SocketAddr) {
+    async fn probe_address_blocking(self: Arc<Self>, target: Target, candidate: SocketAddr) {
         let question_for = |responder: Responder| {
             if responder.version >= VERSION_WITH_LINEAGE {
                 JoinQuestion::Introduce(Box::new(self.own.profile.clone()))
@@ -84,12 +88,12 @@ impl ProbeRound {
                 older_versions::question(&self.own, &target, responder)
             }
         };
-        let response = match self.ask(&target, candidate, &question_for).await {
+        let response = match self.call_blocking(&target, candidate, &question_for).await {
             Ok((_, Some(JoinResponse::Profile(mut peer)))) => {
                 let is_other_cluster = peer.data.cluster != self.own.profile.data.cluster;
                 if self.own.is_bootstrapping && is_other_cluster && peer.runs_with_data() {
                     let question = |_| JoinQuestion::CheckToken(self.own.token.clone());
-                    let answer = self.ask(&target, candidate, &question).await;
+                    let answer = self.call_blocking(&target, candidate, &question).await;
                     peer.has_same_token = matches!(answer, Ok((_, Some(JoinResponse::HasToken(true)))));
                 }
                 Response::Member(peer)
@@ -103,13 +107,13 @@ impl ProbeRound {
         self.report(target, response);
     }
 
-    async fn ask(
+    async fn call_blocking(
         &self,
         target: &Target,
         candidate: SocketAddr,
         question_for: &(dyn Fn(Responder) -> JoinQuestion + Sync),
     ) -> Result<Answer, NetError> {
-        self.asker.ask(&target.address, candidate, self.asker.quickly(), question_for).await
+        self.asker.call_blocking(&target.address, candidate, self.asker.quickly(), question_for).await
     }
 
     fn report(&self, target: Target, response: Response) {

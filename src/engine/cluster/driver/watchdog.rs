@@ -104,7 +104,7 @@ impl Watchdog {
             drop(state);
             for address in self.voter_addresses() {
                 // If no thread can be started, the next poll tries again.
-                let _ = self.asker.spawn(Arc::clone(self).poll(address));
+                let _ = self.asker.spawn(Arc::clone(self).poll_blocking(address));
             }
         }
     }
@@ -116,10 +116,10 @@ impl Watchdog {
         contacts.flat_map(|contact| contact.peer_addresses.clone()).collect()
     }
 
-    async fn poll(self: Arc<Self>, address: String) {
+    async fn poll_blocking(self: Arc<Self>, address: String) {
         let question = |_| JoinQuestion::CommitIndex;
         for candidate in self.asker.resolve(&address).unwrap_or_default() {
-            let answer = self.asker.ask(&address, candidate, self.asker.quickly(), &question).await;
+            let answer = self.asker.call_blocking(&address, candidate, self.asker.quickly(), &question).await;
             if let Ok((responder, Some(JoinResponse::CommitIndex(Some(committed))))) = answer
                 && responder.cluster == self.cluster
             {

@@ -15,11 +15,11 @@ use crate::consensus::voters::Intent;
 use crate::consensus::wal::Identity;
 use crate::engine::clock::Clock;
 use crate::engine::cluster::asker::{Asker, Timeouts};
+use crate::engine::cluster::blocking;
 use crate::engine::cluster::config::without_scheme;
 use crate::engine::cluster::join_place::MEMBERS_MAX;
 use crate::engine::cluster::join_protocol::{JoinQuestion, JoinResponse};
 use crate::engine::cluster::local::LocalMember;
-use crate::engine::cluster::wait::{receive, sleep};
 use crate::error::Error;
 use crate::lineage::StopKind;
 
@@ -83,7 +83,7 @@ impl Applicant {
     ///
     /// If a member is unreachable or has no leader, the cluster may still be starting, so all addresses are
     /// retried until the timeout. The timeout starts over while host names are still being resolved.
-    pub(crate) async fn join(&self, asked: &[String]) -> Result<Identity, JoinFailure> {
+    pub(crate) async fn join_blocking(&self, asked: &[String]) -> Result<Identity, JoinFailure> {
         // All servers may be configured with the same list. Skip our own address unless there is no other,
         // because this server would only wait for itself.
         let is_other = |address: &&String| {
@@ -103,7 +103,7 @@ impl Applicant {
         loop {
             let mut failures = Vec::new();
             for address in &asked {
-                match self.join_at(address, asked.len() == 1, deadline, timeouts).await {
+                match self.join_at_blocking(address, asked.len() == 1, deadline, timeouts).await {
                     Ok(identity) => return Ok(identity),
                     Err(failure) => {
                         if failure.is_final {
@@ -123,13 +123,13 @@ impl Applicant {
                 return Err(JoinFailure { is_final: refusal.is_some(), why: refusal.unwrap_or_else(all) });
             }
             timeouts = Timeouts { response: RESPONSE_TIMEOUT_MIN, ..self.asker.quickly() };
-            sleep(RETRY_PAUSE).await;
+            blocking::sleep(RETRY_PAUSE).await;
         }
     }
 
     /// Sends a join request to each IP address that `address` resolves to, until a member responds. `is_only`
     /// is true if the caller has no other address to try. `min_timeouts` apply even beyond the `deadline`.
-    async fn join_at(
+    async fn join_at_blocking(
         &self,
         address: &str,
         is_only: bool,
@@ -150,7 +150,7 @@ impl Applicant {
         };
         let question = |_| JoinQuestion::Join(self.addresses.clone());
         if let [candidate] = candidates[..] {
-            let answer = self.asker.ask(address, candidate, timeouts(), &question).await;
+            let answer = self.asker.call_blocking(address, candidate, timeouts(), &question).await;
             let (_, response) = answer.map_err(|error| JoinFailure::of(address, &error))?;
             return identity_in(response, address);
         }
@@ -161,12 +161,14 @@ impl Applicant {
         let mut member_failure = None;
         let mut probe_failure = None;
         let members = self.find_members(address, candidates);
-        while let Some(found) = receive(&members, Duration::MAX).await {
+        while let Some(found) = blocking::receive(&members, Duration::MAX).await {
             match found {
-                Ok(candidate) => match self.asker.ask(address, candidate, timeouts(), &question).await {
-                    Ok((_, response)) => return identity_in(response, address),
-                    Err(error) => member_failure = Some(JoinFailure::of(address, &error)),
-                },
+                Ok(candidate) => {
+                    match self.asker.call_blocking(address, candidate, timeouts(), &question).await {
+                        Ok((_, response)) => return identity_in(response, address),
+                        Err(error) => member_failure = Some(JoinFailure::of(address, &error)),
+                    }
+                }
                 Err(error) => {
                     // Keep a permanent failure in preference to any later one.
                     if !matches!(probe_failure, Some(JoinFailure { is_final: true, .. })) {
@@ -195,7 +197,7 @@ impl Applicant {
             // If the task cannot be spawned, this candidate yields no response, and the caller retries later.
             let _ = self.asker.spawn(async move {
                 let question = |_| JoinQuestion::FindMembers { cluster: ClusterId::new(0) };
-                let answer = asker.ask(&address, candidate, asker.quickly(), &question).await;
+                let answer = asker.call_blocking(&address, candidate, asker.quickly(), &question).await;
                 let _ = sender.send(answer.map(|_| candidate));
             });
         }
@@ -308,8 +310,10 @@ impl Rejoin {
         let (sender, result) = bounded(1);
         // If the task cannot be spawned, the channel closes. We then try again when members are next
         // discovered.
-        let _ =
-            self.applicant.asker.spawn(async move { drop(sender.send(applicant.join(&addresses).await)) });
+        let _ = self
+            .applicant
+            .asker
+            .spawn(async move { drop(sender.send(applicant.join_blocking(&addresses).await)) });
         self.request = Some(result);
     }
 
@@ -369,8 +373,12 @@ mod tests {
         let asker = Asker { host: Arc::new(System), secret: None, config };
         let applicant = Applicant { addresses, asker, timeout: handshake_timeout };
         let timeouts = Timeouts { handshake: handshake_timeout, response: RESPONSE_TIMEOUT_MIN };
-        let joined =
-            run_blocking(applicant.join_at("all:1", true, Clock::deadline(handshake_timeout), timeouts));
+        let joined = run_blocking(applicant.join_at_blocking(
+            "all:1",
+            true,
+            Clock::deadline(handshake_timeout),
+            timeouts,
+        ));
         assert_eq!(joined.ok().map(|identity| identity.cluster), Some(store.cluster().unwrap().id()));
     }
 }

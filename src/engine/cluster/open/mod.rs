@@ -20,7 +20,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::ClusterEngine;
 use super::asker::Asker;
 use super::config::ClusterConfig;
 use super::discovery::{InitialMemberMemory, Prober};
@@ -29,7 +28,7 @@ use super::host::Host;
 use super::join::client::JoinFailure;
 use super::standing::Standing;
 use super::status::ClusterStatus;
-use super::wait::{receive, sleep};
+use super::{ClusterEngine, blocking};
 use crate::base::collections::SmallMap;
 use crate::base::model::entry::{LogPosition, MemberAddresses};
 use crate::base::model::ids::{BootId, MemberId};
@@ -87,7 +86,7 @@ impl ClusterEngine {
             discarded_boot: BootId::default(),
         };
         loop {
-            let reason = match opener.attempt().await? {
+            let reason = match opener.attempt_blocking().await? {
                 OpenAttempt::Started(engine) => return Ok(engine),
                 OpenAttempt::Waiting(reason) => reason,
             };
@@ -95,7 +94,7 @@ impl ClusterEngine {
                 return Err(Error::NotJoined { why: reason.to_string() });
             }
             cluster.report_wait(&reason);
-            sleep(RETRY_PAUSE).await;
+            blocking::sleep(RETRY_PAUSE).await;
         }
     }
 }
@@ -131,7 +130,7 @@ impl MemberOpener<'_> {
         Clock::until(self.deadline).is_zero() || self.cluster.is_open_cancelled.load(Ordering::Relaxed)
     }
 
-    async fn attempt(&mut self) -> Result<OpenAttempt, Error> {
+    async fn attempt_blocking(&mut self) -> Result<OpenAttempt, Error> {
         let cluster = self.cluster;
         let existing = existing_member(&self.disk, cluster, &mut self.discarded_boot)?;
         if existing.is_some() {
@@ -147,17 +146,17 @@ impl MemberOpener<'_> {
         let (configured, configured_mode) = initial_members(cluster, &MemberAddresses::default());
         match existing {
             Some(identity) if is_initial_member(identity.member) => {
-                self.ask_and_start(identity, configured_mode).await
+                self.probe_and_start_blocking(identity, configured_mode).await
             }
-            Some(identity) => self.ask_and_start(identity, StartMode::Join).await,
-            None if !cluster.join.is_empty() => self.join(&cluster.join).await,
+            Some(identity) => self.probe_and_start_blocking(identity, StartMode::Join).await,
+            None if !cluster.join.is_empty() => self.join_blocking(&cluster.join).await,
             None if matches!(configured_mode, StartMode::Bootstrap(_)) => {
-                self.ask_and_start(configured, configured_mode).await
+                self.probe_and_start_blocking(configured, configured_mode).await
             }
             None => {
                 // Bind first, because the initial membership of a cluster of one must contain the actual port.
                 let net = BoundListeners::bind(self.host, cluster)?;
-                if let Some(identity) = self.join_if_running(&net).await? {
+                if let Some(identity) = self.join_if_running_blocking(&net).await? {
                     return self.start_joined(identity, net);
                 }
                 let (identity, mode) = initial_members(cluster, &net.addresses);
@@ -183,13 +182,17 @@ impl MemberOpener<'_> {
 
     /// Reads the directory and compares its data with the peers. Then starts the member, joins the cluster as
     /// a new member, waits, or fails.
-    async fn ask_and_start(&mut self, identity: Identity, mode: StartMode) -> Result<OpenAttempt, Error> {
+    async fn probe_and_start_blocking(
+        &mut self,
+        identity: Identity,
+        mode: StartMode,
+    ) -> Result<OpenAttempt, Error> {
         let (unopened, mut standing) = self.read(identity, mode)?;
         let is_bootstrapping = unopened.replica().raft().is_bootstrapping();
         let known_at = self.cluster_known_at.as_slice();
         let asker = Asker::new(self.host, self.cluster)?;
         let (decision, first_round) =
-            FirstRound::run(unopened.replica(), &mut standing, asker, known_at).await;
+            FirstRound::probe_blocking(unopened.replica(), &mut standing, asker, known_at).await;
 
         match decision {
             Decision::Retire(reason) => {
@@ -203,7 +206,7 @@ impl MemberOpener<'_> {
                 }
                 Err(self.error_for(&reason))
             }
-            Decision::Join(addresses) => self.join(&addresses).await,
+            Decision::Join(addresses) => self.join_blocking(&addresses).await,
             Decision::Wait(reason) if is_bootstrapping => Ok(OpenAttempt::Waiting(reason)),
             Decision::Bootstrap(_) | Decision::Serve | Decision::Wait(_) => {
                 let net = BoundListeners::bind(self.host, self.cluster)?;
@@ -217,7 +220,7 @@ impl MemberOpener<'_> {
                     self.cluster,
                 )?;
                 if is_bootstrapping && self.cluster.waits_for_peers().is_some() {
-                    return Ok(self.wait_for_founders(engine).await);
+                    return Ok(self.wait_for_initial_members_blocking(engine).await);
                 }
                 Ok(OpenAttempt::Started(engine))
             }
@@ -225,9 +228,9 @@ impl MemberOpener<'_> {
     }
 
     /// Asks the members at `addresses` to add this member, and starts it with the identity that it gets.
-    async fn join(&self, addresses: &[String]) -> Result<OpenAttempt, Error> {
+    async fn join_blocking(&self, addresses: &[String]) -> Result<OpenAttempt, Error> {
         let net = BoundListeners::bind(self.host, self.cluster)?;
-        let identity = match net.applicant(self.cluster).join(addresses).await {
+        let identity = match net.applicant(self.cluster).join_blocking(addresses).await {
             Ok(identity) => identity,
             Err(JoinFailure { why, is_final: false }) if self.cluster.retries_for().is_some() => {
                 return Ok(OpenAttempt::Waiting(WaitReason::NotAdded(why)));
@@ -239,12 +242,12 @@ impl MemberOpener<'_> {
 
     /// Sends a join request to the addresses in [`ClusterConfig::join_if_running`]. Returns `None` if nobody
     /// responds. A refusal is an error, because it shows that a cluster exists.
-    async fn join_if_running(&self, net: &BoundListeners) -> Result<Option<Identity>, Error> {
+    async fn join_if_running_blocking(&self, net: &BoundListeners) -> Result<Option<Identity>, Error> {
         let addresses = &self.cluster.join_if_running;
         if addresses.iter().all(|address| net.addresses.peer_addresses.contains(address)) {
             return Ok(None);
         }
-        match net.applicant(self.cluster).join(addresses).await {
+        match net.applicant(self.cluster).join_blocking(addresses).await {
             Ok(identity) => Ok(Some(identity)),
             Err(JoinFailure { is_final: false, .. }) => Ok(None),
             Err(refusal) => Err(refusal.into()),
@@ -315,7 +318,7 @@ impl MemberOpener<'_> {
 
     /// Waits until all other initial members have responded. The member runs meanwhile, so that it can
     /// respond to them.
-    async fn wait_for_founders(&mut self, engine: Arc<ClusterEngine>) -> OpenAttempt {
+    async fn wait_for_initial_members_blocking(&mut self, engine: Arc<ClusterEngine>) -> OpenAttempt {
         let reason = loop {
             let has_all_replies = |status: &ClusterStatus| status.bootstrap_waiting_for.is_empty();
             let _ = engine.wait_for(RETRY_PAUSE.min(Clock::until(self.deadline)), has_all_replies).await;
@@ -334,7 +337,7 @@ impl MemberOpener<'_> {
             }
             self.cluster.report_wait(&reason);
         };
-        engine.close_in_steps().await;
+        engine.close_blocking().await;
         OpenAttempt::Waiting(reason)
     }
 
@@ -359,7 +362,7 @@ impl FirstRound {
     /// Probes the members listed in the config and in the stored membership, and the servers at
     /// `further_addresses`. Returns what this member should do next, and what it learned about the other
     /// initial members.
-    async fn run(
+    async fn probe_blocking(
         replica: &Replica,
         standing: &mut Standing,
         asker: Asker,
@@ -378,7 +381,7 @@ impl FirstRound {
             // our directory is a copy of a running member's.
             Target::add_all(&mut targets, &stored.addresses);
         }
-        let mut replies = run_round(&prober, &own, targets.clone()).await;
+        let mut replies = run_round_blocking(&prober, &own, targets.clone()).await;
 
         let mut round = Self::default();
         if own.is_bootstrapping {
@@ -397,7 +400,7 @@ impl FirstRound {
                     Target::add_all(&mut targets, addresses);
                 }
             }
-            replies.extend(run_round(&prober, &own, targets.split_off(asked)).await);
+            replies.extend(run_round_blocking(&prober, &own, targets.split_off(asked)).await);
         }
 
         for reply in &replies {
@@ -417,11 +420,11 @@ impl FirstRound {
 }
 
 /// Probes `targets`. Usually returns only the probes that finish within [`REPLIES_TIMEOUT`].
-async fn run_round(prober: &Prober, own: &OwnState, targets: Vec<Target>) -> Vec<Reply> {
-    let receiver = prober.ask(own.clone(), targets);
+async fn run_round_blocking(prober: &Prober, own: &OwnState, targets: Vec<Target>) -> Vec<Reply> {
+    let receiver = prober.start_round(own.clone(), targets);
     let deadline = Clock::deadline(REPLIES_TIMEOUT);
     let mut replies = Vec::new();
-    while let Some(reply) = receive(&receiver, Clock::until(deadline)).await {
+    while let Some(reply) = blocking::receive(&receiver, Clock::until(deadline)).await {
         replies.push(reply);
     }
 
@@ -429,7 +432,7 @@ async fn run_round(prober: &Prober, own: &OwnState, targets: Vec<Target>) -> Vec
     let has_conflict =
         replies.iter().filter_map(Reply::profile).any(|peer| peer.conflict_for(&own.profile.data).is_some());
     if own.is_unused_restore || (has_conflict && !own.is_bootstrapping) {
-        while let Some(reply) = receive(&receiver, Duration::MAX).await {
+        while let Some(reply) = blocking::receive(&receiver, Duration::MAX).await {
             replies.push(reply);
         }
     }

@@ -1,9 +1,12 @@
-//! Waiting, in a way that a simulation can step.
+//! Waits that block the thread in a real process, and yield in a simulation.
 //!
-//! Opening, joining, probing and changing the members are sequences of steps with waits between them. They
-//! are written as `async` functions, so that the compiler turns them into states. They need no runtime: in a
-//! real process, each wait blocks its thread, and the future is ready when it is first polled. Only under a
-//! simulated clock does a wait return to the simulation, which polls again later.
+//! Opening, joining, probing and membership changes are sequences of steps with waits between them. They are
+//! `async` only so that the compiler turns them into state machines, which a single-threaded simulation can
+//! interleave. In a real process, each wait blocks its thread, and the future completes in its first poll.
+//!
+//! **The name of every such `async fn` ends in `_blocking`.** Await one only from another, or run it with
+//! [`run_blocking`] or [`Host::spawn`](super::host::Host::spawn). On an async runtime, it would stall the
+//! executor. The primitives below are called with their module's name, as in `blocking::sleep`.
 
 use std::future::poll_fn;
 use std::pin::pin;
