@@ -47,7 +47,7 @@ pub enum Conflict {
     /// This member's data comes from a later restore or recovery, and replaces the other member's data.
     Supersedes,
     /// The other member belongs to a foreign cluster: the two stores were created independently.
-    Strangers,
+    Foreign,
     /// The two members started from the same log, but have continued it with different entries.
     Diverged,
 }
@@ -84,8 +84,8 @@ impl DataSummary {
         match self.lineage.relation_to(&other.lineage) {
             Relation::Ancestor | Relation::EarlierSibling => Some(Conflict::Superseded),
             Relation::Descendant | Relation::LaterSibling => Some(Conflict::Supersedes),
-            Relation::Stranger => Some(Conflict::Strangers),
-            Relation::Unknown if self.cluster != other.cluster => Some(Conflict::Strangers),
+            Relation::Stranger => Some(Conflict::Foreign),
+            Relation::Unknown if self.cluster != other.cluster => Some(Conflict::Foreign),
             Relation::Same | Relation::Unknown => {
                 let has_diverged = self.has_term_with_two_leaders(other)
                     || self.lacks_committed_entry_of(other)
@@ -181,22 +181,22 @@ pub struct SecondCluster {
 }
 
 impl SecondCluster {
-    /// Returns the split brain that `reply` reveals to the member `own`, if any.
+    /// Returns the split brain that `probe` reveals to the member `own`, if any.
     #[must_use]
-    pub fn find(own: &Profile, reply: &Reply) -> Option<Self> {
-        let peer = reply.profile()?;
+    pub fn find(own: &Profile, probe: &Reply) -> Option<Self> {
+        let peer = probe.profile()?;
         if own.phase != Phase::Serving || peer.phase != Phase::Serving {
             return None;
         }
 
         // An unrelated cluster may simply have reused an address.
-        let is_related = peer.conflict_for(&own.data)? != Conflict::Strangers;
+        let is_related = peer.conflict_for(&own.data)? != Conflict::Foreign;
         if !is_related && peer.data.cluster != own.data.cluster && !is_meant_as_one_cluster(own, peer) {
             return None;
         }
 
-        let mut sender = reply.describe_sender();
-        if reply.target().is_none() {
+        let mut sender = probe.describe_sender();
+        if probe.target().is_none() {
             // A server that runs with a copy of another server's flags also advertises that server's address.
             sender = format!("a server that claims to be {sender}");
         }

@@ -1,13 +1,13 @@
 //! [`decide`]: what a member does next, given the profiles of other servers.
 //!
-//! A member with data may have to stop because of a conflict: see `retirement_for`. An initial member with an
-//! empty directory must find out whether its cluster already exists. [`founder_replies`] translates the
+//! A member with data may have to stop because of a conflict: see `stop_decision`. An initial member with an
+//! empty directory must find out whether its cluster already exists. [`bootstrap_responses`] translates the
 //! profiles of its peers into the responses that Raft needs for that check, which
 //! `consensus/raft/bootstrap.rs` explains.
 
 use super::conflict::{Conflict, is_meant_as_one_cluster};
 use super::phase::{Phase, RivalClaim};
-use super::probe::{JoinConfig, Reply, Response};
+use super::probe::{JoinConfig, ProbeResponse, Reply};
 use super::profile::Profile;
 use super::stop_reason::{StopKind, StopReason};
 use super::wait_reason::WaitReason;
@@ -70,21 +70,21 @@ impl OwnState {
     }
 }
 
-/// Decides whether a member bootstraps, joins, serves, waits or stops. `replies` contains either the results
+/// Decides whether a member bootstraps, joins, serves, waits or stops. `probes` contains either the results
 /// of probing all known addresses once, or a single profile that a peer has just sent.
 #[must_use]
-pub fn decide(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Decision {
+pub fn decide(own: &OwnState, config: &JoinConfig, probes: &[Reply]) -> Decision {
     if own.is_bootstrapping {
-        return decide_without_data(own, config, replies);
+        return decide_without_data(own, config, probes);
     }
 
     // Check all probes before deciding to wait, because a reason to stop takes priority.
     let mut contested = None;
-    for reply in replies {
-        match retirement_for(own, config, reply) {
-            Some(Retirement::Now(reason)) => return Decision::Retire(reason),
-            Some(Retirement::IfRivalLasts(rival)) => {
-                contested = Some(WaitReason::Contested { rival, peer: reply.describe_sender() });
+    for probe in probes {
+        match stop_decision(own, config, probe) {
+            Some(StopDecision::Now(reason)) => return Decision::Retire(reason),
+            Some(StopDecision::IfConfirmed(sighting)) => {
+                contested = Some(WaitReason::Contested { sighting, peer: probe.describe_sender() });
             }
             None => {}
         }
@@ -95,10 +95,10 @@ pub fn decide(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Decisio
     }
 
     if own.is_forgotten {
-        return decide_rejoin(own, replies);
+        return decide_rejoin(own, probes);
     }
     if own.profile.phase == Phase::Leaderless {
-        return Decision::Wait(why_no_leader(own, config, replies));
+        return Decision::Wait(why_no_leader(own, config, probes));
     }
     if own.profile.phase == Phase::Empty && own.is_leader_overdue {
         return Decision::Wait(WaitReason::NoData { directory: config.directory.clone() });
@@ -107,11 +107,11 @@ pub fn decide(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Decisio
 }
 
 /// Decides for an initial member with an empty directory, which may be new or may have lost its disk.
-fn decide_without_data(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Decision {
+fn decide_without_data(own: &OwnState, config: &JoinConfig, probes: &[Reply]) -> Decision {
     let existing: Vec<_> =
-        replies.iter().filter(|reply| shows_existing_cluster(&own.profile, config, reply)).collect();
+        probes.iter().filter(|probe| shows_existing_cluster(&own.profile, config, probe)).collect();
     let Some(first) = existing.first() else {
-        return Decision::Bootstrap(founder_replies(&own.profile, config, replies));
+        return Decision::Bootstrap(bootstrap_responses(&own.profile, config, probes));
     };
 
     // The cluster already exists, so this member needs a new id. If it already listens under its initial id,
@@ -129,8 +129,8 @@ fn decide_without_data(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -
     // Only a peer that has a leader can add this member.
     let mut addresses = Vec::new();
     let mut serving = Vec::new();
-    for reply in &existing {
-        if let (Some(peer), Some(address)) = (reply.profile(), reply.address())
+    for probe in &existing {
+        if let (Some(peer), Some(address)) = (probe.profile(), probe.address())
             && peer.phase == Phase::Serving
         {
             addresses.push(address.to_owned());
@@ -148,8 +148,8 @@ fn decide_without_data(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -
 
 /// Decides for a member that was removed after a long absence. It rejoins through a peer that has a leader,
 /// and whose data does not conflict with its own.
-fn decide_rejoin(own: &OwnState, replies: &[Reply]) -> Decision {
-    for peer in replies.iter().filter_map(Reply::profile) {
+fn decide_rejoin(own: &OwnState, probes: &[Reply]) -> Decision {
+    for peer in probes.iter().filter_map(Reply::profile) {
         if peer.phase == Phase::Serving && peer.conflict_for(&own.profile.data).is_none() {
             return Decision::Join(peer.running_members().into_values().flatten().collect());
         }
@@ -159,23 +159,23 @@ fn decide_rejoin(own: &OwnState, replies: &[Reply]) -> Decision {
 
 /// Explains why this member has no leader: either a peer's data conflicts with its own, or voters are
 /// missing.
-fn why_no_leader(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> WaitReason {
+fn why_no_leader(own: &OwnState, config: &JoinConfig, probes: &[Reply]) -> WaitReason {
     let own = &own.profile;
-    for reply in replies {
-        if let Some(peer) = reply.profile()
+    for probe in probes {
+        if let Some(peer) = probe.profile()
             && peer.runs_with_data()
             && peer.conflict_for(&own.data).is_some()
         {
             return WaitReason::OtherData {
                 own: own.data.describe(),
-                peer: reply.describe_sender(),
+                peer: probe.describe_sender(),
                 theirs: peer.data.describe(),
             };
         }
     }
 
     let is_empty = |member| {
-        let mut peers = replies.iter().filter_map(Reply::profile);
+        let mut peers = probes.iter().filter_map(Reply::profile);
         peers.any(|peer| peer.member == member && !peer.runs_with_data())
     };
 
@@ -185,25 +185,25 @@ fn why_no_leader(own: &OwnState, config: &JoinConfig, replies: &[Reply]) -> Wait
             missing.push(known.name.clone());
         }
     }
-    WaitReason::NoMajority { missing, directory: config.directory.clone() }
+    WaitReason::NoQuorum { missing, directory: config.directory.clone() }
 }
 
 /// A decision that this member must stop, either now or after a confirmation.
-enum Retirement {
+enum StopDecision {
     Now(StopReason),
     /// This member stops only if the conflict outlasts the time that an election may take.
-    IfRivalLasts(RivalClaim),
+    IfConfirmed(RivalClaim),
 }
 
-/// Decides whether the local member `own` has to stop because of `reply`. Returns `None` if it may continue.
+/// Decides whether the local member `own` has to stop because of `probe`. Returns `None` if it may continue.
 ///
 /// A cluster that has a leader keeps serving, whatever other data appears beside it. So these rules stop only
 /// a member whose cluster has no leader, or whose directory is a copy.
-fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply) -> Option<Retirement> {
-    let peer = reply.profile()?;
+fn stop_decision(own: &OwnState, config: &JoinConfig, probe: &Reply) -> Option<StopDecision> {
+    let peer = probe.profile()?;
     let data = &own.profile.data;
     let is_starting = own.profile.phase == Phase::Starting;
-    let stop_now = |kind| Some(Retirement::Now(StopReason::because_of(kind, config, data, reply)));
+    let stop_now = |kind| Some(StopDecision::Now(StopReason::because_of(kind, config, data, probe)));
 
     // Never stop because of an empty peer, since it has no data that could replace the local data.
     if peer.phase == Phase::Empty {
@@ -215,14 +215,14 @@ fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply) -> Option<
         None if knows_lost_boot(own, peer) => return stop_now(StopKind::LostData),
         None => return None,
         Some(Conflict::Supersedes) if is_starting && own.is_unused_restore && peer.phase.has_leader() => {
-            return Some(Retirement::Now(StopReason::former_cluster_serves(config, data, reply)));
+            return Some(StopDecision::Now(StopReason::former_cluster_serves(config, data, probe)));
         }
         Some(Conflict::Supersedes) => return None,
         Some(_) if keeps_serving(own, peer) => return None,
         Some(Conflict::Superseded) => StopKind::Superseded,
         Some(Conflict::Diverged) => StopKind::Forked,
-        Some(Conflict::Strangers) if peer.data.cluster == data.cluster => StopKind::OtherCluster,
-        Some(Conflict::Strangers) => match precedence_of_clusters(own, peer, reply) {
+        Some(Conflict::Foreign) if peer.data.cluster == data.cluster => StopKind::OtherCluster,
+        Some(Conflict::Foreign) => match precedence_of_clusters(own, peer, probe) {
             Precedence::Own => return None,
             Precedence::Theirs => return stop_now(StopKind::OtherCluster),
             Precedence::Equal => StopKind::OtherCluster,
@@ -231,32 +231,32 @@ fn retirement_for(own: &OwnState, config: &JoinConfig, reply: &Reply) -> Option<
 
     // A peer with restored data can displace this member once it runs and listens. Until then, the peer's own
     // start may still be refused. A peer with any other data needs a leader to displace this member.
-    let is_rival = if kind == StopKind::Superseded {
+    let can_displace = if kind == StopKind::Superseded {
         peer.is_listening() && peer.runs_with_data()
     } else {
         peer.phase.has_leader()
     };
-    if !is_rival {
+    if !can_displace {
         return None;
     }
 
     // Two members that were both running meet when a partition or a pause ends. What they know about their
     // leaders is stale then, so a later sighting has to confirm the conflict.
-    let claim = RivalClaim { boot: peer.boot, at: peer.running_time };
+    let sighting = RivalClaim { boot: peer.boot, at: peer.running_time };
     let is_either_starting = is_starting || peer.phase == Phase::Starting;
-    if is_either_starting || own.rival_claims.iter().any(|earlier| claim.confirms(*earlier)) {
+    if is_either_starting || own.rival_claims.iter().any(|earlier| sighting.confirms(*earlier)) {
         return stop_now(kind);
     }
-    Some(Retirement::IfRivalLasts(claim))
+    Some(StopDecision::IfConfirmed(sighting))
 }
 
 /// Whether `own` continues beside the conflicting data of `peer`, because its cluster has a leader.
 fn keeps_serving(own: &OwnState, peer: &Profile) -> bool {
     // A standalone store is always its own leader, which gives it no precedence over the cluster that it was
     // configured to join.
-    let is_single_stray = own.profile.is_stray() && own.profile.members.len() == 1;
-    let is_unrelated = peer.conflict_for(&own.profile.data) == Some(Conflict::Strangers);
-    own.has_cluster_leader() && !(is_single_stray && is_unrelated)
+    let is_still_standalone = own.profile.is_unjoined_standalone() && own.profile.members.len() == 1;
+    let is_unrelated = peer.conflict_for(&own.profile.data) == Some(Conflict::Foreign);
+    own.has_cluster_leader() && !(is_still_standalone && is_unrelated)
 }
 
 /// Whether `own` is about to start with a copy of the directory of `peer`.
@@ -284,14 +284,14 @@ enum Precedence {
 }
 
 /// Decides which side continues when this member meets a peer from a foreign cluster with a different id.
-fn precedence_of_clusters(state: &OwnState, peer: &Profile, reply: &Reply) -> Precedence {
+fn precedence_of_clusters(state: &OwnState, peer: &Profile, probe: &Reply) -> Precedence {
     let own = &state.profile;
 
     // A member that has run alone never stops for a cluster without keys. So the empty cluster has to stop.
     // Otherwise both would serve, and the first write to the empty cluster would stop the member with the
     // data.
-    let is_running_stray = peer.is_stray() && peer.runs_with_data() && peer.is_listening();
-    if own.phase == Phase::Empty && is_running_stray && is_meant_as_one_cluster(own, peer) {
+    let is_running_standalone = peer.is_unjoined_standalone() && peer.runs_with_data() && peer.is_listening();
+    if own.phase == Phase::Empty && is_running_standalone && is_meant_as_one_cluster(own, peer) {
         return Precedence::Theirs;
     }
     if !own.runs_with_data() || !peer.runs_with_data() {
@@ -311,15 +311,15 @@ fn precedence_of_clusters(state: &OwnState, peer: &Profile, reply: &Reply) -> Pr
         // Normally the peer is ignored, because its address may have been reused for an unrelated cluster.
         // The exception is a member that is still alone, and whose options tell it to form a cluster with
         // whatever runs at this address.
-        let is_configured = reply.target().is_some_and(|target| target.is_configured);
+        let is_configured = probe.target().is_some_and(|target| target.is_configured);
         let is_alone = own.is_outside_options && own.members.len() == 1;
-        let has_yet_to_join = own.is_stray() && own.configured.is_none();
+        let has_yet_to_join = own.is_unjoined_standalone() && own.configured.is_none();
         return theirs_if(is_configured && is_alone && (own.phase == Phase::Starting || has_yet_to_join));
     }
 
     // If both members are starting, the one with the higher rank stops: an unjoined standalone, or else the
     // member with the younger store.
-    let rank = |member: &Profile| (member.is_stray(), member.data.lineage.origin());
+    let rank = |member: &Profile| (member.is_unjoined_standalone(), member.data.lineage.origin());
     match (own.phase, peer.phase) {
         (Phase::Starting, Phase::Starting) => theirs_if(peer.is_older_version() || rank(own) > rank(peer)),
         // The other cluster was there first, even if it has no leader at the moment, as during an upgrade.
@@ -327,8 +327,10 @@ fn precedence_of_clusters(state: &OwnState, peer: &Profile, reply: &Reply) -> Pr
         (_, Phase::Starting) => Precedence::Own,
         // An unjoined standalone yields to a real cluster. If both members are unjoined standalones, the
         // sender of the probe stops.
-        _ if own.is_stray() => theirs_if(!peer.is_stray() || reply.target().is_some()),
-        _ if peer.is_stray() || peer.is_older_version() => Precedence::Own,
+        _ if own.is_unjoined_standalone() => {
+            theirs_if(!peer.is_unjoined_standalone() || probe.target().is_some())
+        }
+        _ if peer.is_unjoined_standalone() || peer.is_older_version() => Precedence::Own,
         _ => Precedence::Equal,
     }
 }
@@ -338,9 +340,9 @@ fn precedence_of_clusters(state: &OwnState, peer: &Profile, reply: &Reply) -> Pr
 /// `None` if a different member responded there, and its profile does not show that the cluster already
 /// exists.
 #[must_use]
-pub fn founder_reply(
+pub fn bootstrap_response_from(
     peer: &Profile,
-    asking: MemberId,
+    requester: MemberId,
     expected: (ClusterId, MemberId),
 ) -> Option<InitialMemberReply> {
     let (cluster, _) = expected;
@@ -354,21 +356,21 @@ pub fn founder_reply(
     }
 
     // A peer that has stopped reports no log position, because it may lack entries that it has acknowledged.
-    let Some(reply) = peer.bootstrap else { return Some(InitialMemberReply::NoPosition) };
+    let Some(response) = peer.bootstrap else { return Some(InitialMemberReply::NoPosition) };
 
     // If the requester has taken part before and is empty now, it has lost its disk.
-    if peer.members.get(&asking).is_some_and(|known| known.was_seen) {
+    if peer.members.get(&requester).is_some_and(|known| known.was_seen) {
         return Some(InitialMemberReply::MustRejoin);
     }
-    Some(reply)
+    Some(response)
 }
 
-/// Whether `reply` shows that the cluster already exists, so that the empty member `own` must join it as a
+/// Whether `probe` shows that the cluster already exists, so that the empty member `own` must join it as a
 /// new member.
-fn shows_existing_cluster(own: &Profile, config: &JoinConfig, reply: &Reply) -> bool {
-    let Some(peer) = reply.profile() else { return false };
-    if let Some(founder) = reply.target().and_then(|target| target.founder)
-        && founder_reply(peer, own.member, (own.data.cluster, founder))
+fn shows_existing_cluster(own: &Profile, config: &JoinConfig, probe: &Reply) -> bool {
+    let Some(peer) = probe.profile() else { return false };
+    if let Some(initial_member) = probe.target().and_then(|target| target.founder)
+        && bootstrap_response_from(peer, own.member, (own.data.cluster, initial_member))
             == Some(InitialMemberReply::MustRejoin)
     {
         return true;
@@ -376,7 +378,7 @@ fn shows_existing_cluster(own: &Profile, config: &JoinConfig, reply: &Reply) -> 
 
     // A list that has grown or changed since the cluster was formed gives another cluster id. The name must
     // match too, because an unrelated cluster with the default token may have reused the address.
-    let listed_name = reply.target().and_then(|target| config.name_of(target.founder?));
+    let listed_name = probe.target().and_then(|target| config.name_of(target.founder?));
     if config.waits_for_peers && peer.has_same_token && listed_name == Some(peer.name.as_str()) {
         return true;
     }
@@ -392,25 +394,27 @@ fn shows_existing_cluster(own: &Profile, config: &JoinConfig, reply: &Reply) -> 
 
 /// Returns one response for each initial member that was probed, for the bootstrap check of Raft.
 #[must_use]
-pub fn founder_replies(
+pub fn bootstrap_responses(
     own: &Profile,
     config: &JoinConfig,
-    replies: &[Reply],
+    probes: &[Reply],
 ) -> SmallMap<MemberId, InitialMemberReply> {
-    let mut by_founder = SmallMap::new();
-    for reply in replies {
-        let Some(founder) = reply.target().and_then(|target| target.founder) else { continue };
-        let mut new = match &reply.response {
-            Response::Absent | Response::TimedOut => InitialMemberReply::Unreachable,
-            Response::NotAsked | Response::Silent => InitialMemberReply::NoPosition,
-            Response::Member(peer) => match founder_reply(peer, own.member, (own.data.cluster, founder)) {
-                Some(reply) => reply,
-                // Another member of the cluster uses this address now.
-                None if peer.data.cluster == own.data.cluster => InitialMemberReply::Unreachable,
-                // The member at this address belongs to another cluster, but may hold the real data. Counting
-                // it as unreachable could cause a split brain.
-                None => InitialMemberReply::NoPosition,
-            },
+    let mut by_member = SmallMap::new();
+    for probe in probes {
+        let Some(initial_member) = probe.target().and_then(|target| target.founder) else { continue };
+        let mut new = match &probe.response {
+            ProbeResponse::Absent | ProbeResponse::TimedOut => InitialMemberReply::Unreachable,
+            ProbeResponse::NotSent | ProbeResponse::Silent => InitialMemberReply::NoPosition,
+            ProbeResponse::Member(peer) => {
+                match bootstrap_response_from(peer, own.member, (own.data.cluster, initial_member)) {
+                    Some(response) => response,
+                    // Another member of the cluster uses this address now.
+                    None if peer.data.cluster == own.data.cluster => InitialMemberReply::Unreachable,
+                    // The member at this address belongs to another cluster, but may hold the real data. Counting
+                    // it as unreachable could cause a split brain.
+                    None => InitialMemberReply::NoPosition,
+                }
+            }
         };
 
         // Two members that both probe before they listen would each think that the other is down. So a peer
@@ -419,18 +423,18 @@ pub fn founder_replies(
         if new == InitialMemberReply::Unreachable && (config.waits_for_peers || !own.is_listening()) {
             new = InitialMemberReply::NoPosition;
         }
-        let known = by_founder.get_or_insert_with(founder, || new);
-        if weight(new) > weight(*known) {
+        let known = by_member.get_or_insert_with(initial_member, || new);
+        if rank(new) > rank(*known) {
             *known = new;
         }
     }
-    by_founder
+    by_member
 }
 
 /// Ranks responses by how informative they are. If a member was probed at several addresses, the highest rank
 /// wins.
-fn weight(reply: InitialMemberReply) -> u8 {
-    match reply {
+fn rank(response: InitialMemberReply) -> u8 {
+    match response {
         InitialMemberReply::Unreachable => 0,
         InitialMemberReply::NoPosition => 1,
         InitialMemberReply::Position(_) => 2,

@@ -83,15 +83,15 @@ pub struct PhaseTracker {
     /// When another member of this cluster last reported that it has a leader.
     leader_reported_at: Option<u64>,
     /// The processes that currently claim to serve conflicting data.
-    rivals: SmallMap<BootId, Rival>,
+    conflicting_peers: SmallMap<BootId, ConflictingPeer>,
     /// The split brains by the id of the other cluster, each with the tick at which it was last observed.
-    second_clusters: SmallMap<ClusterId, (SecondCluster, u64)>,
+    split_brains: SmallMap<ClusterId, (SecondCluster, u64)>,
 }
 
 /// A process that claims to serve data which conflicts with the local data.
 #[derive(Clone, Debug)]
-struct Rival {
-    first_claim: RivalClaim,
+struct ConflictingPeer {
+    first_sighting: RivalClaim,
     /// The tick of the latest sighting.
     last_heard_at: u64,
 }
@@ -106,8 +106,8 @@ impl PhaseTracker {
             is_starting: true,
             leader_seen_at: None,
             leader_reported_at: None,
-            rivals: SmallMap::new(),
-            second_clusters: SmallMap::new(),
+            conflicting_peers: SmallMap::new(),
+            split_brains: SmallMap::new(),
         }
     }
 
@@ -117,22 +117,22 @@ impl PhaseTracker {
         self.now += 1;
         if replica.raft().leader().is_some() {
             self.leader_seen_at = Some(self.now);
-            self.rivals.clear();
+            self.conflicting_peers.clear();
         }
-        self.rivals.retain(|_, rival| self.now - rival.last_heard_at < MEMORY_TICKS);
-        self.second_clusters.retain(|_, (_, heard_at)| self.now - *heard_at < MEMORY_TICKS);
+        self.conflicting_peers.retain(|_, peer| self.now - peer.last_heard_at < MEMORY_TICKS);
+        self.split_brains.retain(|_, (_, heard_at)| self.now - *heard_at < MEMORY_TICKS);
     }
 
-    /// Records what `reply` shows about the leaders of this cluster and of others. Call it before deciding.
-    pub fn note_reply(&mut self, own: &Profile, reply: &Reply) {
-        let Some(peer) = reply.profile() else { return };
+    /// Records what `probe` shows about the leaders of this cluster and of others. Call it before deciding.
+    pub fn note_probe(&mut self, own: &Profile, probe: &Reply) {
+        let Some(peer) = probe.profile() else { return };
         if own.runs_with_data() && peer.phase.has_leader() && peer.conflict_for(&own.data).is_none() {
             self.leader_reported_at = Some(self.now);
         }
-        if let Some(second) = SecondCluster::find(own, reply)
-            && self.second_clusters.len() < TRACKED_MAX
+        if let Some(split_brain) = SecondCluster::find(own, probe)
+            && self.split_brains.len() < TRACKED_MAX
         {
-            self.second_clusters.insert(second.id, (second, self.now));
+            self.split_brains.insert(split_brain.id, (split_brain, self.now));
         }
     }
 
@@ -143,8 +143,8 @@ impl PhaseTracker {
     }
 
     /// Returns the split brains that were recently observed.
-    pub fn second_clusters(&self) -> impl Iterator<Item = &SecondCluster> {
-        self.second_clusters.values().map(|(second, _)| second)
+    pub fn split_brains(&self) -> impl Iterator<Item = &SecondCluster> {
+        self.split_brains.values().map(|(split_brain, _)| split_brain)
     }
 
     /// Whether less time has passed since `tick` than an election may take.
@@ -193,23 +193,24 @@ impl PhaseTracker {
 
     /// Records a sighting of a process that serves conflicting data. This member will have to stop if a later
     /// sighting confirms the conflict.
-    pub fn note_rival(&mut self, claim: RivalClaim) {
-        if let Some(rival) = self.rivals.get_mut(&claim.boot) {
-            rival.last_heard_at = self.now;
-        } else if self.rivals.len() < TRACKED_MAX {
-            self.rivals.insert(claim.boot, Rival { first_claim: claim, last_heard_at: self.now });
+    pub fn note_conflict(&mut self, sighting: RivalClaim) {
+        if let Some(peer) = self.conflicting_peers.get_mut(&sighting.boot) {
+            peer.last_heard_at = self.now;
+        } else if self.conflicting_peers.len() < TRACKED_MAX {
+            self.conflicting_peers
+                .insert(sighting.boot, ConflictingPeer { first_sighting: sighting, last_heard_at: self.now });
         }
     }
 
     /// Stops tracking the process `boot`, because its latest profile no longer gives this member a reason to
     /// stop.
-    pub fn forget_rival(&mut self, boot: BootId) {
-        self.rivals.remove(&boot);
+    pub fn forget_conflict(&mut self, boot: BootId) {
+        self.conflicting_peers.remove(&boot);
     }
 
     /// Returns the first sighting of each process that currently serves conflicting data.
     #[must_use]
     pub fn rival_claims(&self) -> Vec<RivalClaim> {
-        self.rivals.values().map(|rival| rival.first_claim).collect()
+        self.conflicting_peers.values().map(|peer| peer.first_sighting).collect()
     }
 }

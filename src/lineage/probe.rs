@@ -14,7 +14,7 @@ pub struct Reply {
     /// Which side began the exchange.
     pub source: ReplySource,
     /// The other member's profile, or the reason why none was received.
-    pub response: Response,
+    pub response: ProbeResponse,
 }
 
 /// Which side began an exchange of profiles.
@@ -28,13 +28,13 @@ pub enum ReplySource {
 
 /// The result of probing one address.
 #[derive(Clone, Debug)]
-pub enum Response {
+pub enum ProbeResponse {
     /// No member runs at the address.
     Absent,
     /// A connection timed out. The machine may be off, or the member may be suspended.
     TimedOut,
     /// The request could not be sent because of a local error, such as too many open files.
-    NotAsked,
+    NotSent,
     /// A member runs at the address, or did a moment ago, but has sent no profile.
     Silent,
     /// A member has described itself.
@@ -45,14 +45,14 @@ impl Reply {
     /// Wraps a profile that another member has sent unsolicited.
     #[must_use]
     pub fn told(profile: Profile) -> Self {
-        Self { source: ReplySource::Told, response: Response::Member(Box::new(profile)) }
+        Self { source: ReplySource::Told, response: ProbeResponse::Member(Box::new(profile)) }
     }
 
     /// The profile of the other member, if it has sent one.
     #[must_use]
     pub fn profile(&self) -> Option<&Profile> {
         match &self.response {
-            Response::Member(profile) => Some(profile),
+            ProbeResponse::Member(profile) => Some(profile),
             _ => None,
         }
     }
@@ -145,12 +145,13 @@ impl JoinConfig {
     pub fn targets(&self, own: MemberId, membership: &Membership) -> Vec<Target> {
         let mut targets = Vec::new();
         if let Some((configured, peers)) = &self.peers {
-            for (&founder, peer) in peers.contacts.iter().filter(|(member, _)| **member != configured.member)
+            for (&initial_member, peer) in
+                peers.contacts.iter().filter(|(member, _)| **member != configured.member)
             {
                 for address in &peer.peer_addresses {
                     targets.push(Target {
                         address: address.clone(),
-                        founder: Some(founder),
+                        founder: Some(initial_member),
                         is_configured: true,
                     });
                 }
@@ -170,9 +171,9 @@ impl JoinConfig {
     }
 
     /// Returns the name that the option `peers` gives to an initial member.
-    pub(super) fn name_of(&self, founder: MemberId) -> Option<&str> {
+    pub(super) fn name_of(&self, initial_member: MemberId) -> Option<&str> {
         let (_, peers) = self.peers.as_ref()?;
-        Some(&peers.contacts.get(&founder)?.name)
+        Some(&peers.contacts.get(&initial_member)?.name)
     }
 
     /// Whether the options describe a second cluster that could run at the same time as the member's actual

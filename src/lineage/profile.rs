@@ -150,7 +150,7 @@ impl Profile {
     /// part of that cluster. Always false for a restored member, because the operator chose its data on
     /// purpose.
     #[must_use]
-    pub fn is_stray(&self) -> bool {
+    pub fn is_unjoined_standalone(&self) -> bool {
         self.is_outside_options && !self.data.lineage.has_ancestors()
     }
 

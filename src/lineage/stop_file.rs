@@ -130,7 +130,7 @@ mod tests {
     use crate::consensus::wal::{FileDisk, SimulatedDisk};
 
     #[test]
-    fn a_stop_that_has_refused_a_start_survives_a_loss_of_power() {
+    fn a_stop_that_has_refused_a_start_survives_power_loss() {
         let disk = SimulatedDisk::default();
         disk.create(STOP_FILE).unwrap();
         assert!(read(&disk.durable()).unwrap().is_none());
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn any_damage_keeps_the_member_out() {
+    fn any_corruption_keeps_the_member_stopped() {
         let directory = tempfile::tempdir().unwrap();
         let disk = FileDisk::open(directory.path(), false).unwrap();
         let reason = StopReason::new(StopKind::Forked, "two\nlines".to_owned(), directory.path());
@@ -168,9 +168,9 @@ mod tests {
         for position in 0..intact.len() {
             let mut changed = intact.clone();
             changed[position] ^= 1;
-            for damaged in [&changed[..], &intact[..position]] {
-                std::fs::write(disk.path(STOP_FILE), damaged).unwrap();
-                assert_eq!(read(&disk).unwrap().unwrap().kind(), StopKind::Unknown, "{damaged:?}");
+            for corrupt in [&changed[..], &intact[..position]] {
+                std::fs::write(disk.path(STOP_FILE), corrupt).unwrap();
+                assert_eq!(read(&disk).unwrap().unwrap().kind(), StopKind::Unknown, "{corrupt:?}");
             }
         }
 

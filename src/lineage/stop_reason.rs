@@ -99,25 +99,25 @@ impl StopReason {
         self
     }
 
-    /// Creates the reason for a stop that the profile in `reply` has caused.
-    pub(super) fn because_of(kind: StopKind, config: &JoinConfig, own: &DataSummary, reply: &Reply) -> Self {
-        Self::of_kind(kind, config, own).with_peer(reply)
+    /// Creates the reason for a stop that the profile in `probe` has caused.
+    pub(super) fn because_of(kind: StopKind, config: &JoinConfig, own: &DataSummary, probe: &Reply) -> Self {
+        Self::of_kind(kind, config, own).with_peer(probe)
     }
 
-    /// Creates the reason why a restored or recovered directory may not start beside the sender of `reply`.
-    pub(super) fn former_cluster_serves(config: &JoinConfig, own: &DataSummary, reply: &Reply) -> Self {
+    /// Creates the reason why a restored or recovered directory may not start beside the sender of `probe`.
+    pub(super) fn former_cluster_serves(config: &JoinConfig, own: &DataSummary, probe: &Reply) -> Self {
         let finding = format!(
             "member {} was restored or recovered, but its former cluster still runs: its directory has {}",
             config.name,
             own.describe()
         );
-        Self::refused_restore(finding, &config.directory, STOP_FILE).with_peer(reply)
+        Self::refused_restore(finding, &config.directory, STOP_FILE).with_peer(probe)
     }
 
-    fn with_peer(mut self, reply: &Reply) -> Self {
-        self.known_at = reply.address().map(str::to_owned);
-        if let Some(peer) = reply.profile() {
-            self.finding += &format!(", and {} has {}", reply.describe_sender(), peer.data.describe());
+    fn with_peer(mut self, probe: &Reply) -> Self {
+        self.known_at = probe.address().map(str::to_owned);
+        if let Some(peer) = probe.profile() {
+            self.finding += &format!(", and {} has {}", probe.describe_sender(), peer.data.describe());
         }
         self
     }

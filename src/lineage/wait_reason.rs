@@ -11,7 +11,7 @@ use crate::base::options::{CLUSTER_TOKEN, JOINING, PEERS};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
     /// An initial member with an empty directory needs the responses of the members with these names.
-    Founders(Vec<String>),
+    InitialMembers(Vec<String>),
     /// An empty member has found its cluster, which has no leader that could add it.
     NoLeaderToJoin {
         /// The name and address of a member of the cluster that was found.
@@ -27,7 +27,7 @@ pub enum WaitReason {
         directory: PathBuf,
     },
     /// A member with data has no leader.
-    NoMajority {
+    NoQuorum {
         /// The names of the voters that are disconnected, empty or stopped.
         missing: Vec<String>,
         /// This member's directory.
@@ -46,7 +46,7 @@ pub enum WaitReason {
     /// true.
     Contested {
         /// Identifies the peer's process, and the time at which it was observed.
-        rival: RivalClaim,
+        sighting: RivalClaim,
         /// The name and address of the peer whose data conflicts.
         peer: String,
     },
@@ -68,7 +68,7 @@ pub enum WaitReason {
 impl fmt::Display for WaitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Founders(names) => write!(
+            Self::InitialMembers(names) => write!(
                 f,
                 "the data directory was empty: waiting for {} to confirm that this member has lost no data; start all \
                  members with the same {PEERS} and {CLUSTER_TOKEN}; if one is lost for good, empty this \
@@ -94,10 +94,10 @@ impl fmt::Display for WaitReason {
                  start with {JOINING}",
                 shell_word(directory)
             ),
-            Self::NoMajority { missing, .. } if missing.is_empty() => f.write_str(
+            Self::NoQuorum { missing, .. } if missing.is_empty() => f.write_str(
                 "waiting for the voters to elect a leader; if that lasts, check their disks with `spinney cluster-health`",
             ),
-            Self::NoMajority { missing, directory } => write!(
+            Self::NoQuorum { missing, directory } => write!(
                 f,
                 "waiting for a majority of the voters: start {}; if their data is lost, stop all members and run \
                  `spinney recover {}`, or the same on a member with newer data",

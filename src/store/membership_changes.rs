@@ -115,10 +115,12 @@ impl Cluster {
         if self.is_leader() && self.engine_status().membership.voters.len() > 1 {
             // Transfer leadership first. A leader could remove itself, but writes would then stall until an
             // election.
-            let end = self.engine.deadline(FAIL_FAST_TIMEOUT);
-            if self.engine.call_leader_blocking(Request::Transfer(None), end).await.is_ok() {
-                let _ =
-                    self.engine.wait_for(self.engine.until(end), |status| status.role != Role::Leader).await;
+            let deadline = self.engine.deadline(FAIL_FAST_TIMEOUT);
+            if self.engine.call_leader_blocking(Request::Transfer(None), deadline).await.is_ok() {
+                let _ = self
+                    .engine
+                    .wait_for(self.engine.until(deadline), |status| status.role != Role::Leader)
+                    .await;
             }
         }
 
@@ -160,13 +162,13 @@ impl Cluster {
     }
 
     pub(super) async fn transfer_blocking(&self, to: Option<MemberId>) -> Result<(), Error> {
-        let end = self.engine.request_deadline();
+        let deadline = self.engine.request_deadline();
         if self.fails_fast {
             self.wait_for_leader(FAIL_FAST_TIMEOUT).map_err(|_| Error::NoLeader)?;
         }
 
         let before = self.leader();
-        let wanted = match self.engine.call_leader_blocking(Request::Transfer(to), end).await {
+        let wanted = match self.engine.call_leader_blocking(Request::Transfer(to), deadline).await {
             Ok(LeaderResponse::Transfer { to }) => Some(to),
             // This member may learn of the election before the old leader's response arrives.
             Ok(LeaderResponse::Change { .. }) | Err(Error::Unavailable { may_have_applied: true, .. }) => to,
@@ -175,20 +177,20 @@ impl Cluster {
         let is_done = |status: &ClusterStatus| {
             status.leader.is_some() && (status.leader == wanted || to.is_none() && status.leader != before)
         };
-        self.engine.wait_for(self.engine.until(end), is_done).await
+        self.engine.wait_for(self.engine.until(deadline), is_done).await
     }
 
     /// Makes one membership change, and waits until it is complete. Returns the id of an added member.
     pub(super) async fn change_blocking(&self, change: Change) -> Result<Option<MemberId>, Error> {
         self.check_change(&change)?;
-        let end = self.engine.request_deadline();
+        let deadline = self.engine.request_deadline();
         let is_removed = |status: &ClusterStatus| status.has_stopped_as(StopKind::Removed);
-        let (entry, added) = match self.request_change_blocking(&change, end).await {
+        let (entry, added) = match self.request_change_blocking(&change, deadline).await {
             Ok(LeaderResponse::Change { entry, added }) => (entry, added),
             Ok(LeaderResponse::Transfer { .. }) => return Ok(None),
             // A member that removes itself may learn of its removal without applying the change.
             Err(unknown @ Error::Unavailable { .. }) if change == Change::Remove(self.member_id()) => {
-                self.engine.wait_for(self.engine.until(end), is_removed).await.map_err(|_| unknown)?;
+                self.engine.wait_for(self.engine.until(deadline), is_removed).await.map_err(|_| unknown)?;
                 return Ok(None);
             }
             Err(error) => return Err(error),
@@ -199,7 +201,7 @@ impl Cluster {
             let is_settled = status.is_membership_committed && !status.membership.is_joint();
             is_removed(status) || (is_settled && status.membership_index >= entry.index)
         };
-        match self.engine.wait_for(self.engine.until(end), is_complete).await {
+        match self.engine.wait_for(self.engine.until(deadline), is_complete).await {
             Ok(()) => Ok(added),
             Err(cause) => Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(cause) }),
         }
@@ -222,7 +224,11 @@ impl Cluster {
 
     /// Requests `change` from the leader. Retries while the leader refuses for a transient reason, such as
     /// another change in progress.
-    async fn request_change_blocking(&self, change: &Change, end: Instant) -> Result<LeaderResponse, Error> {
+    async fn request_change_blocking(
+        &self,
+        change: &Change,
+        deadline: Instant,
+    ) -> Result<LeaderResponse, Error> {
         // Stop retrying after four fifths of the timeout, so that the response to the last attempt can still
         // arrive. Otherwise the caller would see an unknown outcome instead of a clear refusal.
         let retry_time = self.engine.request_timeout() / 5 * 4;
@@ -237,7 +243,7 @@ impl Cluster {
 
         loop {
             let request = Request::Change { changes: vec![change.clone()], expected: None };
-            let denied = match self.engine.call_leader_blocking(request, end).await {
+            let denied = match self.engine.call_leader_blocking(request, deadline).await {
                 Err(Error::Denied { reason }) => reason,
                 result => return result,
             };

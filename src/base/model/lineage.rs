@@ -29,7 +29,7 @@ use super::ids::{ClusterId, Timestamp};
 /// The maximum length of a lineage, which grows by one with every restore or recovery. At the limit, the
 /// oldest restore is forgotten. The original creation is always kept, so that stores with a common origin are
 /// still recognized as related.
-pub const HISTORIES_MAX: usize = 16;
+pub const TIMELINES_MAX: usize = 16;
 
 /// The ancestry of a store's data. It lists one *timeline* for the store's creation, and one for each later
 /// restore or recovery, oldest first.
@@ -50,14 +50,14 @@ pub struct HistoryId {
     began: Timestamp,
     cluster: ClusterId,
     /// A random number that distinguishes clusters with the same id, or zero if none was assigned.
-    stamp: u64,
+    incarnation: u64,
 }
 
 impl HistoryId {
     /// Returns whether both ids name the same timeline. `began` is ignored, because it is lost when an older
     /// version of Spinney writes a snapshot.
     fn is_same(&self, other: &Self) -> bool {
-        self.cluster == other.cluster && self.stamp == other.stamp
+        self.cluster == other.cluster && self.incarnation == other.incarnation
     }
 }
 
@@ -84,13 +84,13 @@ impl Lineage {
     /// Returns the lineage of a store that has no ancestors, and is identified by its cluster id alone.
     #[must_use]
     pub fn of_cluster(cluster: ClusterId) -> Self {
-        Self(vec![HistoryId { began: Timestamp::default(), cluster, stamp: 0 }])
+        Self(vec![HistoryId { began: Timestamp::default(), cluster, incarnation: 0 }])
     }
 
-    /// Returns the lineage of a new cluster whose id is not unique. `stamp` must be random.
+    /// Returns the lineage of a new cluster whose id is not unique. `incarnation` must be random.
     #[must_use]
-    pub fn stamped(cluster: ClusterId, stamp: u64, now: Timestamp) -> Self {
-        Self(vec![HistoryId { began: now, cluster, stamp: stamp.max(1) }])
+    pub fn stamped(cluster: ClusterId, incarnation: u64, now: Timestamp) -> Self {
+        Self(vec![HistoryId { began: now, cluster, incarnation: incarnation.max(1) }])
     }
 
     /// Returns the lineage that this data gets when it is restored or recovered under the new id `cluster`.
@@ -99,12 +99,12 @@ impl Lineage {
         // Give a descendant a later time than its ancestor even if the clock is wrong. Otherwise three
         // related lineages could supersede each other in a cycle.
         let earliest = self.0.last().map_or(0, |parent| parent.began.get().saturating_add(1));
-        let mut histories = self.0.clone();
-        histories.push(HistoryId { began: now.max(Timestamp::new(earliest)), cluster, stamp: 0 });
-        if histories.len() > HISTORIES_MAX {
-            histories.remove(1);
+        let mut timelines = self.0.clone();
+        timelines.push(HistoryId { began: now.max(Timestamp::new(earliest)), cluster, incarnation: 0 });
+        if timelines.len() > TIMELINES_MAX {
+            timelines.remove(1);
         }
-        Self(histories)
+        Self(timelines)
     }
 
     /// Returns how this lineage is related to `other`. For example, [`Relation::Ancestor`] means that `other`
@@ -120,7 +120,7 @@ impl Lineage {
             Relation::Ancestor
         } else if self.contains(theirs) {
             Relation::Descendant
-        } else if !self.0.iter().any(|history| other.contains(history)) {
+        } else if !self.0.iter().any(|timeline| other.contains(timeline)) {
             Relation::Stranger
         } else if own < theirs {
             Relation::EarlierSibling
@@ -129,8 +129,8 @@ impl Lineage {
         }
     }
 
-    fn contains(&self, history: &HistoryId) -> bool {
-        self.0.iter().any(|own| own.is_same(history))
+    fn contains(&self, timeline: &HistoryId) -> bool {
+        self.0.iter().any(|own| own.is_same(timeline))
     }
 
     /// Returns false for the empty default value, which means that the origin of the data is unknown.
@@ -150,13 +150,13 @@ impl Lineage {
     /// drop the incarnation id.
     #[must_use]
     pub fn is_stamped(&self) -> bool {
-        self.0.last().is_some_and(|current| current.stamp != 0)
+        self.0.last().is_some_and(|current| current.incarnation != 0)
     }
 
     /// Whether the data belongs to a cluster with this id, or did so before a restore or a recovery.
     #[must_use]
     pub fn includes_cluster(&self, cluster: ClusterId) -> bool {
-        self.0.iter().any(|history| history.cluster == cluster)
+        self.0.iter().any(|timeline| timeline.cluster == cluster)
     }
 
     /// Returns the oldest timeline, which began when the store was first created. `None` if the lineage is
@@ -197,11 +197,11 @@ impl std::error::Error for InvalidLineage {}
 impl TryFrom<Vec<HistoryId>> for Lineage {
     type Error = InvalidLineage;
 
-    fn try_from(histories: Vec<HistoryId>) -> Result<Self, InvalidLineage> {
-        if histories.len() > HISTORIES_MAX {
+    fn try_from(timelines: Vec<HistoryId>) -> Result<Self, InvalidLineage> {
+        if timelines.len() > TIMELINES_MAX {
             return Err(InvalidLineage);
         }
-        Ok(Self(histories))
+        Ok(Self(timelines))
     }
 }
 
@@ -215,9 +215,9 @@ impl From<Lineage> for Vec<HistoryId> {
 /// lineage is empty.
 impl fmt::Display for Lineage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (position, HistoryId { began, cluster, stamp }) in self.0.iter().enumerate() {
+        for (position, HistoryId { began, cluster, incarnation }) in self.0.iter().enumerate() {
             let separator = if position == 0 { "" } else { "." };
-            write!(f, "{separator}{cluster}-{stamp:x}-{:x}", began.get())?;
+            write!(f, "{separator}{cluster}-{incarnation:x}-{:x}", began.get())?;
         }
         Ok(())
     }
@@ -230,18 +230,18 @@ impl FromStr for Lineage {
         if text.is_empty() {
             return Ok(Self::default());
         }
-        let histories: Option<Vec<_>> = text.split('.').take(HISTORIES_MAX + 1).map(parse_history).collect();
-        histories.ok_or(InvalidLineage)?.try_into()
+        let timelines: Option<Vec<_>> = text.split('.').take(TIMELINES_MAX + 1).map(parse_timeline).collect();
+        timelines.ok_or(InvalidLineage)?.try_into()
     }
 }
 
-fn parse_history(text: &str) -> Option<HistoryId> {
+fn parse_timeline(text: &str) -> Option<HistoryId> {
     let (cluster, rest) = text.split_once('-')?;
-    let (stamp, began) = rest.split_once('-')?;
+    let (incarnation, began) = rest.split_once('-')?;
     Some(HistoryId {
         began: Timestamp::new(u64::from_str_radix(began, 16).ok()?),
         cluster: ClusterId::new(u128::from_str_radix(cluster, 16).ok()?),
-        stamp: u64::from_str_radix(stamp, 16).ok()?,
+        incarnation: u64::from_str_radix(incarnation, 16).ok()?,
     })
 }
 
@@ -250,8 +250,8 @@ mod tests {
     use super::*;
     use crate::base::model::codec;
 
-    fn created(stamp: u64) -> Lineage {
-        Lineage::stamped(ClusterId::new(1), stamp, Timestamp::new(100))
+    fn created(incarnation: u64) -> Lineage {
+        Lineage::stamped(ClusterId::new(1), incarnation, Timestamp::new(100))
     }
 
     fn restored(from: &Lineage, cluster: u128, time: u64) -> Lineage {
@@ -286,7 +286,7 @@ mod tests {
             all.push(restored(&all[all.len() - 1], 2 + u128::from(step), 90 - step));
         }
         let newest = all.pop().unwrap();
-        assert_eq!(newest.0.len(), HISTORIES_MAX);
+        assert_eq!(newest.0.len(), TIMELINES_MAX);
         assert!(all.iter().all(|ancestor| matches!(
             ancestor.relation_to(&newest),
             Relation::Ancestor | Relation::EarlierSibling
@@ -300,10 +300,10 @@ mod tests {
         assert_eq!("1-7-64.ab-0-c8".parse(), Ok(lineage.clone()));
         assert_eq!(codec::encode(&lineage), [2, 100, 1, 7, 200, 0xab, 0]);
 
-        for invalid in ["1", "1-2", "1-2-x", "1-2-3.", &["1-2-3"; HISTORIES_MAX + 1].join(".")] {
+        for invalid in ["1", "1-2", "1-2-x", "1-2-3.", &["1-2-3"; TIMELINES_MAX + 1].join(".")] {
             assert_eq!(invalid.parse::<Lineage>(), Err(InvalidLineage), "{invalid}");
         }
-        let too_long = codec::encode(&vec![lineage.0[0]; HISTORIES_MAX + 1]);
+        let too_long = codec::encode(&vec![lineage.0[0]; TIMELINES_MAX + 1]);
         assert!(codec::decode::<Lineage>(&too_long).is_err());
     }
 }

@@ -13,7 +13,7 @@ use crate::base::collections::SmallMap;
 use crate::base::model::ids::MemberId;
 use crate::consensus::net::{
     DialError, Event, LocalIdentity, NetConfig, NetError, PeerTls, Priority, RefusedConnection,
-    RejectedConnections, Responder, Secret, SendError,
+    RejectedConnections, Responder as RemoteIdentity, Secret, SendError,
 };
 
 /// A boxed future whose `poll` may block the thread, as the module `blocking` explains.
@@ -26,7 +26,7 @@ pub struct Question<'a> {
     /// The IP address to connect to, which `address` resolves to.
     pub candidate: SocketAddr,
     /// Encodes the request, once the handshake has identified the server.
-    pub request_for: &'a (dyn Fn(Responder) -> Vec<u8> + Sync),
+    pub request_for: &'a (dyn Fn(RemoteIdentity) -> Vec<u8> + Sync),
     /// The cluster's secret.
     pub secret: Option<&'a Secret>,
     /// The timeouts, and TLS.
@@ -39,7 +39,7 @@ pub trait Host: Send + Sync {
     fn listen(&self, addresses: &[&str]) -> Result<Box<dyn Listener>, (String, io::Error)>;
 
     /// Sends a request, and returns the identity of the server and its encoded response.
-    fn ask<'a>(&'a self, question: Question<'a>) -> Task<'a, Result<(Responder, Vec<u8>), NetError>>;
+    fn ask<'a>(&'a self, request: Question<'a>) -> Task<'a, Result<(RemoteIdentity, Vec<u8>), NetError>>;
 
     /// Runs `task` in the background. The task is detached, so it must have timeouts of its own.
     fn spawn(&self, name: &str, task: Task<'static, ()>) -> io::Result<()>;

@@ -25,7 +25,7 @@ pub(crate) enum JoinPlace {
 
 /// Why a joining server cannot be added to the membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum JoinRefusal {
     /// A running member has this name.
     NameInUse(String),
     /// The given member already uses one of the joining server's addresses.
@@ -82,19 +82,19 @@ impl JoinPlace {
         membership: &Membership,
         server: MemberAddresses,
         is_gone: impl Fn(MemberId) -> bool,
-    ) -> Result<Vec<Change>, Refused> {
+    ) -> Result<Vec<Change>, JoinRefusal> {
         let mut changes = Vec::new();
         for (&member, known) in &membership.contacts {
             if Some(member) != self.member() && shares_address(known, &server) {
                 if !is_gone(member) {
-                    return Err(Refused::AddressInUse(member));
+                    return Err(JoinRefusal::AddressInUse(member));
                 }
                 changes.push(Change::Remove(member));
             }
         }
 
         match self {
-            Self::New if changes.is_empty() && is_full(membership) => return Err(Refused::Full),
+            Self::New if changes.is_empty() && is_full(membership) => return Err(JoinRefusal::Full),
             Self::New => changes.push(Change::Add(server)),
             Self::Reserved(member) => changes.push(Change::Update(member, server)),
             Self::Replaces(member) => changes.extend([Change::Remove(member), Change::Add(server)]),
@@ -104,7 +104,7 @@ impl JoinPlace {
 }
 
 /// These texts go to the joining server. They name no option, because only that server knows its spellings.
-impl fmt::Display for Refused {
+impl fmt::Display for JoinRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NameInUse(name) => write!(

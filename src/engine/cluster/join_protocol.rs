@@ -16,22 +16,22 @@ use crate::lineage::Profile;
 pub const VERSION: u16 = 4;
 
 /// Ids from this value upwards are never given to members. In a request to a version before 0.4, such a
-/// sender id says that the sender's data belongs to another cluster: see [`outsider`].
-pub const OUTSIDER: MemberId = MemberId::new(1 << 63);
+/// sender id says that the sender's data belongs to another cluster: see [`foreign_sender_id`].
+pub const FOREIGN_SENDER: MemberId = MemberId::new(1 << 63);
 
 /// Returns the pseudo id that a server uses as the sender of a [`JoinQuestion::CheckInitialMember`] when its
 /// data belongs to a different cluster than the recipient's. The id encodes `index`, the change counter of
 /// the sender's tree. A version that does not know such ids responds as it would to any new member.
 #[must_use]
-pub fn outsider(index: Index) -> MemberId {
-    MemberId::new(OUTSIDER.get() | index.get())
+pub fn foreign_sender_id(index: Index) -> MemberId {
+    MemberId::new(FOREIGN_SENDER.get() | index.get())
 }
 
-/// If `from` is a pseudo id made by [`outsider`], returns the tree index encoded in it. Returns `None` for
+/// If `from` is a pseudo id made by [`foreign_sender_id`], returns the tree index encoded in it. Returns `None` for
 /// the id of a real member.
 #[must_use]
-pub fn outsider_index(from: MemberId) -> Option<Index> {
-    from.get().checked_sub(OUTSIDER.get()).map(Index::new)
+pub fn foreign_sender_index(from: MemberId) -> Option<Index> {
+    from.get().checked_sub(FOREIGN_SENDER.get()).map(Index::new)
 }
 
 /// Addresses at which members listen for their peers.
@@ -70,7 +70,7 @@ pub enum JoinQuestion {
     /// A probe: carries the sender's profile and requests the recipient's, so that both can detect
     /// conflicting data. Since version 0.4, members use this instead of `CheckInitialMember` and
     /// `FindMembers`.
-    Introduce(Box<Profile>),
+    Probe(Box<Profile>),
     /// Checks whether the recipient has this cluster token. A member with an empty directory sends this
     /// request if the cluster ids differ, because a newer list of peers also changes the id. Versions before
     /// 0.5 refuse the request.

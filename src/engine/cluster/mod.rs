@@ -27,8 +27,8 @@
 //! | [`discovery`] | compares this member's data with other servers, and stops it if they conflict |
 //! | [`local`] | the replica, requests and connections, which the driver lends to `join` and `discovery` |
 //! | [`status`] | what the driver publishes for other threads to read |
-//! | [`standing`] | what this member has learned from comparing its data with other servers |
-//! | [`asker`] | sends requests to other servers |
+//! | [`lifecycle`] | whether this member is starting, waiting, serving or stopped, and why |
+//! | [`rpc`] | sends requests to other servers |
 //! | [`system`], [`host`] | the real sockets and threads, and the traits behind which a simulation replaces them |
 //! | [`blocking`] | the waits behind the `async` functions named `*_blocking`, which block their thread |
 //! | [`config`] | the options of a member |
@@ -41,7 +41,7 @@
 //! | --- | --- |
 //! | `spinney-core` | ticks, and the events that other threads leave behind ([`driver::threads`]) |
 //! | `spinney-disk` | fsyncs of the log, one at a time |
-//! | `spinney-pulse` | keepalives and the watchdog, while the driver is busy ([`driver::pulse`]) |
+//! | `spinney-pulse` | keepalives and the watchdog, while the driver is busy ([`driver::keepalive`]) |
 //! | `spinney-jobs` | two threads that create log segments and snapshots |
 //! | `spinney-ask` | the requests to one address, for [`discovery`], [`join::client`] or [`driver::watchdog`] |
 //! | `spinney-watch` | delivery of events to slow watchers, and the callbacks of subscriptions |
@@ -68,7 +68,6 @@
 //! - A successful write is applied on this member, and its watchers have the event, before the caller gets
 //!   the result.
 
-mod asker;
 mod blocking;
 mod config;
 mod discovery;
@@ -77,9 +76,10 @@ pub(crate) mod host;
 pub(super) mod join;
 mod join_place;
 pub(crate) mod join_protocol;
+mod lifecycle;
 mod local;
 mod open;
-mod standing;
+mod rpc;
 mod status;
 mod system;
 
@@ -128,7 +128,7 @@ pub(crate) use status::{ClusterStatus, PeerStatus, SharedStatus};
 pub(crate) use system::System;
 
 /// Backoff before a membership change is retried.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// A standby that shuts down waits at most this long for the leader to learn that it must not be promoted any
 /// more.
@@ -147,7 +147,7 @@ pub(crate) struct ClusterEngine {
     /// Where this member listens for its peers.
     address: SocketAddr,
     /// Disconnects when the driver is dropped.
-    ended: Receiver<Infallible>,
+    driver_closed: Receiver<Infallible>,
     request_timeout: Duration,
     /// How long a voter may be unreachable before a standby is promoted in its place. `None` unless the
     /// option `voters` turns on such automatic replacement.
@@ -265,11 +265,11 @@ impl ClusterEngine {
         request: Request,
         deadline: Instant,
     ) -> Result<LeaderResponse, Error> {
-        let ask = |responder| HandleRequest::Submit {
-            request: PendingRequest::AskLeader { request, responder },
+        let submit = |responder| HandleRequest::Submit {
+            request: PendingRequest::ToLeader { request, responder },
             deadline,
         };
-        self.call_driver_blocking(ask).await?.map_err(|error| match error {
+        self.call_driver_blocking(submit).await?.map_err(|error| match error {
             RequestError::Denied(LeaderError::NoLeader) => Error::NoLeader,
             RequestError::Denied(reason) => Error::Denied { reason },
             RequestError::Unknown => {
@@ -418,7 +418,7 @@ impl ClusterEngine {
 
     /// Sleeps for the retry backoff. Returns false if `deadline` has passed.
     pub(crate) async fn back_off_blocking(&self, deadline: Instant) -> bool {
-        blocking::sleep(RETRY_PAUSE.min(self.until(deadline))).await;
+        blocking::sleep(RETRY_BACKOFF.min(self.until(deadline))).await;
         !self.until(deadline).is_zero()
     }
 
@@ -481,7 +481,7 @@ impl ClusterEngine {
     /// Whether this member runs, and has had no leader since [`ClusterEngine::note_missing_leader`].
     pub(crate) fn still_misses_leader(&self) -> bool {
         let has_applied_nothing = *self.missed_leader_at.lock() == Some(self.status.applied());
-        let has_closed = self.ended.try_recv().is_err_and(|error| error.is_disconnected());
+        let has_closed = self.driver_closed.try_recv().is_err_and(|error| error.is_disconnected());
         let status = self.status.lock();
         has_applied_nothing && status.leader.is_none() && status.why_stopped().is_none() && !has_closed
     }
@@ -557,7 +557,7 @@ impl ClusterEngine {
 
         // Once the driver has shut down, no more entries are applied, so the watches can be closed without
         // missing an event.
-        blocking::receive(&self.ended, Duration::MAX).await;
+        blocking::receive(&self.driver_closed, Duration::MAX).await;
         self.shared.state.close();
         for thread in threads {
             let _ = thread.join();

@@ -16,7 +16,7 @@ use crate::base::model::ids::MemberId;
 use crate::base::os::threads::spawn;
 use crate::consensus::net::{
     self, DialError, Endpoint, Event, LocalIdentity, NetConfig, NetError, PeerTls, Priority,
-    RefusedConnection, RejectedConnections, Responder, Secret, SendError,
+    RefusedConnection, RejectedConnections, Responder as RemoteIdentity, Secret, SendError,
 };
 
 /// Maximum number of further attempts to listen at an address that is in use.
@@ -45,8 +45,8 @@ impl Host for System {
         Ok(Box::new(sockets))
     }
 
-    fn ask<'a>(&'a self, question: Question<'a>) -> Task<'a, Result<(Responder, Vec<u8>), NetError>> {
-        let Question { address, candidate, request_for, secret, config } = question;
+    fn ask<'a>(&'a self, request: Question<'a>) -> Task<'a, Result<(RemoteIdentity, Vec<u8>), NetError>> {
+        let Question { address, candidate, request_for, secret, config } = request;
         Box::pin(async move { net::ask_at(address, candidate, request_for, secret, &config) })
     }
 

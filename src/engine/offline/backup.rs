@@ -72,7 +72,7 @@ pub(crate) fn read_backup(reader: impl Read) -> Result<(LoadedSnapshot, Timestam
 /// The log is created last. A directory without a log does not count as a data directory, so an interrupted
 /// restore can be retried.
 pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupSummary, Error> {
-    restore_as(NewHistory::draw(), reader, || Ok(Arc::new(FileDisk::open(path, true)?)))
+    restore_as(NewHistory::generate(), reader, || Ok(Arc::new(FileDisk::open(path, true)?)))
 }
 
 /// Does the work of [`restore`]. The disk is opened only after the backup was read, so that a corrupt backup

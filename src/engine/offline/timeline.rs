@@ -67,7 +67,7 @@ pub struct NewHistory {
 impl NewHistory {
     /// Creates the inputs for a real restore or recovery: the current time, a random cluster id and a random
     /// seed for the log.
-    pub(crate) fn draw() -> Self {
+    pub(crate) fn generate() -> Self {
         let segment_bytes = StoreConfig::default().segment_bytes;
         Self {
             cluster: random_cluster(),

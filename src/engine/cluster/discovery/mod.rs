@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, TryRecvError};
 
 use super::config::ClusterConfig;
-use super::join_protocol::{JoinResponse, outsider_index};
+use super::join_protocol::{JoinResponse, foreign_sender_index};
 use super::local::LocalMember;
 use crate::base::collections::SmallMap;
 use crate::base::model::ids::{ClusterId, MemberId};
@@ -28,14 +28,14 @@ use crate::consensus::raft::{InitialMemberReply, Role, is_initial_member};
 use crate::engine::clock::Clock;
 use crate::engine::ids::random;
 use crate::lineage::{
-    Conflict, DataSummary, Decision, Profile, Reply, Response, StopKind, Target, WaitReason, decide,
+    Conflict, DataSummary, Decision, ProbeResponse, Profile, Reply, StopKind, Target, WaitReason, decide,
     log_proves_divergence,
 };
 use crate::state::replica::ReplicaInput;
-pub(super) use prober::{InitialMemberMemory, Prober};
+pub(super) use prober::{InitialMemberTracker, Prober};
 
 /// The average number of ticks between two rounds of probes.
-const PAUSE_TICKS: u32 = 50;
+const PROBE_INTERVAL_TICKS: u32 = 50;
 
 /// A restored member listens for this long before its first term. It may know no address of its former
 /// cluster, but those members dial it twice per second, and then refuse the restore.
@@ -43,24 +43,24 @@ const RESTORE_LISTEN_TIME: Duration = Duration::from_secs(2);
 
 /// A member without a leader probes at most this many standbys to find the cluster's current members. If
 /// every member probed all the others, a large cluster would flood itself with connections.
-const STANDBYS_ASKED_MAX: usize = 3;
+const STANDBYS_PROBED_MAX: usize = 3;
 
 /// The limits of the exponential backoff between rounds of probes while a cluster is being formed. The
 /// backoff starts short because initial members are usually started together.
-const BOOTSTRAP_PAUSE_TICKS_MIN: u32 = 2;
-const BOOTSTRAP_PAUSE_TICKS_MAX: u32 = 25;
+const BOOTSTRAP_BACKOFF_TICKS_MIN: u32 = 2;
+const BOOTSTRAP_BACKOFF_TICKS_MAX: u32 = 25;
 
 /// Probes other servers while this member runs. Depending on the results, the member keeps serving, waits,
 /// rejoins or stops.
 pub(super) struct Discovery {
     prober: Prober,
-    founders: InitialMemberMemory,
+    initial_members: InitialMemberTracker,
     /// The round in progress: the channel on which its finished probes arrive, and the probes received so
     /// far.
     round: Option<(Receiver<Reply>, Vec<Reply>)>,
     ticks_until_round: u32,
     restore_listens_until: Instant,
-    bootstrap_pause_ticks: u32,
+    bootstrap_backoff_ticks: u32,
     ticks_without_leader: u32,
     election_ticks: u32,
     /// The addresses of members that can add this member again, after the cluster has removed it for being
@@ -69,14 +69,18 @@ pub(super) struct Discovery {
 }
 
 impl Discovery {
-    pub(super) fn new(prober: Prober, founders: InitialMemberMemory, cluster: &ClusterConfig) -> Self {
+    pub(super) fn new(
+        prober: Prober,
+        initial_members: InitialMemberTracker,
+        cluster: &ClusterConfig,
+    ) -> Self {
         Self {
             prober,
-            founders,
+            initial_members,
             round: None,
             ticks_until_round: 0,
             restore_listens_until: Clock::deadline(RESTORE_LISTEN_TIME),
-            bootstrap_pause_ticks: BOOTSTRAP_PAUSE_TICKS_MIN,
+            bootstrap_backoff_ticks: BOOTSTRAP_BACKOFF_TICKS_MIN,
             ticks_without_leader: 0,
             election_ticks: cluster.raft().election_ticks_max,
             rejoin_at: None,
@@ -90,7 +94,7 @@ impl Discovery {
     }
 
     /// Schedules the next round of probes for the next tick.
-    pub(super) fn ask_soon(&mut self) {
+    pub(super) fn probe_soon(&mut self) {
         self.ticks_until_round = 0;
     }
 
@@ -99,13 +103,13 @@ impl Discovery {
         if local.endpoint.has_later_boot() && !local.status.lock().is_caught_up {
             // A peer has seen a more recently started process with our member id, for example one that runs
             // on a copy of our data directory. The peer will never accept this process, so stop.
-            local.retire(local.stop_reason_of_kind(StopKind::RunsElsewhere));
+            local.stop(local.stop_reason_of_kind(StopKind::RunsElsewhere));
         }
         if local.has_stopped() || local.close_deadline.is_some() {
             self.round = None;
             return local.finish_starting();
         }
-        if local.standing.may_be_refused() && Clock::instant() < self.restore_listens_until {
+        if local.lifecycle.may_be_refused() && Clock::instant() < self.restore_listens_until {
             // Probe the peers meanwhile. A server that waits to join does not respond, and could give up if
             // both waits added up.
             if self.round.is_none() && !self.targets(local).is_empty() {
@@ -121,7 +125,7 @@ impl Discovery {
                 self.begin_round(local);
             }
         }
-        self.collect_replies(local);
+        self.collect_probes(local);
     }
 
     /// Counts the ticks without a leader. Once there is a leader, drops the state that was only needed to
@@ -137,15 +141,16 @@ impl Discovery {
             // Our membership contains the leader, so the log provides current addresses.
             local.forget_found_members();
         }
-        local.standing.waiting = None;
+        local.lifecycle.waiting = None;
     }
 
     fn begin_round(&mut self, local: &mut LocalMember) {
         // Add jitter, so that members which started together do not all probe at the same moment.
-        self.ticks_until_round = PAUSE_TICKS / 2 + random() as u32 % PAUSE_TICKS;
+        self.ticks_until_round = PROBE_INTERVAL_TICKS / 2 + random() as u32 % PROBE_INTERVAL_TICKS;
         if local.replica.raft().is_bootstrapping() {
-            self.ticks_until_round = self.bootstrap_pause_ticks;
-            self.bootstrap_pause_ticks = (2 * self.bootstrap_pause_ticks).min(BOOTSTRAP_PAUSE_TICKS_MAX);
+            self.ticks_until_round = self.bootstrap_backoff_ticks;
+            self.bootstrap_backoff_ticks =
+                (2 * self.bootstrap_backoff_ticks).min(BOOTSTRAP_BACKOFF_TICKS_MAX);
         }
 
         let targets = self.targets(local);
@@ -161,15 +166,15 @@ impl Discovery {
     fn targets(&self, local: &LocalMember) -> Vec<Target> {
         let raft = local.replica.raft();
         let membership = raft.membership();
-        let config = &local.standing.config;
+        let config = &local.lifecycle.config;
         let mut targets = config.targets(raft.id(), membership);
         if raft.is_bootstrapping() {
-            self.founders.add_targets(&mut targets);
+            self.initial_members.add_targets(&mut targets);
             return targets;
         }
 
-        let is_searching = local.standing.is_forgotten || self.ticks_without_leader >= self.election_ticks;
-        if !is_searching && !local.standing.phases.is_starting() {
+        let is_searching = local.lifecycle.is_forgotten || self.ticks_without_leader >= self.election_ticks;
+        if !is_searching && !local.lifecycle.phases.is_starting() {
             // A member that has a leader normally sends no probes. But in two cases, a separate cluster that
             // knows nothing of ours could appear at the configured addresses, so we keep probing there: if
             // our config describes a different cluster than our data does, and if we lead a cluster restored
@@ -189,7 +194,7 @@ impl Discovery {
             // This member finds no leader, perhaps because all voters that it knows have been replaced. So
             // also probe a few connected standbys, which may know the new voters.
             let standbys = membership.learners.iter().filter(|member| local.is_connected(**member));
-            for standby in standbys.take(STANDBYS_ASKED_MAX) {
+            for standby in standbys.take(STANDBYS_PROBED_MAX) {
                 Target::add_all(&mut targets, &membership.contacts[standby].peer_addresses);
             }
         }
@@ -203,30 +208,34 @@ impl Discovery {
             }
         }
 
-        targets.retain(|target| !local.standing.addresses.contains(&target.address));
+        targets.retain(|target| !local.lifecycle.addresses.contains(&target.address));
         targets
     }
 
     /// Handles the finished probes of the current round. Each is acted on as soon as it arrives, because
     /// other addresses may take seconds to respond. Decisions that need all probes are made when the round is
     /// complete.
-    fn collect_replies(&mut self, local: &mut LocalMember) {
-        let Some((receiver, mut replies)) = self.round.take() else { return };
+    fn collect_probes(&mut self, local: &mut LocalMember) {
+        let Some((receiver, mut probes)) = self.round.take() else { return };
         loop {
             match receiver.try_recv() {
-                Ok(mut reply) => {
+                Ok(mut probe) => {
                     if local.replica.raft().is_bootstrapping() {
-                        self.founders.review(local.replica.identity().cluster, &mut reply, Clock::instant());
+                        self.initial_members.observe(
+                            local.replica.identity().cluster,
+                            &mut probe,
+                            Clock::instant(),
+                        );
                     }
-                    if let Response::Member(peer) = &mut reply.response {
+                    if let ProbeResponse::Member(peer) = &mut probe.response {
                         peer.is_log_disputed |= log_proves_divergence(&local.replica, &peer.data);
                         dial_members_of(local, peer);
-                        self.consider(local, &reply);
+                        self.handle_profile(local, &probe);
                     }
-                    replies.push(reply);
+                    probes.push(probe);
                 }
                 Err(TryRecvError::Empty) => {
-                    self.round = Some((receiver, replies));
+                    self.round = Some((receiver, probes));
                     return;
                 }
                 Err(TryRecvError::Disconnected) => break,
@@ -234,11 +243,11 @@ impl Discovery {
         }
 
         local.finish_starting();
-        match decide(&local.own_state(), &local.standing.config, &replies) {
-            Decision::Bootstrap(founders) => pass_to_raft(local, founders),
-            Decision::Wait(reason) => local.standing.waiting = Some(reason),
-            Decision::Serve => local.standing.waiting = None,
-            // A single probe is enough to make this member rejoin or stop, so `consider` has already acted.
+        match decide(&local.own_state(), &local.lifecycle.config, &probes) {
+            Decision::Bootstrap(responses) => pass_to_raft(local, responses),
+            Decision::Wait(reason) => local.lifecycle.waiting = Some(reason),
+            Decision::Serve => local.lifecycle.waiting = None,
+            // A single probe is enough to make this member rejoin or stop, so `handle_profile` has already acted.
             // Do not act again, because the probe may be seconds old by now.
             Decision::Join(_) | Decision::Retire(_) => {}
         }
@@ -246,62 +255,62 @@ impl Discovery {
 
     /// Compares another server's profile with our own. As a result, this member may stop, rejoin, or report a
     /// problem.
-    pub(super) fn consider(&mut self, local: &mut LocalMember, reply: &Reply) {
+    pub(super) fn handle_profile(&mut self, local: &mut LocalMember, probe: &Reply) {
         if local.has_stopped() {
             return;
         }
         let own = local.own_state();
-        local.standing.phases.note_reply(&own.profile, reply);
-        note_divergence(local, &own.profile.data, reply);
-        let decision = decide(&own, &local.standing.config, std::slice::from_ref(reply));
-        if let Some(peer) = reply.profile()
+        local.lifecycle.phases.note_probe(&own.profile, probe);
+        note_divergence(local, &own.profile.data, probe);
+        let decision = decide(&own, &local.lifecycle.config, std::slice::from_ref(probe));
+        if let Some(peer) = probe.profile()
             && !matches!(decision, Decision::Wait(WaitReason::Contested { .. }))
         {
-            local.standing.phases.forget_rival(peer.boot);
+            local.lifecycle.phases.forget_conflict(peer.boot);
         }
 
         match decision {
-            Decision::Retire(reason) => local.retire(reason),
-            Decision::Join(addresses) if reply.target().is_some() => self.rejoin_at = Some(addresses),
-            Decision::Wait(reason @ WaitReason::Contested { rival, .. }) => {
-                local.standing.phases.note_rival(rival);
-                local.standing.waiting = Some(reason);
+            Decision::Retire(reason) => local.stop(reason),
+            Decision::Join(addresses) if probe.target().is_some() => self.rejoin_at = Some(addresses),
+            Decision::Wait(reason @ WaitReason::Contested { sighting, .. }) => {
+                local.lifecycle.phases.note_conflict(sighting);
+                local.lifecycle.waiting = Some(reason);
             }
-            // These decisions need the whole round, so `collect_replies` makes them.
+            // These decisions need the whole round, so `collect_probes` makes them.
             Decision::Bootstrap(_) | Decision::Join(_) | Decision::Serve | Decision::Wait(_) => {}
         }
     }
 
     /// Responds to an incoming probe with our own profile. The profiles are compared first, so that if a
     /// conflict makes this member stop, the response already says so.
-    pub(super) fn answer_introduction(&mut self, local: &mut LocalMember, mut peer: Profile) -> JoinResponse {
+    pub(super) fn respond_to_probe(&mut self, local: &mut LocalMember, mut peer: Profile) -> JoinResponse {
         let is_log_disputed = log_proves_divergence(&local.replica, &peer.data);
         peer.is_log_disputed = is_log_disputed;
-        self.consider(local, &Reply::told(peer));
+        self.handle_profile(local, &Reply::told(peer));
         JoinResponse::Profile(Box::new(Profile { is_log_disputed, ..local.profile() }))
     }
 
     /// Responds to the `CheckInitialMember` request that members older than version 0.4 send at startup.
     /// `expected` is the identity that the sender expects us to have.
-    pub(super) fn answer_older_start(
+    pub(super) fn respond_to_older_member(
         &mut self,
         local: &mut LocalMember,
         from: MemberId,
         expected: (ClusterId, MemberId),
     ) -> JoinResponse {
-        let Some(index) = outsider_index(from) else {
-            return older_versions::answer_founder(&local.profile(), from, expected);
+        let Some(index) = foreign_sender_index(from) else {
+            return older_versions::respond_to_initial_member(&local.profile(), from, expected);
         };
         let (cluster, _) = expected;
-        let outsider = older_versions::outsider_profile(cluster, index);
-        self.consider(local, &Reply::told(outsider.clone()));
-        older_versions::answer_outsider(&local.profile(), &outsider)
+        let foreign = older_versions::foreign_profile(cluster, index);
+        self.handle_profile(local, &Reply::told(foreign.clone()));
+        older_versions::respond_to_foreign_member(&local.profile(), &foreign)
     }
 }
 
 /// Responds to a server that looks for the running members of `cluster`.
-pub(super) fn answer_search(local: &LocalMember, cluster: ClusterId) -> JoinResponse {
-    older_versions::answer_search(&local.profile(), cluster)
+pub(super) fn respond_to_find_members(local: &LocalMember, cluster: ClusterId) -> JoinResponse {
+    older_versions::respond_to_find_members(&local.profile(), cluster)
 }
 
 /// If this member has no leader, connects to the members that `peer` reports as running, because all members
@@ -315,17 +324,17 @@ fn dial_members_of(local: &mut LocalMember, peer: &Profile) {
     }
 }
 
-/// Records whether the peer in `reply` has committed log entries that contradict ours, which means that it
+/// Records whether the peer in `probe` has committed log entries that contradict ours, which means that it
 /// stores writes that we lack. The peer may exit, so this member has to warn the operator about the lost
 /// writes.
-fn note_divergence(local: &mut LocalMember, own: &DataSummary, reply: &Reply) {
-    let Some(peer) = reply.profile() else { return };
+fn note_divergence(local: &mut LocalMember, own: &DataSummary, probe: &Reply) {
+    let Some(peer) = probe.profile() else { return };
     match peer.conflict_for(own) {
         Some(Conflict::Diverged) if peer.data.lineage.is_known() && own.lineage.is_known() => {
-            local.standing.diverged_members.insert(peer.member);
+            local.lifecycle.diverged_members.insert(peer.member);
         }
         None => {
-            local.standing.diverged_members.remove(&peer.member);
+            local.lifecycle.diverged_members.remove(&peer.member);
         }
         Some(_) => {}
     }
@@ -333,17 +342,17 @@ fn note_divergence(local: &mut LocalMember, own: &DataSummary, reply: &Reply) {
 
 /// Passes the responses of the other initial members to Raft, which decides from them whether this member may
 /// take part with an empty log.
-fn pass_to_raft(local: &mut LocalMember, mut replies: SmallMap<MemberId, InitialMemberReply>) {
+fn pass_to_raft(local: &mut LocalMember, mut responses: SmallMap<MemberId, InitialMemberReply>) {
     // Raft should be told that an initial member is unreachable only if it really seems to be down, and a
     // failed request does not prove that. If it is connected to us, it is running. And if a member that
     // joined later is connected, the membership has changed, so any initial member may be running at an
     // address that we do not know.
     let has_later_member = local.connected_peers().any(|&member| !is_initial_member(member));
-    for (member, reply) in replies.iter_mut() {
+    for (member, response) in responses.iter_mut() {
         let is_running = has_later_member || local.is_connected(*member);
-        if is_running && *reply == InitialMemberReply::Unreachable {
-            *reply = InitialMemberReply::NoPosition;
+        if is_running && *response == InitialMemberReply::Unreachable {
+            *response = InitialMemberReply::NoPosition;
         }
     }
-    local.step(ReplicaInput::BootstrapReplies(replies));
+    local.step(ReplicaInput::BootstrapReplies(responses));
 }

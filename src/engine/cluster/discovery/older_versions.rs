@@ -5,22 +5,22 @@
 
 use crate::base::model::entry::LogPosition;
 use crate::base::model::ids::{ClusterId, Index, MemberId};
-use crate::consensus::net::Responder;
+use crate::consensus::net::Responder as RemoteIdentity;
 use crate::consensus::raft::InitialMemberReply;
-use crate::engine::cluster::join_protocol::{Addresses, JoinQuestion, JoinResponse, outsider};
+use crate::engine::cluster::join_protocol::{Addresses, JoinQuestion, JoinResponse, foreign_sender_id};
 use crate::lineage::{
-    DataSummary, KnownMember, OwnState, Phase, Profile, Response, Target, founder_reply,
+    DataSummary, KnownMember, OwnState, Phase, ProbeResponse, Profile, Target, bootstrap_response_from,
     is_meant_as_one_cluster,
 };
 
 /// Returns the closest equivalent of a probe that an older member understands.
-pub(super) fn question(own: &OwnState, target: &Target, responder: Responder) -> JoinQuestion {
+pub(super) fn probe_request(own: &OwnState, target: &Target, remote: RemoteIdentity) -> JoinQuestion {
     let Profile { member, data, .. } = &own.profile;
     let (cluster, to) = expected_identity(own, target);
     if own.is_bootstrapping {
         JoinQuestion::CheckInitialMember { cluster, from: *member, to }
-    } else if responder.cluster != data.cluster && target.is_configured && own.profile.runs_with_data() {
-        JoinQuestion::CheckInitialMember { cluster, from: outsider(data.index), to }
+    } else if remote.cluster != data.cluster && target.is_configured && own.profile.runs_with_data() {
+        JoinQuestion::CheckInitialMember { cluster, from: foreign_sender_id(data.index), to }
     } else {
         JoinQuestion::FindMembers { cluster: data.cluster }
     }
@@ -38,13 +38,13 @@ fn expected_identity(own: &OwnState, target: &Target) -> (ClusterId, MemberId) {
 pub(super) fn interpret(
     own: &OwnState,
     target: &Target,
-    responder: Responder,
+    remote: RemoteIdentity,
     response: JoinResponse,
-) -> Response {
+) -> ProbeResponse {
     let mut profile = Profile {
-        member: responder.member,
+        member: remote.member,
         phase: Phase::Serving,
-        data: DataSummary { cluster: responder.cluster, ..DataSummary::default() },
+        data: DataSummary { cluster: remote.cluster, ..DataSummary::default() },
         ..Profile::default()
     };
     let mut add_members = |members: Addresses, is_connected| {
@@ -65,7 +65,7 @@ pub(super) fn interpret(
             }
         }
         JoinResponse::Members(addresses) => add_members(addresses, true),
-        JoinResponse::WrongMember if responder.cluster != own.profile.data.cluster => {}
+        JoinResponse::WrongMember if remote.cluster != own.profile.data.cluster => {}
         // The server belongs to our cluster, but has stopped or is not the member that we addressed.
         JoinResponse::WrongMember => profile.phase = Phase::Stopped,
         JoinResponse::Refused(_)
@@ -73,15 +73,15 @@ pub(super) fn interpret(
         | JoinResponse::Profile(_)
         | JoinResponse::HasToken(_)
         | JoinResponse::CommitIndex(_) => {
-            return Response::Silent;
+            return ProbeResponse::Silent;
         }
     }
-    Response::Member(Box::new(profile))
+    ProbeResponse::Member(Box::new(profile))
 }
 
 /// Builds the [`Profile`] of an older member of a foreign cluster. `configured` is the cluster id derived
 /// from its option `peers`, and `index` is the change counter of its tree.
-pub(super) fn outsider_profile(configured: ClusterId, index: Index) -> Profile {
+pub(super) fn foreign_profile(configured: ClusterId, index: Index) -> Profile {
     Profile {
         configured: Some((configured, MemberId::default())),
         phase: Phase::Starting,
@@ -92,10 +92,10 @@ pub(super) fn outsider_profile(configured: ClusterId, index: Index) -> Profile {
 
 /// Responds to a starting older member of a foreign cluster. If the configs show that both members should be
 /// in one cluster, the response is [`JoinResponse::AlreadyMember`], which makes the older member stop.
-pub(super) fn answer_outsider(own: &Profile, outsider: &Profile) -> JoinResponse {
+pub(super) fn respond_to_foreign_member(own: &Profile, foreign: &Profile) -> JoinResponse {
     if !own.runs_with_data() {
         JoinResponse::stopped()
-    } else if is_meant_as_one_cluster(own, outsider) {
+    } else if is_meant_as_one_cluster(own, foreign) {
         JoinResponse::AlreadyMember
     } else {
         JoinResponse::WrongMember
@@ -103,12 +103,12 @@ pub(super) fn answer_outsider(own: &Profile, outsider: &Profile) -> JoinResponse
 }
 
 /// Tells an initial member older than version 0.4 whether it may take part although its directory is empty.
-pub(super) fn answer_founder(
+pub(super) fn respond_to_initial_member(
     own: &Profile,
-    asking: MemberId,
+    requester: MemberId,
     expected: (ClusterId, MemberId),
 ) -> JoinResponse {
-    match founder_reply(own, asking, expected) {
+    match bootstrap_response_from(own, requester, expected) {
         None => JoinResponse::WrongMember,
         Some(InitialMemberReply::MustRejoin) => JoinResponse::AlreadyMember,
         Some(InitialMemberReply::Position(position)) => {
@@ -123,7 +123,7 @@ pub(super) fn answer_founder(
 
 /// Returns the addresses of the running members to a server that is looking for `cluster`. Responds with
 /// `WrongMember` if this member is not an active part of that cluster.
-pub(super) fn answer_search(own: &Profile, cluster: ClusterId) -> JoinResponse {
+pub(super) fn respond_to_find_members(own: &Profile, cluster: ClusterId) -> JoinResponse {
     if cluster != own.data.cluster || own.bootstrap.is_none() {
         return JoinResponse::WrongMember;
     }

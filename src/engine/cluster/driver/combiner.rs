@@ -11,14 +11,14 @@
 //! Invariants:
 //! - No event waits for the next tick. A thread sets `is_wanted` before it tries the lock, and the lock
 //!   holder checks the flag after unlocking.
-//! - No thread works for others indefinitely. After `TURNS_MAX` iterations it returns, and reports whether
+//! - No thread works for others indefinitely. After `ITERATIONS_MAX` iterations it returns, and reports whether
 //!   events are left.
 //! - If an iteration panics, the state is dropped, so that no thread continues with inconsistent state.
 
 use super::sync_primitives::{AtomicBool, Mutex, MutexGuard, Ordering, fence};
 
 /// The maximum number of times that a thread handles the queued events before it returns to its own work.
-const TURNS_MAX: usize = 8;
+const ITERATIONS_MAX: usize = 8;
 
 /// A lock around state that handles queued events. A thread that finds the lock taken does not wait, but
 /// leaves its events to the thread that holds the lock.
@@ -49,13 +49,13 @@ impl<T> Combiner<T> {
         *self.state.lock() = Some(state);
     }
 
-    /// Calls `turn` to handle the events that were pushed before this call. If another thread holds the lock,
+    /// Calls `iterate` to handle the events that were pushed before this call. If another thread holds the lock,
     /// returns at once and leaves the events to that thread.
     ///
-    /// `turn` must return true if it left events unhandled.
-    pub(crate) fn run(&self, turn: impl Fn(&mut T) -> bool) -> TurnResult {
+    /// `iterate` must return true if it left events unhandled.
+    pub(crate) fn run(&self, iterate: impl Fn(&mut T) -> bool) -> TurnResult {
         self.is_wanted.store(true, Ordering::SeqCst);
-        for _ in 0..TURNS_MAX {
+        for _ in 0..ITERATIONS_MAX {
             // A thread with a new event sets `is_wanted` and then tries the lock. The lock holder unlocks and
             // then reads `is_wanted`. Both pass this fence between their two steps, so either the first gets
             // the lock or the second sees the flag, and no event is left unhandled.
@@ -64,7 +64,7 @@ impl<T> Combiner<T> {
                 return TurnResult::Done;
             }
             let Some(state) = self.state.try_lock() else { return TurnResult::Done };
-            if self.run_turn(state, &turn).is_none() {
+            if self.run_iteration(state, &iterate).is_none() {
                 return TurnResult::Done;
             }
         }
@@ -72,25 +72,25 @@ impl<T> Combiner<T> {
         if self.is_wanted.load(Ordering::SeqCst) { TurnResult::MoreEvents } else { TurnResult::Done }
     }
 
-    /// Waits for the lock and calls `turn` once. Returns `None` if the combiner is not started, or has
+    /// Waits for the lock and calls `iterate` once. Returns `None` if the combiner is not started, or has
     /// stopped.
     ///
     /// The caller must call [`Combiner::run`] afterwards, to handle the events that were pushed in the
     /// meantime.
-    pub(crate) fn wait_and_run(&self, turn: impl Fn(&mut T) -> bool) -> Option<()> {
-        self.run_turn(self.state.lock(), &turn)
+    pub(crate) fn wait_and_run(&self, iterate: impl Fn(&mut T) -> bool) -> Option<()> {
+        self.run_iteration(self.state.lock(), &iterate)
     }
 
-    fn run_turn(
+    fn run_iteration(
         &self,
         mut guard: MutexGuard<'_, Option<Box<T>>>,
-        turn: &impl Fn(&mut T) -> bool,
+        iterate: &impl Fn(&mut T) -> bool,
     ) -> Option<()> {
         self.is_wanted.store(false, Ordering::SeqCst);
-        // Take the state out of the mutex, so that a panic in `turn` drops it instead of leaving it half
+        // Take the state out of the mutex, so that a panic in `iterate` drops it instead of leaving it half
         // changed.
         let mut state = guard.take()?;
-        if turn(&mut state) {
+        if iterate(&mut state) {
             self.is_wanted.store(true, Ordering::SeqCst);
         }
         *guard = Some(state);

@@ -1,7 +1,7 @@
 //! The event loop of a cluster member. The driver feeds events to the replica, and executes the replica's
 //! outputs.
 //!
-//! Start reading at [`Driver::turn`]. An *iteration* handles the waiting events, starts one fsync for
+//! Start reading at [`Driver::run_iteration`]. An *iteration* handles the waiting events, starts one fsync for
 //! everything that they appended to the log, sends messages and results, and publishes the member's status.
 //! Any thread may run an iteration, but only one at a time: see [`combiner`]. Every 10 ms, an iteration also
 //! includes a *tick*, which drives timeouts.
@@ -12,8 +12,8 @@
 pub(super) mod combiner;
 mod commit_delay;
 pub(super) mod forwarded;
+pub(super) mod keepalive;
 mod publish;
-pub(super) mod pulse;
 #[cfg(feature = "testing")]
 pub(super) mod stepped;
 mod sync_primitives;
@@ -23,21 +23,21 @@ pub(super) mod watchdog;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::asker::Asker;
 use super::config::{ClusterConfig, TICK};
 use super::discovery::Discovery;
-use super::join::client::Applicant;
+use super::join::client::JoinClient;
 use super::join::{Demotion, JoinState, PendingJoin, Rejoin};
 use super::local::pending_requests::{
     PendingRequest, RequestError, RequestKind, RequestStage, read_confirmed,
 };
 use super::local::{LocalMember, NO_TOKEN, message_codec};
+use super::rpc::RpcClient;
 use crate::base::model::codec;
 use crate::base::model::entry::{EntryId, MemberAddresses};
 use crate::base::model::ids::{Index, LogIndex, MemberId, Timestamp};
 use crate::base::model::lineage::Lineage;
 use crate::consensus::net::{self, LocalIdentity};
-use crate::consensus::raft::{LeaderError, Message, ProposalError, Request, Role, StopReason};
+use crate::consensus::raft::{LeaderError, Message, ProposalError, Request, Role, StopReason as StopCause};
 use crate::engine::clock::Clock;
 use crate::engine::ids::random;
 use crate::engine::result::latch::Opener;
@@ -50,13 +50,13 @@ use crate::state::replica::{CallerAnswer, ReplicaInput, ReplicaOutput};
 use crate::state::tree::{Command, VERSION_WITH_LINEAGE};
 use commit_delay::CommitDelay;
 use forwarded::ForwardedWrites;
+use keepalive::{Keepalive, KeepaliveSender};
 use publish::Publisher;
-use pulse::{Pulse, PulseSender};
 use threads::{DriverChannels, DriverEvent, HandleRequest};
 use watchdog::Watchdog;
 
 /// Maximum number of events that are handled before the next fsync of the log is started.
-const EVENTS_PER_TURN_MAX: usize = 1024;
+const EVENTS_PER_ITERATION_MAX: usize = 1024;
 
 /// New writes are normally queued while a local fsync of the log is running, and go to Raft as one batch when
 /// that fsync finishes. They do not wait for the previous batch to commit. New reads are queued until the
@@ -96,7 +96,7 @@ pub(super) struct Driver {
     shared: Arc<Shared>,
     discovery: Discovery,
     publisher: Publisher,
-    pulse: Pulse,
+    keepalive: Keepalive,
     watchdog: Arc<Watchdog>,
     /// Whether an fsync of the log has finished since the queued writes were last considered.
     has_sync_ended: bool,
@@ -124,12 +124,12 @@ pub(super) struct Driver {
 /// How many requests the driver has just completed. The counts decide whether it yields briefly, so that
 /// those callers' next requests can form one batch.
 #[derive(Default)]
-struct AnswerCount {
+struct CompletedRequests {
     writes: usize,
     others: usize,
 }
 
-impl AnswerCount {
+impl CompletedRequests {
     /// Whether the callers are likely to send their next requests soon, so that these can share an fsync or a
     /// heartbeat.
     fn expects_more(&self) -> bool {
@@ -144,18 +144,18 @@ impl Driver {
         shared: Arc<Shared>,
         channels: DriverChannels,
         discovery: Discovery,
-        asker: Asker,
+        rpc: RpcClient,
         addresses: MemberAddresses,
         cluster: &ClusterConfig,
-    ) -> (Self, PulseSender) {
+    ) -> (Self, KeepaliveSender) {
         let rejoin = local.votes.is_automatic().then(|| {
-            Rejoin::new(Applicant::new(addresses.clone(), asker.clone(), cluster.request_timeout), &local)
+            Rejoin::new(JoinClient::new(addresses.clone(), rpc.clone(), cluster.request_timeout), &local)
         });
 
         let stall_timeout = TICK * cluster.raft().stall_ticks;
         let cluster_id = local.replica.identity().cluster;
-        let watchdog = Watchdog::new(stall_timeout, cluster_id, asker, Arc::clone(&local.status));
-        let (pulse, pulse_sender) = Pulse::new(cluster.heartbeat, Arc::clone(&watchdog));
+        let watchdog = Watchdog::new(stall_timeout, cluster_id, rpc, Arc::clone(&local.status));
+        let (keepalive, keepalive_sender) = Keepalive::new(cluster.heartbeat, Arc::clone(&watchdog));
 
         let last_commit = local.replica.raft().committed();
         let driver = Self {
@@ -168,7 +168,7 @@ impl Driver {
             shared,
             discovery,
             publisher: Publisher::default(),
-            pulse,
+            keepalive,
             watchdog,
             has_sync_ended: false,
             commit_delay: CommitDelay::default(),
@@ -181,7 +181,7 @@ impl Driver {
             #[cfg(feature = "testing")]
             applied: None,
         };
-        (driver, pulse_sender)
+        (driver, keepalive_sender)
     }
 
     /// Connects to the peers, and starts a linearizable read. When that read completes, this member has
@@ -199,7 +199,7 @@ impl Driver {
     /// Lets the only voter lead without waiting for an election timeout.
     fn lead_if_alone(&mut self) {
         let raft = self.local.replica.raft();
-        if raft.membership().has_sole_voter(raft.id()) && !self.local.standing.may_be_refused() {
+        if raft.membership().has_sole_voter(raft.id()) && !self.local.lifecycle.may_be_refused() {
             self.local.step(ReplicaInput::Campaign);
         }
     }
@@ -218,17 +218,17 @@ impl Driver {
     }
 
     /// Handles the waiting events, up to a limit. Returns true if more may be waiting.
-    fn turn(&mut self) -> bool {
-        self.turn_with(false)
+    fn run_iteration(&mut self) -> bool {
+        self.iterate(false)
     }
 
     /// Handles the waiting events and one timer tick. Missed ticks are not made up for. Returns true if more
     /// events may be waiting.
-    fn turn_and_tick(&mut self) -> bool {
-        self.turn_with(true)
+    fn run_iteration_with_tick(&mut self) -> bool {
+        self.iterate(true)
     }
 
-    fn turn_with(&mut self, is_tick: bool) -> bool {
+    fn iterate(&mut self, is_tick: bool) -> bool {
         let is_new = self.local.replica.raft().last() == EntryId::default();
         let mut has_more = self.handle_events();
         if is_tick {
@@ -259,9 +259,9 @@ impl Driver {
         if self.publisher.publish(&mut self.local, &self.shared, is_tick) {
             let mut keepalives = self.local.replica.raft().keepalives();
             keepalives.retain(|envelope| self.local.is_connected(envelope.to));
-            self.pulse.set_keepalives(self.local.replica.raft().role(), keepalives);
+            self.keepalive.set_keepalives(self.local.replica.raft().role(), keepalives);
         }
-        if self.has_ended() {
+        if self.is_ready_to_close() {
             self.channels.tick_thread.wake();
         }
         has_more
@@ -306,7 +306,7 @@ impl Driver {
     /// Handles events in order of arrival. Returns whether some are left because the limit for one call was
     /// reached.
     fn handle_events(&mut self) -> bool {
-        for _ in 0..EVENTS_PER_TURN_MAX {
+        for _ in 0..EVENTS_PER_ITERATION_MAX {
             let mut is_idle = true;
             if let Ok(event) = self.channels.events.try_recv() {
                 self.handle_event(event);
@@ -324,10 +324,10 @@ impl Driver {
     }
 
     fn tick(&mut self) {
-        let gap = self.pulse.tick();
+        let gap = self.keepalive.tick();
         self.log_if_slow("the event loop was busy, blocked or paused for", gap);
 
-        let may_be_refused = self.local.standing.may_be_refused();
+        let may_be_refused = self.local.lifecycle.may_be_refused();
         if !may_be_refused {
             self.local.step(ReplicaInput::Tick);
         }
@@ -566,7 +566,7 @@ impl Driver {
     fn handle_frame(&mut self, from: MemberId, bytes: &[u8]) {
         if let Some(greeting) = message_codec::decode_greeting(bytes) {
             if let Some(profile) = self.local.receive_greeting(from, greeting) {
-                self.discovery.consider(&mut self.local, &Reply::told(profile));
+                self.discovery.handle_profile(&mut self.local, &Reply::told(profile));
             }
             return;
         }
@@ -615,10 +615,10 @@ impl Driver {
 
     /// Executes the replica's outputs in order: sends messages, starts fsyncs and responds to requests.
     /// Returns how many requests it completed.
-    fn execute_outputs(&mut self) -> AnswerCount {
+    fn execute_outputs(&mut self) -> CompletedRequests {
         self.demotion.check(&mut self.local);
         self.forwarded.release(self.local.replica.raft());
-        let mut answered = AnswerCount::default();
+        let mut completed = CompletedRequests::default();
         // The blocked callers of a batch of writes wait on a shared latch, and dropping any `Opener` of that
         // latch wakes them all. Keep the openers until all results have been sent, so that the callers wake
         // together.
@@ -642,11 +642,11 @@ impl Driver {
                     if matches!(answer, CallerAnswer::Written { .. }) {
                         // The caller may read the applied index as soon as it has the response.
                         self.local.status.set_applied(self.local.replica.applied());
-                        answered.writes += 1;
+                        completed.writes += 1;
                     } else {
-                        answered.others += 1;
+                        completed.others += 1;
                     }
-                    self.answer(token, answer, &mut openers);
+                    self.complete_request(token, answer, &mut openers);
                 }
                 ReplicaOutput::Applied(_) => self.local.status.set_applied(self.local.replica.applied()),
                 ReplicaOutput::Installed(snapshot) => self.local.status.set_applied(snapshot),
@@ -670,35 +670,35 @@ impl Driver {
         }
         debug_assert!(self.local.outputs.is_empty(), "executing an output does not step the replica");
         self.local.outputs = outputs;
-        answered
+        completed
     }
 
-    fn handle_stop(&mut self, reason: StopReason) {
+    fn handle_stop(&mut self, reason: StopCause) {
         let kind = match reason {
-            StopReason::Removed
+            StopCause::Removed
                 if self.rejoin.as_ref().is_some_and(|rejoin| rejoin.handle_removal(&mut self.local)) =>
             {
-                return self.discovery.ask_soon();
+                return self.discovery.probe_soon();
             }
-            StopReason::Removed => StopKind::Removed,
-            StopReason::LostData => StopKind::LostData,
-            StopReason::MustRejoin => StopKind::MustRejoin,
-            // The engine itself told Raft to stop, in `LocalMember::retire`, which has already recorded why.
-            StopReason::Retired => return,
+            StopCause::Removed => StopKind::Removed,
+            StopCause::LostData => StopKind::LostData,
+            StopCause::MustRejoin => StopKind::MustRejoin,
+            // The engine itself told Raft to stop, in `LocalMember::stop`, which has already recorded why.
+            StopCause::Retired => return,
         };
         self.local.record_stop(self.local.stop_reason_of_kind(kind));
     }
 
-    /// Sends the replica's `answer` to the caller of the request with `token`. A request that failed for lack
+    /// Sends the replica's `response` to the caller of the request with `token`. A request that failed for lack
     /// of a leader is kept instead, and retried when there is one.
     ///
     /// Blocking writers do not wake until the caller of this function drops `openers`.
-    fn answer(&mut self, token: u64, answer: CallerAnswer, openers: &mut Vec<Opener>) {
+    fn complete_request(&mut self, token: u64, response: CallerAnswer, openers: &mut Vec<Opener>) {
         if token == CATCH_UP {
             // This is the read that a member makes at startup to catch up with its cluster. If the member has
             // stopped meanwhile, for example because its disk turned out to be an old copy, its data is still
             // stale.
-            if matches!(answer, CallerAnswer::Readable) && !self.local.replica.raft().is_stopped() {
+            if matches!(response, CallerAnswer::Readable) && !self.local.replica.raft().is_stopped() {
                 self.first_read_at = Some(self.local.replica.log_time(self.local.clock.read()));
                 self.finish_catching_up();
             }
@@ -707,14 +707,14 @@ impl Driver {
 
         let Some((request, deadline)) = self.local.requests.take(token) else { return };
         // While a removed member rejoins, Raft is stopped. Let requests wait as they do during an election.
-        let answer = match answer {
+        let response = match response {
             CallerAnswer::Refused(ProposalError::Stopped) if !self.local.has_stopped() => {
                 CallerAnswer::Refused(ProposalError::NoLeader)
             }
-            answer => answer,
+            response => response,
         };
 
-        match (request, answer) {
+        match (request, response) {
             (request, CallerAnswer::Refused(ProposalError::NoLeader))
                 if self.local.close_deadline.is_none() =>
             {
@@ -735,32 +735,32 @@ impl Driver {
                 responder.send(Err(Error::NoSpace { what }));
             }
             (PendingRequest::Read { responder }, CallerAnswer::Readable) => responder.send(read_confirmed()),
-            (PendingRequest::CheckJoin { addresses, joiner }, CallerAnswer::Readable) => {
-                self.join.queue_checked(PendingJoin { addresses, joiner, deadline });
+            (PendingRequest::CheckJoin { addresses, connection }, CallerAnswer::Readable) => {
+                self.join.queue_checked(PendingJoin { addresses, connection, deadline });
             }
             (
-                request @ PendingRequest::AskLeader { .. },
+                request @ PendingRequest::ToLeader { .. },
                 CallerAnswer::FromLeader(Err(LeaderError::NoLeader)),
             ) if self.local.has_stopped() => {
                 request.fail(false, self.stop_error());
             }
             (
-                request @ PendingRequest::AskLeader { .. },
+                request @ PendingRequest::ToLeader { .. },
                 CallerAnswer::FromLeader(Err(LeaderError::NoLeader)),
             ) if self.local.close_deadline.is_none() => {
                 self.local.requests.park(token, request, deadline);
             }
             (
-                request @ PendingRequest::AskLeader { .. },
+                request @ PendingRequest::ToLeader { .. },
                 CallerAnswer::FromLeader(Err(LeaderError::Unanswered)),
             ) => {
                 request.fail(true, Error::NoLeader);
             }
-            (PendingRequest::AskLeader { responder, .. }, CallerAnswer::FromLeader(result)) => {
+            (PendingRequest::ToLeader { responder, .. }, CallerAnswer::FromLeader(result)) => {
                 responder.send(result.map_err(RequestError::Denied));
             }
-            (PendingRequest::Join { change, joiner }, CallerAnswer::FromLeader(result)) => {
-                self.join.handle_response(&self.local, change, joiner, result, deadline);
+            (PendingRequest::Join { change, connection }, CallerAnswer::FromLeader(result)) => {
+                self.join.handle_response(&self.local, change, connection, result, deadline);
             }
             (request, _) => request.fail(true, Error::NoLeader),
         }
@@ -775,7 +775,7 @@ impl Driver {
 
     /// Returns true if the member is shutting down and has nothing left to wait for, or has waited long
     /// enough.
-    fn has_ended(&self) -> bool {
+    fn is_ready_to_close(&self) -> bool {
         let Some(deadline) = self.local.close_deadline else { return false };
         let leads_others = self.local.replica.raft().role() == Role::Leader
             && self.local.replica.raft().membership().voters.len() > 1;

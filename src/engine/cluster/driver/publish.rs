@@ -85,7 +85,7 @@ impl Publisher {
             local.health.forget_clocks();
         }
         let raft = local.replica.raft();
-        local.standing.diverged_members.retain(|member| raft.membership().contains(*member));
+        local.lifecycle.diverged_members.retain(|member| raft.membership().contains(*member));
         let has_new_leader = new.leader.is_some() && has_leader_changed;
 
         // Collect the new values first, so that the status is locked only briefly.
@@ -96,9 +96,10 @@ impl Publisher {
         }
         problems.extend(snapshot_problems(local));
         problems.extend(divergence_problems(local));
-        for second in local.standing.phases.second_clusters() {
-            problems
-                .push(HealthProblem::new(ProblemKind::SecondCluster, second.to_string()).about(second.id));
+        for split_brain in local.lifecycle.phases.split_brains() {
+            problems.push(
+                HealthProblem::new(ProblemKind::SecondCluster, split_brain.to_string()).about(split_brain.id),
+            );
         }
         let why_full = local.replica.space_report().full.clone();
         let refusal = local.replica.why_read_only();
@@ -117,7 +118,7 @@ impl Publisher {
             status.peers = peers;
             status.problems = problems;
             status.bootstrap_waiting_for = raft.bootstrap_waiting_for();
-            status.waiting.clone_from(&local.standing.waiting);
+            status.waiting.clone_from(&local.lifecycle.waiting);
             status.votes = local.votes.status(raft);
             status.traffic = Arc::new(traffic);
             status.syncs = local.health.syncs;
@@ -162,7 +163,7 @@ fn divergence_problems(local: &LocalMember) -> Vec<HealthProblem> {
         );
         Some(HealthProblem::new(ProblemKind::PeerDiverged, text).about(member))
     };
-    local.standing.diverged_members.iter().filter_map(problem_of).collect()
+    local.lifecycle.diverged_members.iter().filter_map(problem_of).collect()
 }
 
 /// Problems of members that need a snapshot, and have published an address where they cannot be reached.

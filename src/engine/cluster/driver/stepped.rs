@@ -24,7 +24,7 @@ impl SteppedMember {
 
     /// Handles the waiting events and one tick. Returns false if the member is ready to close.
     pub fn tick(&self) -> bool {
-        self.0.event_queue.turn(|| true).is_some()
+        self.0.event_queue.run_iteration(|| true).is_some()
     }
 
     /// Closes the member's connections and its log.
@@ -60,13 +60,13 @@ impl SteppedMember {
     /// Runs the keepalive thread of a member that is busy applying entries. Call this once per heartbeat
     /// interval.
     pub fn pulse(&self) {
-        self.0.pulse.step(&*self.0.network, true, Duration::ZERO);
+        self.0.keepalive.step(&*self.0.network, true, Duration::ZERO);
     }
 
     /// Like [`Self::pulse`], for a member whose driver is blocked in a write. That member polls its peers in
     /// tasks of its host.
     pub fn pulse_while_blocked(&self) {
-        self.0.pulse.step(&*self.0.network, false, Duration::ZERO);
+        self.0.keepalive.step(&*self.0.network, false, Duration::ZERO);
     }
 
     /// Whether the member sheds its clients.
@@ -76,8 +76,8 @@ impl SteppedMember {
     }
 
     /// Calls `inspect` with the replica.
-    pub fn replica<T>(&self, look: impl FnOnce(&Replica) -> T) -> T {
-        self.driver(|driver| look(&driver.local.replica))
+    pub fn replica<T>(&self, inspect: impl FnOnce(&Replica) -> T) -> T {
+        self.driver(|driver| inspect(&driver.local.replica))
     }
 
     /// Returns the entries that were applied since the last call.
@@ -94,7 +94,7 @@ impl SteppedMember {
     /// Whether the member serves no clients yet, because it is comparing its data with its peers'.
     #[must_use]
     pub fn is_starting(&self) -> bool {
-        self.driver(|driver| driver.local.standing.phases.is_starting())
+        self.driver(|driver| driver.local.lifecycle.phases.is_starting())
     }
 
     /// Returns what the member tells its operator that it is waiting for.
@@ -109,14 +109,14 @@ impl SteppedMember {
         self.driver(|driver| driver.local.status.lock().stop_reason())
     }
 
-    fn driver<T>(&self, look: impl FnOnce(&mut Driver) -> T) -> T {
-        let look = Cell::new(Some(look));
-        let seen = Cell::new(None);
+    fn driver<T>(&self, inspect: impl FnOnce(&mut Driver) -> T) -> T {
+        let inspect = Cell::new(Some(inspect));
+        let result = Cell::new(None);
         self.0.event_queue.combiner.wait_and_run(|driver| {
-            seen.set(look.take().map(|look| look(driver)));
+            result.set(inspect.take().map(|inspect| inspect(driver)));
             false
         });
-        seen.take().expect("the member is running")
+        result.take().expect("the member is running")
     }
 }
 

@@ -12,7 +12,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use super::Driver;
 use super::combiner::{Combiner, TurnResult};
-use super::pulse::PulseSender;
+use super::keepalive::KeepaliveSender;
 use crate::base::os::threads::spawn;
 use crate::consensus::net;
 use crate::consensus::voters::Intent;
@@ -68,7 +68,7 @@ impl EventQueue {
     /// Handles the queued local and network events on this thread. If another thread is already running the
     /// driver, leaves them to that thread.
     pub(crate) fn run_pending(&self) {
-        if self.combiner.run(Driver::turn) == TurnResult::MoreEvents {
+        if self.combiner.run(Driver::run_iteration) == TurnResult::MoreEvents {
             self.tick_thread.wake();
         }
     }
@@ -80,11 +80,11 @@ impl EventQueue {
 
     /// Waits for the lock, and runs one iteration. It includes a tick if `is_tick` says so by then. Returns
     /// how soon the next iteration is needed apart from ticks, or `None` if the member is ready to close.
-    pub(super) fn turn(&self, is_tick: impl Fn() -> bool) -> Option<Duration> {
+    pub(super) fn run_iteration(&self, is_tick: impl Fn() -> bool) -> Option<Duration> {
         let idle_time_max = Cell::new(None);
         self.combiner.wait_and_run(|driver| {
-            let has_more = if is_tick() { driver.turn_and_tick() } else { driver.turn() };
-            if !driver.has_ended() {
+            let has_more = if is_tick() { driver.run_iteration_with_tick() } else { driver.run_iteration() };
+            if !driver.is_ready_to_close() {
                 idle_time_max.set(Some(driver.idle_time_max()));
             }
             has_more
@@ -109,7 +109,7 @@ pub(crate) struct StartedMember {
     pub(crate) wake: Receiver<()>,
     pub(crate) syncs: Receiver<SyncJob>,
     pub(crate) jobs: Receiver<BackgroundJob>,
-    pub(crate) pulse: PulseSender,
+    pub(crate) keepalive: KeepaliveSender,
 }
 
 /// Keeps a member running, and returns the threads to join when it has closed.
@@ -117,7 +117,7 @@ pub(crate) type RunMember<'a> = dyn Fn(StartedMember) -> io::Result<Vec<JoinHand
 
 /// The [`RunMember`] of a real process.
 pub(crate) fn start_threads(member: StartedMember) -> io::Result<Vec<JoinHandle<()>>> {
-    let StartedMember { event_queue, network, state, wake, syncs, jobs, pulse } = member;
+    let StartedMember { event_queue, network, state, wake, syncs, jobs, keepalive } = member;
     let mut threads = Vec::new();
 
     let queue = Arc::clone(&event_queue);
@@ -135,7 +135,7 @@ pub(crate) fn start_threads(member: StartedMember) -> io::Result<Vec<JoinHandle<
     }
     let watched = Arc::clone(&state);
     threads.push(spawn("spinney-watch", move || watched.run_catch_up())?);
-    threads.push(spawn("spinney-pulse", move || pulse.run(&*network, &state))?);
+    threads.push(spawn("spinney-pulse", move || keepalive.run(&*network, &state))?);
     threads.push(spawn("spinney-core", move || run_ticks(&event_queue, &wake))?);
     Ok(threads)
 }
@@ -157,14 +157,14 @@ fn run_ticks(event_queue: &EventQueue, wake: &Receiver<()>) {
     event_queue.run_pending();
 
     let next_tick = Cell::new(Clock::deadline(TICK));
-    let mut next_turn = Some(Duration::MAX);
-    while let Some(idle_time_max) = next_turn {
+    let mut next_iteration = Some(Duration::MAX);
+    while let Some(idle_time_max) = next_iteration {
         let timeout = Clock::until(next_tick.get()).min(idle_time_max);
         if wake.recv_timeout(timeout) == Err(RecvTimeoutError::Disconnected) {
             break;
         }
         let is_tick = Clock::until(next_tick.get()).is_zero();
-        next_turn = event_queue.turn(|| {
+        next_iteration = event_queue.run_iteration(|| {
             if is_tick {
                 // Schedule the next tick only now that we hold the lock, so that two ticks are never closer
                 // than `TICK`. Leader leases rely on that.

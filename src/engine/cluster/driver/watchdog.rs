@@ -17,9 +17,9 @@ use parking_lot::Mutex;
 
 use crate::base::model::ids::{ClusterId, LogIndex};
 use crate::consensus::raft::{Envelope, Message, Raft, Role};
-use crate::engine::cluster::asker::Asker;
 use crate::engine::cluster::config::TICK;
 use crate::engine::cluster::join_protocol::{JoinQuestion, JoinResponse};
+use crate::engine::cluster::rpc::RpcClient;
 use crate::engine::cluster::status::SharedStatus;
 use crate::state::replica::Replica;
 
@@ -36,7 +36,7 @@ const ELECTION_MARGIN: Duration = Duration::from_millis(1500);
 pub(super) struct Watchdog {
     state: Mutex<WatchdogState>,
     cluster: ClusterId,
-    asker: Asker,
+    rpc: RpcClient,
     status: Arc<SharedStatus>,
 }
 
@@ -49,11 +49,11 @@ impl Watchdog {
     pub(super) fn new(
         stall_timeout: Duration,
         cluster: ClusterId,
-        asker: Asker,
+        rpc: RpcClient,
         status: Arc<SharedStatus>,
     ) -> Arc<Self> {
         let state = WatchdogState { rule: SheddingRule::new(stall_timeout), until_poll: Duration::ZERO };
-        Arc::new(Self { state: Mutex::new(state), cluster, asker, status })
+        Arc::new(Self { state: Mutex::new(state), cluster, rpc, status })
     }
 
     /// Notes the commit index in a message of the leader. Other messages are ignored.
@@ -69,8 +69,8 @@ impl Watchdog {
         }
     }
 
-    fn hear_leader(&self, committed: LogIndex, is_fit: bool) {
-        self.state.lock().rule.hear_leader(LeaderReport { committed, is_fit });
+    fn hear_leader(&self, committed: LogIndex, is_healthy: bool) {
+        self.state.lock().rule.hear_leader(LeaderReport { committed, is_healthy });
     }
 
     pub(super) fn tick(&self, replica: &Replica, is_disk_slow: bool) {
@@ -104,7 +104,7 @@ impl Watchdog {
             drop(state);
             for address in self.voter_addresses() {
                 // If no thread can be started, the next poll tries again.
-                let _ = self.asker.spawn(Arc::clone(self).poll_blocking(address));
+                let _ = self.rpc.spawn(Arc::clone(self).poll_blocking(address));
             }
         }
     }
@@ -117,11 +117,12 @@ impl Watchdog {
     }
 
     async fn poll_blocking(self: Arc<Self>, address: String) {
-        let question = |_| JoinQuestion::CommitIndex;
-        for candidate in self.asker.resolve(&address).unwrap_or_default() {
-            let answer = self.asker.call_blocking(&address, candidate, self.asker.quickly(), &question).await;
-            if let Ok((responder, Some(JoinResponse::CommitIndex(Some(committed))))) = answer
-                && responder.cluster == self.cluster
+        let body_for = |_| JoinQuestion::CommitIndex;
+        for candidate in self.rpc.resolve(&address).unwrap_or_default() {
+            let result =
+                self.rpc.call_blocking(&address, candidate, self.rpc.short_timeouts(), &body_for).await;
+            if let Ok((remote, Some(JoinResponse::CommitIndex(Some(committed))))) = result
+                && remote.cluster == self.cluster
             {
                 return self.hear_leader(committed, true);
             }
@@ -134,7 +135,7 @@ impl Watchdog {
 struct LeaderReport {
     committed: LogIndex,
     /// Whether the leader's disk works, and the leader can commit.
-    is_fit: bool,
+    is_healthy: bool,
 }
 
 /// How well a member's log works.
@@ -156,7 +157,7 @@ struct SheddingRule {
 
     /// The highest commit index that a leader has reported.
     committed: LogIndex,
-    is_leader_fit: bool,
+    is_leader_healthy: bool,
     /// Time since the last report. Raft cannot tell that a leader is gone: a voter with a stalled disk never
     /// campaigns, and so never forgets its leader.
     leader_silence: Duration,
@@ -190,7 +191,7 @@ impl SheddingRule {
 
     fn hear_leader(&mut self, report: LeaderReport) {
         self.committed = self.committed.max(report.committed);
-        self.is_leader_fit = report.is_fit;
+        self.is_leader_healthy = report.is_healthy;
         self.leader_silence = Duration::ZERO;
     }
 
@@ -215,7 +216,7 @@ impl SheddingRule {
             // Slow fsyncs can start the shedding but do not prolong it, because such a member may never reach
             // the newest entry.
             LogCondition::Slow => {
-                !self.is_left_behind && self.is_leader_fit && self.lag > self.stall_timeout + LAG_MIN
+                !self.is_left_behind && self.is_leader_healthy && self.lag > self.stall_timeout + LAG_MIN
             }
             LogCondition::Faulty => true,
         };
@@ -226,7 +227,7 @@ impl SheddingRule {
             self.target = self.committed;
         }
 
-        let is_leader_healthier = is_disk_faulty && self.is_leader_fit;
+        let is_leader_healthier = is_disk_faulty && self.is_leader_healthy;
         self.is_left_behind = if self.is_left_behind {
             let is_leader_gone = self.leader_silence > self.stall_timeout + ELECTION_MARGIN;
             !is_leader_gone && (is_behind || is_leader_healthier)
@@ -245,8 +246,8 @@ mod tests {
     const FAULTY: LogCondition = LogCondition::Faulty;
     const WORKING: LogCondition = LogCondition::Working;
 
-    fn leader(committed: u64, is_fit: bool) -> Option<LeaderReport> {
-        Some(LeaderReport { committed: LogIndex::new(committed), is_fit })
+    fn leader(committed: u64, is_healthy: bool) -> Option<LeaderReport> {
+        Some(LeaderReport { committed: LogIndex::new(committed), is_healthy })
     }
 
     /// Runs `ticks` equal ticks, and returns whether the member is left behind then.
@@ -275,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn shedding_needs_a_faulty_disk_a_lag_and_a_fit_leader() {
+    fn shedding_needs_a_faulty_disk_a_lag_and_a_healthy_leader() {
         let sheds = |leader, log| run(&mut SheddingRule::new(STALL_TIMEOUT), 2000, leader, 5, log);
         assert!(sheds(leader(9, true), FAULTY));
         assert!(!sheds(leader(9, true), WORKING), "a slow link, or a snapshot transfer");
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn shedding_outlasts_an_election_but_not_the_majority() {
+    fn shedding_outlasts_an_election_but_not_quorum_loss() {
         let mut rule = left_behind();
         assert!(run(&mut rule, 490, None, 5, FAULTY));
         assert!(!run(&mut rule, 20, None, 5, FAULTY));

@@ -1,4 +1,4 @@
-//! The joining member's side of a join: [`Applicant`] sends the request, and [`Rejoin`] uses it after an
+//! The joining member's side of a join: [`JoinClient`] sends the request, and [`Rejoin`] uses it after an
 //! automatic removal. See [`join`](super) for the cluster's side.
 
 use std::error::Error as _;
@@ -14,17 +14,17 @@ use crate::consensus::net::{NetError, Refusal};
 use crate::consensus::voters::Intent;
 use crate::consensus::wal::Identity;
 use crate::engine::clock::Clock;
-use crate::engine::cluster::asker::{Asker, Timeouts};
 use crate::engine::cluster::blocking;
 use crate::engine::cluster::config::without_scheme;
 use crate::engine::cluster::join_place::MEMBERS_MAX;
 use crate::engine::cluster::join_protocol::{JoinQuestion, JoinResponse};
 use crate::engine::cluster::local::LocalMember;
+use crate::engine::cluster::rpc::{RpcClient, RpcTimeouts};
 use crate::error::Error;
 use crate::lineage::StopKind;
 
 /// The backoff before a join request is retried, after no member has accepted it.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// A joining server waits at least this long for a member's response, even if its overall deadline is closer.
 const RESPONSE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
@@ -67,30 +67,30 @@ impl From<JoinFailure> for Error {
 
 /// Sends the join requests of a joining member.
 #[derive(Clone)]
-pub(in crate::engine::cluster) struct Applicant {
+pub(in crate::engine::cluster) struct JoinClient {
     addresses: MemberAddresses,
-    asker: Asker,
+    rpc: RpcClient,
     /// How long the server keeps trying to join.
     timeout: Duration,
 }
 
-impl Applicant {
-    pub(crate) fn new(addresses: MemberAddresses, asker: Asker, timeout: Duration) -> Self {
-        Self { addresses, asker, timeout }
+impl JoinClient {
+    pub(crate) fn new(addresses: MemberAddresses, rpc: RpcClient, timeout: Duration) -> Self {
+        Self { addresses, rpc, timeout }
     }
 
     /// Sends a join request to each of `targets` in sequence. Returns the identity that the cluster assigns.
     ///
     /// If a member is unreachable or has no leader, the cluster may still be starting, so all addresses are
     /// retried until the timeout. The timeout starts over while host names are still being resolved.
-    pub(crate) async fn join_blocking(&self, asked: &[String]) -> Result<Identity, JoinFailure> {
+    pub(crate) async fn join_blocking(&self, targets: &[String]) -> Result<Identity, JoinFailure> {
         // All servers may be configured with the same list. Skip our own address unless there is no other,
         // because this server would only wait for itself.
         let is_other = |address: &&String| {
             !self.addresses.peer_addresses.iter().any(|own| own == without_scheme(address))
         };
-        let has_others = asked.iter().any(|address| is_other(&address));
-        let asked: Vec<_> = asked.iter().filter(|address| is_other(address) || !has_others).collect();
+        let has_others = targets.iter().any(|address| is_other(&address));
+        let targets: Vec<_> = targets.iter().filter(|address| is_other(address) || !has_others).collect();
 
         let mut deadline = Clock::deadline(self.timeout);
         // Remember a refusal across retries. It is a more useful error than a later failure to connect.
@@ -98,12 +98,12 @@ impl Applicant {
         // If our name belongs to a running member, the member that receives the request waits up to half of
         // the timeout for it to stop, and only then refuses. Wait longer than that on the first attempt, so
         // that we receive the refusal instead of timing out.
-        let mut timeouts = Timeouts { handshake: FIRST_HANDSHAKE_TIMEOUT, response: self.timeout / 4 * 3 };
+        let mut timeouts = RpcTimeouts { handshake: FIRST_HANDSHAKE_TIMEOUT, response: self.timeout / 4 * 3 };
 
         loop {
             let mut failures = Vec::new();
-            for address in &asked {
-                match self.join_at_blocking(address, asked.len() == 1, deadline, timeouts).await {
+            for address in &targets {
+                match self.join_at_blocking(address, targets.len() == 1, deadline, timeouts).await {
                     Ok(identity) => return Ok(identity),
                     Err(failure) => {
                         if failure.is_final {
@@ -115,15 +115,15 @@ impl Applicant {
                 }
             }
 
-            if asked.iter().any(|address| self.asker.config.resolver.is_pending(without_scheme(address))) {
+            if targets.iter().any(|address| self.rpc.config.resolver.is_pending(without_scheme(address))) {
                 deadline = Clock::deadline(self.timeout);
             }
-            if failures.iter().all(|failure| failure.is_final) || Clock::until(deadline) < RETRY_PAUSE {
+            if failures.iter().all(|failure| failure.is_final) || Clock::until(deadline) < RETRY_BACKOFF {
                 let all = || failures.into_iter().map(|failure| failure.why).collect::<Vec<_>>().join("; ");
                 return Err(JoinFailure { is_final: refusal.is_some(), why: refusal.unwrap_or_else(all) });
             }
-            timeouts = Timeouts { response: RESPONSE_TIMEOUT_MIN, ..self.asker.quickly() };
-            blocking::sleep(RETRY_PAUSE).await;
+            timeouts = RpcTimeouts { response: RESPONSE_TIMEOUT_MIN, ..self.rpc.short_timeouts() };
+            blocking::sleep(RETRY_BACKOFF).await;
         }
     }
 
@@ -134,24 +134,24 @@ impl Applicant {
         address: &str,
         is_only: bool,
         deadline: Instant,
-        least: Timeouts,
+        min_timeouts: RpcTimeouts,
     ) -> Result<Identity, JoinFailure> {
-        let mut candidates = self.asker.resolve(address).map_err(|error| JoinFailure::of(address, &error))?;
+        let mut candidates = self.rpc.resolve(address).map_err(|error| JoinFailure::of(address, &error))?;
 
         // A member without a leader does not respond. If there are others to try, give it only half of the
         // remaining time.
         let share = if is_only && candidates.len() == 1 { 1 } else { 2 };
         let timeouts = || {
-            let response = (Clock::until(deadline) / share).max(least.response);
-            Timeouts {
-                response: response.clamp(RESPONSE_TIMEOUT_MIN, self.asker.config.join_timeout),
-                ..least
+            let response = (Clock::until(deadline) / share).max(min_timeouts.response);
+            RpcTimeouts {
+                response: response.clamp(RESPONSE_TIMEOUT_MIN, self.rpc.config.join_timeout),
+                ..min_timeouts
             }
         };
-        let question = |_| JoinQuestion::Join(self.addresses.clone());
+        let body_for = |_| JoinQuestion::Join(self.addresses.clone());
         if let [candidate] = candidates[..] {
-            let answer = self.asker.call_blocking(address, candidate, timeouts(), &question).await;
-            let (_, response) = answer.map_err(|error| JoinFailure::of(address, &error))?;
+            let result = self.rpc.call_blocking(address, candidate, timeouts(), &body_for).await;
+            let (_, response) = result.map_err(|error| JoinFailure::of(address, &error))?;
             return identity_in(response, address);
         }
 
@@ -164,7 +164,7 @@ impl Applicant {
         while let Some(found) = blocking::receive(&members, Duration::MAX).await {
             match found {
                 Ok(candidate) => {
-                    match self.asker.call_blocking(address, candidate, timeouts(), &question).await {
+                    match self.rpc.call_blocking(address, candidate, timeouts(), &body_for).await {
                         Ok((_, response)) => return identity_in(response, address),
                         Err(error) => member_failure = Some(JoinFailure::of(address, &error)),
                     }
@@ -191,14 +191,14 @@ impl Applicant {
     ) -> Receiver<Result<SocketAddr, NetError>> {
         let (sender, members) = unbounded();
         for candidate in candidates.into_iter().take(MEMBERS_MAX) {
-            let asker = self.asker.clone();
+            let rpc = self.rpc.clone();
             let address = address.to_owned();
             let sender = sender.clone();
             // If the task cannot be spawned, this candidate yields no response, and the caller retries later.
-            let _ = self.asker.spawn(async move {
-                let question = |_| JoinQuestion::FindMembers { cluster: ClusterId::new(0) };
-                let answer = asker.call_blocking(&address, candidate, asker.quickly(), &question).await;
-                let _ = sender.send(answer.map(|_| candidate));
+            let _ = self.rpc.spawn(async move {
+                let body_for = |_| JoinQuestion::FindMembers { cluster: ClusterId::new(0) };
+                let result = rpc.call_blocking(&address, candidate, rpc.short_timeouts(), &body_for).await;
+                let _ = sender.send(result.map(|_| candidate));
             });
         }
         members
@@ -223,7 +223,7 @@ fn identity_in(response: Option<JoinResponse>, address: &str) -> Result<Identity
 /// is replaced stays out until it is opened again. It recognizes such a removal because the entry is in its
 /// own log, or because the peer that announces the removal reports it as requested.
 pub(in crate::engine::cluster) struct Rejoin {
-    applicant: Applicant,
+    join_client: JoinClient,
     /// While a join request is in flight, the channel on which its result will arrive.
     request: Option<Receiver<Result<Identity, JoinFailure>>>,
     /// The member id that the cluster assigned when this removed member rejoined. It is kept here until the
@@ -238,9 +238,9 @@ pub(in crate::engine::cluster) struct Rejoin {
 }
 
 impl Rejoin {
-    pub(in crate::engine::cluster) fn new(applicant: Applicant, local: &LocalMember) -> Self {
+    pub(in crate::engine::cluster) fn new(join_client: JoinClient, local: &LocalMember) -> Self {
         let first_membership = local.replica.raft().membership_index();
-        Self { applicant, request: None, new_id: None, first_membership, earlier_leaders: 0 }
+        Self { join_client, request: None, new_id: None, first_membership, earlier_leaders: 0 }
     }
 
     /// Handles the notification that this member was removed. Returns true if it will rejoin, and false if it
@@ -264,7 +264,7 @@ impl Rejoin {
             return false;
         }
 
-        local.standing.is_forgotten = true;
+        local.lifecycle.is_forgotten = true;
         local
             .status
             .update(|status| status.rejoining = Some("it is looking for the other members".to_owned()));
@@ -279,7 +279,7 @@ impl Rejoin {
         local: &mut LocalMember,
         found: Option<Vec<String>>,
     ) -> Option<MemberId> {
-        if !local.standing.is_forgotten {
+        if !local.lifecycle.is_forgotten {
             return None;
         }
         if local.votes.intent() == Intent::Leave {
@@ -292,7 +292,7 @@ impl Rejoin {
             if !local.replica.can_rejoin() {
                 return None;
             }
-            local.standing.is_forgotten = false;
+            local.lifecycle.is_forgotten = false;
             self.first_membership = local.replica.applied().index;
             self.earlier_leaders = local.status.get().leader_changes;
             return self.new_id.take();
@@ -306,14 +306,14 @@ impl Rejoin {
     }
 
     fn send_request(&mut self, addresses: Vec<String>) {
-        let applicant = self.applicant.clone();
+        let join_client = self.join_client.clone();
         let (sender, result) = bounded(1);
         // If the task cannot be spawned, the channel closes. We then try again when members are next
         // discovered.
         let _ = self
-            .applicant
-            .asker
-            .spawn(async move { drop(sender.send(applicant.join_blocking(&addresses).await)) });
+            .join_client
+            .rpc
+            .spawn(async move { drop(sender.send(join_client.join_blocking(&addresses).await)) });
         self.request = Some(result);
     }
 
@@ -341,14 +341,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_addresses_are_doubted_only_if_no_member_has_refused() {
-        let doubts =
+    fn the_addresses_are_blamed_only_if_no_member_has_refused() {
+        let blames_addresses =
             |failure| Error::from(failure).to_string().contains("check the members in option `join`");
-        assert!(!doubts(identity_in(Some(JoinResponse::stopped()), "h:1").err().unwrap()));
-        assert!(!doubts(JoinFailure::of("h:1", &NetError::Refused(Refusal::SecretDiffers))));
-        assert!(doubts(JoinFailure::of("h:1", &NetError::TimedOut)));
+        assert!(!blames_addresses(identity_in(Some(JoinResponse::stopped()), "h:1").err().unwrap()));
+        assert!(!blames_addresses(JoinFailure::of("h:1", &NetError::Refused(Refusal::SecretDiffers))));
+        assert!(blames_addresses(JoinFailure::of("h:1", &NetError::TimedOut)));
         let source = io::Error::from_raw_os_error(libc::ECONNREFUSED);
-        assert!(doubts(JoinFailure::of("h:1", &NetError::Io { action: "connect", source })));
+        assert!(blames_addresses(JoinFailure::of("h:1", &NetError::Io { action: "connect", source })));
     }
 
     #[test]
@@ -370,10 +370,10 @@ mod tests {
         let resolver = net::Resolver::fixed(move |_| all.clone());
         let config = net::NetConfig { resolver, handshake_timeout, ..net::NetConfig::new(Clock::instant) };
         let addresses = MemberAddresses { name: "new".to_owned(), ..MemberAddresses::default() };
-        let asker = Asker { host: Arc::new(System), secret: None, config };
-        let applicant = Applicant { addresses, asker, timeout: handshake_timeout };
-        let timeouts = Timeouts { handshake: handshake_timeout, response: RESPONSE_TIMEOUT_MIN };
-        let joined = run_blocking(applicant.join_at_blocking(
+        let rpc = RpcClient { host: Arc::new(System), secret: None, config };
+        let join_client = JoinClient { addresses, rpc, timeout: handshake_timeout };
+        let timeouts = RpcTimeouts { handshake: handshake_timeout, response: RESPONSE_TIMEOUT_MIN };
+        let joined = run_blocking(join_client.join_at_blocking(
             "all:1",
             true,
             Clock::deadline(handshake_timeout),

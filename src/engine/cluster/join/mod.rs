@@ -28,8 +28,8 @@ mod own_entry;
 use std::time::{Duration, Instant};
 
 use super::config::ClusterConfig;
-use super::discovery::{Discovery, answer_search};
-use super::join_place::{JoinPlace, Refused};
+use super::discovery::{Discovery, respond_to_find_members};
+use super::join_place::{JoinPlace, JoinRefusal};
 use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse, VERSION};
 use super::local::pending_requests::PendingRequest;
 use super::local::{LocalMember, NO_TOKEN};
@@ -42,8 +42,8 @@ use crate::consensus::raft::{Change, LeaderError, LeaderResponse, Request};
 use crate::state::replica::ReplicaInput;
 use crate::state::tree::{VERSION_WITH_GRACE, VERSION_WITH_V3};
 pub(super) use client::Rejoin;
+use own_entry::{BACKOFF_TICKS_MAX, OwnEntry, propose_first_entry};
 pub(super) use own_entry::{Demotion, is_demoted};
-use own_entry::{OwnEntry, REQUEST_TICKS_MAX, propose_first_entry};
 
 /// Once in this many ticks, the member tries to reconnect to one of the disconnected learners.
 const REDIAL_TICKS: u64 = 25;
@@ -64,13 +64,13 @@ const TOO_OLD_FOR_GRACE: &str = "the cluster keeps registrations and leases thro
 
 /// Number of ticks in which a new member must connect: 20 s. It has to create its log first, perhaps on a
 /// slow disk.
-const ARRIVAL_TICKS: u32 = 2_000;
+const CONNECT_TIMEOUT_TICKS: u32 = 2_000;
 
 /// A request to join that is waiting for its membership change to be requested from the leader.
 pub(super) struct PendingJoin {
     pub(super) addresses: MemberAddresses,
     /// The connection on which the joining server waits for the response.
-    pub(super) joiner: JoinRequest,
+    pub(super) connection: JoinRequest,
     pub(super) deadline: Instant,
 }
 
@@ -89,7 +89,7 @@ pub(super) struct JoinState {
     /// The log index of the membership when the waiting requests to join were last retried. They are retried
     /// again as soon as the membership changes.
     retried_at: LogIndex,
-    newcomers: Newcomers,
+    joining_members: JoiningMembers,
 }
 
 impl JoinState {
@@ -101,7 +101,7 @@ impl JoinState {
             checked: Vec::new(),
             retries: Vec::new(),
             retried_at: LogIndex::default(),
-            newcomers: Newcomers::default(),
+            joining_members: JoiningMembers::default(),
         }
     }
 
@@ -120,7 +120,7 @@ impl JoinState {
 
     /// Whether some server has run as `member`, or has just been given that id.
     fn is_taken(&self, local: &LocalMember, member: MemberId) -> bool {
-        local.has_met(member) || self.newcomers.awaits(member)
+        local.is_known_to_have_run(member) || self.joining_members.awaits(member)
     }
 
     /// Handles a request of a server that is not connected as a peer.
@@ -151,13 +151,13 @@ impl JoinState {
             JoinQuestion::Join(addresses) => {
                 // If the same server has an earlier request waiting, it has given up on that request.
                 self.retries.retain(|earlier| earlier.addresses != addresses);
-                local.begin_new(PendingRequest::CheckJoin { addresses, joiner: request });
+                local.begin_new(PendingRequest::CheckJoin { addresses, connection: request });
             }
-            JoinQuestion::Introduce(profile) => {
-                request.respond(codec::encode(&discovery.answer_introduction(local, *profile)));
+            JoinQuestion::Probe(profile) => {
+                request.respond(codec::encode(&discovery.respond_to_probe(local, *profile)));
             }
             JoinQuestion::CheckToken(token) => {
-                request.respond(codec::encode(&JoinResponse::HasToken(token == local.standing.token)));
+                request.respond(codec::encode(&JoinResponse::HasToken(token == local.lifecycle.token)));
             }
             JoinQuestion::CommitIndex => {
                 let raft = local.replica.raft();
@@ -165,10 +165,14 @@ impl JoinState {
                 request.respond(codec::encode(&JoinResponse::CommitIndex(committed)));
             }
             JoinQuestion::CheckInitialMember { cluster, from, to } => {
-                request.respond(codec::encode(&discovery.answer_older_start(local, from, (cluster, to))));
+                request.respond(codec::encode(&discovery.respond_to_older_member(
+                    local,
+                    from,
+                    (cluster, to),
+                )));
             }
             JoinQuestion::FindMembers { cluster } => {
-                request.respond(codec::encode(&answer_search(local, cluster)))
+                request.respond(codec::encode(&respond_to_find_members(local, cluster)))
             }
         }
     }
@@ -180,36 +184,39 @@ impl JoinState {
 
     /// Requests the membership change that lets a server join.
     fn add_member(&mut self, local: &mut LocalMember, pending: PendingJoin) {
-        let PendingJoin { addresses, joiner, deadline } = pending;
+        let PendingJoin { addresses, connection, deadline } = pending;
 
         // Drop the request if the server has disconnected, because it may have joined through another member
         // since. A join replaces a stopped member of the same name, so this stale request could later evict
         // that very server.
-        if joiner.is_abandoned() {
+        if connection.is_abandoned() {
             return;
         }
         if deadline <= local.clock.monotonic() {
-            return refuse(joiner, "another membership change takes too long: try again later".to_owned());
+            return refuse(
+                connection,
+                "another membership change takes too long: try again later".to_owned(),
+            );
         }
         if !is_membership_settled(local) {
-            return self.retries.push(PendingJoin { addresses, joiner, deadline });
+            return self.retries.push(PendingJoin { addresses, connection, deadline });
         }
 
         // The server must be recent enough to apply everything in the log.
-        if joiner.version() < VERSION_WITH_V3 && local.is_v3_enabled() {
-            return refuse(joiner, TOO_OLD_FOR_V3.to_owned());
+        if connection.version() < VERSION_WITH_V3 && local.is_v3_enabled() {
+            return refuse(connection, TOO_OLD_FOR_V3.to_owned());
         }
-        if joiner.version() < VERSION_WITH_GRACE && local.replica.state().tree().is_grace_enabled() {
-            return refuse(joiner, TOO_OLD_FOR_GRACE.to_owned());
+        if connection.version() < VERSION_WITH_GRACE && local.replica.state().tree().is_grace_enabled() {
+            return refuse(connection, TOO_OLD_FOR_GRACE.to_owned());
         }
-        if joiner.version() < local.required_version() {
-            return refuse(joiner, TOO_OLD_FOR_LINEAGE.to_owned());
+        if connection.version() < local.required_version() {
+            return refuse(connection, TOO_OLD_FOR_LINEAGE.to_owned());
         }
 
         let raft = local.replica.raft();
         let place = JoinPlace::find(raft.membership(), &addresses, |member| self.is_taken(local, member));
-        if let Err(why) = authorization::check(local, &addresses, place, &joiner) {
-            return refuse(joiner, why);
+        if let Err(why) = authorization::check(local, &addresses, place, &connection) {
+            return refuse(connection, why);
         }
 
         // A joining server replaces the member with the same name. Do not replace a member that is running,
@@ -217,28 +224,28 @@ impl JoinState {
         if let Some(replaced) = place.replaced() {
             let is_running = replaced == raft.id() || local.is_connected(replaced);
             let is_starting =
-                self.newcomers.awaits(replaced) && self.may_wait_to_replace(local.waited(deadline));
+                self.joining_members.awaits(replaced) && self.may_wait_to_replace(local.waited(deadline));
             if is_running || is_starting {
-                return self.wait_to_replace(local, PendingJoin { addresses, joiner, deadline });
+                return self.wait_to_replace(local, PendingJoin { addresses, connection, deadline });
             }
         }
 
         // If the membership is managed automatically, servers come and go and their addresses are reused. So
         // a disconnected member with the same address is evicted.
-        let may_evict = local.votes.is_automatic() && authorization::is_trusted(local, &joiner);
+        let may_evict = local.votes.is_automatic() && authorization::is_trusted(local, &connection);
         let is_gone = |member| may_evict && member != raft.id() && !local.is_connected(member);
         let changes = match place.changes(raft.membership(), addresses.clone(), is_gone) {
             Ok(changes) => changes,
-            Err(refused) => return refuse(joiner, refused.to_string()),
+            Err(refused) => return refuse(connection, refused.to_string()),
         };
 
         // With `expected`, the leader refuses the change if the membership has changed in the meantime,
         // because another server may have joined with the same name or address.
         let change = Request::Change { changes, expected: Some(local.membership_known_at()) };
         if !matches!(place, JoinPlace::Reserved(_)) {
-            self.newcomers.expect(addresses, place.replaced());
+            self.joining_members.expect(addresses, place.replaced());
         }
-        local.begin(PendingRequest::Join { change, joiner }, deadline);
+        local.begin(PendingRequest::Join { change, connection }, deadline);
     }
 
     /// Handles a server that wants to join under the name of a running member. Queues it for a retry in case
@@ -250,14 +257,14 @@ impl JoinState {
 
         // The server has waited long enough, so refuse it. Usually a running member uses its name. If none
         // does, report the real conflict instead, such as an address that is in use.
-        let PendingJoin { addresses, joiner, .. } = pending;
+        let PendingJoin { addresses, connection, .. } = pending;
         let membership = local.replica.raft().membership();
         let place = JoinPlace::find(membership, &addresses, |member| self.is_taken(local, member));
         let reason = match place.changes(membership, addresses.clone(), |_| false) {
             Err(reason) if place == JoinPlace::New => reason,
-            _ => Refused::NameInUse(addresses.name),
+            _ => JoinRefusal::NameInUse(addresses.name),
         };
-        refuse(joiner, reason.to_string());
+        refuse(connection, reason.to_string());
     }
 
     /// Handles the leader's response to a change that lets a server join.
@@ -265,7 +272,7 @@ impl JoinState {
         &mut self,
         local: &LocalMember,
         change: Request,
-        joiner: JoinRequest,
+        connection: JoinRequest,
         response: Result<LeaderResponse, LeaderError>,
         deadline: Instant,
     ) {
@@ -276,16 +283,16 @@ impl JoinState {
             _ => return,
         };
         match response {
-            Ok(LeaderResponse::Change { added: Some(member), .. }) => welcome(local, joiner, member),
+            Ok(LeaderResponse::Change { added: Some(member), .. }) => welcome(local, connection, member),
             // The change is a no-op if the reserved entry has the server's name and addresses already.
             Ok(_) | Err(LeaderError::Pointless) => match updated {
-                Some(member) => welcome(local, joiner, member),
-                None => refuse(joiner, LeaderError::Pointless.to_string()),
+                Some(member) => welcome(local, connection, member),
+                None => refuse(connection, LeaderError::Pointless.to_string()),
             },
             // The joining server would replace an existing member, but the leader sees that this member is
             // still running. Wait a little for it to stop.
             Err(LeaderError::Exists) => {
-                self.wait_to_replace(local, PendingJoin { addresses, joiner, deadline })
+                self.wait_to_replace(local, PendingJoin { addresses, connection, deadline })
             }
             Err(
                 LeaderError::NotNow
@@ -293,8 +300,8 @@ impl JoinState {
                 | LeaderError::NoLeader
                 | LeaderError::Unanswered
                 | LeaderError::WouldLoseQuorum,
-            ) => self.retries.push(PendingJoin { addresses, joiner, deadline }),
-            Err(reason) => refuse(joiner, reason.to_string()),
+            ) => self.retries.push(PendingJoin { addresses, connection, deadline }),
+            Err(reason) => refuse(connection, reason.to_string()),
         }
     }
 
@@ -307,19 +314,19 @@ impl JoinState {
         }
 
         // Retry the waiting servers at regular intervals, and as soon as a membership change has finished.
-        let is_due = self.ticks.is_multiple_of(REQUEST_TICKS_MAX);
+        let is_due = self.ticks.is_multiple_of(BACKOFF_TICKS_MAX);
         let membership = local.replica.raft().membership_index();
-        let mut joiners = Vec::new();
+        let mut due = Vec::new();
         if is_due || (membership != self.retried_at && is_membership_settled(local)) {
             self.retried_at = membership;
-            joiners.append(&mut self.retries);
+            due.append(&mut self.retries);
         }
-        joiners.append(&mut self.checked);
-        for joiner in joiners {
-            self.add_member(local, joiner);
+        due.append(&mut self.checked);
+        for pending in due {
+            self.add_member(local, pending);
         }
 
-        let absent = self.absent_newcomer(local);
+        let absent = self.overdue_joining_member(local);
         if local.replica.raft().leader().is_none() || local.close_deadline.is_some() {
             return;
         }
@@ -336,8 +343,9 @@ impl JoinState {
 
     /// Advances the timers of the learners that joined through this member. Returns one that has not
     /// connected in time and should be removed.
-    fn absent_newcomer(&mut self, local: &LocalMember) -> Option<MemberId> {
-        self.newcomers.tick(local.replica.raft().applied_membership(), |member| local.has_met(member))
+    fn overdue_joining_member(&mut self, local: &LocalMember) -> Option<MemberId> {
+        self.joining_members
+            .tick(local.replica.raft().applied_membership(), |member| local.is_known_to_have_run(member))
     }
 }
 
@@ -363,10 +371,10 @@ fn refuse(request: JoinRequest, why: String) {
 /// They are keyed by name and addresses, because the leader's response with the new id may be lost. The id is
 /// looked up in the membership instead.
 #[derive(Debug, Default)]
-struct Newcomers(SmallMap<MemberAddresses, Newcomer>);
+struct JoiningMembers(SmallMap<MemberAddresses, JoiningMember>);
 
 #[derive(Debug)]
-struct Newcomer {
+struct JoiningMember {
     /// The member that this server replaces. It may have the same addresses, and must not be mistaken for the
     /// new member.
     replaced: Option<MemberId>,
@@ -375,35 +383,39 @@ struct Newcomer {
     ticks_left: u32,
 }
 
-impl Newcomers {
+impl JoiningMembers {
     /// Starts waiting for `server` to connect. Call this when asking the leader to add it.
     fn expect(&mut self, server: MemberAddresses, replaced: Option<MemberId>) {
-        self.0.insert(server, Newcomer { replaced, member: None, ticks_left: ARRIVAL_TICKS });
+        self.0.insert(server, JoiningMember { replaced, member: None, ticks_left: CONNECT_TIMEOUT_TICKS });
     }
 
     /// Whether `member` was added, and has not connected yet.
     fn awaits(&self, member: MemberId) -> bool {
-        self.0.values().any(|newcomer| newcomer.member == Some(member))
+        self.0.values().any(|joining| joining.member == Some(member))
     }
 
     /// Advances the timers, and stops tracking the servers that have connected or were removed from the
     /// committed `membership`. Returns a learner that has not connected in time. It is returned at every tick
     /// until it is removed.
-    fn tick(&mut self, membership: &Membership, has_arrived: impl Fn(MemberId) -> bool) -> Option<MemberId> {
-        self.0.retain(|server, newcomer| {
-            newcomer.ticks_left = newcomer.ticks_left.saturating_sub(1);
-            if newcomer.member.is_none() {
+    fn tick(
+        &mut self,
+        membership: &Membership,
+        has_connected: impl Fn(MemberId) -> bool,
+    ) -> Option<MemberId> {
+        self.0.retain(|server, joining| {
+            joining.ticks_left = joining.ticks_left.saturating_sub(1);
+            if joining.member.is_none() {
                 let is_new_member = |id: &MemberId| {
-                    Some(*id) != newcomer.replaced && membership.contacts.get(id) == Some(server)
+                    Some(*id) != joining.replaced && membership.contacts.get(id) == Some(server)
                 };
-                newcomer.member = membership.learners.iter().copied().find(is_new_member);
+                joining.member = membership.learners.iter().copied().find(is_new_member);
             }
-            match newcomer.member {
-                Some(member) => membership.learners.contains(&member) && !has_arrived(member),
-                None => newcomer.ticks_left > 0,
+            match joining.member {
+                Some(member) => membership.learners.contains(&member) && !has_connected(member),
+                None => joining.ticks_left > 0,
             }
         });
-        self.0.values().find(|newcomer| newcomer.ticks_left == 0)?.member
+        self.0.values().find(|joining| joining.ticks_left == 0)?.member
     }
 }
 
@@ -427,37 +439,37 @@ mod tests {
     }
 
     /// Returns a tracker for one server that replaces [`OLD`], one tick before its time to connect runs out.
-    fn almost_overdue(membership: &Membership) -> Newcomers {
-        let mut newcomers = Newcomers::default();
-        newcomers.expect(server(), Some(OLD));
-        assert!((1..ARRIVAL_TICKS).all(|_| newcomers.tick(membership, |_| false).is_none()));
-        newcomers
+    fn almost_overdue(membership: &Membership) -> JoiningMembers {
+        let mut joining_members = JoiningMembers::default();
+        joining_members.expect(server(), Some(OLD));
+        assert!((1..CONNECT_TIMEOUT_TICKS).all(|_| joining_members.tick(membership, |_| false).is_none()));
+        joining_members
     }
 
     #[test]
     fn a_learner_that_never_connects_is_overdue_until_it_is_removed() {
-        let mut newcomers = almost_overdue(&with_learner(NEW));
-        assert!(newcomers.awaits(NEW));
-        assert!((0..2).all(|_| newcomers.tick(&with_learner(NEW), |_| false) == Some(NEW)));
+        let mut joining_members = almost_overdue(&with_learner(NEW));
+        assert!(joining_members.awaits(NEW));
+        assert!((0..2).all(|_| joining_members.tick(&with_learner(NEW), |_| false) == Some(NEW)));
         assert_eq!(
-            newcomers.tick(&with_learner(MemberId::new(3)), |_| false),
+            joining_members.tick(&with_learner(MemberId::new(3)), |_| false),
             None,
             "it has joined again elsewhere"
         );
-        assert!(newcomers.0.is_empty());
+        assert!(joining_members.0.is_empty());
     }
 
     #[test]
     fn a_learner_that_has_connected_once_stays() {
-        let mut newcomers = almost_overdue(&with_learner(NEW));
-        assert_eq!(newcomers.tick(&with_learner(NEW), |member| member == NEW), None);
-        assert_eq!(newcomers.tick(&with_learner(NEW), |_| false), None);
+        let mut joining_members = almost_overdue(&with_learner(NEW));
+        assert_eq!(joining_members.tick(&with_learner(NEW), |member| member == NEW), None);
+        assert_eq!(joining_members.tick(&with_learner(NEW), |_| false), None);
     }
 
     #[test]
     fn a_member_that_was_not_replaced_stays() {
-        let mut newcomers = almost_overdue(&with_learner(OLD));
-        assert_eq!(newcomers.tick(&with_learner(OLD), |_| false), None);
-        assert!(newcomers.0.is_empty());
+        let mut joining_members = almost_overdue(&with_learner(OLD));
+        assert_eq!(joining_members.tick(&with_learner(OLD), |_| false), None);
+        assert!(joining_members.0.is_empty());
     }
 }

@@ -14,7 +14,7 @@ use crate::state::tree::Command;
 ///
 /// The backoff starts short and doubles up to this limit. Retries are common in a new cluster, where all
 /// members publish their addresses at once and the leader makes only one change at a time.
-pub(super) const REQUEST_TICKS_MAX: u64 = 10;
+pub(super) const BACKOFF_TICKS_MAX: u64 = 10;
 
 /// The name and addresses that the membership should list for this member, and the timer for requesting
 /// changes.
@@ -30,7 +30,7 @@ pub(super) struct OwnEntry {
     /// The earliest tick at which this member may send its next request to the leader.
     next_request: u64,
     /// The current backoff between requests to the leader.
-    request_ticks: u64,
+    backoff_ticks: u64,
 }
 
 impl OwnEntry {
@@ -41,7 +41,7 @@ impl OwnEntry {
             takes_offered_urls,
             has_published_addresses: false,
             next_request: 0,
-            request_ticks: 1,
+            backoff_ticks: 1,
         }
     }
 
@@ -82,7 +82,7 @@ impl OwnEntry {
 
         let changes = if !self.has_published_addresses {
             self.updates(local)
-        } else if membership.learners.contains(&id) && local.votes.asks_for_vote(raft) {
+        } else if membership.learners.contains(&id) && local.votes.requests_promotion(raft) {
             vec![Change::Promote(id)]
         } else {
             return;
@@ -91,8 +91,8 @@ impl OwnEntry {
         if ticks < self.next_request {
             return;
         }
-        self.next_request = ticks + self.request_ticks;
-        self.request_ticks = (2 * self.request_ticks).min(REQUEST_TICKS_MAX);
+        self.next_request = ticks + self.backoff_ticks;
+        self.backoff_ticks = (2 * self.backoff_ticks).min(BACKOFF_TICKS_MAX);
 
         // Several changes mean that the request also removes our addresses from other members' entries. That
         // is correct only for the membership that we have seen, so let the leader refuse it if the membership
@@ -155,11 +155,11 @@ impl Demotion {
         if !self.was_voter || !raft.membership().learners.contains(&raft.id()) {
             return;
         }
-        if !local.votes.is_automatic() && local.votes.asks_for_vote(raft) {
+        if !local.votes.is_automatic() && local.votes.requests_promotion(raft) {
             local.votes.stay_learner();
             local.status.update(|status| status.stays_learner = true);
             // If even an empty file cannot be created, the demotion lasts only until the next start.
-            let disk = &local.standing.disk;
+            let disk = &local.lifecycle.disk;
             let _ = disk.create(DEMOTED_FILE).and_then(|_| disk.sync_directory());
         }
     }

@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use super::config::{ClusterConfig, without_scheme};
 use super::host::Network;
-use super::join_protocol::{Addresses, OUTSIDER};
-use super::standing::Standing;
+use super::join_protocol::{Addresses, FOREIGN_SENDER};
+use super::lifecycle::Lifecycle;
 use super::status::SharedStatus;
 use super::status::health::Health;
 use super::status::replication_stats::StatsRecorder;
@@ -55,7 +55,7 @@ pub(crate) struct LocalMember {
     pub(crate) requests: PendingRequests,
     pub(crate) health: Health,
     pub(crate) stats: StatsRecorder,
-    pub(crate) standing: Standing,
+    pub(crate) lifecycle: Lifecycle,
     /// Blocks Raft messages from peers whose data conflicts with this member's.
     gate: Gate,
     /// The session id and protocol version of every open connection, including connections to peers whose
@@ -83,7 +83,7 @@ pub(crate) struct LocalMember {
 impl LocalMember {
     pub(crate) fn new(
         replica: Replica,
-        standing: Standing,
+        lifecycle: Lifecycle,
         clock: Clock,
         endpoint: &Arc<dyn Network>,
         status: &Arc<SharedStatus>,
@@ -98,7 +98,7 @@ impl LocalMember {
             requests: PendingRequests::new(cluster.request_timeout),
             health: Health::default(),
             stats: StatsRecorder::default(),
-            standing,
+            lifecycle,
             gate: Gate::new(&cluster.raft()),
             connections: SmallMap::new(),
             sessions: SmallMap::new(),
@@ -121,7 +121,7 @@ impl LocalMember {
         self.votes.note_membership(&*self.endpoint, self.replica.raft());
         if let Some(events) = self.replica.take_raft_events() {
             for (term, event) in events {
-                EventLog::new(&self.standing.config.name, self.replica.raft(), term).raft_event(event);
+                EventLog::new(&self.lifecycle.config.name, self.replica.raft(), term).raft_event(event);
             }
         }
     }
@@ -129,23 +129,23 @@ impl LocalMember {
     /// Returns the diagnostic log, for an event in the current term.
     pub(crate) fn event_log(&self) -> EventLog<'_> {
         let raft = self.replica.raft();
-        EventLog::new(&self.standing.config.name, raft, raft.hard_state().term)
+        EventLog::new(&self.lifecycle.config.name, raft, raft.hard_state().term)
     }
 
     /// Returns what this member tells others about itself.
     pub(crate) fn profile(&self) -> Profile {
-        self.standing.profile(&self.replica, |member| self.is_connected(member))
+        self.lifecycle.profile(&self.replica, |member| self.is_connected(member))
     }
 
     pub(crate) fn own_state(&self) -> OwnState {
-        self.standing.own_state(&self.replica, |member| self.is_connected(member))
+        self.lifecycle.own_state(&self.replica, |member| self.is_connected(member))
     }
 
     /// Records that this member has finished comparing its data with its peers at startup, so it may serve
     /// clients.
     pub(crate) fn finish_starting(&mut self) {
-        if self.standing.phases.is_starting() {
-            self.standing.phases.finish_starting();
+        if self.lifecycle.phases.is_starting() {
+            self.lifecycle.phases.finish_starting();
             self.status.update(|status| status.is_checking_peers = false);
         }
     }
@@ -153,23 +153,23 @@ impl LocalMember {
     /// Returns true if this member has stopped taking part in the cluster. A member that was removed and is
     /// rejoining does not count as stopped: its requests wait, as they do during an election.
     pub(crate) fn has_stopped(&self) -> bool {
-        let rejoins = self.standing.is_forgotten && self.replica.failure().is_none();
+        let rejoins = self.lifecycle.is_forgotten && self.replica.failure().is_none();
         self.replica.raft().is_stopped() && !rejoins
     }
 
     pub(crate) fn stop_reason_of_kind(&self, kind: StopKind) -> StopReason {
-        StopReason::of_kind(kind, &self.standing.config, &DataSummary::of(&self.replica))
+        StopReason::of_kind(kind, &self.lifecycle.config, &DataSummary::of(&self.replica))
     }
 
     /// Stops this member, unless it has stopped already.
-    pub(crate) fn retire(&mut self, reason: StopReason) {
+    pub(crate) fn stop(&mut self, reason: StopReason) {
         if !self.has_stopped() {
             // This member tried to form a new cluster with an empty directory, but a peer says that the
             // cluster already exists. Make Raft persist that. Otherwise this member could try again at its
             // next start, if that peer is down then.
             if reason.kind() == StopKind::MustRejoin {
                 self.step(ReplicaInput::BootstrapReplies(
-                    [(OUTSIDER, InitialMemberReply::MustRejoin)].into(),
+                    [(FOREIGN_SENDER, InitialMemberReply::MustRejoin)].into(),
                 ));
             }
             self.step(ReplicaInput::Retire);
@@ -183,10 +183,10 @@ impl LocalMember {
     /// The driver waits for an fsync here. The reason must be on disk first, because the application may exit
     /// as soon as it sees the status.
     pub(crate) fn record_stop(&mut self, reason: StopReason) {
-        if self.standing.has_stopped() {
+        if self.lifecycle.has_stopped() {
             return;
         }
-        let reason = match self.standing.stop(&reason) {
+        let reason = match self.lifecycle.stop(&reason) {
             Ok(()) => reason,
             Err(error) => reason.not_stored(&explain(&error)),
         };
@@ -199,7 +199,7 @@ impl LocalMember {
     }
 
     /// Whether `member` is known to have run: it has connected to this member, or has left a trace in the log.
-    pub(crate) fn has_met(&self, member: MemberId) -> bool {
+    pub(crate) fn is_known_to_have_run(&self, member: MemberId) -> bool {
         self.versions.contains_key(&member) || self.replica.has_seen(member)
     }
 
@@ -319,7 +319,7 @@ impl LocalMember {
 
     /// Advances the timers of the lineage checks, and sends the greetings that are due.
     pub(crate) fn tick_lineage(&mut self) {
-        self.standing.phases.tick(&self.replica);
+        self.lifecycle.phases.tick(&self.replica);
         self.gate.tick();
         self.greet_peers();
     }

@@ -68,7 +68,7 @@ pub(crate) enum PendingRequest {
         responder: Responder<WriteAnswer>,
     },
     /// A request that only the leader can handle, such as a membership change.
-    AskLeader {
+    ToLeader {
         request: Request,
         responder: Responder<Result<LeaderResponse, RequestError>>,
     },
@@ -76,12 +76,12 @@ pub(crate) enum PendingRequest {
     /// member might not know yet that authentication has been enabled.
     CheckJoin {
         addresses: MemberAddresses,
-        joiner: JoinRequest,
+        connection: JoinRequest,
     },
     /// A membership change for a server that wants to join.
     Join {
         change: Request,
-        joiner: JoinRequest,
+        connection: JoinRequest,
     },
 }
 
@@ -94,14 +94,14 @@ impl PendingRequest {
         match self {
             Self::Write { responder, .. } => responder.send(unavailable(may_have_applied, cause)),
             Self::Read { responder } => responder.send(unavailable(false, cause)),
-            Self::AskLeader { responder, .. } => responder.send(Err(match cause {
+            Self::ToLeader { responder, .. } => responder.send(Err(match cause {
                 Error::Closed => RequestError::Closed,
                 Error::Stopped { why } => RequestError::Stopped(why),
                 _ if may_have_applied => RequestError::Unknown,
                 _ => RequestError::Denied(LeaderError::NoLeader),
             })),
             // Dropping the request closes its connection, so that the joining server can try another member.
-            Self::CheckJoin { joiner, .. } | Self::Join { joiner, .. } => drop(joiner),
+            Self::CheckJoin { connection, .. } | Self::Join { connection, .. } => drop(connection),
         }
     }
 
@@ -109,7 +109,7 @@ impl PendingRequest {
         match self {
             Self::Write { .. } => RequestKind::Write,
             Self::Read { .. } | Self::CheckJoin { .. } => RequestKind::Read,
-            Self::AskLeader { .. } | Self::Join { .. } => RequestKind::ToLeader,
+            Self::ToLeader { .. } | Self::Join { .. } => RequestKind::ToLeader,
         }
     }
 }
@@ -260,7 +260,7 @@ impl PendingRequests {
                     self.reads += 1;
                     inputs.push(ReplicaInput::Read { token });
                 }
-                PendingRequest::AskLeader { request, .. } | PendingRequest::Join { change: request, .. } => {
+                PendingRequest::ToLeader { request, .. } | PendingRequest::Join { change: request, .. } => {
                     inputs.push(ReplicaInput::Ask { token, request: request.clone() });
                 }
             }
@@ -342,10 +342,10 @@ mod tests {
         /// A write arrives whose deadline is this many milliseconds away.
         Write(u64),
         /// A request for the leader arrives.
-        Ask,
+        ToLeader,
         Begin(RequestKind),
         /// The replica completes all requests in progress. Without a leader, it refuses them.
-        Answer {
+        Respond {
             has_leader: bool,
         },
         Resume,
@@ -355,10 +355,10 @@ mod tests {
     fn step() -> impl Strategy<Value = RequestStep> {
         prop_oneof![
             3 => (0_u64..100).prop_map(RequestStep::Write),
-            1 => Just(RequestStep::Ask),
+            1 => Just(RequestStep::ToLeader),
             2 => Just(RequestStep::Begin(RequestKind::Write)),
             1 => Just(RequestStep::Begin(RequestKind::ToLeader)),
-            2 => any::<bool>().prop_map(|has_leader| RequestStep::Answer { has_leader }),
+            2 => any::<bool>().prop_map(|has_leader| RequestStep::Respond { has_leader }),
             2 => Just(RequestStep::Resume),
             1 => (0_u64..40).prop_map(RequestStep::Wait),
         ]
@@ -390,11 +390,11 @@ mod tests {
                     self.requests.add(PendingRequest::Write { command, responder }, deadline);
                     self.writes.push(Write { deadline, result, is_with_replica: false });
                 }
-                RequestStep::Ask => {
+                RequestStep::ToLeader => {
                     let request = Request::Transfer(None);
                     let (responder, _) = Responder::new();
                     self.requests.add(
-                        PendingRequest::AskLeader { request, responder },
+                        PendingRequest::ToLeader { request, responder },
                         self.requests.deadline(self.now),
                     );
                 }
@@ -403,7 +403,7 @@ mod tests {
                         self.give(input);
                     }
                 }
-                RequestStep::Answer { has_leader } => self.answer(has_leader),
+                RequestStep::Respond { has_leader } => self.respond(has_leader),
                 RequestStep::Resume => self.requests.resume(),
                 RequestStep::Wait(time) => self.now += Duration::from_millis(time),
             }
@@ -427,7 +427,7 @@ mod tests {
             }
         }
 
-        fn answer(&mut self, has_leader: bool) {
+        fn respond(&mut self, has_leader: bool) {
             for (token, position) in std::mem::take(&mut self.with_replica) {
                 let Some((request, deadline)) = self.requests.take(token) else { continue };
                 if has_leader {

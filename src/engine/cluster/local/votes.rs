@@ -68,7 +68,7 @@ impl Votes {
 
     /// Returns true if this member, while it is a learner, has to request its own promotion because the
     /// leader will not promote it automatically.
-    pub(crate) fn asks_for_vote(&self, raft: &Raft) -> bool {
+    pub(crate) fn requests_promotion(&self, raft: &Raft) -> bool {
         let is_needed = |voters: &Voters| voters.has_manual_leader(raft) && voters.awaits_vote(raft);
         self.usual_intent == Intent::Vote && self.voters.as_ref().is_none_or(is_needed)
     }

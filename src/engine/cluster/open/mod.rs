@@ -20,13 +20,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::asker::Asker;
 use super::config::ClusterConfig;
-use super::discovery::{InitialMemberMemory, Prober};
+use super::discovery::{InitialMemberTracker, Prober};
 use super::driver::threads::RunMember;
 use super::host::Host;
 use super::join::client::JoinFailure;
-use super::standing::Standing;
+use super::lifecycle::Lifecycle;
+use super::rpc::RpcClient;
 use super::status::ClusterStatus;
 use super::{ClusterEngine, blocking};
 use crate::base::collections::SmallMap;
@@ -40,19 +40,19 @@ use crate::engine::clock::Clock;
 use crate::engine::ids::random;
 use crate::error::Error;
 use crate::lineage::{
-    DataSummary, Decision, OwnState, Reply, StopKind, StopReason, Target, WaitReason, decide,
-    founder_replies, stop_file,
+    DataSummary, Decision, OwnState, Reply, StopKind, StopReason, Target, WaitReason, bootstrap_responses,
+    decide, stop_file,
 };
 use crate::state::replica::{OpenError, Replica, StartMode, UnopenedReplica};
 use identity::{check_name, existing_member, initial_members, join_config};
 use start::{BoundListeners, persist_rejection, replica_config, start};
 
 /// The backoff between attempts to start while a member waits for its peers.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// How long a starting member waits for its first probes. The wait is short because the cluster may need this
 /// member's vote. Slower servers are probed again once the member runs.
-const REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
+const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ClusterEngine {
     /// Starts the member whose data is on `disk`. The data may be stale until [`ClusterEngine::catch_up`]
@@ -94,7 +94,7 @@ impl ClusterEngine {
                 return Err(Error::NotJoined { why: reason.to_string() });
             }
             cluster.report_wait(&reason);
-            blocking::sleep(RETRY_PAUSE).await;
+            blocking::sleep(RETRY_BACKOFF).await;
         }
     }
 }
@@ -187,12 +187,12 @@ impl MemberOpener<'_> {
         identity: Identity,
         mode: StartMode,
     ) -> Result<OpenAttempt, Error> {
-        let (unopened, mut standing) = self.read(identity, mode)?;
+        let (unopened, mut lifecycle) = self.read(identity, mode)?;
         let is_bootstrapping = unopened.replica().raft().is_bootstrapping();
         let known_at = self.cluster_known_at.as_slice();
-        let asker = Asker::new(self.host, self.cluster)?;
+        let rpc = RpcClient::new(self.host, self.cluster)?;
         let (decision, first_round) =
-            FirstRound::probe_blocking(unopened.replica(), &mut standing, asker, known_at).await;
+            FirstRound::probe_blocking(unopened.replica(), &mut lifecycle, rpc, known_at).await;
 
         match decision {
             Decision::Retire(reason) => {
@@ -200,9 +200,9 @@ impl MemberOpener<'_> {
                 // a failure to do so: the reason for not starting is the more useful error, and the next
                 // start probes the peers again.
                 if is_bootstrapping {
-                    let _ = persist_rejection(unopened, first_round.founder_replies);
+                    let _ = persist_rejection(unopened, first_round.bootstrap_responses);
                 } else {
-                    let _ = standing.stop(&reason);
+                    let _ = lifecycle.stop(&reason);
                 }
                 Err(self.error_for(&reason))
             }
@@ -212,7 +212,7 @@ impl MemberOpener<'_> {
                 let net = BoundListeners::bind(self.host, self.cluster)?;
                 let engine = start(
                     self.open_log(unopened)?,
-                    standing,
+                    lifecycle,
                     first_round,
                     net,
                     self.run,
@@ -230,7 +230,7 @@ impl MemberOpener<'_> {
     /// Asks the members at `addresses` to add this member, and starts it with the identity that it gets.
     async fn join_blocking(&self, addresses: &[String]) -> Result<OpenAttempt, Error> {
         let net = BoundListeners::bind(self.host, self.cluster)?;
-        let identity = match net.applicant(self.cluster).join_blocking(addresses).await {
+        let identity = match net.join_client(self.cluster).join_blocking(addresses).await {
             Ok(identity) => identity,
             Err(JoinFailure { why, is_final: false }) if self.cluster.retries_for().is_some() => {
                 return Ok(OpenAttempt::Waiting(WaitReason::NotAdded(why)));
@@ -247,7 +247,7 @@ impl MemberOpener<'_> {
         if addresses.iter().all(|address| net.addresses.peer_addresses.contains(address)) {
             return Ok(None);
         }
-        match net.applicant(self.cluster).join_blocking(addresses).await {
+        match net.join_client(self.cluster).join_blocking(addresses).await {
             Ok(identity) => Ok(Some(identity)),
             Err(JoinFailure { is_final: false, .. }) => Ok(None),
             Err(refusal) => Err(refusal.into()),
@@ -270,13 +270,13 @@ impl MemberOpener<'_> {
         mode: StartMode,
         net: BoundListeners,
     ) -> Result<OpenAttempt, Error> {
-        let (unopened, mut standing) = self.read(identity, mode)?;
+        let (unopened, mut lifecycle) = self.read(identity, mode)?;
         // A new member has no data that could conflict with its peers, so clients need not wait for that
         // check.
-        standing.phases.finish_starting();
+        lifecycle.phases.finish_starting();
         let engine = start(
             self.open_log(unopened)?,
-            standing,
+            lifecycle,
             FirstRound::default(),
             net,
             self.run,
@@ -287,7 +287,7 @@ impl MemberOpener<'_> {
     }
 
     /// Reads the directory without changing it.
-    fn read(&self, identity: Identity, mode: StartMode) -> Result<(UnopenedReplica, Standing), Error> {
+    fn read(&self, identity: Identity, mode: StartMode) -> Result<(UnopenedReplica, Lifecycle), Error> {
         let mut config = replica_config(&self.config, self.cluster);
         config.boot_id_base = config.boot_id_base.max(self.discarded_boot);
         let unopened = UnopenedReplica::read(Arc::clone(&self.disk), config, identity, mode, random());
@@ -299,9 +299,9 @@ impl MemberOpener<'_> {
 
         let config = join_config(&*self.disk, self.cluster);
         let is_unused = DataSummary::of(unopened.replica()).is_unused_restore();
-        let standing =
-            Standing::new(Arc::clone(&self.disk), config, self.cluster, unopened.stored_boot(), is_unused);
-        Ok((unopened, standing))
+        let lifecycle =
+            Lifecycle::new(Arc::clone(&self.disk), config, self.cluster, unopened.stored_boot(), is_unused);
+        Ok((unopened, lifecycle))
     }
 
     /// Opens the member's log for writing, and creates one if there is none.
@@ -320,8 +320,8 @@ impl MemberOpener<'_> {
     /// respond to them.
     async fn wait_for_initial_members_blocking(&mut self, engine: Arc<ClusterEngine>) -> OpenAttempt {
         let reason = loop {
-            let has_all_replies = |status: &ClusterStatus| status.bootstrap_waiting_for.is_empty();
-            let _ = engine.wait_for(RETRY_PAUSE.min(Clock::until(self.deadline)), has_all_replies).await;
+            let has_all_responses = |status: &ClusterStatus| status.bootstrap_waiting_for.is_empty();
+            let _ = engine.wait_for(RETRY_BACKOFF.min(Clock::until(self.deadline)), has_all_responses).await;
             let status = engine.status().get();
             if let Some(stop) = &status.stopped
                 && stop.kind() == StopKind::MustRejoin
@@ -331,7 +331,7 @@ impl MemberOpener<'_> {
                     "the peers have a cluster, but none of its members has responded".to_owned(),
                 );
             }
-            let Some(reason) = status.awaited_founders() else { return OpenAttempt::Started(engine) };
+            let Some(reason) = status.awaited_initial_members() else { return OpenAttempt::Started(engine) };
             if self.must_give_up() {
                 break reason;
             }
@@ -354,8 +354,8 @@ impl MemberOpener<'_> {
 /// directory learned about the other initial members. For any other member, the result is empty.
 #[derive(Default)]
 struct FirstRound {
-    founders: InitialMemberMemory,
-    founder_replies: SmallMap<MemberId, InitialMemberReply>,
+    initial_members: InitialMemberTracker,
+    bootstrap_responses: SmallMap<MemberId, InitialMemberReply>,
 }
 
 impl FirstRound {
@@ -364,15 +364,15 @@ impl FirstRound {
     /// initial members.
     async fn probe_blocking(
         replica: &Replica,
-        standing: &mut Standing,
-        asker: Asker,
+        lifecycle: &mut Lifecycle,
+        rpc: RpcClient,
         further_addresses: &[String],
     ) -> (Decision, Self) {
-        let prober = Prober::new(asker);
-        let own = standing.own_state(replica, |_| false);
+        let prober = Prober::new(rpc);
+        let own = lifecycle.own_state(replica, |_| false);
         let member = own.profile.member;
 
-        let mut targets = standing.config.targets(member, replica.raft().membership());
+        let mut targets = lifecycle.config.targets(member, replica.raft().membership());
         Target::add_all(&mut targets, further_addresses);
         if !own.is_bootstrapping
             && let Some(stored) = own.profile.members.get(&member)
@@ -381,60 +381,60 @@ impl FirstRound {
             // our directory is a copy of a running member's.
             Target::add_all(&mut targets, &stored.addresses);
         }
-        let mut replies = run_round_blocking(&prober, &own, targets.clone()).await;
+        let mut probes = run_round_blocking(&prober, &own, targets.clone()).await;
 
         let mut round = Self::default();
         if own.is_bootstrapping {
-            for reply in &mut replies {
-                round.founders.review(own.profile.data.cluster, reply, Clock::instant());
+            for probe in &mut probes {
+                round.initial_members.observe(own.profile.data.cluster, probe, Clock::instant());
             }
-            round.founder_replies = founder_replies(&own.profile, &standing.config, &replies);
+            round.bootstrap_responses = bootstrap_responses(&own.profile, &lifecycle.config, &probes);
         } else {
             // If our directory is a copy, the original member may have moved since. So also probe the
             // addresses at which peers say that this member is running.
-            let asked = targets.len();
-            for peer in replies.iter().filter_map(Reply::profile) {
+            let probed = targets.len();
+            for peer in probes.iter().filter_map(Reply::profile) {
                 if peer.data.cluster == own.profile.data.cluster
                     && let Some(addresses) = peer.running_members().get(&member)
                 {
                     Target::add_all(&mut targets, addresses);
                 }
             }
-            replies.extend(run_round_blocking(&prober, &own, targets.split_off(asked)).await);
+            probes.extend(run_round_blocking(&prober, &own, targets.split_off(probed)).await);
         }
 
-        for reply in &replies {
-            standing.phases.note_reply(&own.profile, reply);
+        for probe in &probes {
+            lifecycle.phases.note_probe(&own.profile, probe);
         }
-        let own = standing.own_state(replica, |_| false);
-        (decide(&own, &standing.config, &replies), round)
+        let own = lifecycle.own_state(replica, |_| false);
+        (decide(&own, &lifecycle.config, &probes), round)
     }
 
     /// Whether an initial member has responded that the cluster has started.
     fn has_found_running_cluster(&self) -> bool {
-        self.founder_replies.values().any(|reply| match reply {
+        self.bootstrap_responses.values().any(|response| match response {
             InitialMemberReply::Position(position) => *position != LogPosition::default(),
             _ => false,
         })
     }
 }
 
-/// Probes `targets`. Usually returns only the probes that finish within [`REPLIES_TIMEOUT`].
+/// Probes `targets`. Usually returns only the probes that finish within [`FIRST_ROUND_TIMEOUT`].
 async fn run_round_blocking(prober: &Prober, own: &OwnState, targets: Vec<Target>) -> Vec<Reply> {
     let receiver = prober.start_round(own.clone(), targets);
-    let deadline = Clock::deadline(REPLIES_TIMEOUT);
-    let mut replies = Vec::new();
-    while let Some(reply) = blocking::receive(&receiver, Clock::until(deadline)).await {
-        replies.push(reply);
+    let deadline = Clock::deadline(FIRST_ROUND_TIMEOUT);
+    let mut probes = Vec::new();
+    while let Some(probe) = blocking::receive(&receiver, Clock::until(deadline)).await {
+        probes.push(probe);
     }
 
     // If the start depends on whether some cluster has a leader, wait for the slow probes too.
     let has_conflict =
-        replies.iter().filter_map(Reply::profile).any(|peer| peer.conflict_for(&own.profile.data).is_some());
+        probes.iter().filter_map(Reply::profile).any(|peer| peer.conflict_for(&own.profile.data).is_some());
     if own.is_unused_restore || (has_conflict && !own.is_bootstrapping) {
-        while let Some(reply) = blocking::receive(&receiver, Duration::MAX).await {
-            replies.push(reply);
+        while let Some(probe) = blocking::receive(&receiver, Duration::MAX).await {
+            probes.push(probe);
         }
     }
-    replies
+    probes
 }

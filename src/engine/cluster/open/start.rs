@@ -18,7 +18,6 @@ use crate::consensus::wal::WalConfig;
 use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
 use crate::engine::cluster::ClusterEngine;
-use crate::engine::cluster::asker::Asker;
 use crate::engine::cluster::config::{ClusterConfig, without_scheme};
 use crate::engine::cluster::discovery::{Discovery, Prober};
 use crate::engine::cluster::driver::Driver;
@@ -26,10 +25,11 @@ use crate::engine::cluster::driver::threads::{
     DriverChannels, EventQueue, RunMember, StartedMember, WakeSignal,
 };
 use crate::engine::cluster::host::{Host, Listener};
-use crate::engine::cluster::join::client::Applicant;
+use crate::engine::cluster::join::client::JoinClient;
 use crate::engine::cluster::join::is_demoted;
+use crate::engine::cluster::lifecycle::Lifecycle;
 use crate::engine::cluster::local::LocalMember;
-use crate::engine::cluster::standing::Standing;
+use crate::engine::cluster::rpc::RpcClient;
 use crate::engine::cluster::status::{ClusterStatus, SharedStatus};
 use crate::engine::ids::random;
 use crate::engine::shared::Shared;
@@ -39,13 +39,13 @@ use crate::state::replica::{self, Replica, ReplicaInput, ReplicaOutput, Unopened
 /// The bound sockets of a member that is about to start, with its addresses and its network config.
 pub(super) struct BoundListeners {
     listener: Box<dyn Listener>,
-    asker: Asker,
+    rpc: RpcClient,
     pub(super) addresses: MemberAddresses,
 }
 
 impl BoundListeners {
     pub(super) fn bind(host: &Arc<dyn Host>, cluster: &ClusterConfig) -> Result<Self, Error> {
-        let asker = Asker::new(host, cluster)?;
+        let rpc = RpcClient::new(host, cluster)?;
         let wanted = cluster.listen.iter().chain(&cluster.also_listen);
         let wanted: Vec<_> = wanted.map(|address| without_scheme(address)).collect();
         let listener = host.listen(&wanted).map_err(|(address, source)| {
@@ -61,13 +61,13 @@ impl BoundListeners {
         // before joining, because a member that is added and then fails this check would remain in the
         // membership without ever running.
         for &address in listener.addresses() {
-            net::check_address(address, asker.config.may_listen_beyond_loopback(asker.secret.as_ref()))?;
+            net::check_address(address, rpc.config.may_listen_beyond_loopback(rpc.secret.as_ref()))?;
         }
-        Ok(Self { listener, asker, addresses })
+        Ok(Self { listener, rpc, addresses })
     }
 
-    pub(super) fn applicant(&self, cluster: &ClusterConfig) -> Applicant {
-        Applicant::new(self.addresses.clone(), self.asker.clone(), cluster.request_timeout)
+    pub(super) fn join_client(&self, cluster: &ClusterConfig) -> JoinClient {
+        JoinClient::new(self.addresses.clone(), self.rpc.clone(), cluster.request_timeout)
     }
 }
 
@@ -94,7 +94,7 @@ pub(super) fn replica_config(config: &StoreConfig, cluster: &ClusterConfig) -> r
 /// Starts the network, the threads and the event loop of a member whose data has been opened.
 pub(super) fn start(
     mut replica: Replica,
-    mut standing: Standing,
+    mut lifecycle: Lifecycle,
     first_round: FirstRound,
     net: BoundListeners,
     run: &RunMember<'_>,
@@ -102,19 +102,19 @@ pub(super) fn start(
     cluster: &ClusterConfig,
 ) -> Result<Arc<ClusterEngine>, Error> {
     let has_automatic_voters = cluster.voters.is_some();
-    let BoundListeners { listener, asker, addresses } = net;
+    let BoundListeners { listener, rpc, addresses } = net;
     let identity = replica.identity();
-    let is_demoted = !has_automatic_voters && is_demoted(&*standing.disk)?;
+    let is_demoted = !has_automatic_voters && is_demoted(&*lifecycle.disk)?;
     let cluster = &ClusterConfig { stays_learner: cluster.stays_learner || is_demoted, ..cluster.clone() };
     let is_bootstrapping = replica.raft().is_bootstrapping();
     let cluster_existed =
-        !is_bootstrapping || standing.config.waits_for_peers || first_round.has_found_running_cluster();
-    let discovery = Discovery::new(Prober::new(asker.clone()), first_round.founders, cluster);
-    standing.addresses.clone_from(&addresses.peer_addresses);
+        !is_bootstrapping || lifecycle.config.waits_for_peers || first_round.has_found_running_cluster();
+    let discovery = Discovery::new(Prober::new(rpc.clone()), first_round.initial_members, cluster);
+    lifecycle.addresses.clone_from(&addresses.peer_addresses);
     if is_bootstrapping {
         // A starting member normally serves no clients until it has checked that its data does not conflict
         // with its peers'. A member with an empty log has no such data, so skip that wait.
-        standing.phases.finish_starting();
+        lifecycle.phases.finish_starting();
     }
 
     let clock = Clock::start(replica.state().tree().time()).with_faults(cluster.clock_faults);
@@ -129,15 +129,14 @@ pub(super) fn start(
     let notified = Arc::clone(&event_queue);
     let address = listener.addresses()[0];
     let on_events = Box::new(move || notified.run_pending());
-    let (endpoint, peer_events) =
-        listener.start(local, asker.secret.clone(), asker.config.clone(), on_events)?;
+    let (endpoint, peer_events) = listener.start(local, rpc.secret.clone(), rpc.config.clone(), on_events)?;
 
     let (sync_sender, syncs) = unbounded();
     let (job_sender, jobs) = unbounded();
-    let (is_running, ended) = bounded(0);
+    let (is_running, driver_closed) = bounded(0);
 
     let mut status = ClusterStatus::new(&replica, cluster.stays_learner);
-    status.is_checking_peers = standing.phases.is_starting();
+    status.is_checking_peers = lifecycle.phases.is_starting();
     let status = Arc::new(SharedStatus::new(status));
     status.set_applied(replica.applied());
 
@@ -145,10 +144,10 @@ pub(super) fn start(
     let peer_addresses = addresses.peer_addresses.clone();
     let shared = Shared::new(identity, config, clock, replica.state());
     let next_latch = Arc::default();
-    let mut local = LocalMember::new(replica, standing, clock, &endpoint, &status, cluster);
+    let mut local = LocalMember::new(replica, lifecycle, clock, &endpoint, &status, cluster);
     local.outputs = outputs;
     if is_bootstrapping {
-        local.step(ReplicaInput::BootstrapReplies(first_round.founder_replies));
+        local.step(ReplicaInput::BootstrapReplies(first_round.bootstrap_responses));
     }
     status.update(|status| status.votes = local.votes.status(local.replica.raft()));
     let channels = DriverChannels {
@@ -160,8 +159,8 @@ pub(super) fn start(
         next_latch: Arc::clone(&next_latch),
         _is_running: is_running,
     };
-    let (mut driver, pulse_sender) =
-        Driver::new(local, Arc::clone(&shared), channels, discovery, asker, addresses, cluster);
+    let (mut driver, keepalive_sender) =
+        Driver::new(local, Arc::clone(&shared), channels, discovery, rpc, addresses, cluster);
     driver.start();
     event_queue.start(Box::new(driver));
 
@@ -172,7 +171,7 @@ pub(super) fn start(
         wake,
         syncs,
         jobs,
-        pulse: pulse_sender,
+        keepalive: keepalive_sender,
     };
     let threads = run(member).map_err(|source| {
         event_queue.close();
@@ -187,7 +186,7 @@ pub(super) fn start(
         status,
         endpoint,
         address,
-        ended,
+        driver_closed,
         request_timeout: cluster.request_timeout,
         replace_after: if has_automatic_voters { Some(cluster.replace_after()) } else { None },
         peer_addresses,
@@ -202,12 +201,12 @@ pub(super) fn start(
 /// before. This has to be on disk because that peer may be down at the next start.
 pub(super) fn persist_rejection(
     unopened: UnopenedReplica,
-    replies: SmallMap<MemberId, InitialMemberReply>,
+    responses: SmallMap<MemberId, InitialMemberReply>,
 ) -> Result<(), Error> {
     let mut replica = unopened.open()?;
     let clock = Clock::start(replica.state().tree().time());
     persist_boot(&mut replica, &clock)?;
-    step_durably(&mut replica, &clock, ReplicaInput::BootstrapReplies(replies))?;
+    step_durably(&mut replica, &clock, ReplicaInput::BootstrapReplies(responses))?;
     Ok(replica.close()?)
 }
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::join_place::{Refused, is_full};
+use super::join_place::{JoinRefusal, is_full};
 use crate::base::collections::SmallMap;
 use crate::base::model::entry::{EntryId, Membership};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
@@ -157,11 +157,11 @@ impl ClusterStatus {
 
     /// What this member waits for, if anything.
     pub(crate) fn wait_reason(&self) -> Option<WaitReason> {
-        self.awaited_founders().or_else(|| Some(self.with_dial_errors(self.waiting.clone()?)))
+        self.awaited_initial_members().or_else(|| Some(self.with_dial_errors(self.waiting.clone()?)))
     }
 
     /// The initial members whose responses this member waits for, if there are any.
-    pub(super) fn awaited_founders(&self) -> Option<WaitReason> {
+    pub(super) fn awaited_initial_members(&self) -> Option<WaitReason> {
         if self.bootstrap_waiting_for.is_empty() {
             return None;
         }
@@ -173,7 +173,7 @@ impl ClusterStatus {
             }
         };
         let names = self.bootstrap_waiting_for.iter().map(describe).collect();
-        Some(self.with_dial_errors(WaitReason::Founders(names)))
+        Some(self.with_dial_errors(WaitReason::InitialMembers(names)))
     }
 
     /// Adds to `reason` why the absent voters cannot be dialled.
@@ -183,7 +183,7 @@ impl ClusterStatus {
         let mut is_incompatible = false;
         for peer in &self.peers {
             let Some(error) = &peer.dial_error else { continue };
-            // `awaited_founders` has already named the refusals of initial members.
+            // `awaited_initial_members` has already named the refusals of initial members.
             let is_explained = peer.refused.is_some() && self.bootstrap_waiting_for.contains(&peer.member);
             if self.membership.is_voter(peer.member) && !is_explained {
                 peers.push(format!("{} ({})", self.name_of(peer.member), error.message));
@@ -197,8 +197,8 @@ impl ClusterStatus {
             return reason;
         }
         match reason {
-            WaitReason::NoMajority { .. } if is_unresolved => WaitReason::UnresolvedVoters(peers),
-            WaitReason::NoMajority { .. } if is_incompatible => WaitReason::IncompatibleVoters(peers),
+            WaitReason::NoQuorum { .. } if is_unresolved => WaitReason::UnresolvedVoters(peers),
+            WaitReason::NoQuorum { .. } if is_incompatible => WaitReason::IncompatibleVoters(peers),
             _ => WaitReason::Unreachable { reason: Box::new(reason), peers },
         }
     }
@@ -224,7 +224,7 @@ impl ClusterStatus {
 
     /// Returns an explanation if the cluster has reached its maximum number of members.
     pub(crate) fn why_no_more_members(&self) -> Option<String> {
-        if is_full(&self.membership) { Some(Refused::Full.to_string()) } else { None }
+        if is_full(&self.membership) { Some(JoinRefusal::Full.to_string()) } else { None }
     }
 
     /// Returns true if this member, whose id is `local`, is a learner that will be promoted once it has
@@ -260,7 +260,7 @@ impl ClusterStatus {
             add(ProblemKind::SnapshotFailed, format!("the last snapshot failed: {why}"));
         }
 
-        if let Some(reason) = self.awaited_founders() {
+        if let Some(reason) = self.awaited_initial_members() {
             add(ProblemKind::Bootstrapping, reason.to_string());
         } else if !self.is_caught_up && self.stopped.is_none() {
             let text = "the data may be old: this member has not caught up with its cluster yet";
@@ -394,8 +394,8 @@ impl ClusterStatus {
         let absent = || self.peers.iter().filter(|peer| !peer.is_connected && voters.contains(&peer.member));
         let first = absent().next()?.member;
         let reachable = voters.len() - absent().count();
-        let majority = voters.len() / 2 + 1;
-        if reachable != majority || self.stopped.is_some() {
+        let quorum = voters.len() / 2 + 1;
+        if reachable != quorum || self.stopped.is_some() {
             return None;
         }
 

@@ -1,4 +1,4 @@
-//! [`Standing`]: whether this member takes part in its cluster, and how it describes itself to others.
+//! [`Lifecycle`]: whether this member takes part in its cluster, and how it describes itself to others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::state::replica::Replica;
 
 /// Whether this member is starting, waiting, serving or stopped, and why. Together with the replica, this is
 /// the source of the [`Profile`] with which the member describes itself to other servers.
-pub(super) struct Standing {
+pub(super) struct Lifecycle {
     pub(super) config: JoinConfig,
     pub(super) token: String,
     pub(super) phases: PhaseTracker,
@@ -34,7 +34,7 @@ pub(super) struct Standing {
     pub(super) disk: Arc<dyn Disk>,
 }
 
-impl Standing {
+impl Lifecycle {
     pub(super) fn new(
         disk: Arc<dyn Disk>,
         config: JoinConfig,

@@ -33,20 +33,20 @@ const BUSY_TIME_MAX: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(25);
 
 /// The driver's handle to the keepalive thread, `spinney-pulse`. The thread exits when the handle is dropped.
-pub(super) struct Pulse {
-    latest: Arc<Mutex<Keepalives>>,
+pub(super) struct Keepalive {
+    latest: Arc<Mutex<KeepaliveState>>,
     _is_open: Sender<Infallible>,
 }
 
 /// The state of the keepalive thread.
-pub(crate) struct PulseSender {
-    latest: Arc<Mutex<Keepalives>>,
+pub(crate) struct KeepaliveSender {
+    latest: Arc<Mutex<KeepaliveState>>,
     closed: Receiver<Infallible>,
     interval: Duration,
     watchdog: Arc<Watchdog>,
 }
 
-struct Keepalives {
+struct KeepaliveState {
     envelopes: Vec<Envelope>,
     role: Role,
     last_tick: Instant,
@@ -55,9 +55,9 @@ struct Keepalives {
     budget: Duration,
 }
 
-impl Pulse {
-    pub(super) fn new(interval: Duration, watchdog: Arc<Watchdog>) -> (Self, PulseSender) {
-        let none = Keepalives {
+impl Keepalive {
+    pub(super) fn new(interval: Duration, watchdog: Arc<Watchdog>) -> (Self, KeepaliveSender) {
+        let none = KeepaliveState {
             envelopes: Vec::new(),
             role: Role::Follower,
             last_tick: Clock::instant(),
@@ -67,7 +67,7 @@ impl Pulse {
         let (is_open, closed) = bounded(0);
         (
             Self { latest: Arc::clone(&latest), _is_open: is_open },
-            PulseSender { latest, closed, interval, watchdog },
+            KeepaliveSender { latest, closed, interval, watchdog },
         )
     }
 
@@ -89,7 +89,7 @@ impl Pulse {
     }
 }
 
-impl PulseSender {
+impl KeepaliveSender {
     pub(super) fn run(&self, network: &dyn Network, state: &StateMachine) {
         let mut slept_at = Clock::instant();
         while self.closed.recv_timeout(self.interval) == Err(RecvTimeoutError::Timeout) {

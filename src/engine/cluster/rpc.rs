@@ -1,4 +1,4 @@
-//! [`Asker`]: sends the requests of the [join protocol](super::join_protocol) to other servers.
+//! [`RpcClient`]: sends the requests of the [join protocol](super::join_protocol) to other servers.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,27 +9,27 @@ use super::config::{ClusterConfig, without_scheme};
 use super::host::{Host, Question};
 use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
 use crate::base::model::codec;
-use crate::consensus::net::{NetConfig, NetError, Responder, Secret};
+use crate::consensus::net::{NetConfig, NetError, Responder as RemoteIdentity, Secret};
 
 /// The identity of the server, and its response if this version can decode it.
-pub(super) type Answer = (Responder, Option<JoinResponse>);
+pub(super) type RpcResponse = (RemoteIdentity, Option<JoinResponse>);
 
 /// The timeouts of one RPC.
 #[derive(Clone, Copy)]
-pub(super) struct Timeouts {
+pub(super) struct RpcTimeouts {
     pub(super) handshake: Duration,
     pub(super) response: Duration,
 }
 
 /// Sends RPCs to other servers. The local server need not be a member.
 #[derive(Clone)]
-pub(super) struct Asker {
+pub(super) struct RpcClient {
     pub(super) host: Arc<dyn Host>,
     pub(super) secret: Option<Secret>,
     pub(super) config: NetConfig,
 }
 
-impl Asker {
+impl RpcClient {
     pub(super) fn new(host: &Arc<dyn Host>, cluster: &ClusterConfig) -> Result<Self, NetError> {
         Ok(Self { host: Arc::clone(host), secret: cluster.net_secret()?, config: cluster.net() })
     }
@@ -40,8 +40,8 @@ impl Asker {
     }
 
     /// Returns the timeouts of a request that is served from memory, and so waits for no commit.
-    pub(super) fn quickly(&self) -> Timeouts {
-        Timeouts { handshake: self.config.handshake_timeout, response: self.config.handshake_timeout }
+    pub(super) fn short_timeouts(&self) -> RpcTimeouts {
+        RpcTimeouts { handshake: self.config.handshake_timeout, response: self.config.handshake_timeout }
     }
 
     /// Sends a request to the server at `candidate`, one of the IP addresses of `address`.
@@ -49,11 +49,11 @@ impl Asker {
         &self,
         address: &str,
         candidate: SocketAddr,
-        timeouts: Timeouts,
-        question_for: &(dyn Fn(Responder) -> JoinQuestion + Sync),
-    ) -> Result<Answer, NetError> {
-        let request_for = |responder| codec::encode(&JoinMessage::new(question_for(responder)));
-        let question = Question {
+        timeouts: RpcTimeouts,
+        body_for: &(dyn Fn(RemoteIdentity) -> JoinQuestion + Sync),
+    ) -> Result<RpcResponse, NetError> {
+        let request_for = |remote| codec::encode(&JoinMessage::new(body_for(remote)));
+        let request = Question {
             address: without_scheme(address),
             candidate,
             request_for: &request_for,
@@ -64,8 +64,8 @@ impl Asker {
                 ..self.config.clone()
             },
         };
-        let (responder, response) = self.host.ask(question).await?;
-        Ok((responder, codec::decode(&response).ok()))
+        let (remote, response) = self.host.ask(request).await?;
+        Ok((remote, codec::decode(&response).ok()))
     }
 
     /// Runs `task` in the background, so that a slow address delays nothing else.
