@@ -5,15 +5,24 @@
 //! ```
 //! The profile `sweep` is an optimized build that keeps debug assertions, because they check the core's invariants.
 
-#[path = "../tests/raft/simulation/mod.rs"]
+#[path = "../tests/simulation"]
 #[allow(clippy::unwrap_used, reason = "a panic fails the seed")]
-mod simulation;
+mod simulation {
+    pub(crate) mod checks;
+    pub(crate) mod plan;
+    pub(crate) mod random;
+    pub(crate) mod scenarios;
+    pub(crate) mod sweep;
+    pub(crate) mod world;
+}
 
 use std::process::ExitCode;
 
 use simulation::plan::Fault;
 use simulation::scenarios::Scenario;
 use simulation::sweep::Sweep;
+// These modules import each other from the crate root, which is their place in the test binary.
+use simulation::{checks, plan, random, world};
 
 const USAGE: &str = "  --seeds N        run this many seeds; default: 100
   --seed FIRST     begin with this seed; default: 1
@@ -70,7 +79,7 @@ fn sweep_from(mut arguments: impl Iterator<Item = String>) -> Result<Sweep, Stri
             "--only" => sweep.faults = faults(&value()?)?,
             "--help" => {
                 return Err(
-                    "tests/raft/simulation/ describes the scenarios, and its plan.rs the faults.".to_owned()
+                    "tests/simulation/ describes the scenarios, and its plan.rs the faults.".to_owned()
                 );
             }
             "--twice" => sweep.twice = true,

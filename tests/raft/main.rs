@@ -1,7 +1,8 @@
 //! Tests of the consensus core and the replicated state, without threads, clocks and sockets: scripts, random
-//! inputs, exhaustive search, and the simulator of whole members.
+//! inputs and exhaustive search.
 //!
-//! A test belongs here if a script or a seed decides everything that happens.
+//! A test belongs here if a script or a seed decides everything that happens. Whole members are simulated in
+//! `tests/simulation`.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
@@ -16,9 +17,5 @@ mod random;
 mod replica;
 mod replicas;
 mod scripts;
-#[cfg(feature = "testing")]
-mod simulation;
-#[cfg(feature = "testing")]
-mod simulation_seeds;
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,0 +1,161 @@
+//! The promises that outlast a process: parts of rules 15 and 17.
+//!
+//! A broken promise rarely leads to visible harm. A forgotten vote, for example, matters only if a second candidate of
+//! the same term asks right after the restart. So the member's state is compared with its promises after each step.
+
+use spinney::internals::BootId;
+use spinney::internals::entry::EntryId;
+use spinney::internals::member::SteppedMember;
+use spinney::internals::raft::{AppendOutcome, Envelope, Message, Raft};
+use spinney::internals::replica::Replica;
+use spinney::internals::wal::{Disk, Identity};
+use spinney::{LogIndex, MemberId, Term, Timestamp};
+
+use super::log_time::JUMP_MS_MAX;
+use crate::world::World;
+
+/// What the member of one directory has promised. A copy of the directory inherits the promises up to that moment.
+#[derive(Clone, Default)]
+pub(crate) struct DurablePromises {
+    identity: Option<Identity>,
+    /// The newest term in which it has voted or answered a leader.
+    term: Term,
+    vote: Option<(Term, MemberId)>,
+    /// The newest term in which it has acknowledged entries, and the last of these.
+    acknowledged: (Term, LogIndex),
+    /// The last entry that it has acknowledged, and that no later leader may replace.
+    committed: LogIndex,
+    /// The newest boot id in its requests.
+    boot: BootId,
+    lag: PromisedLag,
+}
+
+/// How far log time is behind the wall clock, in milliseconds. An entry may become durable only with the lag that
+/// explains its time.
+#[derive(Clone, Default)]
+struct PromisedLag {
+    /// The lag and the last entry after the previous step.
+    previous: u64,
+    last: EntryId,
+    /// An entry that is not durable yet, and the least lag since just before it was appended.
+    unsynced: Option<(EntryId, u64)>,
+    /// The least lag since just before a durable entry was appended.
+    durable: u64,
+}
+
+impl World {
+    /// Checks a member after a step. `is_new` says whether that was the first step of its process, or of its id.
+    pub(super) fn check_durable_promises(&mut self, at: usize, is_new: bool) {
+        let wall = self.wall(at);
+        let machine = &mut self.machines[at];
+        let process = machine.process.as_ref().unwrap();
+        let log_time = process.member(SteppedMember::log_time).unwrap();
+        let promises = &mut machine.directory.promises;
+        process.replica(|replica| {
+            if promises.identity != Some(replica.identity()) {
+                *promises = DurablePromises { identity: Some(replica.identity()), ..Default::default() };
+            }
+            promises.check_raft(at, replica.raft());
+            if is_new {
+                assert!(replica.raft().boot() > promises.boot, "rule 15: m{at} uses a boot id again");
+                promises.lag.check_start(at, replica, wall, log_time);
+            }
+            promises.lag.note_step(
+                replica.raft(),
+                wall.get().saturating_sub(log_time.get()),
+                &machine.directory.disk,
+            );
+        });
+    }
+}
+
+impl DurablePromises {
+    /// Records what a message promises. The log was `committed` up to that index in the term of the message.
+    pub(super) fn note_sent(&mut self, envelope: &Envelope, committed: LogIndex) {
+        let Envelope { from, to, term, .. } = *envelope;
+        if self.identity.is_none_or(|identity| identity.member != from) {
+            return;
+        }
+        match envelope.message {
+            Message::Vote { boot, .. } => {
+                self.note_vote(term, from);
+                self.boot = boot;
+            }
+            Message::VoteAnswer { granted: true, .. } => self.note_vote(term, to),
+            Message::AppendAnswer { outcome: AppendOutcome::Matched(index), .. } => {
+                self.term = self.term.max(term);
+                self.acknowledged = self.acknowledged.max((term, index));
+                self.committed = self.committed.max(index.min(committed));
+            }
+            Message::Forward { boot, .. } | Message::ReadIndex { boot, .. } => self.boot = boot,
+            _ => {}
+        }
+    }
+
+    pub(crate) fn forget_boot(&mut self) {
+        self.boot = BootId::default();
+    }
+
+    fn note_vote(&mut self, term: Term, candidate: MemberId) {
+        self.term = self.term.max(term);
+        self.vote = self.vote.max(Some((term, candidate)));
+    }
+
+    fn check_raft(&self, at: usize, raft: &Raft) {
+        let state = raft.hard_state();
+        assert!(state.term >= self.term, "rule 15: m{at} has forgotten term {}", self.term);
+        if let Some((term, candidate)) = self.vote
+            && term == state.term
+        {
+            assert!(state.vote == Some(candidate), "rule 15: m{at} has forgotten its vote in term {term}");
+        }
+
+        let (term, acknowledged) = self.acknowledged;
+        let needed = if term == state.term { acknowledged.max(self.committed) } else { self.committed };
+        assert!(
+            raft.last().index >= needed,
+            "rule 15: m{at} has lost entry {needed}, which it has acknowledged"
+        );
+    }
+}
+
+impl PromisedLag {
+    fn check_start(&mut self, at: usize, replica: &Replica, wall: Timestamp, log_time: Timestamp) {
+        // Without a deadline, a start may drop the lag.
+        if replica.state().tree().timer_count() > 0 {
+            let expected = replica.raft().log_time(Timestamp::new(wall.get() - self.durable));
+            let jump_ms = log_time.get().saturating_sub(expected.get());
+            assert!(
+                jump_ms <= JUMP_MS_MAX,
+                "rule 17: m{at} starts with a log time that is {jump_ms} ms ahead"
+            );
+        }
+        self.last = replica.raft().last();
+        self.unsynced = None;
+    }
+
+    fn note_step(&mut self, raft: &Raft, lag: u64, disk: &dyn Disk) {
+        if raft.last() != self.last && self.unsynced.is_none() {
+            self.unsynced = Some((raft.last(), self.previous));
+        }
+        self.previous = lag;
+        self.last = raft.last();
+        self.durable = self.durable.min(lag);
+
+        let Some((entry, least)) = self.unsynced.take() else { return };
+        if raft.term_at(entry.index) != Some(entry.term) {
+            return;
+        }
+        let least = least.min(lag);
+        if raft.durable() < entry.index {
+            self.unsynced = Some((entry, least));
+        } else if least > self.durable && has_lag_file(disk) {
+            self.durable = least;
+        }
+    }
+}
+
+/// A member whose disk was full at its first start runs without the file.
+fn has_lag_file(disk: &dyn Disk) -> bool {
+    disk.open("clock-lag").is_ok()
+}

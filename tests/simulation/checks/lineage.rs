@@ -1,0 +1,290 @@
+//! Judges each start, step and stop by the truth. The numbers of the rules are those in `mod.rs`.
+
+use spinney::Error;
+use spinney::internals::lineage::{Conflict, DataSummary, StopKind, log_proves_divergence};
+use spinney::internals::member::SteppedMember;
+use spinney::internals::raft::{Role, is_initial_member};
+
+use crate::world::truth::{Facts, Mark, Usage};
+use crate::world::{Exit, MACHINES, World};
+
+/// Number of states of other members that a process remembers, as possible causes of a stop.
+const HEARD_MAX: usize = 32;
+
+/// The words by which an operator recognizes why a start has failed.
+const STOP_TEXTS: [(&str, StopKind); 8] = [
+    ("has been removed from the cluster", StopKind::Removed),
+    ("has lost data that it had acknowledged", StopKind::LostData),
+    ("has an empty data directory, but", StopKind::MustRejoin),
+    ("has found one of its peers in another cluster", StopKind::OtherCluster),
+    (REFUSED_RESTORE, StopKind::OtherCluster),
+    ("a restore or a recovery has replaced", StopKind::Superseded),
+    ("has writes that its cluster has lost", StopKind::Forked),
+    ("runs elsewhere", StopKind::RunsElsewhere),
+];
+
+const REFUSED_RESTORE: &str = "its former cluster still runs";
+
+impl World {
+    /// Notes that the process on a machine is about to learn of a member in this state.
+    pub(crate) fn hear(&mut self, at: usize, facts: Facts) {
+        let Some(process) = &mut self.machines[at].process else { return };
+        process.heard.retain(|known| *known != facts);
+        process.heard.insert(0, facts);
+        process.heard.truncate(HEARD_MAX);
+    }
+
+    /// Notes the removals that a step has committed. They count even if the process dies in that step.
+    pub(crate) fn note_removals(&mut self, at: usize) {
+        let process = self.machines[at].process.as_mut().unwrap();
+        if let Some(members) = process.replica(|it| it.raft().applied_membership().members().collect()) {
+            let before = std::mem::replace(&mut process.members, members);
+            self.truth.removed.extend(before.iter().filter(|member| !process.members.contains(member)));
+        }
+    }
+
+    /// Updates the facts about a member after one of its steps.
+    pub(crate) fn observe(&mut self, before: &Facts) {
+        let at = before.machine;
+        let process = self.machines[at].process.as_mut().unwrap();
+        let Some(is_starting) = process.member(SteppedMember::is_starting) else { return };
+        let mut facts = process.replica(|replica| self.truth.with_data_of(replica, before)).unwrap();
+        facts.has_leader = !is_starting && process.replica(|it| it.raft().leader()).unwrap().is_some();
+
+        let stop = process.member(SteppedMember::stop_reason).flatten();
+        if facts.usage != Usage::Used && !is_starting && stop.is_none() {
+            let has_applied =
+                process.replica(|it| it.applied().term == it.raft().hard_state().term && facts.has_leader);
+            facts.usage = if has_applied == Some(true) { Usage::Used } else { Usage::Admitted };
+        }
+        assert!(facts.writes.starts_with(&before.writes), "rule 4: {before:?} has become {facts:?}");
+        let sockets = process.sockets.0.lock();
+        assert!(!self.scope.contains(at) || sockets.bad_message.is_none(), "{:?}", sockets.bad_message);
+        process.facts = facts.clone();
+        drop(sockets);
+
+        let is_outlived = process
+            .replica(|it| it.newest_boot_of(it.raft().id()) > it.raft().boot() && !it.raft().is_stopped());
+        assert_eq!(is_outlived, Some(false), "rule 4: m{at} runs, although its log has a later start of it");
+
+        let is_new = !std::mem::replace(&mut process.has_started, true);
+        let is_new_stop = std::mem::replace(&mut process.stop, stop.as_ref().map(|it| it.kind())).is_none();
+        self.machines[at].directory.usage = facts.usage;
+        if is_new {
+            self.check_start(before);
+        }
+        if is_new || facts.identity != before.identity {
+            self.check_identity(before, &facts);
+        }
+        if facts.has_leader && (!before.has_leader || facts.index != before.index) {
+            self.check_leader(&facts, !before.has_leader);
+        }
+        if let (Some(reason), true) = (stop, is_new_stop) {
+            self.check_stop(
+                reason.kind(),
+                &reason.to_string(),
+                &Facts { has_leader: before.has_leader, ..facts },
+            );
+        }
+    }
+
+    /// Judges that a member with the directory `own` has begun to listen.
+    fn check_start(&mut self, own: &Facts) {
+        let machine = &mut self.machines[own.machine];
+        machine.exit = None;
+        if own.history.is_none() {
+            machine.directory.final_stop = None;
+            return;
+        }
+        assert_eq!(machine.directory.final_stop, None, "m{} has forgotten why it stopped", own.machine);
+
+        let process = self.process(own.machine);
+        let applied = process.replica(|it| it.applied()).unwrap();
+        let is_unused = own.usage == Usage::Unused;
+        for peer in process.heard.iter().filter(|peer| peer.history.is_some() && peer.has_leader) {
+            // Two copies that have both run can also differ in entries that hold no client's write.
+            let term =
+                self.awake(peer.machine).and_then(|it| it.replica(|it| it.raft().term_at(applied.index))?);
+            let agrees = peer.agrees_with(own) && term.is_none_or(|term| term == applied.term);
+            let is_original = peer.identity == own.identity && agrees;
+            assert!(!is_original, "a copy displaces its original: {own:?} and {peer:?}");
+            assert!(!(is_unused && own.supersedes(peer)), "rule 2: {own:?} starts beside {peer:?}");
+        }
+    }
+
+    fn check_identity(&mut self, before: &Facts, own: &Facts) {
+        let member = own.identity.unwrap().member;
+        let machine = &mut self.machines[own.machine];
+        let name = machine.options.name.clone();
+        machine.identity_since = self.truth.now;
+        let promised = machine.promised_id.take();
+        self.truth.log(format!("starts: {}", self.describe(own.machine)));
+        if own.identity != before.identity && !is_initial_member(member) {
+            self.truth.reach(if before.history.is_some() { Mark::Rejoined } else { Mark::Joined });
+        }
+        if self.truth.has_tampered {
+            return;
+        }
+
+        let earlier = self.truth.names.entry(member).or_insert(name.clone());
+        assert_eq!(*earlier, name, "rule 8: two servers have the id {member}");
+        if let Some(promised) = promised {
+            assert!(member == promised, "rule 8: `add` has returned {promised}, but {name} gets {member}");
+            self.truth.reach(Mark::TookReservedId);
+        }
+    }
+
+    /// Checks that a member agrees with the leader that it is connected to.
+    fn check_leader(&mut self, own: &Facts, is_new: bool) {
+        let state = |at: usize| {
+            let process = self.machines[at].process.as_ref()?;
+            process.replica(|it| (it.raft().leader(), it.raft().hard_state().term))
+        };
+        let Some((Some(leader), term)) = state(own.machine) else { return };
+        let connected = self
+            .endpoint(own.machine, |it| it.connections.get(&leader).map(|end| (end.machine, end.session)));
+        if let Some(Some((at, session))) = connected
+            && self.endpoint(at, |it| it.connections.values().any(|end| end.session == session)) == Some(true)
+            && state(at) == Some((Some(leader), term))
+        {
+            let theirs = self.facts(at);
+            assert!(own.agrees_with(&theirs), "rules 3 and 4: {own:?} follows {theirs:?}");
+        }
+        if is_new && self.is_leader(own.machine) {
+            self.truth.log(format!("leads: {}", self.describe(own.machine)));
+        }
+    }
+
+    /// Compares the data of a member with earlier summaries, because the gate compares with a greeting of any age.
+    pub(super) fn check_no_false_divergence(&mut self, at: usize) {
+        let summaries = &mut self.truth.summaries;
+        self.machines[at].process.as_ref().unwrap().replica(|replica| {
+            let own = DataSummary::of(replica);
+            summaries.push(own.clone());
+            for earlier in summaries.iter().rev().take(3).chain([self.random.pick(summaries)]) {
+                let conflict = own.conflict_with(earlier).or(earlier.conflict_with(&own));
+                let has_diverged =
+                    conflict == Some(Conflict::Diverged) || log_proves_divergence(replica, earlier);
+                assert!(!has_diverged, "false alarm: {own:?} and {earlier:?}");
+            }
+        });
+    }
+
+    pub(crate) fn handle_failed_open(&mut self, at: usize, error: &Error) {
+        let text = error.to_string();
+        let known = STOP_TEXTS.iter().find(|(words, _)| text.contains(words)).map(|(_, kind)| *kind);
+        let kind = if matches!(error, Error::Forgotten { .. }) { Some(StopKind::MustRejoin) } else { known };
+        if text.contains("stop-reason cannot be read") && self.machines[at].may_be_removed {
+            // A fault has hit the member while it stored the reason.
+            return self.exit(at, Exit::Stopped(StopKind::Removed));
+        }
+        let Some(kind) = kind else {
+            if matches!(error.root_cause(), Error::Log(error) if error.is_damage()) {
+                assert!(self.machines[at].directory.is_damaged, "m{at} refuses a sound directory: {text}");
+                self.truth.reach(Mark::RefusedDamage);
+            }
+            self.truth.failed_starts += 1;
+            return self.exit(at, Exit::Failed(text));
+        };
+
+        let own = self.facts(at);
+        let machine = &self.machines[at];
+        if machine.directory.final_stop == Some(kind) && !machine.process.as_ref().unwrap().has_started {
+            self.truth.reach(Mark::StayedOut);
+        } else if machine.process.as_ref().unwrap().stop.is_none() {
+            self.check_stop(kind, &text, &own);
+            assert_eq!(self.stored_facts(at).writes, own.writes, "a refused start has changed the data");
+        }
+        self.exit(at, Exit::Stopped(kind));
+    }
+
+    /// Checks that the member `own` has a true reason to stop.
+    fn check_stop(&mut self, kind: StopKind, text: &str, own: &Facts) {
+        let machine = &mut self.machines[own.machine];
+        if machine.exit != Some(Exit::Stopped(kind)) {
+            self.truth.log(format!("m{} stops: {text}", own.machine));
+        }
+        self.truth.reach(Mark::Stopped(kind));
+        if kind == StopKind::DiskFailed && text.contains("damaged") {
+            self.truth.reach(Mark::FoundDamage);
+        }
+        let is_final = match kind {
+            StopKind::Removed => self.options.voters.is_none(),
+            StopKind::LostData | StopKind::Superseded | StopKind::Forked => true,
+            _ => text.contains(REFUSED_RESTORE),
+        };
+        if is_final && machine.capacity.is_none() && !machine.has_bad_sync {
+            machine.directory.final_stop = Some(kind);
+        }
+
+        let heard = &machine.process.as_ref().unwrap().heard;
+        let require = |holds: bool, rule: &str| assert!(holds, "{rule}: {kind:?} at {own:?} after {heard:?}");
+        require(!self.truth.healthy.contains(&own.machine), "rule 7");
+        match kind {
+            StopKind::Removed => {
+                let identity = own.identity.or_else(|| machine.directory.log()?.identity());
+                let is_removed = self.truth.removed.contains(&identity.unwrap().member);
+                return require(is_removed || self.truth.has_tampered, "the member was not removed");
+            }
+            StopKind::DiskFailed => return self.check_disk_failure(own.machine),
+            // After the loss of its disk, a member may number its starts from a wall clock that was set back.
+            StopKind::LostData | StopKind::RunsElsewhere if machine.directory.is_damaged => return,
+            StopKind::MustRejoin => return require(own.history.is_none(), "the member is not empty"),
+            _ => require(self.truth.has_tampered, "false alarm"),
+        }
+        let Some(history) = own.history else { return };
+        if matches!(kind, StopKind::LostData | StopKind::RunsElsewhere) {
+            return;
+        }
+
+        require(!own.has_leader || machine.directory.has_run_alone, "rule 3");
+        let is_cause = |peer: &Facts| match (peer.history, kind) {
+            (None, _) => false,
+            (Some(theirs), _) if text.contains(REFUSED_RESTORE) => {
+                own.usage != Usage::Used && history.supersedes(theirs)
+            }
+            (Some(theirs), StopKind::Superseded) => theirs.supersedes(history),
+            (Some(theirs), StopKind::Forked) => theirs == history,
+            (Some(theirs), _) => theirs.origin != history.origin,
+        };
+        require(heard.iter().any(is_cause), "rules 1 and 2");
+        if text.contains(REFUSED_RESTORE) {
+            self.truth.reach(Mark::RefusedRestore);
+        }
+        if kind == StopKind::Forked && heard.iter().any(|peer| is_cause(peer) && !own.agrees_with(peer)) {
+            self.truth.reach(Mark::ReportedLoss);
+        }
+    }
+
+    pub(crate) fn is_leader(&self, at: usize) -> bool {
+        self.awake(at).and_then(|process| process.replica(|it| it.raft().role())) == Some(Role::Leader)
+    }
+
+    pub(crate) fn leader(&self) -> Option<usize> {
+        (0..MACHINES).find(|at| self.is_leader(*at))
+    }
+
+    pub(crate) fn describe(&self, at: usize) -> String {
+        let machine = &self.machines[at];
+        let Some(process) = &machine.process else { return format!("m{at} is down: {:?}", machine.exit) };
+        let member = process.replica(|replica| {
+            let raft = replica.raft();
+            let membership = raft.membership();
+            let entry = |(id, known): (_, &spinney::internals::entry::MemberAddresses)| {
+                format!("{}={id}{}", known.name, if membership.is_voter(id) { "" } else { " (learner)" })
+            };
+            let members: Vec<_> = membership.contacts.iter().map(|(id, known)| entry((*id, known))).collect();
+            format!(
+                "m{at} as {} among [{}], {:?} in term {}, applied {} of {}, history {:?}",
+                raft.id(),
+                members.join(" "),
+                raft.role(),
+                raft.hard_state().term,
+                replica.applied().index,
+                raft.last().index,
+                self.facts(at).history.map(|history| history.number),
+            )
+        });
+        member.unwrap_or_else(|| format!("m{at} is opening, after {:?}", machine.exit))
+    }
+}

@@ -1,0 +1,139 @@
+//! Compares log time with true time, for rules 13 and 17: neither a change of the leader nor a restart makes a key expire
+//! early, and no leader appends a write after its timeout.
+
+use std::collections::BTreeMap;
+
+use spinney::Term;
+use spinney::internals::entry::{Entry, EntryId};
+use spinney::internals::member::SteppedMember;
+
+use crate::world::truth::Mark;
+use crate::world::{MACHINES, TICK_MS, World};
+
+/// Maximum jump of log time that the clocks' speeds do not explain. Clocks are read in whole milliseconds.
+pub(super) const JUMP_MS_MAX: u64 = 5;
+
+/// Log time of all leaders so far.
+#[derive(Default)]
+pub(crate) struct LogTimes {
+    /// Greatest difference between a leader's log time and true time, up to each term.
+    ahead_ms: BTreeMap<Term, u64>,
+    /// Tick at which a leader has appended the entries up to this one.
+    appended: BTreeMap<EntryId, u64>,
+    /// Newest term whose leader had got no other leader's entry since its start, so that its wall clock still counted.
+    restarted: Term,
+    /// How far wall clocks were set ahead in total. One that is always wrong by the same time is no excuse for a jump.
+    set_ahead_ms: u64,
+    /// Log time and tick of the committed entry that was least ahead, since log time was last allowed to jump.
+    least: Option<(u64, u64)>,
+}
+
+impl LogTimes {
+    pub(crate) fn note_wall_step(&mut self, step_ms: i64) {
+        self.set_ahead_ms += step_ms.max(0).unsigned_abs();
+    }
+}
+
+impl World {
+    /// Notes when entries are appended, and checks that log time does not jump ahead with a new leader.
+    pub(super) fn check_log_time(&mut self, at: usize, is_elected: bool) {
+        let process = self.machines[at].process.as_mut().unwrap();
+        let raft = process.raft;
+        if !raft.is_leader {
+            let follows = raft.leader.is_some() && raft.leader == process.promises.handles_append_of;
+            process.has_followed |= follows;
+            process.has_leader_entry |= follows && raft.last.term == raft.term;
+            return;
+        }
+        if !self.scope.contains(at) {
+            return;
+        }
+        self.log_times.appended.entry(raft.last).or_insert(self.truth.now);
+        // A candidate can win after a later term has got its leader. It commits nothing.
+        if self.truth.leaders.last_key_value().is_some_and(|(newest, _)| raft.term < *newest) {
+            return;
+        }
+        if is_elected && !process.has_leader_entry {
+            self.log_times.restarted = self.log_times.restarted.max(raft.term);
+        }
+
+        let ahead_ms = process.member(SteppedMember::log_time).unwrap().get() - self.truth.now * TICK_MS;
+        let before = self.log_times.ahead_ms.last_key_value().map_or(ahead_ms, |(_, before)| *before);
+        self.log_times.ahead_ms.insert(raft.term, before.max(ahead_ms));
+        if ahead_ms > before + JUMP_MS_MAX {
+            assert!(
+                !self.is_log_time_known(at),
+                "rule 17: log time jumps by {} ms at m{at}",
+                ahead_ms - before
+            );
+            self.truth.reach(Mark::LogTimeFromWallClock);
+        }
+    }
+
+    /// Whether a new leader, or a majority of the voters, has followed a leader since its start.
+    fn is_log_time_known(&self, at: usize) -> bool {
+        let voters = self.membership(at).voters;
+        let processes = self.machines_in_scope().flat_map(|machine| &machine.process);
+        let knowing = processes.filter(|process| process.has_followed && voters.contains(&process.raft.id));
+        self.process(at).has_followed || 2 * knowing.count() > voters.len()
+    }
+
+    /// Checks that no more log time than true time passes between two committed entries. Otherwise a key that the
+    /// first one writes could expire early. Call this before the reference log applies `entry`.
+    pub(super) fn check_entry_time(&mut self, entry: &Entry) {
+        let term_before = self.reference.slots.last().map(|slot| slot.entry.id.term).unwrap_or_default();
+        let follows_restart = term_before < entry.id.term && term_before < self.log_times.restarted;
+        if follows_restart && self.reference.first_deadline().is_none() {
+            self.log_times.least = None;
+        }
+
+        let Some(tick) = self.appended_at(entry) else { return };
+        let (least_ms, least_tick) = *self.log_times.least.get_or_insert((entry.time.get(), tick));
+        let passed_ms = entry.time.get().saturating_sub(least_ms);
+        let mut allowed_ms = (tick - least_tick) * TICK_MS + self.drift_ms(tick - least_tick);
+        if follows_restart {
+            allowed_ms += self.restart_jump_ms_max(entry.id.term, least_ms - least_tick * TICK_MS);
+        }
+        assert!(
+            passed_ms <= allowed_ms + JUMP_MS_MAX,
+            "rule 17: {:?} is {passed_ms} ms after the entry of tick {least_tick}",
+            entry.id
+        );
+        if passed_ms < allowed_ms || follows_restart {
+            self.log_times.least = Some((entry.time.get(), tick));
+        }
+    }
+
+    /// Returns how far log time may jump with the leader of `term`, which has just restarted. Before that, log time was
+    /// `ahead_ms` ahead of true time.
+    fn restart_jump_ms_max(&self, term: Term, ahead_ms: u64) -> u64 {
+        let jump_ms = self.drift_ms(self.truth.now) + self.log_times.set_ahead_ms;
+
+        // A member whose wall clock is behind log time records no lag. After a restart, it may take the time of a peer
+        // that was cut off. That time comes from an earlier leader, and is wrong by at most as much as the clocks are.
+        let walls = (0..MACHINES).map(|at| self.wall(at).get());
+        let spread_ms = walls.clone().max().unwrap() - walls.min().unwrap();
+        let earlier_ms = self.log_times.ahead_ms.range(..term).next_back().map_or(0, |(_, earlier)| *earlier);
+        jump_ms + spread_ms.min(earlier_ms.saturating_sub(ahead_ms))
+    }
+
+    /// Checks that `entry` was appended by the tick `limit`, on a clock that may have drifted or stopped.
+    pub(super) fn check_appended_by(&self, entry: &Entry, limit: u64) {
+        let Some(tick) = self.appended_at(entry) else { return };
+        let stopped: u64 = self.machines.iter().map(|machine| machine.clock.stopped_ticks).sum();
+        let late_ms = tick.saturating_sub(limit + stopped) * TICK_MS;
+        assert!(late_ms <= self.drift_ms(tick) + JUMP_MS_MAX, "rule 13: {:?} is {late_ms} ms late", entry.id);
+    }
+
+    /// Returns the tick at which `entry` was appended, unless its leader stepped down in that step.
+    fn appended_at(&self, entry: &Entry) -> Option<u64> {
+        let (last, &tick) = self.log_times.appended.range(entry.id..).next()?;
+        if last.term == entry.id.term { Some(tick) } else { None }
+    }
+
+    /// Returns how far two clocks can drift apart within `ticks`.
+    fn drift_ms(&self, ticks: u64) -> u64 {
+        let slowness = self.machines.iter().map(|machine| machine.clock.slowness).max().unwrap();
+        ticks * TICK_MS * slowness / 1_000
+    }
+}

@@ -1,0 +1,251 @@
+//! Raft's invariants, checked after each step: rule 15.
+
+use std::collections::BTreeSet;
+
+use spinney::internals::entry::{Entry, EntryId, Membership, Payload};
+use spinney::internals::member::SteppedMember;
+use spinney::internals::raft::Role;
+use spinney::internals::replica::Replica;
+use spinney::{LogIndex, MemberId, Term, WalError};
+
+use crate::world::truth::Mark;
+use crate::world::{Machine, World};
+
+/// The state of a member after one step.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RaftState {
+    pub(super) id: MemberId,
+    pub(crate) term: Term,
+    vote: Option<MemberId>,
+    pub(super) leader: Option<MemberId>,
+    pub(super) is_leader: bool,
+    pub(super) last: EntryId,
+    committed: LogIndex,
+    pub(super) applied: LogIndex,
+    membership: LogIndex,
+    is_checking_voters: bool,
+}
+
+impl RaftState {
+    fn of(replica: &Replica) -> Self {
+        let raft = replica.raft();
+        Self {
+            id: raft.id(),
+            term: raft.hard_state().term,
+            vote: raft.hard_state().vote,
+            leader: raft.leader(),
+            is_leader: raft.role() == Role::Leader,
+            last: raft.last(),
+            committed: raft.committed(),
+            applied: replica.applied().index,
+            membership: raft.membership_index(),
+            is_checking_voters: raft.is_checking_voters(),
+        }
+    }
+
+    fn may_follow(&self, before: &Self) -> bool {
+        let keeps_vote = self.term == before.term && (before.vote.is_none() || self.vote == before.vote);
+        (self.term > before.term || keeps_vote)
+            && self.committed >= before.committed
+            && self.applied >= before.applied
+    }
+}
+
+impl World {
+    /// Returns whether the member has just been elected, or has begun to change the members.
+    pub(crate) fn check_raft(&mut self, at: usize) -> bool {
+        let process = self.machines[at].process.as_mut().unwrap();
+        let Some(now) = process.replica(RaftState::of) else { return false };
+        let applied = process.member(SteppedMember::take_applied).unwrap();
+        let before = std::mem::replace(&mut process.raft, now);
+        let is_new = now.id != before.id;
+        assert!(is_new || now.may_follow(&before), "rule 15: m{at} goes from {before:?} to {now:?}");
+        if now.last.index > process.furthest {
+            process.furthest = now.last.index;
+            process.received_at = if is_new || now.is_leader { None } else { Some(process.ticks) };
+        }
+        if !before.is_checking_voters {
+            process.promises.answered_by.clear();
+        }
+
+        self.check_durable_promises(at, is_new);
+
+        let is_elected = now.is_leader && (!before.is_leader || before.term != now.term);
+        self.check_log_time(at, is_elected);
+        if self.scope.contains(at) {
+            self.check_against_reference(at, &before, &applied);
+        }
+        now.is_leader && self.check_leader_step(at, &before, is_elected)
+    }
+
+    fn check_against_reference(&mut self, at: usize, before: &RaftState, applied: &[Entry]) {
+        let now = self.process(at).raft;
+        let is_new = now.id != before.id;
+        if is_new {
+            let expected = self.machines[at].directory.last_before_damage.take();
+            assert!(Some(now.last) >= expected, "rule 15: m{at} opens a damaged log, and drops entries");
+            self.check_applied_at_start(at);
+        } else if now.last.index < before.last.index {
+            let dropped = self.reference.slot(now.last.index.next());
+            let was_committed = before.is_leader && dropped.is_some_and(|slot| slot.known_in <= before.term);
+            assert!(!was_committed, "rule 15: m{at} drops a committed entry");
+        }
+        applied.iter().for_each(|entry| self.check_applied(entry, now.term));
+        let has_skipped_entries = now.applied.get() > before.applied.get() + applied.len() as u64;
+        if now.applied != before.applied {
+            let is_thorough = has_skipped_entries || self.is_time_for_slow_check();
+            self.check_state(at, is_thorough);
+            if is_thorough && let Some(store) = &self.process(at).store {
+                assert_eq!(
+                    store.status().log.unwrap().applied,
+                    now.applied,
+                    "rule 18: m{at} shows an old position"
+                );
+            }
+        }
+
+        if (now.last, now.term) != (before.last, before.term) && self.is_time_for_slow_check() {
+            self.check_no_false_divergence(at);
+        }
+
+        for (mark, is_reached) in [
+            (Mark::TruncatedLog, now.last.index < before.last.index),
+            (Mark::TruncatedMembership, now.membership < before.membership),
+            (Mark::InstalledSnapshot, !is_new && has_skipped_entries),
+        ] {
+            if is_reached {
+                self.truth.reach(mark);
+            }
+        }
+    }
+
+    /// Reading disks and comparing whole trees takes long, so only some steps do it.
+    pub(super) fn is_time_for_slow_check(&mut self) -> bool {
+        self.random.one_in(if self.is_chaotic { 12 } else { 100 })
+    }
+
+    /// A sole voter applies its whole log while it opens, with entries that no earlier process has come to apply.
+    fn check_applied_at_start(&mut self, at: usize) {
+        let RaftState { term, applied, .. } = self.process(at).raft;
+        let first = self.reference.last_index().next();
+        if applied < first {
+            return;
+        }
+        let replayed = self.machines[at].directory.log().unwrap().replay(first, |entry| {
+            if entry.id.index <= applied {
+                self.check_applied(&entry, term);
+            }
+            Ok::<(), ()>(())
+        });
+        assert!(replayed.is_ok());
+    }
+
+    fn check_applied(&mut self, entry: &Entry, term: Term) {
+        if entry.id.index <= self.reference.base() {
+            return;
+        }
+        if let Some(slot) = self.reference.slot(entry.id.index) {
+            assert!(
+                slot.entry == *entry,
+                "rule 16: {:?} is applied in place of {:?}",
+                entry.id,
+                slot.entry.id
+            );
+            return;
+        }
+        self.check_entry_time(entry);
+        if let Some(command) = self.reference.push(entry, term, &mut self.truth) {
+            self.check_command(entry, command);
+        }
+    }
+
+    fn check_leader_step(&mut self, at: usize, before: &RaftState, is_elected: bool) -> bool {
+        let now = self.process(at).raft;
+        if self.scope.contains(at) {
+            if is_elected {
+                self.check_election(at);
+            } else if now.committed > before.committed {
+                self.check_commit(at);
+            }
+        }
+        if !is_elected && now.membership <= before.membership {
+            return false;
+        }
+
+        let membership = self.membership(at);
+        let process = self.machines[at].process.as_mut().unwrap();
+        if membership.is_joint() && is_elected {
+            self.truth.reach(Mark::ElectedInJointMembership);
+        } else if membership.is_joint() {
+            let works = |member| member == now.id || process.promises.answered_by.contains(&member);
+            assert!(
+                is_majority(&membership.voters, works),
+                "rule 15: m{at} relies on voters that have not answered"
+            );
+        }
+        process.leads_with = membership;
+        true
+    }
+
+    /// Checks that a new leader is the only one of its term, and has what was committed in earlier terms.
+    fn check_election(&mut self, at: usize) {
+        self.truth.reach(Mark::Elected);
+        let RaftState { id, term, applied, .. } = self.process(at).raft;
+        let first = *self.truth.leaders.entry(term).or_insert(id);
+        assert_eq!(first, id, "rule 15: term {term} has two leaders");
+
+        // A later leader may have committed entries before this election was decided.
+        let Some(slot) = self.reference.slots.iter().rfind(|slot| slot.known_in < term) else { return };
+        let needed = slot.entry.id;
+        let found = self.process(at).replica(|it| it.raft().term_at(needed.index)).unwrap();
+        assert!(
+            applied >= needed.index || found == Some(needed.term),
+            "rule 15: m{at} leads without {needed:?}"
+        );
+    }
+
+    /// Checks that the entry which a leader has committed would survive a loss of power on a majority of disks.
+    fn check_commit(&mut self, at: usize) {
+        let RaftState { term, committed, .. } = self.process(at).raft;
+        let found = self.process(at).replica(|it| it.raft().term_at(committed)).unwrap();
+        assert_eq!(found, Some(term), "rule 15: m{at} commits an entry of an earlier term by counting");
+        if !self.process(at).leads_with.is_joint() && !self.is_time_for_slow_check() {
+            return;
+        }
+
+        // A disk that is damaged or gone may have had the entry.
+        let logs = self
+            .machines_in_scope()
+            .filter(|machine| !machine.directory.is_damaged)
+            .filter_map(Machine::durable_log);
+        let lacking = logs.filter(|log| log.last() < EntryId { term, index: committed });
+        let lacking: Vec<_> = lacking.filter_map(|log| Some(log.identity()?.member)).collect();
+        let has_stored = |member| !lacking.contains(&member);
+        let is_quorum =
+            |it: &Membership| is_majority(&it.voters, has_stored) && is_majority(&it.outgoing, has_stored);
+        // In the same step, the leader may have appended a change before the commit, or after it.
+        let is_stored = is_quorum(&self.process(at).leads_with) || is_quorum(&self.membership(at));
+        assert!(is_stored, "rule 15: m{at} commits {committed}, which {lacking:?} have not stored");
+    }
+
+    /// Checks that a fault explains why the log of a member has failed.
+    pub(super) fn check_disk_failure(&self, at: usize) {
+        let machine = &self.machines[at];
+        let is_explained = self.process(at).replica(|replica| match &**replica.failure().unwrap() {
+            _ if machine.directory.is_damaged => true,
+            // Elections can use up the last room of a full log. But commands must be refused before they are appended.
+            WalError::NoSpace { .. } => {
+                let stored = machine.directory.log().unwrap().last().index;
+                let unstored = (stored.get() + 1..=replica.raft().last().index.get()).map(LogIndex::new);
+                let mut unstored = unstored.filter_map(|index| replica.raft().entry_in_memory(index));
+                !unstored.any(|entry| matches!(entry.payload, Payload::Command(_)))
+            }
+            error => machine.has_bad_sync && !error.is_damage(),
+        });
+        assert_eq!(is_explained, Some(true), "no fault explains why the log of m{at} has failed");
+    }
+}
+
+fn is_majority(voters: &BTreeSet<MemberId>, counts: impl Fn(MemberId) -> bool) -> bool {
+    voters.is_empty() || 2 * voters.iter().filter(|member| counts(**member)).count() > voters.len()
+}

@@ -1,0 +1,201 @@
+//! The committed entries of a run, and their effect: rule 16.
+//!
+//! Each entry that a member applies is either the next one of this log, or equal to the one at that position. A tree
+//! that applies each entry once, and never restarts or reads a snapshot, computes the expected effect. `tests/api`
+//! compares such a tree with naive models.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use spinney::internals::codec;
+use spinney::internals::entry::{Entry, Payload};
+use spinney::internals::replica::Replica;
+use spinney::internals::tree::{Command, Effect, Loader, NodeImages, Tree, v3};
+use spinney::{Change, Edit, Error, Index, LogIndex, MemberId, Node, Term, Timestamp};
+
+use super::dedup_model::DedupModel;
+use super::grace_laws::GraceLaws;
+use super::replicated_state::ExpectedState;
+use crate::world::truth::{Mark, Truth};
+
+/// What a command has done.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Ran {
+    Changed(Vec<Arc<Change>>),
+    /// The tree has refused it with this message.
+    Failed(String),
+    V3(Result<v3::Reply, v3::Error>),
+}
+
+pub(super) struct Slot {
+    pub(super) entry: Entry,
+    /// The first term in which a member knew of the commit. Leaders of later terms must have the entry.
+    pub(super) known_in: Term,
+    /// The tick at which a member first applied it.
+    pub(super) applied_at: u64,
+    /// The tree after the entry.
+    pub(super) index: Index,
+    pub(super) root: Node,
+    /// The result of its command, until a caller has received it.
+    pub(super) result: Option<Ran>,
+}
+
+#[derive(Default)]
+pub(crate) struct ReferenceLog {
+    /// The entry with whose state the log has begun, or 0 if it has all entries. Its slot lacks the payload.
+    base: LogIndex,
+    pub(super) slots: Vec<Slot>,
+    pub(crate) tree: Tree,
+    /// All changes after the base, ordered by index.
+    pub(super) effects: Vec<Effect>,
+    /// All edits that any member has shown.
+    edits: BTreeMap<Index, Edit>,
+    members: Vec<MemberId>,
+    proposals: DedupModel,
+    grace_laws: GraceLaws,
+    pub(super) state: ExpectedState,
+}
+
+impl ReferenceLog {
+    /// Begins a log with the applied state of a member, which must not use v3 or grace periods.
+    pub(super) fn starting_at(replica: &Replica) -> Self {
+        let original = replica.state().tree();
+        assert!(original.revision() == 0 && original.encoded_grace().is_none());
+        let mut loader = Loader::new();
+        for chunk in NodeImages::new(original.root(), 0) {
+            loader.chunk(&chunk[1..]).unwrap();
+        }
+        let tree = loader.finish(original.index(), original.time());
+
+        let id = replica.applied();
+        let entry = Entry { id, time: tree.time(), proposal_id: None, payload: Payload::Noop };
+        Self {
+            base: id.index,
+            slots: vec![Slot {
+                entry,
+                known_in: id.term,
+                applied_at: 0,
+                index: tree.index(),
+                root: tree.root().clone(),
+                result: None,
+            }],
+            members: replica.applied_membership().members().collect(),
+            proposals: DedupModel::starting_at(replica),
+            state: ExpectedState::starting_at(replica, &tree),
+            tree,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn base(&self) -> LogIndex {
+        self.base
+    }
+
+    pub(super) fn last_index(&self) -> LogIndex {
+        self.slots.last().map(|slot| slot.entry.id.index).unwrap_or_default()
+    }
+
+    pub(super) fn slot(&self, index: LogIndex) -> Option<&Slot> {
+        let first = self.slots.first()?.entry.id.index;
+        self.slots.get(index.get().checked_sub(first.get())? as usize)
+    }
+
+    /// Returns the last entry that was known to be committed in `term` or earlier.
+    pub(super) fn committed_by(&self, term: Term) -> LogIndex {
+        let slot = self.slots.iter().rfind(|slot| slot.known_in <= term);
+        slot.map(|slot| slot.entry.id.index).unwrap_or_default()
+    }
+
+    /// Returns the earliest deadline of a key.
+    pub(super) fn first_deadline(&self) -> Option<Timestamp> {
+        if self.tree.timer_count() == 0 {
+            return None;
+        }
+        self.tree.root().descendants_with_hidden().filter_map(Node::deadline).min()
+    }
+
+    /// Adds the entry that a member is the first to apply, in its term `known_in`. Returns its command if that has run.
+    pub(super) fn push<'a>(
+        &mut self,
+        entry: &'a Entry,
+        known_in: Term,
+        truth: &mut Truth,
+    ) -> Option<&'a [u8]> {
+        let (last, time) = self.slots.last().map(|slot| (slot.entry.id, slot.entry.time)).unwrap_or_default();
+        let id = entry.id;
+        assert!(
+            id.index == last.index.next() && id.term >= last.term,
+            "rule 16: {id:?} is applied after {last:?}"
+        );
+        assert!(entry.time >= time, "rule 17: log time goes back at {id:?}");
+
+        // A sole voter can apply a removal while it opens, before any step is observed.
+        if let Payload::Membership(membership) = &entry.payload {
+            truth.removed.extend(self.members.iter().filter(|member| !membership.contains(**member)));
+            self.members = membership.members().collect();
+        }
+        let command = self.proposals.admit(entry);
+        if command.is_none() && entry.proposal_id.is_some() {
+            truth.reach(Mark::RepeatedProposal);
+        }
+        let effects_before = self.effects.len();
+        let result = command.map(|bytes| self.run(codec::decode(bytes).unwrap(), entry.time, truth));
+        self.tree.update_derived(usize::MAX);
+        self.state.push(entry, &self.tree, &self.effects[effects_before..]);
+        self.slots.push(Slot {
+            entry: entry.clone(),
+            known_in,
+            applied_at: truth.now,
+            index: self.tree.index(),
+            root: self.tree.root().clone(),
+            result,
+        });
+        command
+    }
+
+    fn run(&mut self, command: Command, time: Timestamp, truth: &mut Truth) -> Ran {
+        self.grace_laws.is_enabled |= command == Command::EnableGrace;
+        let mut timed = Vec::new();
+        while self.tree.expire_due(time, usize::MAX, &mut timed) {}
+        if timed.iter().any(|effect| effect.change.refresh) {
+            truth.reach(Mark::GracePeriod);
+        }
+
+        let mut own = Vec::new();
+        let result = match command {
+            Command::V3(command) => Ran::V3(self.tree.apply_v3(time, *command, &mut own)),
+            command => match self.tree.apply(time, command, &mut own) {
+                Ok(_) => Ran::Changed(own.iter().map(|effect| Arc::clone(&effect.change)).collect()),
+                Err(refusal) => Ran::Failed(format!("{:?}", Error::from(refusal))),
+            },
+        };
+        self.grace_laws.check(time.get(), &timed, &own);
+        assert!(self.first_deadline().is_none_or(|due| due >= time), "rule 17: a key outlives its deadline");
+        self.effects.extend(timed.into_iter().chain(own));
+        result
+    }
+
+    /// Compares the index of a member's tree, and if `is_thorough` all its replicated state.
+    pub(super) fn compare(&mut self, replica: &Replica, history_len: Option<usize>, is_thorough: bool) {
+        let applied = replica.applied();
+        if applied.index < self.base {
+            return;
+        }
+        let slot = self.slot(applied.index).filter(|slot| slot.entry.id == applied);
+        let tree = replica.state().tree();
+        assert_eq!(Some(tree.index()), slot.map(|slot| slot.index), "rule 16: wrong index after {applied:?}");
+        if !is_thorough {
+            return;
+        }
+        assert!(*tree.root() == slot.unwrap().root, "rule 16: wrong tree after {applied:?}");
+        self.state.compare(replica, history_len);
+
+        let log = replica.state().edits();
+        let own: Vec<Edit> = log.edits(tree.index(), |_| true).collect();
+        for edit in &own {
+            self.edits.entry(edit.index).or_insert_with(|| edit.clone());
+        }
+        let known = self.edits.range(..=tree.index()).rev().take_while(|(index, _)| **index > log.oldest());
+        assert!(known.map(|(_, edit)| edit).eq(&own), "rule 16: other members have other edits than {own:?}");
+    }
+}

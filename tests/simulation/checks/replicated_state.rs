@@ -1,0 +1,165 @@
+//! Compares the replicated state besides the nodes of the tree: a part of rule 16.
+//!
+//! A start and a snapshot rebuild each part separately. If one part is wrong, no call may show that for a long time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use spinney::internals::dedup::AppliedProposals;
+use spinney::internals::entry::{Entry, Membership, Payload};
+use spinney::internals::lineage::{EntryMark, Lineage};
+use spinney::internals::replica::{Replica, Revisions};
+use spinney::internals::tree::{Effect, Tree, v3};
+use spinney::{Change, Index, LogIndex};
+
+use crate::world::World;
+
+/// The state that a member must have after each committed entry.
+#[derive(Default)]
+pub(super) struct ExpectedState {
+    summaries: BTreeMap<LogIndex, Summary>,
+    memberships: BTreeMap<LogIndex, Membership>,
+    /// The table after the newest entry.
+    proposals: AppliedProposals,
+    term_starts: Vec<EntryMark>,
+    /// The histories of the two APIs, without the limit that members have.
+    changes: Vec<Arc<Change>>,
+    revisions: Arc<Revisions>,
+    /// The first lineage that a member has shown. It can depend on the cluster id, which no entry contains.
+    lineage: Option<Lineage>,
+}
+
+/// The parts that are small enough to keep for each entry.
+#[derive(Debug, PartialEq)]
+struct Summary {
+    files: usize,
+    bytes: usize,
+    timers: usize,
+    keys_by_lease: Vec<Vec<Vec<u8>>>,
+    grace: Option<Vec<u8>>,
+    proposals: AppliedProposals,
+}
+
+impl World {
+    /// Compares the index of a member's tree, and if `is_thorough` all its replicated state.
+    pub(super) fn check_state(&mut self, at: usize, is_thorough: bool) {
+        let was_any_full = self.machines.iter().any(|machine| machine.was_ever_full);
+        let history_len = if was_any_full { None } else { Some(self.options.history) };
+        let process = self.machines[at].process.as_ref().unwrap();
+        process.replica(|replica| self.reference.compare(replica, history_len, is_thorough));
+    }
+}
+
+impl ExpectedState {
+    /// Begins with the applied state of a member. `tree` is a copy of its tree.
+    pub(super) fn starting_at(replica: &Replica, tree: &Tree) -> Self {
+        let applied = replica.applied().index;
+        Self {
+            summaries: [(applied, Summary::new(tree, replica.applied_proposals()))].into(),
+            memberships: [(applied, replica.applied_membership().clone())].into(),
+            proposals: replica.applied_proposals().clone(),
+            term_starts: replica.term_history().iter().collect(),
+            changes: replica.recent_changes(),
+            ..Self::default()
+        }
+    }
+
+    /// Records the next committed entry, which has had these `effects` on `tree`.
+    pub(super) fn push(&mut self, entry: &Entry, tree: &Tree, effects: &[Effect]) {
+        match &entry.payload {
+            Payload::Noop => {}
+            Payload::Membership(membership) => {
+                self.proposals.set_membership(membership);
+                self.memberships.insert(entry.id.index, Membership::clone(membership));
+            }
+            Payload::Command(_) => {
+                self.proposals.admit(entry.proposal_id);
+            }
+        }
+        if self.term_starts.last().is_none_or(|start| start.id.term < entry.id.term) {
+            self.term_starts.push(EntryMark::of(entry));
+        }
+
+        let changes = effects.iter().map(|effect| &effect.change);
+        self.changes.extend(changes.filter(|change| !change.refresh).cloned());
+        self.revisions.record(effects, tree.revision());
+        self.summaries.insert(entry.id.index, Summary::new(tree, &self.proposals));
+    }
+
+    pub(super) fn revisions(&self) -> &Arc<Revisions> {
+        &self.revisions
+    }
+
+    /// Checks a member whose option `history` is `history_len`. That is `None` once a disk has been full, because a
+    /// snapshot that does not fit is written without the histories.
+    pub(super) fn compare(&mut self, replica: &Replica, history_len: Option<usize>) {
+        let applied = replica.applied().index;
+        let tree = replica.state().tree();
+        let summary = Summary::new(&tree, replica.applied_proposals());
+        assert_eq!(summary, self.summaries[&applied], "rule 16: wrong state after entry {applied}");
+
+        if let Some((_, membership)) = self.memberships.range(..=applied).next_back() {
+            assert_eq!(
+                replica.applied_membership(),
+                membership,
+                "rule 16: wrong members after entry {applied}"
+            );
+            if replica.raft().membership_index() <= applied {
+                assert_eq!(replica.raft().membership(), membership, "rule 16: Raft has wrong members");
+            }
+        }
+        if tree.index() != Index::default() {
+            let lineage = self.lineage.get_or_insert_with(|| tree.lineage());
+            assert_eq!(tree.lineage(), *lineage, "rule 16: wrong lineage after entry {applied}");
+        }
+
+        let is_applied = |start: &EntryMark| start.id.index <= applied;
+        let terms: Vec<_> = replica.term_history().iter().filter(is_applied).collect();
+        assert_eq!(terms, newest(&self.term_starts, usize::MAX, is_applied), "rule 16: wrong terms");
+
+        self.compare_changes(replica, tree.index(), history_len);
+        self.compare_revisions(replica, tree.revision(), history_len);
+    }
+
+    fn compare_changes(&self, replica: &Replica, last: Index, history_len: Option<usize>) {
+        let own = replica.recent_changes();
+        // The first changes of a new store do not count towards the limit.
+        let count = own.len().max(history_len.unwrap_or(0));
+        let expected = newest(&self.changes, count, |change| change.index() <= last);
+        assert!(own == expected, "rule 16: wrong history up to index {last}");
+    }
+
+    fn compare_revisions(&self, replica: &Replica, last: v3::Revision, history_len: Option<usize>) {
+        let own = replica.state().revisions().to_vec();
+        // A member always keeps its newest revision, but on a full disk without the previous values.
+        let count = history_len.unwrap_or(own.len()).max(1);
+        let mut expected =
+            newest(&self.revisions.to_vec(), count, |revision| revision.number <= last).to_vec();
+        if history_len.is_none()
+            && own.first() != expected.first()
+            && let Some(oldest) = expected.first_mut()
+        {
+            *oldest = oldest.without_previous();
+        }
+        assert!(own == expected, "rule 16: wrong v3 history up to revision {last}");
+    }
+}
+
+impl Summary {
+    fn new(tree: &Tree, proposals: &AppliedProposals) -> Self {
+        Self {
+            files: tree.file_count(),
+            bytes: tree.bytes(),
+            timers: tree.timer_count(),
+            keys_by_lease: v3::leases(tree.root()).map(|lease| tree.lease_keys(lease.id)).collect(),
+            grace: tree.encoded_grace(),
+            proposals: proposals.clone(),
+        }
+    }
+}
+
+/// Returns the last `count` of the applied items, which must come before all others.
+fn newest<T>(items: &[T], count: usize, is_applied: impl Fn(&T) -> bool) -> &[T] {
+    let end = items.partition_point(is_applied);
+    &items[end.saturating_sub(count)..end]
+}

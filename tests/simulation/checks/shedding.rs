@@ -1,0 +1,100 @@
+//! A member sheds its clients only for its own disk, and only while that helps them: rule 20.
+
+use spinney::internals::member::SteppedMember;
+use spinney::internals::raft::Message;
+
+use crate::world::truth::Mark;
+use crate::world::{MACHINES, Pause, World};
+
+/// A member may learn this late that its disk works again, because it retries a full disk only once per second.
+const NOTICE_TICKS_MAX: u64 = 200;
+
+/// Number of ticks within which a member has to stop shedding, after its recovery or the loss of the last leader.
+const RETURN_TICKS_MAX: u64 = 700;
+
+/// A disk whose syncs take this long counts as faulty once the member has lacked a committed entry for that long.
+const SLOW_SYNC_TICKS: u64 = 10;
+const SLOW_LAG_TICKS: u64 = 400;
+
+/// Whether a process sheds its clients, and the last ticks at which it had a reason to.
+#[derive(Default)]
+pub(crate) struct Shedding {
+    is_on: bool,
+    faulty_disk_at: Option<u64>,
+    /// When any fault could last keep it from catching up.
+    hindered_at: u64,
+    /// When a peer last led, or the member could not know that none did.
+    leader_at: u64,
+}
+
+impl Shedding {
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on
+    }
+
+    /// A message can wait for seconds while the driver is blocked, and the member cannot tell its age.
+    pub(crate) fn note_received(&mut self, message: &Message, now: u64) {
+        if matches!(message, Message::Append { .. } | Message::Committed { .. }) {
+            self.leader_at = now;
+        }
+    }
+}
+
+impl World {
+    /// Call this once per tick.
+    pub(crate) fn check_shedding(&mut self, at: usize) {
+        let machine = &self.machines[at];
+        let Some(process) = &machine.process else { return };
+        let is_on = process.member(SteppedMember::is_left_behind) == Some(true);
+        let has_faulty_disk = self.has_faulty_disk(at);
+        let is_paused = self.awake(at).is_none() && machine.pause != Some(Pause::BlockedWrite);
+        let is_hindered = has_faulty_disk || is_paused || self.is_chaotic || !machine.ailments.is_empty();
+        let may_have_leader =
+            !is_on || is_paused || (0..MACHINES).any(|other| other != at && self.is_leader(other));
+
+        let now = self.truth.now;
+        let shedding = &mut self.machines[at].process.as_mut().unwrap().shedding;
+        let was_on = std::mem::replace(&mut shedding.is_on, is_on);
+        if has_faulty_disk {
+            shedding.faulty_disk_at = Some(now);
+        }
+        if is_hindered {
+            shedding.hindered_at = now;
+        }
+        if may_have_leader {
+            shedding.leader_at = now;
+        }
+
+        if is_on && !was_on {
+            self.truth.log(format!("m{at} sheds its clients"));
+            self.truth.reach(Mark::ShedClients);
+            let has_reason = shedding.faulty_disk_at.is_some_and(|tick| now - tick <= NOTICE_TICKS_MAX);
+            assert!(has_reason, "rule 20: m{at} sheds its clients, although its disk is healthy");
+        } else if is_on {
+            assert!(
+                now - shedding.hindered_at <= RETURN_TICKS_MAX,
+                "rule 20: m{at} sheds after its recovery"
+            );
+            assert!(now - shedding.leader_at <= RETURN_TICKS_MAX, "rule 20: m{at} sheds without a leader");
+        } else if was_on {
+            self.truth.log(format!("m{at} takes clients again"));
+        }
+    }
+
+    fn has_faulty_disk(&self, at: usize) -> bool {
+        let machine = &self.machines[at];
+        machine.capacity.is_some()
+            || machine.has_bad_sync
+            || machine.directory.is_damaged
+            || machine.pause == Some(Pause::BlockedWrite)
+            || self.process(at).has_overdue_disk_work(self.truth.now)
+            || self.lags_on_slow_disk(at)
+    }
+
+    fn lags_on_slow_disk(&self, at: usize) -> bool {
+        let process = self.process(at);
+        let missing = self.reference.slot(process.raft.applied.next());
+        process.last_sync_ticks >= SLOW_SYNC_TICKS
+            && missing.is_some_and(|slot| self.truth.now - slot.applied_at >= SLOW_LAG_TICKS)
+    }
+}

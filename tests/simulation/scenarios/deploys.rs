@@ -1,0 +1,164 @@
+//! Runs for rule 14: the cluster chooses its voters, while replicas with ever new names replace each other.
+
+use crate::world::actions::Action;
+use crate::world::truth::Mark;
+use crate::world::{FORGET_TICKS, MACHINES, World};
+
+const STEPS_PER_RUN: usize = 8;
+
+/// Number of ticks in which a cluster without faults finishes the changes of members that are due.
+const CHANGE_TICKS: u64 = 100;
+
+/// Number of such periods after which a broken connection has almost certainly been noticed.
+const CONNECTION_WAITS_MAX: usize = 30;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Step {
+    /// A replica with a new name starts, perhaps at the address of an earlier one.
+    Start,
+    /// A replica closes for good.
+    Retire,
+    /// A replica is killed for good.
+    Destroy,
+    /// A replica is cut off or switched off for longer than `forget_after`.
+    StayAway,
+}
+
+pub(super) const STEPS: &[Step] = &[Step::Start, Step::Start, Step::Retire, Step::Destroy, Step::StayAway];
+
+/// These faults may hit the cluster before it has finished a step.
+const FAULTS: &[Action] =
+    &[Action::Crash, Action::Close, Action::LosePower, Action::SwitchOff, Action::Freeze, Action::Partition];
+
+pub(super) const MARKS: &[Mark] = &[Mark::HandedOverVote, Mark::WriteSurvivedLeader, Mark::Rejoined];
+
+pub(super) fn play(world: &mut World) {
+    world.options.voters = Some(*world.random.pick(&[1, 3, 3]));
+    world.options.forgets_soon = true;
+    for _ in 0..STEPS_PER_RUN {
+        let serving = world.settle_voters();
+        let step = *world.random.pick(STEPS);
+        world.deploy(step, &serving);
+        for _ in 0..world.random.below(3) {
+            let fault = *world.random.pick(FAULTS);
+            let machines: Vec<_> = (0..MACHINES).filter(|_| world.random.one_in(3)).collect();
+            world.carry_out(fault, &machines);
+            let ticks = world.random.exponential(100);
+            world.pass(ticks);
+        }
+    }
+
+    world.settle();
+    world.pass(FORGET_TICKS);
+    let serving = world.settle_voters();
+    let standbys = world.membership(serving[0]).learners.len();
+    let running = serving.len() - world.voters(&serving).len();
+    assert_eq!(standbys, running, "rule 14: absent standbys stay\n{}", world.describe_all());
+    world.check_at_rest();
+}
+
+impl World {
+    /// Like `settle`, and checks the number of voters.
+    fn settle_voters(&mut self) -> Vec<usize> {
+        self.settle();
+        self.pass(CHANGE_TICKS);
+        let serving = self.settle();
+        let voters = self.membership(serving[0]).voters.len();
+        assert_eq!(Some(voters), self.options.voters, "rule 14: wrong voters\n{}", self.describe_all());
+        serving
+    }
+
+    fn deploy(&mut self, step: Step, serving: &[usize]) {
+        let at = *self.random.pick(serving);
+        let others: Vec<_> = serving.iter().copied().filter(|other| *other != at).collect();
+        let unused: Vec<_> = (0..MACHINES).filter(|at| !self.machines[*at].is_installed).collect();
+        let voters = self.voters(serving);
+        let has_standby = serving.len() > voters.len();
+        let is_dispensable = !voters.contains(&at) || voters.len() >= 3;
+        let is_possible = match step {
+            Step::Start => !unused.is_empty(),
+            Step::Retire => is_dispensable || has_standby,
+            Step::Destroy | Step::StayAway => is_dispensable,
+        };
+        if !is_possible {
+            return;
+        }
+
+        self.truth.note_action(step, format!("m{at}"));
+        match step {
+            Step::Start => {
+                let new = *self.random.pick(&unused);
+                self.install(new, at);
+                self.machines[new].options.name = format!("r{}", self.truth.now);
+            }
+            Step::Retire => self.retire(at, &others, has_standby),
+            Step::Destroy => self.destroy(at, &others),
+            Step::StayAway => self.stay_away(at, &others, has_standby),
+        }
+    }
+
+    fn retire(&mut self, at: usize, others: &[usize], has_standby: bool) {
+        let member = self.member_at(at);
+        let was_voter = self.membership(at).is_voter(member);
+        self.machines[at].is_installed = false;
+        self.carry_out(Action::Close, &[at]);
+        for _ in 0..CHANGE_TICKS {
+            if self.machines[at].process.is_some() {
+                self.pass(1);
+            }
+        }
+        assert!(self.machines[at].process.is_none(), "rule 14: m{at} does not close");
+        self.uninstall(at);
+
+        if was_voter && has_standby {
+            let has_handed_over = others.iter().any(|other| !self.membership(*other).is_voter(member));
+            assert!(has_handed_over, "rule 14: m{at} has closed with its vote\n{}", self.describe_all());
+            self.truth.reach(Mark::HandedOverVote);
+        }
+    }
+
+    fn destroy(&mut self, at: usize, others: &[usize]) {
+        let numbers: Vec<_> = others.iter().map(|other| self.next_write(*other)).collect();
+        others.iter().for_each(|other| self.write(*other));
+        let ticks = self.random.below(4);
+        self.pass(ticks);
+        let was_leader = self.is_leader(at);
+        self.uninstall(at);
+        if self.random.one_in(2) {
+            self.pass(self.request_ticks());
+            let has_all = numbers.iter().all(|number| self.truth.acknowledged.contains(number));
+            assert!(has_all, "rule 13: a write through a live member has failed");
+            if was_leader {
+                self.truth.reach(Mark::WriteSurvivedLeader);
+            }
+        }
+    }
+
+    fn stay_away(&mut self, at: usize, others: &[usize], has_standby: bool) {
+        let member = self.member_at(at);
+        let present: Vec<_> = others.iter().map(|other| self.member_at(*other)).collect();
+        let absence = *self.random.pick(&[Action::Partition, Action::SwitchOff]);
+        self.carry_out(absence, &[at]);
+        self.pass(FORGET_TICKS - 10);
+        assert!(!self.truth.removed.contains(&member), "rule 14: m{at} is forgotten early");
+
+        self.pass(2 * CHANGE_TICKS);
+        // A member is not forgotten while a connection to it is open, and the simulated timeout of that has no limit.
+        for _ in 0..CONNECTION_WAITS_MAX {
+            if others
+                .iter()
+                .any(|it| self.endpoint(*it, |it| it.connections.contains_key(&member)) == Some(true))
+            {
+                self.pass(CHANGE_TICKS);
+            }
+        }
+        self.pass(10);
+        let membership = self.membership(others[0]);
+        assert!(present.iter().all(|it| membership.contains(*it)), "rule 14: a running member is forgotten");
+        if has_standby {
+            assert!(!membership.contains(member), "rule 14: m{at} stays\n{}", self.describe_all());
+        } else {
+            assert!(membership.is_voter(member), "rule 14: m{at} has lost its vote to nobody");
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Runs for rule 5: servers get one list of peers, although some of them have run alone before. They start and stop in
+//! any order.
+//!
+//! While they reach each other, two clusters never both serve. With `wait_for_peers`, as in the manual, they end in one
+//! cluster that has the data.
+
+use spinney::internals::lineage::StopKind;
+
+use super::applicants::ARRIVAL_TICKS;
+use crate::world::actions::Action;
+use crate::world::truth::Mark;
+use crate::world::{Directory, MACHINES, Options, World};
+
+pub(super) const MARKS: &[Mark] =
+    &[Mark::Stopped(StopKind::OtherCluster), Mark::Joined, Mark::JoinedWithLongerList];
+
+pub(super) fn play(world: &mut World) {
+    // There may be several logs, which the checks of Raft cannot tell apart.
+    world.truth.has_tampered = true;
+    world.options.founders = world.random.between(2, 4) as usize;
+    let servers: Vec<_> = (0..world.options.founders).collect();
+    let singles = *world.random.pick(&[0, 1, 1, 1, 2]);
+    (0..MACHINES).for_each(|at| world.uninstall(at));
+    (0..singles).for_each(|at| world.run_alone(at));
+
+    let is_partitioned = world.random.one_in(3);
+    if is_partitioned {
+        world.carry_out(Action::Partition, &[0]);
+    }
+    for _ in 0..8 {
+        let at = *world.random.pick(&servers);
+        world.restart_with_peers(at);
+        for _ in 0..*world.random.pick(&[0, 1, 5, 80, 200]) {
+            world.pass(1);
+            assert!(
+                is_partitioned || world.has_one_cluster(),
+                "rule 5: two clusters serve\n{}",
+                world.describe_all()
+            );
+        }
+    }
+    for &at in &servers {
+        if !world.machines[at].is_installed {
+            world.restart_with_peers(at);
+        }
+    }
+    world.settle();
+    world.pass_until("rule 5: one of two clusters stops", World::has_one_cluster);
+    world.pass_until("rule 5: the other one goes on", |world| world.leader().is_some());
+
+    if world.options.waits_for_peers && singles < 2 {
+        world.check_all_vote(&servers);
+        world.settle_and_resume_checks();
+        world.lengthen_list();
+    }
+}
+
+impl World {
+    fn run_alone(&mut self, at: usize) {
+        self.machines[at].options.is_alone = true;
+        self.machines[at].directory.has_run_alone = true;
+        self.machines[at].is_installed = true;
+        self.settle();
+        self.write(at);
+        self.pass(10);
+        self.machines[at].is_installed = false;
+        self.kill(at);
+    }
+
+    fn restart_with_peers(&mut self, at: usize) {
+        self.carry_out(Action::Crash, &[at]);
+        self.machines[at].options = Options::joining_at(at, Vec::new());
+        self.machines[at].is_installed = true;
+    }
+
+    fn has_one_cluster(&self) -> bool {
+        let leaders = (0..MACHINES).filter(|at| self.is_leader(*at) && self.store(*at).is_some());
+        let clusters: Vec<_> = leaders.map(|at| self.facts(at).identity.unwrap().cluster).collect();
+        clusters.iter().all(|cluster| *cluster == clusters[0])
+    }
+
+    fn check_all_vote(&mut self, servers: &[usize]) {
+        let acknowledged = self.truth.acknowledged.clone();
+        let voters = self.options.voters.unwrap_or(MACHINES).min(servers.len());
+        self.pass_until("rule 9: all servers are in one cluster with the data", |world| {
+            let has_data = |at| acknowledged.iter().all(|write| world.facts(at).writes.contains(write));
+            servers.iter().all(|&at| world.store(at).is_some() && has_data(at))
+                && world.voters(servers).len() >= voters
+        });
+    }
+
+    /// Starts a further server, whose list includes it. It joins unless it has the token of another cluster.
+    fn lengthen_list(&mut self) {
+        let new = self.options.founders;
+        self.options.founders += 1;
+        self.replace_directory(new, Directory::default());
+        self.restart_with_peers(new);
+        if self.random.one_in(2) {
+            self.machines[new].options.has_other_token = true;
+            self.pass(200);
+            assert!(self.store(new).is_none(), "rule 3: m{new} has joined with another token");
+        } else {
+            if self.random.one_in(4) {
+                // It dies before it has received anything, and stays away until it has lost its place.
+                self.pass_until("rule 9: it joins", |world| {
+                    world.awake(new).is_some_and(|it| it.has_started)
+                });
+                self.carry_out(Action::SwitchOff, &[new]);
+                self.pass(ARRIVAL_TICKS);
+                self.heal(new);
+            }
+            self.check_all_vote(&Vec::from_iter(0..=new));
+            self.truth.reach(Mark::JoinedWithLongerList);
+        }
+    }
+}

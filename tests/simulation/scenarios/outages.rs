@@ -1,0 +1,263 @@
+//! Runs for rules 10 to 12: faults that last, and at the end a disaster from which the operator recovers.
+
+use spinney::ClusterRecovery;
+use spinney::internals::member;
+
+use crate::world::actions::Action;
+use crate::world::ailments::Ailment;
+use crate::world::process::Outcome;
+use crate::world::truth::{Mark, Service};
+use crate::world::{Directory, MACHINES, Options, Pause, SYNC_TICKS_MAX, World};
+
+const OUTAGES_PER_RUN: usize = 2;
+
+/// Number of ticks within which a sound majority takes a write, with quick disks and with the slowest. These and the
+/// following times are those of `docs/reference/guarantees.md`.
+const GAP_TICKS_MAX: u64 = 1_000;
+const SLOW_GAP_TICKS_MAX: u64 = 3_000;
+
+/// Number of ticks for which `/health` waits for a linearizable read, if disks are quick.
+const HEALTH_READ_TICKS: u64 = 100;
+
+/// Number of ticks after which `/health` has to know that writes fail, or that they work again.
+const HEALTH_TICKS: u64 = 600;
+
+/// Number of periods of [`HEALTH_TICKS`] after which a sound majority has to serve.
+const PERIODS_MAX: usize = 5;
+
+/// These are drawn more often, because a leader with one of them is useless, but still holds off elections.
+const FREQUENT_AILMENTS: &[Ailment] = &[
+    Ailment::StalledDisk,
+    Ailment::SlowDisk,
+    Ailment::FullDisk,
+    Ailment::CutOffInPart,
+    Ailment::Paused(Pause::LongApply),
+];
+
+pub(super) const MARKS: &[Mark] = &[Mark::Unhealthy, Mark::RecoveredByTerm];
+
+pub(super) fn play(world: &mut World) {
+    world.options.has_default_timeouts = true;
+    let mut serving = world.settle();
+    for _ in 0..OUTAGES_PER_RUN {
+        if world.random.one_in(8) {
+            world.stall_majority(&serving);
+        } else {
+            world.endure_outage(&serving);
+        }
+        world.truth.service = None;
+        serving = world.settle();
+        world.check_all_are_healthy(&serving);
+    }
+    assert_eq!(world.truth.removed, [].into(), "a member was forgotten after a short outage");
+    world.recover_from_disaster(&serving);
+}
+
+impl World {
+    fn endure_outage(&mut self, serving: &[usize]) {
+        let voters = self.voters(serving);
+        let (ailing, sound): (Vec<_>, Vec<_>) = serving.iter().partition(|_| self.random.one_in(3));
+        let mut gap_ticks_max = GAP_TICKS_MAX;
+        if self.random.one_in(4) {
+            let ticks = *self.random.pick(&[35, 70, SYNC_TICKS_MAX]);
+            let slow: Vec<_> = (0..MACHINES).filter(|_| !self.random.one_in(5)).collect();
+            self.truth.log(format!("the syncs of {slow:?} take {ticks} ticks"));
+            slow.into_iter().for_each(|at| self.machines[at].sync_ticks = ticks);
+            gap_ticks_max = SLOW_GAP_TICKS_MAX;
+        }
+        for at in ailing {
+            for _ in 0..self.random.between(1, 2) {
+                let choices = if self.random.one_in(2) { FREQUENT_AILMENTS } else { &Ailment::all() };
+                let ailment = *self.random.pick(choices);
+                self.afflict(at, ailment);
+            }
+        }
+        let at = *self.random.pick(serving);
+        self.carry_out(Action::Compact, &[at]);
+
+        let has_majority = 2 * voters.iter().filter(|at| sound.contains(at)).count() > voters.len();
+        if has_majority {
+            self.truth.service =
+                Some(Service { machines: sound.clone(), gap_ticks_max, served_at: self.truth.now });
+        }
+        let mut periods_served = 0;
+        for _ in 0..PERIODS_MAX {
+            let elections = self.truth.leaders.len();
+            let writers = self.write_and_check_health(serving, &sound);
+            if writers.iter().any(|at| sound.contains(at)) {
+                periods_served += 1;
+            } else {
+                periods_served = 0;
+            }
+            if periods_served >= 2 && self.truth.leaders.len() == elections
+                || !has_majority && writers.is_empty()
+            {
+                return;
+            }
+        }
+        assert!(!has_majority, "rule 10: {sound:?} do not serve under one leader\n{}", self.describe_all());
+    }
+
+    pub(crate) fn voters(&self, serving: &[usize]) -> Vec<usize> {
+        serving.iter().copied().filter(|at| self.membership(*at).is_voter(self.member_at(*at))).collect()
+    }
+
+    /// Keeps writing through each member, and checks that those are unhealthy at which all writes fail. Returns the
+    /// others.
+    fn write_and_check_health(&mut self, members: &[usize], sound: &[usize]) -> Vec<usize> {
+        let began = self.truth.now;
+        self.keep_writing(members, HEALTH_TICKS);
+        for &at in sound {
+            let machine = &self.machines[at];
+            let is_steady =
+                machine.failed_at + HEALTH_TICKS < began && machine.acknowledged_at + 25 > self.truth.now;
+            if is_steady
+                && self.truth.service.is_some()
+                && self.leader().is_some_and(|leader| sound.contains(&leader))
+            {
+                assert_eq!(self.complaint_of(at), None, "rule 11: m{at} takes writes, but complains");
+            }
+        }
+        let healthy = self.ask_for_health(members);
+        // A member is right to call itself healthy if the next write succeeds.
+        self.keep_writing(&healthy, HEALTH_READ_TICKS);
+        if !healthy.iter().all(|at| self.has_written_since(*at, began)) {
+            // On slow disks, those writes are still under way.
+            self.pass(HEALTH_TICKS);
+        }
+
+        let (writers, failing): (Vec<usize>, Vec<usize>) =
+            members.iter().partition(|at| self.has_written_since(**at, began));
+        for at in failing {
+            // No process lives to see that its writes fail.
+            if self.machines[at].ailments.contains(&Ailment::CrashLoop) {
+                continue;
+            }
+            assert!(
+                !healthy.contains(&at),
+                "rule 11: m{at} is healthy, but takes no write\n{}",
+                self.describe_all()
+            );
+            self.truth.reach(Mark::Unhealthy);
+        }
+        writers
+    }
+
+    fn keep_writing(&mut self, members: &[usize], ticks: u64) {
+        for _ in 0..ticks / 25 {
+            members.iter().for_each(|at| self.write(*at));
+            self.pass(25);
+        }
+    }
+
+    /// Returns the members that are healthy, as `/health` decides it.
+    fn ask_for_health(&mut self, members: &[usize]) -> Vec<usize> {
+        let began = self.truth.now;
+        for &at in members {
+            if self.complaint_of(at).is_none() {
+                self.read(at);
+            }
+        }
+        self.pass(HEALTH_READ_TICKS);
+        members.iter().copied().filter(|at| self.has_read_since(*at, began)).collect()
+    }
+
+    fn complaint_of(&self, at: usize) -> Option<String> {
+        member::why_writes_fail(&self.store(at)?)
+    }
+
+    /// Checks that each member names the cause while the disks of all voters but one stall.
+    fn stall_majority(&mut self, serving: &[usize]) {
+        let spared = self.any_machine();
+        for &at in serving.iter().filter(|at| **at != spared) {
+            self.afflict(at, Ailment::StalledDisk);
+        }
+        let at = *self.random.pick(serving);
+        self.keep_writing(&[at], HEALTH_TICKS + HEALTH_READ_TICKS);
+        for &at in serving {
+            let why = self.complaint_of(at).unwrap_or_default();
+            let is_named = |other: &usize| why.contains(&format!("the disk of member n{other} stalls"));
+            let names_cause = serving.iter().filter(|other| **other != spared).any(is_named);
+            assert!(names_cause, "rule 11: m{at} does not name the stalled disks\n{}", self.describe_all());
+            let problems = self.store(at).unwrap().status().problems;
+            assert!(problems.iter().any(|it| it.contains(&why)), "rule 18: m{at} reports {problems:?}");
+        }
+    }
+
+    /// After an outage, health has to return although nobody writes.
+    fn check_all_are_healthy(&mut self, serving: &[usize]) {
+        self.are_clients_idle = true;
+        self.pass(HEALTH_TICKS);
+        let healthy = self.ask_for_health(serving);
+        assert_eq!(healthy, serving, "rule 11: members stay unhealthy\n{}", self.describe_all());
+        self.are_clients_idle = false;
+    }
+
+    /// Destroys some machines, after the leader has died with a write that no follower has. The operator then follows the manual.
+    fn recover_from_disaster(&mut self, serving: &[usize]) {
+        let leaders: Vec<_> = serving.iter().copied().filter(|at| self.is_leader(*at)).collect();
+        self.carry_out(Action::Partition, &leaders);
+        for &at in &leaders {
+            let changes = self.random.below(60);
+            self.request(at, |store| async move {
+                let transaction =
+                    (0..changes).fold(store.txn(), |it, key| it.set(format!("/failed/{key}"), 0));
+                let _ = transaction.submit().await;
+                Outcome::Ignored
+            });
+        }
+        // A leader that lived on would step down, and remove that write from its log.
+        self.pass(5);
+        self.carry_out(Action::SwitchOff, &leaders);
+        let ticks = self.random.below(200);
+        self.keep_writing(serving, ticks);
+        self.carry_out(Action::SwitchOff, serving);
+        self.truth.has_tampered = true;
+
+        let (survivors, lost): (Vec<_>, Vec<_>) = serving.iter().partition(|_| self.random.chance(600));
+        lost.into_iter().for_each(|at| self.uninstall(at));
+        let newest = survivors.iter().copied().max_by_key(|at| {
+            let recovery = self.read_for_recovery(*at);
+            (recovery.term, recovery.index)
+        });
+        let Some(newest) = newest else { return };
+        let index_of = |at: &usize| self.read_for_recovery(*at).index;
+        if survivors.iter().any(|at| index_of(at) > index_of(&newest)) {
+            self.truth.reach(Mark::RecoveredByTerm);
+        }
+
+        let mut expected: Vec<_> = survivors.iter().flat_map(|at| self.writes_in_log(*at)).collect();
+        expected.retain(|write| self.truth.acknowledged.contains(write));
+        self.carry_out(Action::Recover, &[newest]);
+        self.machines[newest].options.is_alone = self.random.one_in(2);
+        for &at in survivors.iter().filter(|at| **at != newest) {
+            self.replace_directory(at, Directory::default());
+            self.machines[at].options = Options::joining_at(at, vec![newest]);
+        }
+
+        self.truth.healthy.clone_from(&survivors);
+        self.settle_and_resume_checks();
+        for at in survivors {
+            let writes = self.facts(at).writes;
+            assert!(expected.iter().all(|write| writes.contains(write)), "rule 12: m{at} has lost a write");
+        }
+    }
+
+    fn read_for_recovery(&self, at: usize) -> ClusterRecovery {
+        member::read_for_recovery(self.machines[at].directory.shared_disk()).unwrap()
+    }
+
+    /// Returns the writes in the log of a machine, committed or not.
+    fn writes_in_log(&mut self, at: usize) -> Vec<u64> {
+        let original = self.machines[at].directory.copy();
+        self.recover(at);
+        let writes = self.stored_facts(at).writes.to_vec();
+        self.machines[at].directory = original;
+        writes
+    }
+
+    fn has_written_since(&self, at: usize, tick: u64) -> bool {
+        let is_meant = |write: &u64| write % MACHINES as u64 == at as u64 && write / MACHINES as u64 >= tick;
+        self.truth.acknowledged.iter().any(is_meant)
+    }
+}

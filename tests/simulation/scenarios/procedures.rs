@@ -1,0 +1,304 @@
+//! Runs for rules 8 and 9: the operator follows the manual, one procedure at a time, and the cluster settles after each.
+
+use spinney::internals::entry::MemberAddresses;
+use spinney::internals::member;
+use spinney::internals::raft::{Change, is_initial_member};
+use spinney::internals::wal::Disk;
+use spinney::{Error, MemberId};
+
+use crate::world::actions::Action;
+use crate::world::process::Outcome;
+use crate::world::truth::Mark;
+use crate::world::{Directory, MACHINES, Options, World, address_of};
+
+const PROCEDURES_PER_RUN: usize = 10;
+
+/// Number of ticks within which a call has a result: the timeout of a request, and that of a hand-over.
+const CALL_TICKS_MAX: u64 = 500;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Procedure {
+    /// The unused machines join, each through one member.
+    Grow,
+    /// Two of them join, and the leader is cut off while it adds the first.
+    GrowUnderNewLeader,
+    /// A member is added by a call, and then started.
+    AddAndStart,
+    /// A member gets an empty disk, and joins again under its name.
+    Replace,
+    /// A member is switched off and removed, and stays off for now.
+    RemoveWhileOff,
+    /// The machines that have stayed off are started.
+    SwitchOn,
+    /// A member is cut off and removed, and then reaches the others again.
+    RemoveWhileCutOff,
+    /// A member is down for a while, and the others have to report that.
+    TakeDown,
+    /// The directory of a member moves to another machine, where it gets another name.
+    Move,
+    Leave,
+    /// A member tries to leave while it is cut off.
+    FailToLeave,
+    Transfer,
+    Demote,
+    Promote,
+    /// All members take snapshots, and one is closed and opened again.
+    Restart,
+}
+
+use Procedure::*;
+
+/// Each seed uses one of these lists, because some faults need several steps of one kind.
+pub(super) const PROCEDURES: [&[Procedure]; 5] = [
+    &[
+        Grow,
+        GrowUnderNewLeader,
+        AddAndStart,
+        Replace,
+        RemoveWhileOff,
+        SwitchOn,
+        Leave,
+        Demote,
+        Promote,
+        Restart,
+        RemoveWhileCutOff,
+        TakeDown,
+        Move,
+        Transfer,
+    ],
+    &[Grow, Grow, FailToLeave, FailToLeave, TakeDown, TakeDown, RemoveWhileCutOff, Move],
+    &[Grow, RemoveWhileOff, Replace, Replace, Replace, Replace, Replace],
+    &[GrowUnderNewLeader, Leave],
+    &[Restart, Restart, Grow, Leave, Demote, Replace],
+];
+
+pub(super) const MARKS: &[Mark] =
+    &[Mark::TookReservedId, Mark::Demoted, Mark::Left, Mark::CutOffDuringChange, Mark::Rejoined];
+
+pub(super) fn play(world: &mut World) {
+    let mut serving = world.settle();
+    for _ in 0..PROCEDURES_PER_RUN {
+        let procedure = *world.random.pick(PROCEDURES[world.seed as usize % PROCEDURES.len()]);
+        world.follow(procedure, &serving);
+        world.pass(30);
+        serving = world.settle();
+    }
+    world.follow(SwitchOn, &serving);
+    world.check_at_rest();
+}
+
+impl World {
+    fn follow(&mut self, procedure: Procedure, serving: &[usize]) {
+        let suits = |at: &&usize| match procedure {
+            // A learner has the most to get wrong when it takes back its wish to leave.
+            FailToLeave => self.machines[**at].options.is_learner,
+            // So a member that was away may find none of its peers again.
+            Replace => is_initial_member(self.member_at(**at)),
+            _ => false,
+        };
+        let preferred = serving.iter().find(suits);
+        let at = *preferred.unwrap_or(self.random.pick(serving));
+        let member = self.member_at(at);
+        let others: Vec<_> = serving.iter().copied().filter(|other| *other != at).collect();
+        let asked = if others.is_empty() { at } else { *self.random.pick(&others) };
+        let is_unused = |at: &usize| !serving.contains(at) && !self.machines[*at].is_parked;
+        let unused: Vec<_> = (0..MACHINES).filter(is_unused).collect();
+        let voters = self.membership(at).voters.len();
+        let is_possible = match procedure {
+            Grow | AddAndStart | Move => !unused.is_empty(),
+            GrowUnderNewLeader => unused.len() >= 2 && voters >= 3,
+            Replace | RemoveWhileOff | RemoveWhileCutOff | TakeDown | FailToLeave | Demote => voters >= 3,
+            Leave => serving.len() > 3,
+            Promote => self.options.voters.is_none() && !self.machines[at].options.is_learner,
+            Transfer => self.membership(at).is_voter(member) && !self.is_leader(at),
+            SwitchOn | Restart => true,
+        };
+        if !is_possible {
+            return;
+        }
+
+        let subject =
+            if matches!(procedure, Grow | GrowUnderNewLeader | AddAndStart) { unused[0] } else { at };
+        self.truth.note_action(procedure, format!("m{subject}, through m{asked}"));
+        match procedure {
+            Grow => self.grow(&unused, asked),
+            GrowUnderNewLeader => self.grow_under_new_leader(&unused, serving),
+            AddAndStart => {
+                self.uninstall(unused[0]);
+                self.machines[unused[0]].promised_id = self.add(unused[0], asked);
+                self.install(unused[0], asked);
+            }
+            Replace => self.replace(at, asked),
+            RemoveWhileCutOff => self.remove_while_cut_off(at, asked),
+            TakeDown => self.take_down(at, &others),
+            Move => self.move_member(at, unused[0], asked),
+            Transfer => self.transfer(at, asked),
+            FailToLeave => {
+                self.carry_out(Action::Partition, &[at]);
+                self.leave(at);
+            }
+            RemoveWhileOff => {
+                self.carry_out(Action::SwitchOff, &[at]);
+                self.machines[at].is_parked = true;
+                self.machines[at].may_be_removed = true;
+                // A member that stays would be missed in later procedures.
+                self.machines[at].is_parked = self.change(asked, Change::Remove(member)).is_ok();
+            }
+            SwitchOn => self.machines.iter_mut().for_each(|machine| machine.is_parked = false),
+            Leave => self.leave(at),
+            Demote => self.demote(member, asked),
+            Promote => {
+                let is_promoted = self.change(asked, Change::Promote(member)).is_ok();
+                if is_promoted {
+                    self.truth.demoted.remove(&member);
+                } else if let Some(is_certain) = self.truth.demoted.get_mut(&member) {
+                    *is_certain = false;
+                }
+            }
+            Restart => {
+                self.carry_out(Action::Compact, &[at]);
+                self.pass(60);
+                self.carry_out(Action::Close, &[at]);
+            }
+        }
+    }
+
+    /// Starts a member with an empty directory, which joins through the machine `asked`.
+    pub(crate) fn install(&mut self, at: usize, asked: usize) {
+        self.replace_directory(at, Directory::default());
+        self.machines[at].options = Options::joining_at(at, vec![asked]);
+        self.machines[at].may_be_removed = false;
+        self.machines[at].is_installed = true;
+    }
+
+    fn grow(&mut self, unused: &[usize], asked: usize) {
+        let failed_before = self.truth.failed_starts;
+        for &new in unused {
+            self.install(new, asked);
+            self.machines[new].options.is_learner = self.random.one_in(3);
+        }
+        self.pass(60);
+        assert_eq!(self.truth.failed_starts, failed_before, "rule 9: a healthy cluster refuses a new member");
+    }
+
+    fn grow_under_new_leader(&mut self, unused: &[usize], serving: &[usize]) {
+        let (leaders, followers): (Vec<_>, Vec<_>) = serving.iter().partition(|at| self.is_leader(**at));
+        let [leader] = leaders[..] else { return };
+        self.install(unused[0], leader);
+        for _ in 0..CALL_TICKS_MAX {
+            self.pass(1);
+            let process = self.awake(leader).unwrap();
+            if process.replica(|it| it.raft().membership_index() > it.raft().committed()) == Some(true) {
+                self.truth.reach(Mark::CutOffDuringChange);
+                break;
+            }
+            // An entry that is lost just before the change makes room for the next leader's first entry.
+            self.write(leader);
+        }
+
+        self.carry_out(Action::Partition, &[leader, unused[0]]);
+        self.install(unused[1], followers[0]);
+        let ticks = self.random.between(40, 120);
+        self.pass(ticks);
+    }
+
+    /// Adds a member for the machine `new`, and returns its id.
+    pub(super) fn add(&mut self, new: usize, asked: usize) -> Option<MemberId> {
+        let contact = MemberAddresses {
+            name: Options::joining(new).name,
+            peer_addresses: vec![address_of(new)],
+            client_addresses: Vec::new(),
+        };
+        self.change(asked, Change::Add(contact)).ok().flatten()
+    }
+
+    /// Deletes the log and the snapshots of a member, but not its other files.
+    fn replace(&mut self, at: usize, asked: usize) {
+        let disk = self.machines[at].directory.disk.copy();
+        for name in [self.files(at, ".wal"), self.files(at, ".snap")].concat() {
+            disk.remove(&name).unwrap();
+        }
+        self.install(at, asked);
+        self.machines[at].directory.disk = disk;
+    }
+
+    fn remove_while_cut_off(&mut self, at: usize, asked: usize) {
+        self.carry_out(Action::Partition, &[at]);
+        self.machines[at].may_be_removed = true;
+        if self.change(asked, Change::Remove(self.member_at(at))).is_ok() {
+            self.heal(at);
+            self.pass_until("rule 8: a running member that is removed stays out", |world| {
+                world.machines[at].exit.is_some()
+            });
+        }
+    }
+
+    fn take_down(&mut self, at: usize, others: &[usize]) {
+        self.carry_out(Action::Crash, &[at]);
+        self.machines[at].is_installed = false;
+        self.pass(300);
+        self.check_status(others);
+        self.machines[at].is_installed = true;
+    }
+
+    fn move_member(&mut self, from: usize, to: usize, asked: usize) {
+        self.install(to, asked);
+        self.machines[to].directory = self.machines[from].directory.copy();
+        self.machines[to].options.is_learner = self.machines[from].options.is_learner;
+        self.truth.names.remove(&self.member_at(from));
+        self.uninstall(from);
+    }
+
+    fn transfer(&mut self, to: usize, asked: usize) {
+        let member = self.member_at(to);
+        self.request(asked, |store| async move {
+            Outcome::Changed(member::transfer(&store.cluster().unwrap(), Some(member)).await.map(|()| None))
+        });
+        assert!(
+            self.wait_for_change(asked).is_ok() && self.is_leader(to),
+            "rule 8: m{to} does not get the leadership"
+        );
+    }
+
+    fn leave(&mut self, at: usize) {
+        self.machines[at].may_be_removed = true;
+        self.machines[at].is_installed = false;
+        self.request(at, |store| async move {
+            Outcome::Changed(member::leave(&store.cluster().unwrap()).await.map(|()| None))
+        });
+        // The program may exit before the call returns.
+        if self.wait_for_change(at).is_ok() {
+            self.truth.reach(Mark::Left);
+        }
+        if self.truth.removed.contains(&self.stored_facts(at).identity.unwrap().member) {
+            self.uninstall(at);
+        } else {
+            self.machines[at].is_installed = true;
+        }
+    }
+
+    fn demote(&mut self, member: MemberId, asked: usize) {
+        let is_demoted = self.change(asked, Change::Demote(member)).is_ok();
+        *self.truth.demoted.entry(member).or_default() |= is_demoted;
+        if is_demoted {
+            self.truth.reach(Mark::Demoted);
+        }
+    }
+
+    fn change(&mut self, asked: usize, change: Change) -> Result<Option<MemberId>, Error> {
+        self.begin_change(asked, change);
+        self.wait_for_change(asked)
+    }
+
+    fn wait_for_change(&mut self, asked: usize) -> Result<Option<MemberId>, Error> {
+        for _ in 0..CALL_TICKS_MAX {
+            self.pass(1);
+            let Some(process) = &mut self.machines[asked].process else { return Err(Error::Closed) };
+            if let Some(result) = process.change.take() {
+                self.truth.log(format!("m{asked} returns {result:?}"));
+                return result;
+            }
+        }
+        panic!("a call at m{asked} does not return");
+    }
+}

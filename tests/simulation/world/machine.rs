@@ -1,0 +1,158 @@
+//! A machine: its directory, its clocks, and the faults that it has at present.
+
+use std::sync::Arc;
+
+use spinney::MemberId;
+use spinney::internals::entry::EntryId;
+use spinney::internals::lineage::StopKind;
+use spinney::internals::wal::{Disk, Recovery, SimulatedDisk};
+
+use super::TICK_MS;
+use super::ailments::Ailment;
+use super::options::Options;
+use super::process::Process;
+use super::truth::Usage;
+use crate::checks::durable_promises::DurablePromises;
+
+/// A data directory, and the truth about it.
+#[derive(Clone, Default)]
+pub(crate) struct Directory {
+    pub(crate) disk: SimulatedDisk,
+    pub(crate) usage: Usage,
+    pub(crate) promises: DurablePromises,
+    /// A reason for which no member may run with this directory again.
+    pub(crate) final_stop: Option<StopKind>,
+    /// Whether a fault has destroyed some of its data.
+    pub(crate) is_damaged: bool,
+    /// The last entry before that damage. A member that opens the directory must still have it.
+    pub(crate) last_before_damage: Option<EntryId>,
+    /// Whether it belongs to a single store, which was then given a list of peers.
+    pub(crate) has_run_alone: bool,
+}
+
+impl Directory {
+    /// Returns an independent copy. A clone shares the disk.
+    pub(crate) fn copy(&self) -> Self {
+        Self { disk: self.disk.copy(), ..self.clone() }
+    }
+
+    pub(crate) fn shared_disk(&self) -> Arc<dyn Disk> {
+        Arc::new(self.disk.clone())
+    }
+
+    /// Returns `None` if the log is damaged.
+    pub(crate) fn log(&self) -> Option<Recovery> {
+        Recovery::scan(self.shared_disk()).ok()
+    }
+}
+
+/// What the last process of a machine has told the operator.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Exit {
+    Stopped(StopKind),
+    Failed(String),
+}
+
+/// Why a member's driver does not run.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Pause {
+    /// All threads are stopped.
+    Process,
+    /// The driver applies a long entry. The keepalive thread runs.
+    LongApply,
+    /// The driver is blocked in a write to the disk. The keepalive thread and its tasks run.
+    BlockedWrite,
+}
+
+#[derive(Default)]
+pub(crate) struct Machine {
+    pub(crate) options: Options,
+    pub(crate) directory: Directory,
+    pub(crate) clock: MachineClock,
+    pub(crate) process: Option<Process>,
+    /// Stays until the next process listens.
+    pub(crate) exit: Option<Exit>,
+    pub(crate) is_installed: bool,
+    /// Whether a server with another secret answers at its address.
+    pub(crate) is_foreign: bool,
+    /// Whether it stays off when all faults end.
+    pub(crate) is_parked: bool,
+    /// Whether the operator has asked for the removal of its member.
+    pub(crate) may_be_removed: bool,
+    /// The id that a call of `add` has returned for it.
+    pub(crate) promised_id: Option<MemberId>,
+    /// The tick at which its member has started, or has got a new id.
+    pub(crate) identity_since: u64,
+    /// The ticks at which a write through it last succeeded, and last failed.
+    pub(crate) acknowledged_at: u64,
+    pub(crate) failed_at: u64,
+    /// The tick at which the supervisor starts the next process.
+    pub(super) restart_at: u64,
+
+    pub(crate) is_off: bool,
+    pub(crate) pause: Option<Pause>,
+    pub(crate) ailments: Vec<Ailment>,
+    /// Number of messages that its process still sends before it is killed.
+    pub(crate) dies_after_messages: Option<u64>,
+    /// Machines reach each other if they are on the same side of the partition.
+    pub(crate) side: u64,
+    /// Additional delay of the messages to it.
+    pub(crate) delay_ticks: u64,
+    /// The least time for a sync.
+    pub(crate) sync_ticks: u64,
+    /// The size of its disk, while that is too small.
+    pub(crate) capacity: Option<u64>,
+    pub(crate) was_ever_full: bool,
+    /// Whether a sync was made to fail since its last process ended.
+    pub(crate) has_bad_sync: bool,
+}
+
+impl Machine {
+    /// Leaves this much space on the disk, until the machine is healed.
+    pub(crate) fn fill_disk(&mut self, free_bytes: u64) {
+        self.was_ever_full = true;
+        self.capacity = Some(self.directory.disk.bytes() + free_bytes);
+        self.directory.disk.set_capacity(self.capacity);
+    }
+
+    /// Lets `after` more syncs succeed, and makes the next one fail.
+    pub(crate) fn fail_sync(&mut self, after: u64) {
+        self.directory.disk.fail_sync(after);
+        self.has_bad_sync = true;
+    }
+
+    /// Returns the part of the log that would survive any loss of power, or `None` if it is damaged.
+    pub(crate) fn durable_log(&self) -> Option<Recovery> {
+        Recovery::scan(Arc::new(self.directory.disk.durable())).ok()
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct MachineClock {
+    /// By how many thousandths both clocks are too slow.
+    pub(crate) slowness: u64,
+    pub(crate) wall_error_ms: i64,
+    /// For how long the machine stays suspended, and for how long it has been so far.
+    pub(crate) stops_for_ticks: u64,
+    pub(crate) stopped_ticks: u64,
+}
+
+impl MachineClock {
+    pub(super) fn monotonic_ms(&self, now: u64) -> u64 {
+        self.measure_ms(now - self.stopped_ticks)
+    }
+
+    /// A machine that wakes up sets its wall clock right.
+    pub(super) fn wall_ms(&self, now: u64) -> u64 {
+        (1_800_000_000_000 + self.measure_ms(now)).saturating_add_signed(self.wall_error_ms)
+    }
+
+    /// A slow machine skips some ticks of the world.
+    pub(super) fn ticks_at(&self, now: u64) -> bool {
+        self.measure_ms(now) / TICK_MS != self.measure_ms(now - 1) / TICK_MS
+    }
+
+    fn measure_ms(&self, ticks: u64) -> u64 {
+        ticks * TICK_MS * (1_000 - self.slowness) / 1_000
+    }
+}

@@ -1,0 +1,212 @@
+//! A program that opens a member, makes calls, and exits when the member has stopped.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Waker};
+
+use spinney::internals::entry::{EntryId, Membership};
+use spinney::internals::lineage::{StopKind, WaitReason};
+use spinney::internals::member::{self, SteppedMember, Task};
+use spinney::internals::replica::Replica;
+use spinney::internals::wal::Disk;
+use spinney::{Builder, Error, Index, LogIndex, MemberId, Store};
+
+use super::disk_work::DiskWork;
+use super::questions::OpenQuestion;
+use super::sockets::Sockets;
+use super::truth::Facts;
+use crate::checks::calls::Read;
+use crate::checks::messages::Promises;
+use crate::checks::raft::RaftState;
+use crate::checks::read_proofs::ReadProof;
+use crate::checks::reference_log::Ran;
+use crate::checks::shedding::Shedding;
+use crate::checks::watchers::Watcher;
+
+/// How a call of the program has ended.
+pub(crate) enum Outcome {
+    Opened(Result<Store, Error>),
+    Closed,
+    /// The write with this number has returned.
+    Written(usize, Result<Ran, Error>),
+    Changed(Result<Option<MemberId>, Error>),
+    /// The result does not matter.
+    Ignored,
+}
+
+#[derive(Default)]
+pub(crate) struct Process {
+    member: Rc<RefCell<Option<SteppedMember>>>,
+    pub(crate) sockets: Sockets,
+    pub(super) questions: Vec<OpenQuestion>,
+    pub(super) disk_work: Vec<DiskWork>,
+    pub(crate) last_sync_ticks: u64,
+    tasks: Vec<Task<'static, ()>>,
+    requests: Vec<Pin<Box<dyn Future<Output = Outcome>>>>,
+    /// The outcomes of the calls that have ended since the last poll.
+    outcomes: Vec<Outcome>,
+    /// `None` while the store is being opened.
+    pub(crate) store: Option<Store>,
+    has_reported_wait: Arc<AtomicBool>,
+    /// Whether it was killed during its last step.
+    pub(super) is_dead: bool,
+    /// The entry that has caused the last of its repeated pauses.
+    pub(super) paused_at: Option<EntryId>,
+
+    /// The true state of its member after its last step.
+    pub(crate) facts: Facts,
+    pub(crate) raft: RaftState,
+    pub(crate) promises: Promises,
+    pub(crate) read_proof: ReadProof,
+    pub(crate) shedding: Shedding,
+    /// Its membership after its last step as a leader.
+    pub(crate) leads_with: Membership,
+    /// The longest that its log has been, and the value of `ticks` when a leader has made it so long.
+    pub(crate) furthest: LogIndex,
+    pub(crate) received_at: Option<u64>,
+    /// Where its program serves clients.
+    pub(crate) client_urls: Vec<String>,
+    /// Whether a leader has told it the log time.
+    pub(crate) has_followed: bool,
+    /// Whether its log has also ended with an entry of such a leader.
+    pub(crate) has_leader_entry: bool,
+    /// Whether the member has come as far as listening, and was judged for that.
+    pub(crate) has_started: bool,
+    /// The tick at which the process began, and the greatest index that any member had then. `None` for an initial
+    /// member without data.
+    pub(crate) began: Option<(u64, Index)>,
+    /// Number of ticks for which it has run.
+    pub(crate) ticks: u64,
+    /// The values of `ticks` at which the open writes began, by their numbers.
+    pub(crate) open_writes: BTreeMap<usize, u64>,
+    pub(crate) open_reads: Vec<Read>,
+    pub(crate) watchers: Vec<Watcher>,
+    pub(crate) stop: Option<StopKind>,
+    /// The true states of those that have described themselves to this process.
+    pub(crate) heard: Vec<Facts>,
+    /// The applied members at the last step.
+    pub(crate) members: Vec<MemberId>,
+    /// Tick at which the newest linearizable read that was answered had begun.
+    pub(crate) answered_read: Option<u64>,
+    pub(crate) change: Option<Result<Option<MemberId>, Error>>,
+}
+
+impl Process {
+    pub(crate) fn new(builder: Builder, disk: Arc<dyn Disk>, facts: Facts) -> Self {
+        let mut process = Self::default();
+        process.facts = facts;
+
+        let host = Arc::new(process.sockets.clone());
+        let slot = Rc::clone(&process.member);
+        let has_reported_wait = Arc::clone(&process.has_reported_wait);
+        let open = async move {
+            let run = |member| drop(slot.replace(Some(member)));
+            let on_wait = move |reason: &WaitReason| {
+                assert_ne!(
+                    *reason,
+                    WaitReason::NotAdded(String::new()),
+                    "rule 6: a member waits without a reason"
+                );
+                has_reported_wait.store(true, Ordering::Relaxed);
+            };
+            let store = member::start(host, disk, builder, run, on_wait).await?;
+            let cluster = store.cluster().unwrap();
+            if let Err(error) = member::catch_up(&cluster).await {
+                member::close(&cluster).await;
+                return Err(error);
+            }
+            Ok(store)
+        };
+        process.requests.push(Box::pin(async { Outcome::Opened(open.await) }));
+        process
+    }
+
+    /// Makes a call.
+    pub(crate) fn request(&mut self, request: impl Future<Output = Outcome> + 'static) {
+        let mut request = Box::pin(request);
+        match request.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(outcome) => self.outcomes.push(outcome),
+            Poll::Pending => self.requests.push(request),
+        }
+    }
+
+    pub(crate) fn has_requests(&self) -> bool {
+        !self.requests.is_empty() || !self.outcomes.is_empty()
+    }
+
+    /// Whether there is anything to poll.
+    pub(super) fn has_work(&self) -> bool {
+        self.has_requests() || !self.tasks.is_empty() || !self.sockets.0.lock().new_tasks.is_empty()
+    }
+
+    /// Lets the tasks and the calls continue. Returns the outcomes of the calls that have ended.
+    pub(crate) fn poll(&mut self) -> Vec<Outcome> {
+        self.poll_tasks();
+
+        let context = &mut Context::from_waker(Waker::noop());
+        let mut outcomes = std::mem::take(&mut self.outcomes);
+        self.requests.retain_mut(|request| {
+            let Poll::Ready(outcome) = request.as_mut().poll(context) else { return true };
+            outcomes.push(outcome);
+            false
+        });
+        outcomes
+    }
+
+    pub(super) fn poll_tasks(&mut self) {
+        let context = &mut Context::from_waker(Waker::noop());
+        self.tasks.append(&mut self.sockets.0.lock().new_tasks);
+        self.tasks.retain_mut(|task| task.as_mut().poll(context).is_pending());
+    }
+
+    /// Returns false if the member is ready to close.
+    pub(super) fn tick(&mut self) -> bool {
+        self.ticks += 1;
+        self.member(SteppedMember::tick) != Some(false)
+    }
+
+    pub(super) fn close_member(&mut self) {
+        self.member.take().unwrap().close();
+        self.disk_work.clear();
+        self.raft = RaftState::default();
+    }
+
+    /// Works with the member, if it runs.
+    pub(crate) fn member<T>(&self, work: impl FnOnce(&SteppedMember) -> T) -> Option<T> {
+        self.member.borrow().as_ref().map(work)
+    }
+
+    pub(crate) fn replica<T>(&self, look: impl FnOnce(&Replica) -> T) -> Option<T> {
+        self.member(|member| member.replica(look))
+    }
+
+    /// Whether the operator can see what this process waits for.
+    pub(crate) fn explains_wait(&self) -> bool {
+        let is_opening = self.store.is_none();
+        self.member(SteppedMember::wait_reason).flatten().is_some()
+            || is_opening && self.has_reported_wait.load(Ordering::Relaxed)
+            || self.reports(|text| text.contains("joins it anew") && text.contains("refuses"))
+    }
+
+    pub(crate) fn reports_second_cluster(&self) -> bool {
+        self.reports(|text| text.starts_with("two clusters serve"))
+    }
+
+    fn reports(&self, is_meant: impl Fn(&str) -> bool) -> bool {
+        let Some(status) = self.store.as_ref().map(Store::status) else { return false };
+        status.problems.iter().chain(&status.warnings).any(|text| is_meant(text))
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.member.take();
+        // These refer to the sockets that hold them.
+        let state = std::mem::take(&mut *self.sockets.0.lock());
+        drop(state);
+    }
+}
