@@ -8,6 +8,9 @@
 #[path = "../tests/simulation"]
 #[allow(clippy::unwrap_used, reason = "a panic fails the seed")]
 mod simulation {
+    #[macro_use]
+    pub(crate) mod invariants;
+
     pub(crate) mod checks;
     pub(crate) mod plan;
     pub(crate) mod random;
@@ -22,7 +25,7 @@ use simulation::plan::Fault;
 use simulation::scenarios::Scenario;
 use simulation::sweep::Sweep;
 // These modules import each other from the crate root, which is their place in the test binary.
-use simulation::{checks, plan, random, world};
+use simulation::{checks, invariants, plan, random, world};
 
 const USAGE: &str = "  --seeds N        run this many seeds; default: 100
   --seed FIRST     begin with this seed; default: 1

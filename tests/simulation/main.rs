@@ -13,6 +13,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+#[macro_use]
+mod invariants;
+
 mod checks;
 mod plan;
 mod random;

@@ -6,6 +6,7 @@ use super::world::actions::Action;
 use super::world::ailments::Ailment;
 use super::world::truth::Mark;
 use super::world::{Options, Pause, World};
+use crate::invariants::Invariant;
 
 #[test]
 fn a_member_that_has_no_address_to_ask_says_what_it_waits_for() {
@@ -20,7 +21,7 @@ fn a_member_that_has_no_address_to_ask_says_what_it_waits_for() {
     world.replace_directory(1, world.machines[0].directory.copy());
     world.machines[1].options = Options::first(0, 1);
     world.uninstall(0);
-    world.pass_until("it says why it does not serve", |world| {
+    world.pass_until(Invariant::waiting_member_says_why, "it says why it does not serve", |world| {
         world.awake(1).is_some_and(|it| it.explains_wait())
     });
 }
@@ -36,7 +37,9 @@ fn a_member_that_gets_its_id_again_counts_its_starts_on() {
     // It dies before it has received anything, and then asks another member.
     let [first, second] = [0, 1].map(|asked| {
         world.machines[3].options.join = vec![asked];
-        world.pass_until("it joins", |world| world.awake(3).is_some_and(|it| it.has_started));
+        world.pass_until(Invariant::membership_converges, "it joins", |world| {
+            world.awake(3).is_some_and(|it| it.has_started)
+        });
         let start = world.process(3).replica(|it| (it.raft().id(), it.raft().boot())).unwrap();
         world.kill(3);
         world.machines[3].clock.wall_error_ms -= 60_000;
@@ -56,7 +59,9 @@ fn a_member_that_joins_through_its_list_of_peers_counts_its_starts_on() {
     let [first, second] = [(); 2].map(|()| {
         let has_joined =
             |world: &World| world.process(2).has_started && !is_initial_member(world.member_at(2));
-        world.pass_until("it joins", |world| world.awake(2).is_some() && has_joined(world));
+        world.pass_until(Invariant::membership_converges, "it joins", |world| {
+            world.awake(2).is_some() && has_joined(world)
+        });
         let start = world.process(2).replica(|it| (it.raft().id(), it.raft().boot())).unwrap();
         world.carry_out(Action::Crash, &[0, 1, 2]);
         world.machines[2].clock.wall_error_ms -= 60_000;
@@ -113,7 +118,9 @@ fn a_slow_disk_sheds_clients_only_while_it_is_far_behind() {
     assert!(world.process(follower).shedding.is_on());
 
     world.machines[follower].sync_ticks = 70;
-    world.pass_until("it takes clients again", |world| !world.process(follower).shedding.is_on());
+    world.pass_until(Invariant::shedding_is_justified, "it takes clients again", |world| {
+        !world.process(follower).shedding.is_on()
+    });
 }
 
 #[test]

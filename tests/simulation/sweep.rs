@@ -124,7 +124,7 @@ fn run(scenario: Scenario, seed: u64, faults: &[Fault]) -> Result<Truth, String>
     }
     Err(format!(
         "{:?}\n tick (10 ms), and what happened to the machines m0 to m4:\n{story}\nseed {seed} of {scenario} fails at tick {now}: {}\n\
-         the rules are in tests/simulation/checks/mod.rs\n\
+         the invariants are in tests/simulation/invariants.rs\n\
          replay: cargo run --profile sweep --features testing --example simulate -- {arguments}",
         world.options,
         text.unwrap_or("a panic without a message"),

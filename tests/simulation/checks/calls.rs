@@ -1,4 +1,4 @@
-//! Makes the calls of clients, and judges their results: rule 13.
+//! Makes the calls of clients, and judges their results.
 //!
 //! The committed log is an order of all writes. The calls are linearizable if each result is that of a place in this
 //! order which was reached between the call and its return. So no search is needed.
@@ -139,9 +139,10 @@ impl World {
             return;
         }
         let write = &mut self.writes.all[number];
-        assert!(
+        check!(
+            writes_apply_at_most_once,
             !write.has_run && !write.is_refused,
-            "rule 13: {:?} runs twice, or after its refusal",
+            "{:?} runs twice, or after its refusal",
             entry.id
         );
         write.has_run = true;
@@ -150,9 +151,10 @@ impl World {
         let Write { machine, began, .. } = *write;
         if began > self.machines[machine].identity_since {
             let previous = self.writes.last_run[machine].replace(number);
-            assert!(
+            check!(
+                calls_are_linearizable,
                 previous < Some(number),
-                "rule 13: a later write of m{machine} has overtaken {:?}",
+                "a later write of m{machine} has overtaken {:?}",
                 entry.id
             );
         }
@@ -172,9 +174,10 @@ impl World {
                 self.machines[at].acknowledged_at = self.truth.now;
                 if let Some(service) = self.truth.service.as_mut().filter(|it| it.machines.contains(&at)) {
                     let gap = self.truth.now - std::mem::replace(&mut service.served_at, self.truth.now);
-                    assert!(
+                    check!(
+                        healthy_quorum_accepts_writes,
                         gap <= service.gap_ticks_max,
-                        "rule 10: a sound majority took no write for {gap} ticks"
+                        "a sound majority took no write for {gap} ticks"
                     );
                 }
                 if self.scope.contains(at) && number >= self.writes.first_checked {
@@ -182,13 +185,19 @@ impl World {
                     let mut slots = self.reference.slots[write.entries_before..].iter_mut();
                     let slot = slots
                         .find(|slot| slot.entry.payload == payload && slot.result.as_ref() == Some(&ran));
-                    slot.unwrap_or_else(|| panic!("rule 13: no entry explains {ran:?} at m{at}")).result =
-                        None;
+                    slot.unwrap_or_else(|| {
+                        fail!(calls_are_linearizable, "no entry explains {ran:?} at m{at}")
+                    })
+                    .result = None;
                 }
             }
             Err(error) if error.may_have_applied() => self.truth.reach(Mark::UnknownOutcome),
             Err(error) => {
-                assert!(!write.has_run, "rule 13: a write at m{at} has run, but returns {error:?}");
+                check!(
+                    writes_apply_at_most_once,
+                    !write.has_run,
+                    "a write at m{at} has run, but returns {error:?}"
+                );
                 write.is_refused = true;
                 self.truth.reach(Mark::RefusedWrite);
             }
@@ -199,9 +208,10 @@ impl World {
         let Some(process) = self.awake(at) else { return };
         let oldest_read = process.open_reads.first().map(|read| &read.process_ticks);
         for began in process.open_writes.values().take(1).chain(oldest_read) {
-            assert!(
+            check!(
+                calls_return_in_time,
                 process.ticks - began <= self.request_ticks() + 5,
-                "rule 13: a call at m{at} does not return"
+                "a call at m{at} does not return"
             );
         }
     }
@@ -215,9 +225,10 @@ impl World {
             return;
         }
         let is_receiving = process.received_at.is_some_and(|tick| (1..10).contains(&(process.ticks - tick)));
-        assert!(
+        check!(
+            open_returns_current_data,
             self.truth.now - began >= self.request_ticks() && !is_receiving,
-            "rule 13: m{at} has opened with old data"
+            "m{at} has opened with old data"
         );
     }
 
@@ -248,13 +259,15 @@ impl World {
                 return true;
             };
             if let Ok(view) = result {
-                assert!(
+                check!(
+                    calls_are_linearizable,
                     !self.scope.contains(at) || view.index() >= *committed,
-                    "rule 13: a read of tick {began} at m{at} is stale"
+                    "a read of tick {began} at m{at} is stale"
                 );
-                assert!(
+                check!(
+                    reads_are_confirmed_by_quorum,
                     process.read_proof.confirmed_step() >= *step,
-                    "rule 13: no quorum has confirmed the read of tick {began} at m{at}"
+                    "no quorum has confirmed the read of tick {began} at m{at}"
                 );
                 process.answered_read = process.answered_read.max(Some(*began));
             }

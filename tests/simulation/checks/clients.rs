@@ -1,4 +1,4 @@
-//! Clients of the v3 API that know all members: rule 19.
+//! Clients of the v3 API that know all members.
 //!
 //! They behave like etcd's Go client with its default options. A stream stays with its member, however long that is
 //! silent. The client reopens it only if the connection breaks, the member ends the stream with an error, or the member
@@ -93,15 +93,17 @@ impl LeaseClient {
         }
 
         let waited = now.saturating_sub(self.due_at);
-        assert!(
+        check!(
+            clients_survive_one_bad_disk,
             waited <= UNSERVED_TICKS_MAX,
-            "rule 19: lease {} is not renewed in time\n{}",
+            "lease {} is not renewed in time\n{}",
             self.id,
             world.describe_all()
         );
-        assert!(
+        check!(
+            clients_survive_one_bad_disk,
             v3::lease(world.reference.tree.root(), self.id).is_some(),
-            "rule 19: lease {} is lost",
+            "lease {} is lost",
             self.id
         );
         waited
@@ -154,7 +156,13 @@ impl WatchClient {
         if let Some((stream, cursor)) = &mut self.stream {
             for (revision, event) in read_events(cursor) {
                 let expected = self.expected.pop_front().map(|(_, event)| event);
-                assert_eq!(Some((revision, event)), expected, "rule 19: wrong event at m{}", stream.machine);
+                check_eq!(
+                    clients_survive_one_bad_disk,
+                    Some((revision, event)),
+                    expected,
+                    "wrong event at m{}",
+                    stream.machine
+                );
                 self.next = revision + 1;
             }
         } else if let Some(stream) = Stream::to_any_member(world) {
@@ -164,7 +172,12 @@ impl WatchClient {
         }
 
         let waited = self.expected.front().map_or(0, |(committed_at, _)| now - committed_at);
-        assert!(waited <= UNSERVED_TICKS_MAX, "rule 19: a watch is silent\n{}", world.describe_all());
+        check!(
+            clients_survive_one_bad_disk,
+            waited <= UNSERVED_TICKS_MAX,
+            "a watch is silent\n{}",
+            world.describe_all()
+        );
         waited
     }
 
@@ -195,6 +208,8 @@ impl Stream {
 }
 
 fn read_events(cursor: &mut Cursor) -> Vec<(Revision, KeyEvent)> {
-    let batch = cursor.read(Revision::MAX, Waker::noop()).expect("rule 19: a watch can continue");
+    let batch = cursor
+        .read(Revision::MAX, Waker::noop())
+        .unwrap_or_else(|error| fail!(clients_survive_one_bad_disk, "a watch cannot resume: {error:?}"));
     batch.events().map(|(revision, event)| (revision, event.clone())).collect()
 }

@@ -1,4 +1,4 @@
-//! The promises that outlast a process: parts of rules 15 and 17.
+//! The promises that outlast a process.
 //!
 //! A broken promise rarely leads to visible harm. A forgotten vote, for example, matters only if a second candidate of
 //! the same term asks right after the restart. So the member's state is compared with its promises after each step.
@@ -57,7 +57,11 @@ impl World {
             }
             promises.check_raft(at, replica.raft());
             if is_new {
-                assert!(replica.raft().boot() > promises.boot, "rule 15: m{at} uses a boot id again");
+                check!(
+                    promises_are_durable,
+                    replica.raft().boot() > promises.boot,
+                    "m{at} uses a boot id again"
+                );
                 promises.lag.check_start(at, replica, wall, log_time);
             }
             promises.lag.note_step(
@@ -103,18 +107,23 @@ impl DurablePromises {
 
     fn check_raft(&self, at: usize, raft: &Raft) {
         let state = raft.hard_state();
-        assert!(state.term >= self.term, "rule 15: m{at} has forgotten term {}", self.term);
+        check!(promises_are_durable, state.term >= self.term, "m{at} has forgotten term {}", self.term);
         if let Some((term, candidate)) = self.vote
             && term == state.term
         {
-            assert!(state.vote == Some(candidate), "rule 15: m{at} has forgotten its vote in term {term}");
+            check!(
+                promises_are_durable,
+                state.vote == Some(candidate),
+                "m{at} has forgotten its vote in term {term}"
+            );
         }
 
         let (term, acknowledged) = self.acknowledged;
         let needed = if term == state.term { acknowledged.max(self.committed) } else { self.committed };
-        assert!(
+        check!(
+            promises_are_durable,
             raft.last().index >= needed,
-            "rule 15: m{at} has lost entry {needed}, which it has acknowledged"
+            "m{at} has lost entry {needed}, which it has acknowledged"
         );
     }
 }
@@ -125,9 +134,10 @@ impl PromisedLag {
         if replica.state().tree().timer_count() > 0 {
             let expected = replica.raft().log_time(Timestamp::new(wall.get() - self.durable));
             let jump_ms = log_time.get().saturating_sub(expected.get());
-            assert!(
+            check!(
+                log_time_tracks_true_time,
                 jump_ms <= JUMP_MS_MAX,
-                "rule 17: m{at} starts with a log time that is {jump_ms} ms ahead"
+                "m{at} starts with a log time that is {jump_ms} ms ahead"
             );
         }
         self.last = replica.raft().last();

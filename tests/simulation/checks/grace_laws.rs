@@ -49,9 +49,10 @@ impl GraceLaws {
 
         for effect in timed.iter().filter(|effect| !effect.change.refresh) {
             let key = effect.change.key();
-            assert!(
+            check!(
+                keys_expire_on_time,
                 self.holders.remove(key).is_none_or(|holder| holder.deadline <= now),
-                "rule 17: {key} expires early"
+                "{key} expires early"
             );
         }
         for effect in own {
@@ -63,15 +64,28 @@ impl GraceLaws {
     fn check_grace_period(&mut self, now: u64, change: &Change) {
         let key = change.key();
         let Some(holder) = self.holders.get_mut(key) else {
-            panic!("rule 17: the plain TTL of {key} is extended")
+            fail!(grace_periods_follow_outages, "the plain TTL of {key} is extended")
         };
         holder.since = now;
         holder.deadline = now + holder.ttl_ms + RECONNECT_MS;
         holder.grace_periods += 1;
 
-        assert!(now - self.previous_time > DELAY_MS_MAX, "rule 17: {key} is extended without an outage");
-        assert!(holder.grace_periods <= GRACE_PERIODS_MAX, "rule 17: {key} is extended too often");
-        assert_eq!(change.node.deadline(), Some(Timestamp::new(holder.deadline)), "rule 17: {key}");
+        check!(
+            grace_periods_follow_outages,
+            now - self.previous_time > DELAY_MS_MAX,
+            "{key} is extended without an outage"
+        );
+        check!(
+            grace_periods_follow_outages,
+            holder.grace_periods <= GRACE_PERIODS_MAX,
+            "{key} is extended too often"
+        );
+        check_eq!(
+            grace_periods_follow_outages,
+            change.node.deadline(),
+            Some(Timestamp::new(holder.deadline)),
+            "{key}"
+        );
     }
 
     /// Fails if the store was silent for a large part of the time in which a holder was overdue, or beyond its
@@ -82,9 +96,10 @@ impl GraceLaws {
             let overdue_since = holder.deadline - 2 * quarter;
             let silence = now.saturating_sub(self.previous_time.max(overdue_since));
             let was_outage = silence > quarter + DELAY_MS_MAX || now > holder.deadline + DELAY_MS_MAX;
-            assert!(
+            check!(
+                grace_periods_follow_outages,
                 !was_outage || holder.grace_periods == GRACE_PERIODS_MAX,
-                "rule 17: {path} gets no time to be renewed after the outage until {now}: {holder:?}"
+                "{path} gets no time to be renewed after the outage until {now}: {holder:?}"
             );
         }
     }

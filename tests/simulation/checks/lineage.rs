@@ -1,10 +1,11 @@
-//! Judges each start, step and stop by the truth. The numbers of the rules are those in `mod.rs`.
+//! Judges each start, step and stop by the truth.
 
 use spinney::Error;
 use spinney::internals::lineage::{Conflict, DataSummary, StopKind, log_proves_divergence};
 use spinney::internals::member::SteppedMember;
 use spinney::internals::raft::{Role, is_initial_member};
 
+use crate::invariants::Invariant;
 use crate::world::truth::{Facts, Mark, Usage};
 use crate::world::{Exit, MACHINES, World};
 
@@ -57,15 +58,29 @@ impl World {
                 process.replica(|it| it.applied().term == it.raft().hard_state().term && facts.has_leader);
             facts.usage = if has_applied == Some(true) { Usage::Used } else { Usage::Admitted };
         }
-        assert!(facts.writes.starts_with(&before.writes), "rule 4: {before:?} has become {facts:?}");
+        check!(
+            applied_writes_are_kept,
+            facts.writes.starts_with(&before.writes),
+            "{before:?} has become {facts:?}"
+        );
         let sockets = process.sockets.0.lock();
-        assert!(!self.scope.contains(at) || sockets.bad_message.is_none(), "{:?}", sockets.bad_message);
+        check!(
+            messages_are_valid,
+            !self.scope.contains(at) || sockets.bad_message.is_none(),
+            "{:?}",
+            sockets.bad_message
+        );
         process.facts = facts.clone();
         drop(sockets);
 
         let is_outlived = process
             .replica(|it| it.newest_boot_of(it.raft().id()) > it.raft().boot() && !it.raft().is_stopped());
-        assert_eq!(is_outlived, Some(false), "rule 4: m{at} runs, although its log has a later start of it");
+        check_eq!(
+            copy_never_displaces_original,
+            is_outlived,
+            Some(false),
+            "m{at} runs, although its log has a later start of it"
+        );
 
         let is_new = !std::mem::replace(&mut process.has_started, true);
         let is_new_stop = std::mem::replace(&mut process.stop, stop.as_ref().map(|it| it.kind())).is_none();
@@ -96,7 +111,13 @@ impl World {
             machine.directory.final_stop = None;
             return;
         }
-        assert_eq!(machine.directory.final_stop, None, "m{} has forgotten why it stopped", own.machine);
+        check_eq!(
+            stopped_member_stays_out,
+            machine.directory.final_stop,
+            None,
+            "m{} has forgotten why it stopped",
+            own.machine
+        );
 
         let process = self.process(own.machine);
         let applied = process.replica(|it| it.applied()).unwrap();
@@ -107,8 +128,16 @@ impl World {
                 self.awake(peer.machine).and_then(|it| it.replica(|it| it.raft().term_at(applied.index))?);
             let agrees = peer.agrees_with(own) && term.is_none_or(|term| term == applied.term);
             let is_original = peer.identity == own.identity && agrees;
-            assert!(!is_original, "a copy displaces its original: {own:?} and {peer:?}");
-            assert!(!(is_unused && own.supersedes(peer)), "rule 2: {own:?} starts beside {peer:?}");
+            check!(
+                copy_never_displaces_original,
+                !is_original,
+                "a copy displaces its original: {own:?} and {peer:?}"
+            );
+            check!(
+                restore_yields_to_serving_cluster,
+                !(is_unused && own.supersedes(peer)),
+                "{own:?} starts beside {peer:?}"
+            );
         }
     }
 
@@ -127,9 +156,13 @@ impl World {
         }
 
         let earlier = self.truth.names.entry(member).or_insert(name.clone());
-        assert_eq!(*earlier, name, "rule 8: two servers have the id {member}");
+        check_eq!(member_ids_are_unique, *earlier, name, "two servers have the id {member}");
         if let Some(promised) = promised {
-            assert!(member == promised, "rule 8: `add` has returned {promised}, but {name} gets {member}");
+            check!(
+                membership_changes_hold,
+                member == promised,
+                "`add` has returned {promised}, but {name} gets {member}"
+            );
             self.truth.reach(Mark::TookReservedId);
         }
     }
@@ -148,7 +181,7 @@ impl World {
             && state(at) == Some((Some(leader), term))
         {
             let theirs = self.facts(at);
-            assert!(own.agrees_with(&theirs), "rules 3 and 4: {own:?} follows {theirs:?}");
+            check!(follower_agrees_with_leader, own.agrees_with(&theirs), "{own:?} follows {theirs:?}");
         }
         if is_new && self.is_leader(own.machine) {
             self.truth.log(format!("leads: {}", self.describe(own.machine)));
@@ -165,7 +198,7 @@ impl World {
                 let conflict = own.conflict_with(earlier).or(earlier.conflict_with(&own));
                 let has_diverged =
                     conflict == Some(Conflict::Diverged) || log_proves_divergence(replica, earlier);
-                assert!(!has_diverged, "false alarm: {own:?} and {earlier:?}");
+                check!(no_false_alarms, !has_diverged, "{own:?} seems to diverge from {earlier:?}");
             }
         });
     }
@@ -180,7 +213,11 @@ impl World {
         }
         let Some(kind) = kind else {
             if matches!(error.root_cause(), Error::Log(error) if error.is_damage()) {
-                assert!(self.machines[at].directory.is_damaged, "m{at} refuses a sound directory: {text}");
+                check!(
+                    no_false_alarms,
+                    self.machines[at].directory.is_damaged,
+                    "m{at} refuses a sound directory: {text}"
+                );
                 self.truth.reach(Mark::RefusedDamage);
             }
             self.truth.failed_starts += 1;
@@ -193,7 +230,12 @@ impl World {
             self.truth.reach(Mark::StayedOut);
         } else if machine.process.as_ref().unwrap().stop.is_none() {
             self.check_stop(kind, &text, &own);
-            assert_eq!(self.stored_facts(at).writes, own.writes, "a refused start has changed the data");
+            check_eq!(
+                applied_writes_are_kept,
+                self.stored_facts(at).writes,
+                own.writes,
+                "a refused start has changed the data"
+            );
         }
         self.exit(at, Exit::Stopped(kind));
     }
@@ -218,26 +260,33 @@ impl World {
         }
 
         let heard = &machine.process.as_ref().unwrap().heard;
-        let require = |holds: bool, rule: &str| assert!(holds, "{rule}: {kind:?} at {own:?} after {heard:?}");
-        require(!self.truth.healthy.contains(&own.machine), "rule 7");
+        let require = |holds: bool, invariant: Invariant| {
+            if !holds {
+                invariant.fail(format!("{kind:?} at {own:?} after {heard:?}"));
+            }
+        };
+        require(!self.truth.healthy.contains(&own.machine), Invariant::healthy_majority_never_stops);
         match kind {
             StopKind::Removed => {
                 let identity = own.identity.or_else(|| machine.directory.log()?.identity());
                 let is_removed = self.truth.removed.contains(&identity.unwrap().member);
-                return require(is_removed || self.truth.has_tampered, "the member was not removed");
+                return require(is_removed || self.truth.has_tampered, Invariant::stops_are_justified);
             }
             StopKind::DiskFailed => return self.check_disk_failure(own.machine),
             // After the loss of its disk, a member may number its starts from a wall clock that was set back.
             StopKind::LostData | StopKind::RunsElsewhere if machine.directory.is_damaged => return,
-            StopKind::MustRejoin => return require(own.history.is_none(), "the member is not empty"),
-            _ => require(self.truth.has_tampered, "false alarm"),
+            StopKind::MustRejoin => return require(own.history.is_none(), Invariant::stops_are_justified),
+            _ => require(self.truth.has_tampered, Invariant::no_false_alarms),
         }
         let Some(history) = own.history else { return };
         if matches!(kind, StopKind::LostData | StopKind::RunsElsewhere) {
             return;
         }
 
-        require(!own.has_leader || machine.directory.has_run_alone, "rule 3");
+        require(
+            !own.has_leader || machine.directory.has_run_alone,
+            Invariant::member_with_leader_keeps_serving,
+        );
         let is_cause = |peer: &Facts| match (peer.history, kind) {
             (None, _) => false,
             (Some(theirs), _) if text.contains(REFUSED_RESTORE) => {
@@ -247,7 +296,7 @@ impl World {
             (Some(theirs), StopKind::Forked) => theirs == history,
             (Some(theirs), _) => theirs.origin != history.origin,
         };
-        require(heard.iter().any(is_cause), "rules 1 and 2");
+        require(heard.iter().any(is_cause), Invariant::stops_are_justified);
         if text.contains(REFUSED_RESTORE) {
             self.truth.reach(Mark::RefusedRestore);
         }

@@ -1,4 +1,4 @@
-//! Compares log time with true time, for rules 13 and 17: neither a change of the leader nor a restart makes a key expire
+//! Compares log time with true time: neither a change of the leader nor a restart makes a key expire
 //! early, and no leader appends a write after its timeout.
 
 use std::collections::BTreeMap;
@@ -61,9 +61,10 @@ impl World {
         let before = self.log_times.ahead_ms.last_key_value().map_or(ahead_ms, |(_, before)| *before);
         self.log_times.ahead_ms.insert(raft.term, before.max(ahead_ms));
         if ahead_ms > before + JUMP_MS_MAX {
-            assert!(
+            check!(
+                log_time_tracks_true_time,
                 !self.is_log_time_known(at),
-                "rule 17: log time jumps by {} ms at m{at}",
+                "log time jumps by {} ms at m{at}",
                 ahead_ms - before
             );
             self.truth.reach(Mark::LogTimeFromWallClock);
@@ -94,9 +95,10 @@ impl World {
         if follows_restart {
             allowed_ms += self.restart_jump_ms_max(entry.id.term, least_ms - least_tick * TICK_MS);
         }
-        assert!(
+        check!(
+            log_time_tracks_true_time,
             passed_ms <= allowed_ms + JUMP_MS_MAX,
-            "rule 17: {:?} is {passed_ms} ms after the entry of tick {least_tick}",
+            "{:?} is {passed_ms} ms after the entry of tick {least_tick}",
             entry.id
         );
         if passed_ms < allowed_ms || follows_restart {
@@ -122,7 +124,12 @@ impl World {
         let Some(tick) = self.appended_at(entry) else { return };
         let stopped: u64 = self.machines.iter().map(|machine| machine.clock.stopped_ticks).sum();
         let late_ms = tick.saturating_sub(limit + stopped) * TICK_MS;
-        assert!(late_ms <= self.drift_ms(tick) + JUMP_MS_MAX, "rule 13: {:?} is {late_ms} ms late", entry.id);
+        check!(
+            writes_apply_at_most_once,
+            late_ms <= self.drift_ms(tick) + JUMP_MS_MAX,
+            "{:?} is {late_ms} ms late",
+            entry.id
+        );
     }
 
     /// Returns the tick at which `entry` was appended, unless its leader stepped down in that step.

@@ -1,4 +1,4 @@
-//! A member keeps the promises in its messages: its votes, acknowledgements and leases. This is a part of rule 15.
+//! A member keeps the promises in its messages: its votes, acknowledgements and leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,8 +46,16 @@ impl World {
                 let is_recent = |tick: u64| process.ticks + 1 - tick < timeout;
                 let follows =
                     followed_at.is_some_and(|(term, tick)| term == process.raft.term && is_recent(tick));
-                assert!(!follows, "rule 15: m{at} would vote, although it has a leader");
-                assert!(!lease_at.is_some_and(is_recent), "rule 15: m{at} would vote during a lease");
+                check!(
+                    followers_stick_to_their_leader,
+                    !follows,
+                    "m{at} would vote, although it has a leader"
+                );
+                check!(
+                    followers_stick_to_their_leader,
+                    !lease_at.is_some_and(is_recent),
+                    "m{at} would vote during a lease"
+                );
             }
             Message::VoteAnswer { granted: true, .. } => self.check_vote(at, term, to),
             Message::Vote { last, .. } => {
@@ -59,7 +67,11 @@ impl World {
             }
             Message::Append { matched, .. } => {
                 let before = process.promises.matched.insert((term, to), matched);
-                assert!(before <= Some(matched), "rule 15: m{at} forgets what m{peer} has acknowledged");
+                check!(
+                    raft_state_is_monotonic,
+                    before <= Some(matched),
+                    "m{at} forgets what m{peer} has acknowledged"
+                );
             }
             Message::AppendAnswer { outcome, lease_until, .. } => {
                 if process.promises.handles_append_of == Some(to) && process.raft.leader == Some(to) {
@@ -90,7 +102,7 @@ impl World {
         if let Some(log) = self.machines[at].durable_log() {
             let stored = log.hard_state().unwrap_or_default();
             let is_stored = stored.term > term || (stored.term, stored.vote) == (term, Some(candidate));
-            assert!(is_stored, "rule 15: m{at} sends a vote that it has not stored");
+            check!(promises_are_durable, is_stored, "m{at} sends a vote that it has not stored");
         }
         if !self.scope.contains(at) {
             return;
@@ -100,18 +112,20 @@ impl World {
         let earlier = self.truth.votes.insert((voter, term), candidate);
         // A member that has lost its disk may forget a vote for itself, because the process that counted it is gone.
         let is_void = earlier == Some(voter) && self.machines[at].directory.is_damaged;
-        assert!(
+        check!(
+            election_safety,
             is_void || earlier.is_none_or(|it| it == candidate),
-            "rule 15: m{at} votes twice in term {term}"
+            "m{at} votes twice in term {term}"
         );
     }
 
     /// Checks that a log is durable up to `index`, unless the leader of a later term may have truncated it.
     fn check_stored(&self, at: usize, term: Term, index: LogIndex) {
         if let Some(log) = self.machines[at].durable_log().filter(|_| self.process(at).raft.term == term) {
-            assert!(
+            check!(
+                promises_are_durable,
                 log.last().index >= index,
-                "rule 15: m{at} claims entry {index}, which it has not stored"
+                "m{at} claims entry {index}, which it has not stored"
             );
         }
     }

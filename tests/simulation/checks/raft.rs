@@ -1,4 +1,4 @@
-//! Raft's invariants, checked after each step: rule 15.
+//! Raft's invariants, checked after each step.
 
 use std::collections::BTreeSet;
 
@@ -59,7 +59,11 @@ impl World {
         let applied = process.member(SteppedMember::take_applied).unwrap();
         let before = std::mem::replace(&mut process.raft, now);
         let is_new = now.id != before.id;
-        assert!(is_new || now.may_follow(&before), "rule 15: m{at} goes from {before:?} to {now:?}");
+        check!(
+            raft_state_is_monotonic,
+            is_new || now.may_follow(&before),
+            "m{at} goes from {before:?} to {now:?}"
+        );
         if now.last.index > process.furthest {
             process.furthest = now.last.index;
             process.received_at = if is_new || now.is_leader { None } else { Some(process.ticks) };
@@ -83,12 +87,16 @@ impl World {
         let is_new = now.id != before.id;
         if is_new {
             let expected = self.machines[at].directory.last_before_damage.take();
-            assert!(Some(now.last) >= expected, "rule 15: m{at} opens a damaged log, and drops entries");
+            check!(
+                corruption_is_detected,
+                Some(now.last) >= expected,
+                "m{at} opens a damaged log, and drops entries"
+            );
             self.check_applied_at_start(at);
         } else if now.last.index < before.last.index {
             let dropped = self.reference.slot(now.last.index.next());
             let was_committed = before.is_leader && dropped.is_some_and(|slot| slot.known_in <= before.term);
-            assert!(!was_committed, "rule 15: m{at} drops a committed entry");
+            check!(commits_are_durable, !was_committed, "m{at} drops a committed entry");
         }
         applied.iter().for_each(|entry| self.check_applied(entry, now.term));
         let has_skipped_entries = now.applied.get() > before.applied.get() + applied.len() as u64;
@@ -96,10 +104,11 @@ impl World {
             let is_thorough = has_skipped_entries || self.is_time_for_slow_check();
             self.check_state(at, is_thorough);
             if is_thorough && let Some(store) = &self.process(at).store {
-                assert_eq!(
+                check_eq!(
+                    status_is_accurate,
                     store.status().log.unwrap().applied,
                     now.applied,
-                    "rule 18: m{at} shows an old position"
+                    "m{at} shows an old position"
                 );
             }
         }
@@ -145,9 +154,10 @@ impl World {
             return;
         }
         if let Some(slot) = self.reference.slot(entry.id.index) {
-            assert!(
+            check!(
+                state_machine_safety,
                 slot.entry == *entry,
-                "rule 16: {:?} is applied in place of {:?}",
+                "{:?} is applied in place of {:?}",
                 entry.id,
                 slot.entry.id
             );
@@ -178,9 +188,10 @@ impl World {
             self.truth.reach(Mark::ElectedInJointMembership);
         } else if membership.is_joint() {
             let works = |member| member == now.id || process.promises.answered_by.contains(&member);
-            assert!(
+            check!(
+                new_voters_are_reachable,
                 is_majority(&membership.voters, works),
-                "rule 15: m{at} relies on voters that have not answered"
+                "m{at} relies on voters that have not answered"
             );
         }
         process.leads_with = membership;
@@ -192,15 +203,16 @@ impl World {
         self.truth.reach(Mark::Elected);
         let RaftState { id, term, applied, .. } = self.process(at).raft;
         let first = *self.truth.leaders.entry(term).or_insert(id);
-        assert_eq!(first, id, "rule 15: term {term} has two leaders");
+        check_eq!(election_safety, first, id, "term {term} has two leaders");
 
         // A later leader may have committed entries before this election was decided.
         let Some(slot) = self.reference.slots.iter().rfind(|slot| slot.known_in < term) else { return };
         let needed = slot.entry.id;
         let found = self.process(at).replica(|it| it.raft().term_at(needed.index)).unwrap();
-        assert!(
+        check!(
+            leader_completeness,
             applied >= needed.index || found == Some(needed.term),
-            "rule 15: m{at} leads without {needed:?}"
+            "m{at} leads without {needed:?}"
         );
     }
 
@@ -208,7 +220,12 @@ impl World {
     fn check_commit(&mut self, at: usize) {
         let RaftState { term, committed, .. } = self.process(at).raft;
         let found = self.process(at).replica(|it| it.raft().term_at(committed)).unwrap();
-        assert_eq!(found, Some(term), "rule 15: m{at} commits an entry of an earlier term by counting");
+        check_eq!(
+            commits_are_durable,
+            found,
+            Some(term),
+            "m{at} commits an entry of an earlier term by counting"
+        );
         if !self.process(at).leads_with.is_joint() && !self.is_time_for_slow_check() {
             return;
         }
@@ -225,7 +242,11 @@ impl World {
             |it: &Membership| is_majority(&it.voters, has_stored) && is_majority(&it.outgoing, has_stored);
         // In the same step, the leader may have appended a change before the commit, or after it.
         let is_stored = is_quorum(&self.process(at).leads_with) || is_quorum(&self.membership(at));
-        assert!(is_stored, "rule 15: m{at} commits {committed}, which {lacking:?} have not stored");
+        check!(
+            commits_are_durable,
+            is_stored,
+            "m{at} commits {committed}, which {lacking:?} have not stored"
+        );
     }
 
     /// Checks that a fault explains why the log of a member has failed.
@@ -242,7 +263,12 @@ impl World {
             }
             error => machine.has_bad_sync && !error.is_damage(),
         });
-        assert_eq!(is_explained, Some(true), "no fault explains why the log of m{at} has failed");
+        check_eq!(
+            stops_are_justified,
+            is_explained,
+            Some(true),
+            "no fault explains why the log of m{at} has failed"
+        );
     }
 }
 

@@ -1,4 +1,4 @@
-//! Checks what has entitled a member to answer a linearizable read: a part of rule 13.
+//! Checks what has entitled a member to answer a linearizable read.
 //!
 //! A wrongly confirmed read is stale only if another leader commits at that very moment. So the value proves little.
 //! Instead, each read needs proof that a leader still had its quorum after the read began. Moments are counted in

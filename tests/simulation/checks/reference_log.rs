@@ -1,4 +1,4 @@
-//! The committed entries of a run, and their effect: rule 16.
+//! The committed entries of a run, and their effect.
 //!
 //! Each entry that a member applies is either the next one of this log, or equal to the one at that position. A tree
 //! that applies each entry once, and never restarts or reads a snapshot, computes the expected effect. `tests/api`
@@ -123,11 +123,12 @@ impl ReferenceLog {
     ) -> Option<&'a [u8]> {
         let (last, time) = self.slots.last().map(|slot| (slot.entry.id, slot.entry.time)).unwrap_or_default();
         let id = entry.id;
-        assert!(
+        check!(
+            state_machine_safety,
             id.index == last.index.next() && id.term >= last.term,
-            "rule 16: {id:?} is applied after {last:?}"
+            "{id:?} is applied after {last:?}"
         );
-        assert!(entry.time >= time, "rule 17: log time goes back at {id:?}");
+        check!(log_time_tracks_true_time, entry.time >= time, "log time goes back at {id:?}");
 
         // A sole voter can apply a removal while it opens, before any step is observed.
         if let Payload::Membership(membership) = &entry.payload {
@@ -170,7 +171,11 @@ impl ReferenceLog {
             },
         };
         self.grace_laws.check(time.get(), &timed, &own);
-        assert!(self.first_deadline().is_none_or(|due| due >= time), "rule 17: a key outlives its deadline");
+        check!(
+            keys_expire_on_time,
+            self.first_deadline().is_none_or(|due| due >= time),
+            "a key outlives its deadline"
+        );
         self.effects.extend(timed.into_iter().chain(own));
         result
     }
@@ -183,11 +188,16 @@ impl ReferenceLog {
         }
         let slot = self.slot(applied.index).filter(|slot| slot.entry.id == applied);
         let tree = replica.state().tree();
-        assert_eq!(Some(tree.index()), slot.map(|slot| slot.index), "rule 16: wrong index after {applied:?}");
+        check_eq!(
+            members_have_equal_state,
+            Some(tree.index()),
+            slot.map(|slot| slot.index),
+            "wrong index after {applied:?}"
+        );
         if !is_thorough {
             return;
         }
-        assert!(*tree.root() == slot.unwrap().root, "rule 16: wrong tree after {applied:?}");
+        check!(members_have_equal_state, *tree.root() == slot.unwrap().root, "wrong tree after {applied:?}");
         self.state.compare(replica, history_len);
 
         let log = replica.state().edits();
@@ -196,6 +206,10 @@ impl ReferenceLog {
             self.edits.entry(edit.index).or_insert_with(|| edit.clone());
         }
         let known = self.edits.range(..=tree.index()).rev().take_while(|(index, _)| **index > log.oldest());
-        assert!(known.map(|(_, edit)| edit).eq(&own), "rule 16: other members have other edits than {own:?}");
+        check!(
+            members_have_equal_state,
+            known.map(|(_, edit)| edit).eq(&own),
+            "other members have other edits than {own:?}"
+        );
     }
 }

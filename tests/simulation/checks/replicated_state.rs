@@ -1,4 +1,4 @@
-//! Compares the replicated state besides the nodes of the tree: a part of rule 16.
+//! Compares the replicated state besides the nodes of the tree.
 //!
 //! A start and a snapshot rebuild each part separately. If one part is wrong, no call may show that for a long time.
 
@@ -96,26 +96,47 @@ impl ExpectedState {
         let applied = replica.applied().index;
         let tree = replica.state().tree();
         let summary = Summary::new(&tree, replica.applied_proposals());
-        assert_eq!(summary, self.summaries[&applied], "rule 16: wrong state after entry {applied}");
+        check_eq!(
+            members_have_equal_state,
+            summary,
+            self.summaries[&applied],
+            "wrong state after entry {applied}"
+        );
 
         if let Some((_, membership)) = self.memberships.range(..=applied).next_back() {
-            assert_eq!(
+            check_eq!(
+                members_have_equal_state,
                 replica.applied_membership(),
                 membership,
-                "rule 16: wrong members after entry {applied}"
+                "wrong members after entry {applied}"
             );
             if replica.raft().membership_index() <= applied {
-                assert_eq!(replica.raft().membership(), membership, "rule 16: Raft has wrong members");
+                check_eq!(
+                    members_have_equal_state,
+                    replica.raft().membership(),
+                    membership,
+                    "Raft has wrong members"
+                );
             }
         }
         if tree.index() != Index::default() {
             let lineage = self.lineage.get_or_insert_with(|| tree.lineage());
-            assert_eq!(tree.lineage(), *lineage, "rule 16: wrong lineage after entry {applied}");
+            check_eq!(
+                members_have_equal_state,
+                tree.lineage(),
+                *lineage,
+                "wrong lineage after entry {applied}"
+            );
         }
 
         let is_applied = |start: &EntryMark| start.id.index <= applied;
         let terms: Vec<_> = replica.term_history().iter().filter(is_applied).collect();
-        assert_eq!(terms, newest(&self.term_starts, usize::MAX, is_applied), "rule 16: wrong terms");
+        check_eq!(
+            members_have_equal_state,
+            terms,
+            newest(&self.term_starts, usize::MAX, is_applied),
+            "wrong terms"
+        );
 
         self.compare_changes(replica, tree.index(), history_len);
         self.compare_revisions(replica, tree.revision(), history_len);
@@ -126,7 +147,7 @@ impl ExpectedState {
         // The first changes of a new store do not count towards the limit.
         let count = own.len().max(history_len.unwrap_or(0));
         let expected = newest(&self.changes, count, |change| change.index() <= last);
-        assert!(own == expected, "rule 16: wrong history up to index {last}");
+        check!(members_have_equal_state, own == expected, "wrong history up to index {last}");
     }
 
     fn compare_revisions(&self, replica: &Replica, last: v3::Revision, history_len: Option<usize>) {
@@ -141,7 +162,7 @@ impl ExpectedState {
         {
             *oldest = oldest.without_previous();
         }
-        assert!(own == expected, "rule 16: wrong v3 history up to revision {last}");
+        check!(members_have_equal_state, own == expected, "wrong v3 history up to revision {last}");
     }
 }
 

@@ -1,9 +1,10 @@
-//! Checks a cluster after all faults: it takes calls, expires keys in time, and then rests. These are rules 17 and 18.
+//! Checks a cluster after all faults: it takes calls, expires keys in time, and then rests.
 
 use spinney::internals::member::{SteppedMember, offer_client_urls};
 use spinney::internals::raft::Message;
 use spinney::internals::tree::{Command, Put};
 
+use crate::invariants::Invariant;
 use crate::world::workload::put;
 use crate::world::{MACHINES, WAIT_TICKS_MAX, World};
 
@@ -19,7 +20,7 @@ impl World {
     /// Waits until no open store has a call in progress.
     pub(crate) fn finish_requests(&mut self) {
         let were_idle = std::mem::replace(&mut self.are_clients_idle, true);
-        self.pass_until("rule 13: all calls return", |world| {
+        self.pass_until(Invariant::calls_return_in_time, "all calls return", |world| {
             (0..MACHINES).all(|at| world.store(at).is_none() || !world.process(at).has_requests())
         });
         self.are_clients_idle = were_idle;
@@ -40,7 +41,12 @@ impl World {
             let ttl_ms = Some(self.random.between(1, 700));
             let is_written =
                 self.submit_and_wait(at, Command::Put(Put { ttl_ms, ..put(&format!("/short/{at}"), 0) }));
-            assert!(is_written, "rule 10: m{at} takes no write after the faults\n{}", self.describe_all());
+            check!(
+                healthy_quorum_accepts_writes,
+                is_written,
+                "m{at} takes no write after the faults\n{}",
+                self.describe_all()
+            );
         }
         self.wait_for_expiry();
         self.check_only_heartbeats(&serving);
@@ -55,11 +61,19 @@ impl World {
         let began = self.truth.now;
         while let Some(deadline) = self.reference.first_deadline() {
             let Some(leader) = self.leader() else {
-                panic!("rule 18: the leader is gone\n{}", self.describe_all())
+                fail!(idle_cluster_comes_to_rest, "the leader is gone\n{}", self.describe_all())
             };
             let now = self.step(leader, |process| process.member(SteppedMember::log_time)).flatten().unwrap();
-            assert!(now.get() < deadline.get() + LATE_MS_MAX, "rule 17: a key does not expire in time");
-            assert!(self.truth.now - began < WAIT_TICKS_MAX, "rule 17: log time is too slow");
+            check!(
+                keys_expire_on_time,
+                now.get() < deadline.get() + LATE_MS_MAX,
+                "a key does not expire in time"
+            );
+            check!(
+                log_time_tracks_true_time,
+                self.truth.now - began < WAIT_TICKS_MAX,
+                "log time is too slow"
+            );
             self.pass(5);
         }
     }
@@ -73,10 +87,15 @@ impl World {
 
         for (from, to, message) in &messages {
             let is_heartbeat = message.bypasses_queue() || matches!(message, Message::AppendAnswer { .. });
-            assert!(is_heartbeat, "rule 18: m{from} sends {message:?} to m{to}\n{}", self.describe_all());
+            check!(
+                traffic_is_bounded,
+                is_heartbeat,
+                "m{from} sends {message:?} to m{to}\n{}",
+                self.describe_all()
+            );
         }
         let heartbeats = (LISTENING_TICKS / self.heartbeat_ticks() + 2) as usize * (serving.len() - 1);
-        assert!(messages.len() <= 2 * heartbeats, "rule 18: {} messages at rest", messages.len());
+        check!(traffic_is_bounded, messages.len() <= 2 * heartbeats, "{} messages at rest", messages.len());
     }
 
     fn check_log(&mut self, at: usize) {
@@ -84,18 +103,25 @@ impl World {
         let status = self.store(at).unwrap().status();
         let log = status.log.unwrap();
         let applied = (log.applied, status.index);
-        assert_eq!(
+        check_eq!(
+            idle_cluster_comes_to_rest,
             applied,
             (self.reference.last_index(), self.reference.tree.index()),
-            "rule 18: m{at} is behind"
+            "m{at} is behind"
         );
-        assert!(
+        check!(
+            idle_cluster_comes_to_rest,
             log.bytes <= status.tree_bytes as u64 + 9 * self.options.limits.segment_bytes(),
-            "rule 18: the log of m{at} has {} bytes",
+            "the log of m{at} has {} bytes",
             log.bytes
         );
         let stored = self.machines[at].directory.log().unwrap().committed();
-        assert_eq!(stored, log.applied, "rule 18: m{at} would start with less than it has shown");
-        assert_eq!(status.waiting, 0, "rule 18: requests wait at m{at}");
+        check_eq!(
+            idle_cluster_comes_to_rest,
+            stored,
+            log.applied,
+            "m{at} would start with less than it has shown"
+        );
+        check_eq!(idle_cluster_comes_to_rest, status.waiting, 0, "requests wait at m{at}");
     }
 }

@@ -1,7 +1,8 @@
-//! Ends all faults, and waits for a state that keeps the rules in `mod.rs`. Nobody helps a member to get there.
+//! Ends all faults, and waits for a state that satisfies the invariants. Nobody helps a member to get there.
 
 use spinney::internals::lineage::StopKind;
 
+use crate::invariants::Invariant;
 use crate::world::truth::{Facts, Mark};
 use crate::world::{Exit, MACHINES, World, machine_at};
 
@@ -17,7 +18,7 @@ impl World {
         self.truth.log("any faults end, and the cluster has to settle".to_owned());
         (0..MACHINES).for_each(|at| self.heal(at));
 
-        let mut problem = String::new();
+        let mut violation = None;
         for _ in 0..SETTLE_ROUNDS_MAX {
             let began = self.truth.now;
             let acknowledged = self.truth.acknowledged.clone();
@@ -33,10 +34,11 @@ impl World {
             }
             match checked {
                 Ok(()) => return readers,
-                Err(found) => problem = found,
+                Err(found) => violation = Some(found),
             }
         }
-        panic!("{problem}\n{}", self.describe_all());
+        let (invariant, details) = violation.unwrap();
+        invariant.fail(format!("{details}\n{}", self.describe_all()));
     }
 
     pub(crate) fn has_read_since(&self, at: usize, tick: u64) -> bool {
@@ -51,8 +53,8 @@ impl World {
         (0..MACHINES).map(describe).collect()
     }
 
-    /// Checks rule 5. `readers` have answered a linearizable read, and `before` is from the start of those reads.
-    fn check_neighbours(&mut self, readers: &[usize], before: &[Facts]) -> Result<(), String> {
+    /// Checks for a split brain. `readers` have answered a linearizable read, and `before` is from the start of those reads.
+    fn check_neighbours(&mut self, readers: &[usize], before: &[Facts]) -> Result<(), (Invariant, String)> {
         for &reader in readers {
             let read = self.facts(reader);
             for earlier in before.iter().filter(|earlier| self.machines[earlier.machine].process.is_some()) {
@@ -67,7 +69,10 @@ impl World {
                     earlier.supersedes(&read) || readers.iter().any(|at| self.facts(*at).agrees_with(earlier))
                 };
                 if !is_settled {
-                    return Err(format!("rule 5: m{other} runs beside m{reader}, which serves other data"));
+                    return Err((
+                        Invariant::split_brain_ends_or_is_reported,
+                        format!("m{other} runs beside m{reader}, which serves other data"),
+                    ));
                 }
                 if earlier.has_leader {
                     self.truth.reach(Mark::ReportedSecondCluster);
@@ -77,14 +82,14 @@ impl World {
         Ok(())
     }
 
-    /// Checks rules 6 and 7.
-    fn check_service(&self, readers: &[usize]) -> Result<(), String> {
+    /// Checks that the healthy majority serves, and that each member which does not serve says why.
+    fn check_service(&self, readers: &[usize]) -> Result<(), (Invariant, String)> {
         for at in self.truth.healthy.iter().filter(|at| !readers.contains(at)) {
             // A member that has met a later start of its leader, from a copy, refuses that leader. The others serve.
             let refuses_leader =
                 readers.iter().any(|it| self.is_leader(*it) && self.knows_later_boot(*at, *it));
             if !refuses_leader || !self.truth.healthy.iter().any(|at| readers.contains(at)) {
-                return Err(format!("rule 7: m{at} does not serve"));
+                return Err((Invariant::healthy_majority_never_stops, format!("m{at} does not serve")));
             }
         }
 
@@ -93,39 +98,56 @@ impl World {
             if machine.exit.is_none()
                 && !machine.process.as_ref().is_some_and(|process| process.explains_wait())
             {
-                return Err(format!("rule 6: m{at} does not serve, and does not say why"));
+                return Err((
+                    Invariant::waiting_member_says_why,
+                    format!("m{at} does not serve, and does not say why"),
+                ));
             }
         }
         Ok(())
     }
 
-    /// Checks what holds while nobody has tampered with a disk: rules 8 and 9.
-    fn check_members(&self, readers: &[usize], acknowledged: &[u64]) -> Result<(), String> {
+    /// Checks what holds while nobody has tampered with a disk.
+    fn check_members(&self, readers: &[usize], acknowledged: &[u64]) -> Result<(), (Invariant, String)> {
         if readers.is_empty() {
-            return Err("no member serves".to_owned());
+            return Err((Invariant::healthy_quorum_accepts_writes, "no member serves".to_owned()));
         }
         for &at in readers {
             let read = self.facts(at);
-            assert!(
+            check!(
+                acknowledged_writes_survive,
                 acknowledged.iter().all(|write| read.writes.contains(write)),
                 "{read:?} has lost a write"
             );
 
             // The first leader can answer a read just before it applies the stamp.
             if read.history.is_none() {
-                return Err(format!("rule 3: the cluster of m{at} has no stamp to tell it from strangers"));
+                return Err((
+                    Invariant::foreign_clusters_stay_apart,
+                    format!("the cluster of m{at} has no stamp to tell it from strangers"),
+                ));
             }
 
             let member = read.identity.unwrap().member;
-            assert_eq!(self.store(at).unwrap().status().member, member, "m{at} shows another id");
+            check_eq!(
+                status_is_accurate,
+                self.store(at).unwrap().status().member,
+                member,
+                "m{at} shows another id"
+            );
             match (self.truth.demoted.get(&member), self.membership(at).voters.contains(&member)) {
                 (_, true) if self.machines[at].options.is_learner => {
-                    panic!("rule 9: the learner m{at} votes")
+                    fail!(membership_converges, "the learner m{at} votes")
                 }
                 _ if self.machines[at].options.is_learner => {}
-                (Some(true), true) => return Err(format!("rule 8: m{at} was demoted, but votes")),
+                (Some(true), true) => {
+                    return Err((
+                        Invariant::membership_changes_hold,
+                        format!("m{at} was demoted, but votes"),
+                    ));
+                }
                 (None, false) if self.options.voters.is_none() => {
-                    return Err(format!("rule 9: m{at} gets no vote"));
+                    return Err((Invariant::membership_converges, format!("m{at} gets no vote")));
                 }
                 _ => {}
             }
@@ -133,7 +155,7 @@ impl World {
 
         let willing = readers.iter().filter(|at| !self.machines[**at].options.is_learner).count();
         if self.options.voters.is_some_and(|count| willing >= count && self.voters(readers).len() < count) {
-            return Err("rule 9: a standby gets no vote".to_owned());
+            return Err((Invariant::membership_converges, "a standby gets no vote".to_owned()));
         }
 
         for at in self.others(readers) {
@@ -146,7 +168,10 @@ impl World {
             };
             let knows_reader = self.known_machines(at, true).iter().any(|known| readers.contains(known));
             if knows_reader && !(is_out && (machine.may_be_removed || self.facts_are_empty(at))) {
-                return Err(format!("rule 9: m{at} neither serves nor has learned of its removal"));
+                return Err((
+                    Invariant::membership_converges,
+                    format!("m{at} neither serves nor has learned of its removal"),
+                ));
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! A member sheds its clients only for its own disk, and only while that helps them: rule 20.
+//! A member sheds its clients only for its own disk, and only while that helps them.
 
 use spinney::internals::member::SteppedMember;
 use spinney::internals::raft::Message;
@@ -69,13 +69,22 @@ impl World {
             self.truth.log(format!("m{at} sheds its clients"));
             self.truth.reach(Mark::ShedClients);
             let has_reason = shedding.faulty_disk_at.is_some_and(|tick| now - tick <= NOTICE_TICKS_MAX);
-            assert!(has_reason, "rule 20: m{at} sheds its clients, although its disk is healthy");
-        } else if is_on {
-            assert!(
-                now - shedding.hindered_at <= RETURN_TICKS_MAX,
-                "rule 20: m{at} sheds after its recovery"
+            check!(
+                shedding_is_justified,
+                has_reason,
+                "m{at} sheds its clients, although its disk is healthy"
             );
-            assert!(now - shedding.leader_at <= RETURN_TICKS_MAX, "rule 20: m{at} sheds without a leader");
+        } else if is_on {
+            check!(
+                shedding_is_justified,
+                now - shedding.hindered_at <= RETURN_TICKS_MAX,
+                "m{at} sheds after its recovery"
+            );
+            check!(
+                shedding_is_justified,
+                now - shedding.leader_at <= RETURN_TICKS_MAX,
+                "m{at} sheds without a leader"
+            );
         } else if was_on {
             self.truth.log(format!("m{at} takes clients again"));
         }

@@ -1,4 +1,4 @@
-//! Compares what members show to their programs with the truth: rule 18.
+//! Compares what members show to their programs with the truth.
 
 use spinney::internals::member::SteppedMember;
 
@@ -13,17 +13,23 @@ const LOG_TIME_ERROR_MS_MAX: u64 = 100;
 impl World {
     /// Call this when nothing has happened to the cluster for a while, and only `serving` run as its members.
     pub(crate) fn check_status(&mut self, serving: &[usize]) {
-        let leader = self.leader().expect("rule 10: a majority has a leader");
+        let Some(leader) = self.leader() else { fail!(healthy_quorum_accepts_writes, "there is no leader") };
         let log_time =
             self.step(leader, |process| process.member(SteppedMember::log_time)).flatten().unwrap();
         for &at in serving {
             let store = self.store(at).unwrap();
             let (now, status) = self.step(at, |_| (store.now(), store.status())).unwrap();
-            assert!(
+            check!(
+                status_is_accurate,
                 now.get().abs_diff(log_time.get()) <= LOG_TIME_ERROR_MS_MAX,
-                "rule 18: m{at} shows a wrong time"
+                "m{at} shows a wrong time"
             );
-            assert_eq!(store.cluster().unwrap().term(), self.process(leader).raft.term, "rule 18: m{at}");
+            check_eq!(
+                status_is_accurate,
+                store.cluster().unwrap().term(),
+                self.process(leader).raft.term,
+                "m{at} shows a wrong term"
+            );
             self.check_list_of_members(at, leader, serving);
             self.check_problems(at, leader, serving, [status.problems, status.warnings].concat());
         }
@@ -32,7 +38,7 @@ impl World {
     fn check_list_of_members(&self, at: usize, leader: usize, serving: &[usize]) {
         let membership = self.membership(leader);
         let members = self.store(at).unwrap().cluster().unwrap().members();
-        assert_eq!(members.len(), membership.members().count(), "rule 18: m{at} shows {members:?}");
+        check_eq!(status_is_accurate, members.len(), membership.members().count(), "m{at} shows {members:?}");
         for shown in members {
             let machine = serving.iter().copied().find(|other| self.member_at(*other) == shown.id);
             let has_right_entry = machine.is_none_or(|machine| {
@@ -43,9 +49,10 @@ impl World {
             let has_right_state = shown.is_reachable == machine.is_some()
                 && shown.is_leader == (machine == Some(leader))
                 && shown.is_voter == membership.is_voter(shown.id);
-            assert!(
+            check!(
+                status_is_accurate,
                 has_right_entry && has_right_state,
-                "rule 18: m{at} shows {shown:?}\n{}",
+                "m{at} shows {shown:?}\n{}",
                 self.describe_all()
             );
         }
@@ -79,9 +86,10 @@ impl World {
             !text.starts_with("the disk is slow") && !text.starts_with("the last snapshot failed")
         });
         let has_all = expected.iter().all(|words| reported.iter().any(|text| text.contains(words)));
-        assert!(
+        check!(
+            status_is_accurate,
             has_all && reported.len() == expected.len(),
-            "rule 18: m{at} reports {reported:?} instead of {expected:?}\n{}",
+            "m{at} reports {reported:?} instead of {expected:?}\n{}",
             self.describe_all()
         );
     }

@@ -1,4 +1,4 @@
-//! Watchers get every matching change once and in order, or a resync: rule 16.
+//! Watchers get every matching change once and in order, or a resync.
 
 use std::sync::Arc;
 
@@ -89,7 +89,13 @@ impl Watcher {
             }
             _ => false,
         };
-        assert!(is_right, "rule 16: the watcher of {} is at {}, and gets {event:?}", self.key, self.next);
+        check!(
+            watchers_miss_nothing,
+            is_right,
+            "the watcher of {} is at {}, and gets {event:?}",
+            self.key,
+            self.next
+        );
         self.next = index.get() + 1;
         true
     }
@@ -98,9 +104,10 @@ impl Watcher {
     fn skip_to(&mut self, index: Index, log: &ReferenceLog) {
         while self.next < index.get() {
             let effect = &log.effects[self.next as usize - 1];
-            assert!(
+            check!(
+                watchers_miss_nothing,
                 self.concern(effect) != Concern::Must,
-                "rule 16: the watcher of {} misses {effect:?}",
+                "the watcher of {} misses {effect:?}",
                 self.key
             );
             self.next += 1;

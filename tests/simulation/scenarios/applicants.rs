@@ -1,9 +1,10 @@
-//! Runs for rule 9: a server with any name asks to join, from any address. Only one that may do so gets in, and it
+//! A server with any name asks to join, from any address. Only one that may do so gets in, and it
 //! displaces only the members that it may displace.
 
 use spinney::MemberId;
 use spinney::internals::tree::{Command, Put, Value};
 
+use crate::invariants::Invariant;
 use crate::world::actions::Action;
 use crate::world::options::Limits;
 use crate::world::truth::Mark;
@@ -56,10 +57,11 @@ pub(super) fn play(world: &mut World) {
     }
 
     let joined = world.wait_for_verdict(at);
-    assert_eq!(
+    check_eq!(
+        joins_are_validated,
         joined.is_some(),
         may_join,
-        "rule 9: m{at} has asked as n{namesake}\n{}",
+        "m{at} has asked as n{namesake}\n{}",
         world.describe_all()
     );
     if may_join && !was_added {
@@ -69,7 +71,7 @@ pub(super) fn play(world: &mut World) {
     }
     world.check_at_rest();
     let members: Vec<_> = world.membership(0).contacts.keys().copied().collect();
-    assert_eq!(members, ids, "rule 9: wrong members after m{at} has asked as n{namesake}");
+    check_eq!(joins_are_validated, members, ids, "wrong members after m{at} has asked as n{namesake}");
 }
 
 impl World {
@@ -91,13 +93,13 @@ impl World {
 
     /// Waits for the first `open` on a machine. Returns the id that it has got.
     fn wait_for_verdict(&mut self, at: usize) -> Option<MemberId> {
-        self.pass_until("rule 9: `open` returns", |world| {
+        self.pass_until(Invariant::joins_are_validated, "`open` returns", |world| {
             world.store(at).is_some() || world.machines[at].exit.is_some()
         });
         let Some(exit) = &self.machines[at].exit else { return Some(self.member_at(at)) };
         let is_told_why =
             matches!(exit, Exit::Failed(why) if why.contains("refuses") || why.contains("secret"));
-        assert!(is_told_why, "rule 9: m{at} is not told why it cannot join");
+        check!(joins_are_validated, is_told_why, "m{at} is not told why it cannot join");
         self.truth.reach(Mark::RefusedJoin);
         self.uninstall(at);
         None
@@ -105,16 +107,28 @@ impl World {
 
     fn vanish_after_join(&mut self, at: usize, before: &[MemberId]) {
         self.machines[at].fill_disk(0);
-        self.pass_until("rule 9: a full disk ends `open`", |world| world.machines[at].exit.is_some());
+        self.pass_until(Invariant::joins_are_validated, "a full disk ends `open`", |world| {
+            world.machines[at].exit.is_some()
+        });
         self.uninstall(at);
         self.pass(10);
         let is_member = |world: &Self| world.membership(1).members().any(|member| !before.contains(&member));
-        assert!(is_member(self), "rule 9: m{at} was not added");
+        check!(joins_are_validated, is_member(self), "m{at} was not added");
         let is_reserved = |world: &Self| world.membership(1).contacts.contains_key(&before[RESERVED]);
         let was_reserved = is_reserved(self);
         self.pass(ARRIVAL_TICKS);
-        assert!(!is_member(self), "rule 9: a join that has failed leaves a member\n{}", self.describe_all());
-        assert_eq!(is_reserved(self), was_reserved, "rule 9: a member that was added in advance is gone");
+        check!(
+            joins_are_validated,
+            !is_member(self),
+            "a join that has failed leaves a member\n{}",
+            self.describe_all()
+        );
+        check_eq!(
+            joins_are_validated,
+            is_reserved(self),
+            was_reserved,
+            "a member that was added in advance is gone"
+        );
         self.truth.reach(Mark::VanishedAfterJoin);
     }
 }

@@ -3,6 +3,7 @@
 use spinney::internals::entry::EntryId;
 use spinney::internals::wal::{Disk, Recovery, WalConfig};
 
+use crate::invariants::Invariant;
 use crate::plan::Fault;
 use crate::world::process::Process;
 use crate::world::{Directory, MACHINES, World};
@@ -125,7 +126,8 @@ impl World {
             (0..MACHINES).for_each(|at| self.heal(at));
             self.pass(100);
             self.pass_until(
-                "rule 6: a member that has lost data follows a leader, or says why not",
+                Invariant::waiting_member_says_why,
+                "a member that has lost data follows a leader, or says why not",
                 |world| {
                     let is_settled = |process: &Process| process.facts.has_leader || process.explains_wait();
                     world.awake(at).is_none_or(is_settled)

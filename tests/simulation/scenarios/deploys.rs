@@ -1,4 +1,4 @@
-//! Runs for rule 14: the cluster chooses its voters, while replicas with ever new names replace each other.
+//! The cluster chooses its voters, while replicas with ever new names replace each other.
 
 use crate::world::actions::Action;
 use crate::world::truth::Mark;
@@ -53,7 +53,13 @@ pub(super) fn play(world: &mut World) {
     let serving = world.settle_voters();
     let standbys = world.membership(serving[0]).learners.len();
     let running = serving.len() - world.voters(&serving).len();
-    assert_eq!(standbys, running, "rule 14: absent standbys stay\n{}", world.describe_all());
+    check_eq!(
+        votes_move_to_running_members,
+        standbys,
+        running,
+        "absent standbys stay\n{}",
+        world.describe_all()
+    );
     world.check_at_rest();
 }
 
@@ -64,7 +70,13 @@ impl World {
         self.pass(CHANGE_TICKS);
         let serving = self.settle();
         let voters = self.membership(serving[0]).voters.len();
-        assert_eq!(Some(voters), self.options.voters, "rule 14: wrong voters\n{}", self.describe_all());
+        check_eq!(
+            votes_move_to_running_members,
+            Some(voters),
+            self.options.voters,
+            "wrong voters\n{}",
+            self.describe_all()
+        );
         serving
     }
 
@@ -107,12 +119,17 @@ impl World {
                 self.pass(1);
             }
         }
-        assert!(self.machines[at].process.is_none(), "rule 14: m{at} does not close");
+        check!(votes_move_to_running_members, self.machines[at].process.is_none(), "m{at} does not close");
         self.uninstall(at);
 
         if was_voter && has_standby {
             let has_handed_over = others.iter().any(|other| !self.membership(*other).is_voter(member));
-            assert!(has_handed_over, "rule 14: m{at} has closed with its vote\n{}", self.describe_all());
+            check!(
+                votes_move_to_running_members,
+                has_handed_over,
+                "m{at} has closed with its vote\n{}",
+                self.describe_all()
+            );
             self.truth.reach(Mark::HandedOverVote);
         }
     }
@@ -127,7 +144,7 @@ impl World {
         if self.random.one_in(2) {
             self.pass(self.request_ticks());
             let has_all = numbers.iter().all(|number| self.truth.acknowledged.contains(number));
-            assert!(has_all, "rule 13: a write through a live member has failed");
+            check!(healthy_quorum_accepts_writes, has_all, "a write through a live member has failed");
             if was_leader {
                 self.truth.reach(Mark::WriteSurvivedLeader);
             }
@@ -140,7 +157,11 @@ impl World {
         let absence = *self.random.pick(&[Action::Partition, Action::SwitchOff]);
         self.carry_out(absence, &[at]);
         self.pass(FORGET_TICKS - 10);
-        assert!(!self.truth.removed.contains(&member), "rule 14: m{at} is forgotten early");
+        check!(
+            votes_move_to_running_members,
+            !self.truth.removed.contains(&member),
+            "m{at} is forgotten early"
+        );
 
         self.pass(2 * CHANGE_TICKS);
         // A member is not forgotten while a connection to it is open, and the simulated timeout of that has no limit.
@@ -154,11 +175,24 @@ impl World {
         }
         self.pass(10);
         let membership = self.membership(others[0]);
-        assert!(present.iter().all(|it| membership.contains(*it)), "rule 14: a running member is forgotten");
+        check!(
+            votes_move_to_running_members,
+            present.iter().all(|it| membership.contains(*it)),
+            "a running member is forgotten"
+        );
         if has_standby {
-            assert!(!membership.contains(member), "rule 14: m{at} stays\n{}", self.describe_all());
+            check!(
+                votes_move_to_running_members,
+                !membership.contains(member),
+                "m{at} stays\n{}",
+                self.describe_all()
+            );
         } else {
-            assert!(membership.is_voter(member), "rule 14: m{at} has lost its vote to nobody");
+            check!(
+                votes_move_to_running_members,
+                membership.is_voter(member),
+                "m{at} has lost its vote to nobody"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Runs for rules 19 and 20: clients renew leases and watch at every member, and one member's disk fails.
+//! Clients renew leases and watch at every member, and one member's disk fails.
 
 use spinney::internals::tree::Command;
 use spinney::internals::tree::v3::{self, KeyRange};
@@ -57,7 +57,11 @@ pub(super) fn play(world: &mut World) {
     }
     clients.run(world, ELECTION_TICKS_MAX);
     if ailment == Ailment::Paused(Pause::BlockedWrite) {
-        assert!(world.leader().is_some(), "rule 10: m{sick} is blocked, and holds off the election");
+        check!(
+            healthy_quorum_accepts_writes,
+            world.leader().is_some(),
+            "m{sick} is blocked, and holds off the election"
+        );
     }
     clients.run(world, FAULT_TICKS - ELECTION_TICKS_MAX);
 

@@ -1,4 +1,4 @@
-//! Runs for rule 5: servers get one list of peers, although some of them have run alone before. They start and stop in
+//! Servers get one list of peers, although some of them have run alone before. They start and stop in
 //! any order.
 //!
 //! While they reach each other, two clusters never both serve. With `wait_for_peers`, as in the manual, they end in one
@@ -7,6 +7,7 @@
 use spinney::internals::lineage::StopKind;
 
 use super::applicants::ARRIVAL_TICKS;
+use crate::invariants::Invariant;
 use crate::world::actions::Action;
 use crate::world::truth::Mark;
 use crate::world::{Directory, MACHINES, Options, World};
@@ -32,9 +33,10 @@ pub(super) fn play(world: &mut World) {
         world.restart_with_peers(at);
         for _ in 0..*world.random.pick(&[0, 1, 5, 80, 200]) {
             world.pass(1);
-            assert!(
+            check!(
+                split_brain_ends_or_is_reported,
                 is_partitioned || world.has_one_cluster(),
-                "rule 5: two clusters serve\n{}",
+                "two clusters serve\n{}",
                 world.describe_all()
             );
         }
@@ -45,8 +47,14 @@ pub(super) fn play(world: &mut World) {
         }
     }
     world.settle();
-    world.pass_until("rule 5: one of two clusters stops", World::has_one_cluster);
-    world.pass_until("rule 5: the other one goes on", |world| world.leader().is_some());
+    world.pass_until(
+        Invariant::split_brain_ends_or_is_reported,
+        "one of two clusters stops",
+        World::has_one_cluster,
+    );
+    world.pass_until(Invariant::split_brain_ends_or_is_reported, "the other one goes on", |world| {
+        world.leader().is_some()
+    });
 
     if world.options.waits_for_peers && singles < 2 {
         world.check_all_vote(&servers);
@@ -82,11 +90,15 @@ impl World {
     fn check_all_vote(&mut self, servers: &[usize]) {
         let acknowledged = self.truth.acknowledged.clone();
         let voters = self.options.voters.unwrap_or(MACHINES).min(servers.len());
-        self.pass_until("rule 9: all servers are in one cluster with the data", |world| {
-            let has_data = |at| acknowledged.iter().all(|write| world.facts(at).writes.contains(write));
-            servers.iter().all(|&at| world.store(at).is_some() && has_data(at))
-                && world.voters(servers).len() >= voters
-        });
+        self.pass_until(
+            Invariant::membership_converges,
+            "all servers are in one cluster with the data",
+            |world| {
+                let has_data = |at| acknowledged.iter().all(|write| world.facts(at).writes.contains(write));
+                servers.iter().all(|&at| world.store(at).is_some() && has_data(at))
+                    && world.voters(servers).len() >= voters
+            },
+        );
     }
 
     /// Starts a further server, whose list includes it. It joins unless it has the token of another cluster.
@@ -98,11 +110,15 @@ impl World {
         if self.random.one_in(2) {
             self.machines[new].options.has_other_token = true;
             self.pass(200);
-            assert!(self.store(new).is_none(), "rule 3: m{new} has joined with another token");
+            check!(
+                foreign_clusters_stay_apart,
+                self.store(new).is_none(),
+                "m{new} has joined with another token"
+            );
         } else {
             if self.random.one_in(4) {
                 // It dies before it has received anything, and stays away until it has lost its place.
-                self.pass_until("rule 9: it joins", |world| {
+                self.pass_until(Invariant::membership_converges, "it joins", |world| {
                     world.awake(new).is_some_and(|it| it.has_started)
                 });
                 self.carry_out(Action::SwitchOff, &[new]);

@@ -1,7 +1,8 @@
-//! Runs for rule 7: the operator does anything to one member's machine, the *victim*, and to copies on the spare
+//! The operator does anything to one member's machine, the *victim*, and to copies on the spare
 //! machine. The other members are only restarted, one at a time.
 
 use super::tampering::RESTORE_LISTEN_TICKS;
+use crate::invariants::Invariant;
 use crate::world::actions::Action::{self, *};
 use crate::world::truth::Mark;
 use crate::world::{Directory, INITIAL_MEMBERS, Options, SPARE, World};
@@ -78,7 +79,7 @@ pub(super) fn play(world: &mut World) {
 
     world.uninstall(victim);
     world.uninstall(SPARE);
-    world.pass_until("rule 18: the report of a second cluster ends with it", |world| {
+    world.pass_until(Invariant::status_is_accurate, "the report of a second cluster ends with it", |world| {
         world
             .machines
             .iter()

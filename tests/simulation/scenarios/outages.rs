@@ -1,4 +1,4 @@
-//! Runs for rules 10 to 12: faults that last, and at the end a disaster from which the operator recovers.
+//! Faults that last, and at the end a disaster from which the operator recovers.
 
 use spinney::ClusterRecovery;
 use spinney::internals::member;
@@ -49,7 +49,12 @@ pub(super) fn play(world: &mut World) {
         serving = world.settle();
         world.check_all_are_healthy(&serving);
     }
-    assert_eq!(world.truth.removed, [].into(), "a member was forgotten after a short outage");
+    check_eq!(
+        votes_move_to_running_members,
+        world.truth.removed,
+        [].into(),
+        "a member was forgotten after a short outage"
+    );
     world.recover_from_disaster(&serving);
 }
 
@@ -95,7 +100,12 @@ impl World {
                 return;
             }
         }
-        assert!(!has_majority, "rule 10: {sound:?} do not serve under one leader\n{}", self.describe_all());
+        check!(
+            healthy_quorum_accepts_writes,
+            !has_majority,
+            "{sound:?} do not serve under one leader\n{}",
+            self.describe_all()
+        );
     }
 
     pub(crate) fn voters(&self, serving: &[usize]) -> Vec<usize> {
@@ -115,7 +125,12 @@ impl World {
                 && self.truth.service.is_some()
                 && self.leader().is_some_and(|leader| sound.contains(&leader))
             {
-                assert_eq!(self.complaint_of(at), None, "rule 11: m{at} takes writes, but complains");
+                check_eq!(
+                    health_is_accurate,
+                    self.complaint_of(at),
+                    None,
+                    "m{at} takes writes, but complains"
+                );
             }
         }
         let healthy = self.ask_for_health(members);
@@ -133,9 +148,10 @@ impl World {
             if self.machines[at].ailments.contains(&Ailment::CrashLoop) {
                 continue;
             }
-            assert!(
+            check!(
+                health_is_accurate,
                 !healthy.contains(&at),
-                "rule 11: m{at} is healthy, but takes no write\n{}",
+                "m{at} is healthy, but takes no write\n{}",
                 self.describe_all()
             );
             self.truth.reach(Mark::Unhealthy);
@@ -178,9 +194,18 @@ impl World {
             let why = self.complaint_of(at).unwrap_or_default();
             let is_named = |other: &usize| why.contains(&format!("the disk of member n{other} stalls"));
             let names_cause = serving.iter().filter(|other| **other != spared).any(is_named);
-            assert!(names_cause, "rule 11: m{at} does not name the stalled disks\n{}", self.describe_all());
+            check!(
+                health_is_accurate,
+                names_cause,
+                "m{at} does not name the stalled disks\n{}",
+                self.describe_all()
+            );
             let problems = self.store(at).unwrap().status().problems;
-            assert!(problems.iter().any(|it| it.contains(&why)), "rule 18: m{at} reports {problems:?}");
+            check!(
+                status_is_accurate,
+                problems.iter().any(|it| it.contains(&why)),
+                "m{at} reports {problems:?}"
+            );
         }
     }
 
@@ -189,7 +214,7 @@ impl World {
         self.are_clients_idle = true;
         self.pass(HEALTH_TICKS);
         let healthy = self.ask_for_health(serving);
-        assert_eq!(healthy, serving, "rule 11: members stay unhealthy\n{}", self.describe_all());
+        check_eq!(health_is_accurate, healthy, serving, "members stay unhealthy\n{}", self.describe_all());
         self.are_clients_idle = false;
     }
 
@@ -239,7 +264,11 @@ impl World {
         self.settle_and_resume_checks();
         for at in survivors {
             let writes = self.facts(at).writes;
-            assert!(expected.iter().all(|write| writes.contains(write)), "rule 12: m{at} has lost a write");
+            check!(
+                recovery_keeps_acknowledged_writes,
+                expected.iter().all(|write| writes.contains(write)),
+                "m{at} has lost a write"
+            );
         }
     }
 

@@ -1,4 +1,4 @@
-//! Runs for rules 8 and 9: the operator follows the manual, one procedure at a time, and the cluster settles after each.
+//! The operator follows the manual, one procedure at a time, and the cluster settles after each.
 
 use spinney::internals::entry::MemberAddresses;
 use spinney::internals::member;
@@ -6,6 +6,7 @@ use spinney::internals::raft::{Change, is_initial_member};
 use spinney::internals::wal::Disk;
 use spinney::{Error, MemberId};
 
+use crate::invariants::Invariant;
 use crate::world::actions::Action;
 use crate::world::process::Outcome;
 use crate::world::truth::Mark;
@@ -178,7 +179,12 @@ impl World {
             self.machines[new].options.is_learner = self.random.one_in(3);
         }
         self.pass(60);
-        assert_eq!(self.truth.failed_starts, failed_before, "rule 9: a healthy cluster refuses a new member");
+        check_eq!(
+            membership_converges,
+            self.truth.failed_starts,
+            failed_before,
+            "a healthy cluster refuses a new member"
+        );
     }
 
     fn grow_under_new_leader(&mut self, unused: &[usize], serving: &[usize]) {
@@ -227,9 +233,11 @@ impl World {
         self.machines[at].may_be_removed = true;
         if self.change(asked, Change::Remove(self.member_at(at))).is_ok() {
             self.heal(at);
-            self.pass_until("rule 8: a running member that is removed stays out", |world| {
-                world.machines[at].exit.is_some()
-            });
+            self.pass_until(
+                Invariant::membership_changes_hold,
+                "a running member that is removed stays out",
+                |world| world.machines[at].exit.is_some(),
+            );
         }
     }
 
@@ -254,9 +262,10 @@ impl World {
         self.request(asked, |store| async move {
             Outcome::Changed(member::transfer(&store.cluster().unwrap(), Some(member)).await.map(|()| None))
         });
-        assert!(
+        check!(
+            membership_changes_hold,
             self.wait_for_change(asked).is_ok() && self.is_leader(to),
-            "rule 8: m{to} does not get the leadership"
+            "m{to} does not get the leadership"
         );
     }
 
@@ -299,6 +308,6 @@ impl World {
                 return result;
             }
         }
-        panic!("a call at m{asked} does not return");
+        fail!(calls_return_in_time, "a call at m{asked} does not return");
     }
 }

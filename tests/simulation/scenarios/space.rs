@@ -1,4 +1,4 @@
-//! Runs for rule 10: the tree, or the disks of a majority, are nearly full. Large writes must block neither deletes nor
+//! The tree, or the disks of a majority, are nearly full. Large writes must block neither deletes nor
 //! small writes.
 
 use spinney::internals::replica::Replica;
@@ -65,10 +65,15 @@ impl World {
             }
             // The write that fills the tree may exceed its limit by an eighth.
             let bytes = self.store(serving[0]).unwrap().status().tree_bytes;
-            assert!(bytes.abs_diff(TREE_BYTES) <= TREE_BYTES / 8, "rule 10: a full tree has {bytes} bytes");
-            assert!(
+            check!(
+                full_store_stays_usable,
+                bytes.abs_diff(TREE_BYTES) <= TREE_BYTES / 8,
+                "a full tree has {bytes} bytes"
+            );
+            check!(
+                full_store_stays_usable,
                 self.submit_and_wait(serving[0], delete("/full")),
-                "rule 10: a full tree takes no delete"
+                "a full tree takes no delete"
             );
         }
         self.truth.reach(Mark::FullTree);
@@ -110,9 +115,10 @@ impl World {
                 }
                 ticks_max = DELETE_TICKS_BEHIND_FOLLOWERS_MAX;
             }
-            assert!(
+            check!(
+                full_store_stays_usable,
                 self.truth.now - began < ticks_max,
-                "rule 10: full disks take no delete\n{}",
+                "full disks take no delete\n{}",
                 self.describe_all()
             );
         }
@@ -125,9 +131,10 @@ impl World {
         let Some(leader) = self.leader() else { return };
         let is_unfair = self.fill(leader, 0) && !self.fill(at, 0) && self.fill(leader, 0);
         let has_space = self.awake(at).and_then(|it| it.replica(|it| it.why_refused() == it.why_read_only()));
-        assert!(
+        check!(
+            full_store_stays_usable,
             !(is_unfair && has_space == Some(true)),
-            "rule 10: the leader takes small writes, but m{at} does not\n{}",
+            "the leader takes small writes, but m{at} does not\n{}",
             self.describe_all()
         );
     }

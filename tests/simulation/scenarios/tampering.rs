@@ -1,4 +1,4 @@
-//! Runs for rules 1 to 6: between ordinary faults, the operator wipes, copies, restores and recovers at any moment.
+//! Between ordinary faults, the operator wipes, copies, restores and recovers at any moment.
 
 use spinney::internals::lineage::StopKind;
 
@@ -104,7 +104,11 @@ impl World {
         self.carry_out(SwitchOff, &[absent]);
         self.pass(200);
         let has_leader = (0..MACHINES).any(|at| self.is_leader(at));
-        assert!(!(self.options.waits_for_peers && has_leader), "a cluster has begun without m{absent}");
+        check!(
+            bootstrap_waits_for_peers,
+            !(self.options.waits_for_peers && has_leader),
+            "a cluster has begun without m{absent}"
+        );
     }
 
     /// Follows the advice in the messages of most stopped members: empties their directories, and lets them join.

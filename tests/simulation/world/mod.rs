@@ -29,6 +29,7 @@ use super::checks::reference_log::ReferenceLog;
 use super::checks::scope::Scope;
 use super::plan::{Fault, Plan};
 use super::random::Random;
+use crate::invariants::Invariant;
 pub(crate) use machine::{Directory, Exit, Machine, Pause};
 use options::ClusterOptions;
 pub(crate) use options::Options;
@@ -243,11 +244,13 @@ impl World {
         }
     }
 
-    /// Lets time pass until `holds`, and fails if that takes too long.
-    pub(crate) fn pass_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
+    /// Lets time pass until `holds` returns true. A timeout is a violation of `invariant`.
+    pub(crate) fn pass_until(&mut self, invariant: Invariant, what: &str, holds: impl Fn(&Self) -> bool) {
         let began = self.truth.now;
         while !holds(self) {
-            assert!(self.truth.now - began < WAIT_TICKS_MAX, "not in time: {what}\n{}", self.describe_all());
+            if self.truth.now - began >= WAIT_TICKS_MAX {
+                invariant.fail(format!("timed out waiting until {what}\n{}", self.describe_all()));
+            }
             self.pass(1);
         }
     }
@@ -344,7 +347,12 @@ impl World {
                 && self.random.one_in(5)
             {
                 // Programs empty the directory if this is true.
-                assert_eq!(store.cluster().unwrap().has_lost_data(), kind == StopKind::LostData);
+                check_eq!(
+                    status_is_accurate,
+                    store.cluster().unwrap().has_lost_data(),
+                    kind == StopKind::LostData,
+                    "m{at} has stopped with {kind:?}"
+                );
                 self.exit(at, Exit::Stopped(kind));
             }
         } else if machine.is_installed && machine.restart_at <= self.truth.now {

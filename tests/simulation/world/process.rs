@@ -106,11 +106,8 @@ impl Process {
         let open = async move {
             let run = |member| drop(slot.replace(Some(member)));
             let on_wait = move |reason: &WaitReason| {
-                assert_ne!(
-                    *reason,
-                    WaitReason::NotAdded(String::new()),
-                    "rule 6: a member waits without a reason"
-                );
+                let has_reason = *reason != WaitReason::NotAdded(String::new());
+                check!(waiting_member_says_why, has_reason, "a member waits without a reason");
                 has_reported_wait.store(true, Ordering::Relaxed);
             };
             let store = member::start(host, disk, builder, run, on_wait).await?;

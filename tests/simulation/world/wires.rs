@@ -283,7 +283,7 @@ impl World {
             };
             let place = end.inbox.iter().rposition(stays_ahead).map_or(0, |place| place + 1);
             end.inbox.insert(place, parcel);
-            assert!(end.inbox.len() < PARCELS_MAX, "rule 18: too many messages are under way");
+            check!(traffic_is_bounded, end.inbox.len() < PARCELS_MAX, "too many messages are under way");
         });
     }
 }
