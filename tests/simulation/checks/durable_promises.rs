@@ -12,7 +12,6 @@ use spinney::internals::wal::{Disk, Identity};
 use spinney::{LogIndex, MemberId, Term, Timestamp};
 
 use super::log_time::JUMP_MS_MAX;
-use crate::world::World;
 
 /// What the member of one directory has promised. A copy of the directory inherits the promises up to that moment.
 #[derive(Clone, Default)]
@@ -43,37 +42,30 @@ struct PromisedLag {
     durable: u64,
 }
 
-impl World {
+impl DurablePromises {
     /// Checks a member after a step. `is_new` says whether that was the first step of its process, or of its id.
-    pub(super) fn check_durable_promises(&mut self, at: usize, is_new: bool) {
-        let wall = self.wall(at);
-        let machine = &mut self.machines[at];
-        let process = machine.process.as_ref().unwrap();
-        let log_time = process.member(SteppedMember::log_time).unwrap();
-        let promises = &mut machine.directory.promises;
-        process.replica(|replica| {
-            if promises.identity != Some(replica.identity()) {
-                *promises = DurablePromises { identity: Some(replica.identity()), ..Default::default() };
+    pub(super) fn check_step(
+        &mut self,
+        at: usize,
+        member: &SteppedMember,
+        is_new: bool,
+        wall: Timestamp,
+        disk: &dyn Disk,
+    ) {
+        let log_time = member.log_time();
+        member.replica(|replica| {
+            if self.identity != Some(replica.identity()) {
+                *self = Self { identity: Some(replica.identity()), ..Self::default() };
             }
-            promises.check_raft(at, replica.raft());
+            self.check_raft(at, replica.raft());
             if is_new {
-                check!(
-                    promises_are_durable,
-                    replica.raft().boot() > promises.boot,
-                    "m{at} uses a boot id again"
-                );
-                promises.lag.check_start(at, replica, wall, log_time);
+                check!(promises_are_durable, replica.raft().boot() > self.boot, "m{at} reuses a boot id");
+                self.lag.check_start(at, replica, wall, log_time);
             }
-            promises.lag.note_step(
-                replica.raft(),
-                wall.get().saturating_sub(log_time.get()),
-                &machine.directory.disk,
-            );
+            self.lag.note_step(replica.raft(), wall.get().saturating_sub(log_time.get()), disk);
         });
     }
-}
 
-impl DurablePromises {
     /// Records what a message promises. The log was `committed` up to that index in the term of the message.
     pub(super) fn note_sent(&mut self, envelope: &Envelope, committed: LogIndex) {
         let Envelope { from, to, term, .. } = *envelope;

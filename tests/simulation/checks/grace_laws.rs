@@ -23,7 +23,7 @@ const GRACE_PERIODS_MAX: u64 = 3;
 /// The holders of all registrations and leases, as the committed log shows them.
 #[derive(Debug, Default)]
 pub(crate) struct GraceLaws {
-    pub(crate) is_enabled: bool,
+    is_enabled: bool,
     holders: BTreeMap<Key, Holder>,
     /// Log time of the previous command.
     previous_time: u64,
@@ -39,6 +39,10 @@ struct Holder {
 }
 
 impl GraceLaws {
+    pub(crate) fn enable(&mut self) {
+        self.is_enabled = true;
+    }
+
     /// Checks the command at the log time `now`. `timed` are the changes that the passing of time has caused before
     /// it, and `own` are the command's own changes.
     pub(crate) fn check(&mut self, now: u64, timed: &[Effect], own: &[Effect]) {

@@ -1,13 +1,17 @@
 //! Judges each start, step and stop by the truth.
 
-use spinney::Error;
+use std::collections::BTreeMap;
+
 use spinney::internals::lineage::{Conflict, DataSummary, StopKind, log_proves_divergence};
 use spinney::internals::member::SteppedMember;
-use spinney::internals::raft::{Role, is_initial_member};
+use spinney::internals::raft::is_initial_member;
+use spinney::internals::replica::Replica;
+use spinney::{Error, MemberId};
 
 use crate::invariants::Invariant;
+use crate::random::Random;
 use crate::world::truth::{Facts, Mark, Usage};
-use crate::world::{Exit, MACHINES, World};
+use crate::world::{Exit, World};
 
 /// Number of states of other members that a process remembers, as possible causes of a stop.
 const HEARD_MAX: usize = 32;
@@ -29,10 +33,9 @@ const REFUSED_RESTORE: &str = "its former cluster still runs";
 impl World {
     /// Notes that the process on a machine is about to learn of a member in this state.
     pub(crate) fn hear(&mut self, at: usize, facts: Facts) {
-        let Some(process) = &mut self.machines[at].process else { return };
-        process.heard.retain(|known| *known != facts);
-        process.heard.insert(0, facts);
-        process.heard.truncate(HEARD_MAX);
+        if let Some(process) = &mut self.machines[at].process {
+            process.known_peers.note(facts);
+        }
     }
 
     /// Notes the removals that a step has committed. They count even if the process dies in that step.
@@ -122,7 +125,7 @@ impl World {
         let process = self.process(own.machine);
         let applied = process.replica(|it| it.applied()).unwrap();
         let is_unused = own.usage == Usage::Unused;
-        for peer in process.heard.iter().filter(|peer| peer.history.is_some() && peer.has_leader) {
+        for peer in process.known_peers.iter().filter(|peer| peer.history.is_some() && peer.has_leader) {
             // Two copies that have both run can also differ in entries that hold no client's write.
             let term =
                 self.awake(peer.machine).and_then(|it| it.replica(|it| it.raft().term_at(applied.index))?);
@@ -155,8 +158,7 @@ impl World {
             return;
         }
 
-        let earlier = self.truth.names.entry(member).or_insert(name.clone());
-        check_eq!(member_ids_are_unique, *earlier, name, "two servers have the id {member}");
+        self.member_ids.check(member, &name);
         if let Some(promised) = promised {
             check!(
                 membership_changes_hold,
@@ -186,21 +188,6 @@ impl World {
         if is_new && self.is_leader(own.machine) {
             self.truth.log(format!("leads: {}", self.describe(own.machine)));
         }
-    }
-
-    /// Compares the data of a member with earlier summaries, because the gate compares with a greeting of any age.
-    pub(super) fn check_no_false_divergence(&mut self, at: usize) {
-        let summaries = &mut self.truth.summaries;
-        self.machines[at].process.as_ref().unwrap().replica(|replica| {
-            let own = DataSummary::of(replica);
-            summaries.push(own.clone());
-            for earlier in summaries.iter().rev().take(3).chain([self.random.pick(summaries)]) {
-                let conflict = own.conflict_with(earlier).or(earlier.conflict_with(&own));
-                let has_diverged =
-                    conflict == Some(Conflict::Diverged) || log_proves_divergence(replica, earlier);
-                check!(no_false_alarms, !has_diverged, "{own:?} seems to diverge from {earlier:?}");
-            }
-        });
     }
 
     pub(crate) fn handle_failed_open(&mut self, at: usize, error: &Error) {
@@ -259,7 +246,7 @@ impl World {
             machine.directory.final_stop = Some(kind);
         }
 
-        let heard = &machine.process.as_ref().unwrap().heard;
+        let heard = &machine.process.as_ref().unwrap().known_peers;
         let require = |holds: bool, invariant: Invariant| {
             if !holds {
                 invariant.fail(format!("{kind:?} at {own:?} after {heard:?}"));
@@ -304,36 +291,57 @@ impl World {
             self.truth.reach(Mark::ReportedLoss);
         }
     }
+}
 
-    pub(crate) fn is_leader(&self, at: usize) -> bool {
-        self.awake(at).and_then(|process| process.replica(|it| it.raft().role())) == Some(Role::Leader)
+/// The true states of the members that have described themselves to one process, newest first.
+#[derive(Debug, Default)]
+pub(crate) struct KnownPeers(Vec<Facts>);
+
+impl KnownPeers {
+    fn note(&mut self, facts: Facts) {
+        self.0.retain(|known| *known != facts);
+        self.0.insert(0, facts);
+        self.0.truncate(HEARD_MAX);
     }
 
-    pub(crate) fn leader(&self) -> Option<usize> {
-        (0..MACHINES).find(|at| self.is_leader(*at))
+    fn iter(&self) -> impl Iterator<Item = &Facts> {
+        self.0.iter()
+    }
+}
+
+/// Checks that each member id runs under only one name.
+#[derive(Default)]
+pub(crate) struct MemberIdChecker {
+    names: BTreeMap<MemberId, String>,
+}
+
+impl MemberIdChecker {
+    pub(crate) fn allow_rename(&mut self, member: MemberId) {
+        self.names.remove(&member);
     }
 
-    pub(crate) fn describe(&self, at: usize) -> String {
-        let machine = &self.machines[at];
-        let Some(process) = &machine.process else { return format!("m{at} is down: {:?}", machine.exit) };
-        let member = process.replica(|replica| {
-            let raft = replica.raft();
-            let membership = raft.membership();
-            let entry = |(id, known): (_, &spinney::internals::entry::MemberAddresses)| {
-                format!("{}={id}{}", known.name, if membership.is_voter(id) { "" } else { " (learner)" })
-            };
-            let members: Vec<_> = membership.contacts.iter().map(|(id, known)| entry((*id, known))).collect();
-            format!(
-                "m{at} as {} among [{}], {:?} in term {}, applied {} of {}, history {:?}",
-                raft.id(),
-                members.join(" "),
-                raft.role(),
-                raft.hard_state().term,
-                replica.applied().index,
-                raft.last().index,
-                self.facts(at).history.map(|history| history.number),
-            )
-        });
-        member.unwrap_or_else(|| format!("m{at} is opening, after {:?}", machine.exit))
+    fn check(&mut self, member: MemberId, name: &str) {
+        let earlier = self.names.entry(member).or_insert_with(|| name.to_owned());
+        check_eq!(member_ids_are_unique, *earlier, name, "two servers have the id {member}");
+    }
+}
+
+/// Checks that the product sees no divergence between two states of the same log.
+#[derive(Default)]
+pub(crate) struct DivergenceChecker {
+    /// Earlier summaries of all members' data, because the gate compares with a greeting of any age.
+    summaries: Vec<DataSummary>,
+}
+
+impl DivergenceChecker {
+    pub(super) fn check(&mut self, replica: &Replica, random: &mut Random) {
+        let own = DataSummary::of(replica);
+        self.summaries.push(own.clone());
+        for earlier in self.summaries.iter().rev().take(3).chain([random.pick(&self.summaries)]) {
+            let conflict = own.conflict_with(earlier).or(earlier.conflict_with(&own));
+            let has_diverged =
+                conflict == Some(Conflict::Diverged) || log_proves_divergence(replica, earlier);
+            check!(no_false_alarms, !has_diverged, "{own:?} seems to diverge from {earlier:?}");
+        }
     }
 }

@@ -3,19 +3,23 @@
 
 use std::collections::BTreeMap;
 
-use spinney::Term;
 use spinney::internals::entry::{Entry, EntryId};
 use spinney::internals::member::SteppedMember;
+use spinney::{MemberId, Term};
 
-use crate::world::truth::Mark;
-use crate::world::{MACHINES, TICK_MS, World};
+use super::raft::{ElectionChecker, RaftState};
+use super::reference_log::ReferenceLog;
+use super::scope::Scope;
+use crate::world::process::Process;
+use crate::world::truth::{Mark, Truth};
+use crate::world::{MACHINES, Machine, TICK_MS, wall_clock};
 
 /// Maximum jump of log time that the clocks' speeds do not explain. Clocks are read in whole milliseconds.
 pub(super) const JUMP_MS_MAX: u64 = 5;
 
 /// Log time of all leaders so far.
 #[derive(Default)]
-pub(crate) struct LogTimes {
+pub(crate) struct LogTimeChecker {
     /// Greatest difference between a leader's log time and true time, up to each term.
     ahead_ms: BTreeMap<Term, u64>,
     /// Tick at which a leader has appended the entries up to this one.
@@ -28,72 +32,68 @@ pub(crate) struct LogTimes {
     least: Option<(u64, u64)>,
 }
 
-impl LogTimes {
+impl LogTimeChecker {
     pub(crate) fn note_wall_step(&mut self, step_ms: i64) {
         self.set_ahead_ms += step_ms.max(0).unsigned_abs();
     }
-}
 
-impl World {
-    /// Notes when entries are appended, and checks that log time does not jump ahead with a new leader.
-    pub(super) fn check_log_time(&mut self, at: usize, is_elected: bool) {
-        let process = self.machines[at].process.as_mut().unwrap();
+    /// Notes when a leader appends entries, and checks that log time does not jump ahead with a new leader.
+    pub(super) fn check_leader_step(
+        &mut self,
+        at: usize,
+        is_elected: bool,
+        machines: &[Machine],
+        scope: &Scope,
+        elections: &ElectionChecker,
+        truth: &mut Truth,
+    ) {
+        let process = machines[at].process.as_ref().unwrap();
         let raft = process.raft;
-        if !raft.is_leader {
-            let follows = raft.leader.is_some() && raft.leader == process.promises.handles_append_of;
-            process.has_followed |= follows;
-            process.has_leader_entry |= follows && raft.last.term == raft.term;
-            return;
-        }
-        if !self.scope.contains(at) {
-            return;
-        }
-        self.log_times.appended.entry(raft.last).or_insert(self.truth.now);
+        self.appended.entry(raft.last).or_insert(truth.now);
         // A candidate can win after a later term has got its leader. It commits nothing.
-        if self.truth.leaders.last_key_value().is_some_and(|(newest, _)| raft.term < *newest) {
+        if elections.has_leader_after(raft.term) {
             return;
         }
-        if is_elected && !process.has_leader_entry {
-            self.log_times.restarted = self.log_times.restarted.max(raft.term);
+        if is_elected && !process.time_source.has_leader_entry {
+            self.restarted = self.restarted.max(raft.term);
         }
 
-        let ahead_ms = process.member(SteppedMember::log_time).unwrap().get() - self.truth.now * TICK_MS;
-        let before = self.log_times.ahead_ms.last_key_value().map_or(ahead_ms, |(_, before)| *before);
-        self.log_times.ahead_ms.insert(raft.term, before.max(ahead_ms));
+        let ahead_ms = process.member(SteppedMember::log_time).unwrap().get() - truth.now * TICK_MS;
+        let before = self.ahead_ms.last_key_value().map_or(ahead_ms, |(_, before)| *before);
+        self.ahead_ms.insert(raft.term, before.max(ahead_ms));
         if ahead_ms > before + JUMP_MS_MAX {
             check!(
                 log_time_tracks_true_time,
-                !self.is_log_time_known(at),
+                !is_log_time_known(process, machines, scope),
                 "log time jumps by {} ms at m{at}",
                 ahead_ms - before
             );
-            self.truth.reach(Mark::LogTimeFromWallClock);
+            truth.reach(Mark::LogTimeFromWallClock);
         }
-    }
-
-    /// Whether a new leader, or a majority of the voters, has followed a leader since its start.
-    fn is_log_time_known(&self, at: usize) -> bool {
-        let voters = self.membership(at).voters;
-        let processes = self.machines_in_scope().flat_map(|machine| &machine.process);
-        let knowing = processes.filter(|process| process.has_followed && voters.contains(&process.raft.id));
-        self.process(at).has_followed || 2 * knowing.count() > voters.len()
     }
 
     /// Checks that no more log time than true time passes between two committed entries. Otherwise a key that the
     /// first one writes could expire early. Call this before the reference log applies `entry`.
-    pub(super) fn check_entry_time(&mut self, entry: &Entry) {
-        let term_before = self.reference.slots.last().map(|slot| slot.entry.id.term).unwrap_or_default();
-        let follows_restart = term_before < entry.id.term && term_before < self.log_times.restarted;
-        if follows_restart && self.reference.first_deadline().is_none() {
-            self.log_times.least = None;
+    pub(super) fn check_entry_time(
+        &mut self,
+        entry: &Entry,
+        reference: &ReferenceLog,
+        machines: &[Machine],
+        now: u64,
+    ) {
+        let term_before = reference.slots.last().map(|slot| slot.entry.id.term).unwrap_or_default();
+        let follows_restart = term_before < entry.id.term && term_before < self.restarted;
+        if follows_restart && reference.first_deadline().is_none() {
+            self.least = None;
         }
 
         let Some(tick) = self.appended_at(entry) else { return };
-        let (least_ms, least_tick) = *self.log_times.least.get_or_insert((entry.time.get(), tick));
+        let (least_ms, least_tick) = *self.least.get_or_insert((entry.time.get(), tick));
         let passed_ms = entry.time.get().saturating_sub(least_ms);
-        let mut allowed_ms = (tick - least_tick) * TICK_MS + self.drift_ms(tick - least_tick);
+        let mut allowed_ms = (tick - least_tick) * TICK_MS + drift_ms(machines, tick - least_tick);
         if follows_restart {
-            allowed_ms += self.restart_jump_ms_max(entry.id.term, least_ms - least_tick * TICK_MS);
+            allowed_ms +=
+                self.restart_jump_ms_max(entry.id.term, least_ms - least_tick * TICK_MS, machines, now);
         }
         check!(
             log_time_tracks_true_time,
@@ -102,31 +102,31 @@ impl World {
             entry.id
         );
         if passed_ms < allowed_ms || follows_restart {
-            self.log_times.least = Some((entry.time.get(), tick));
+            self.least = Some((entry.time.get(), tick));
         }
     }
 
     /// Returns how far log time may jump with the leader of `term`, which has just restarted. Before that, log time was
     /// `ahead_ms` ahead of true time.
-    fn restart_jump_ms_max(&self, term: Term, ahead_ms: u64) -> u64 {
-        let jump_ms = self.drift_ms(self.truth.now) + self.log_times.set_ahead_ms;
+    fn restart_jump_ms_max(&self, term: Term, ahead_ms: u64, machines: &[Machine], now: u64) -> u64 {
+        let jump_ms = drift_ms(machines, now) + self.set_ahead_ms;
 
         // A member whose wall clock is behind log time records no lag. After a restart, it may take the time of a peer
         // that was cut off. That time comes from an earlier leader, and is wrong by at most as much as the clocks are.
-        let walls = (0..MACHINES).map(|at| self.wall(at).get());
+        let walls = (0..MACHINES).map(|at| wall_clock(machines, at, now).get());
         let spread_ms = walls.clone().max().unwrap() - walls.min().unwrap();
-        let earlier_ms = self.log_times.ahead_ms.range(..term).next_back().map_or(0, |(_, earlier)| *earlier);
+        let earlier_ms = self.ahead_ms.range(..term).next_back().map_or(0, |(_, earlier)| *earlier);
         jump_ms + spread_ms.min(earlier_ms.saturating_sub(ahead_ms))
     }
 
     /// Checks that `entry` was appended by the tick `limit`, on a clock that may have drifted or stopped.
-    pub(super) fn check_appended_by(&self, entry: &Entry, limit: u64) {
+    pub(super) fn check_appended_by(&self, entry: &Entry, limit: u64, machines: &[Machine]) {
         let Some(tick) = self.appended_at(entry) else { return };
-        let stopped: u64 = self.machines.iter().map(|machine| machine.clock.stopped_ticks).sum();
+        let stopped: u64 = machines.iter().map(|machine| machine.clock.stopped_ticks).sum();
         let late_ms = tick.saturating_sub(limit + stopped) * TICK_MS;
         check!(
             writes_apply_at_most_once,
-            late_ms <= self.drift_ms(tick) + JUMP_MS_MAX,
+            late_ms <= drift_ms(machines, tick) + JUMP_MS_MAX,
             "{:?} is {late_ms} ms late",
             entry.id
         );
@@ -134,13 +134,39 @@ impl World {
 
     /// Returns the tick at which `entry` was appended, unless its leader stepped down in that step.
     fn appended_at(&self, entry: &Entry) -> Option<u64> {
-        let (last, &tick) = self.log_times.appended.range(entry.id..).next()?;
+        let (last, &tick) = self.appended.range(entry.id..).next()?;
         if last.term == entry.id.term { Some(tick) } else { None }
     }
+}
 
-    /// Returns how far two clocks can drift apart within `ticks`.
-    fn drift_ms(&self, ticks: u64) -> u64 {
-        let slowness = self.machines.iter().map(|machine| machine.clock.slowness).max().unwrap();
-        ticks * TICK_MS * slowness / 1_000
+/// Where one process has got its log time from.
+#[derive(Default)]
+pub(crate) struct TimeSource {
+    /// Whether a leader has sent it the log time.
+    has_followed: bool,
+    /// Whether its log has also ended with an entry of such a leader.
+    has_leader_entry: bool,
+}
+
+impl TimeSource {
+    /// `append_sender` is the member whose entries or heartbeat the step has handled.
+    pub(super) fn note_follower_step(&mut self, raft: &RaftState, append_sender: Option<MemberId>) {
+        let follows = raft.leader.is_some() && raft.leader == append_sender;
+        self.has_followed |= follows;
+        self.has_leader_entry |= follows && raft.last.term == raft.term;
     }
+}
+
+/// Whether a new leader, or a majority of the voters, has followed a leader since its start.
+fn is_log_time_known(leader: &Process, machines: &[Machine], scope: &Scope) -> bool {
+    let voters = leader.replica(|it| it.raft().membership().voters.clone()).unwrap();
+    let processes = scope.select(machines).flat_map(|machine| &machine.process);
+    let knowing = processes.filter(|it| it.time_source.has_followed && voters.contains(&it.raft.id));
+    leader.time_source.has_followed || 2 * knowing.count() > voters.len()
+}
+
+/// Returns how far two clocks can drift apart within `ticks`.
+fn drift_ms(machines: &[Machine], ticks: u64) -> u64 {
+    let slowness = machines.iter().map(|machine| machine.clock.slowness).max().unwrap();
+    ticks * TICK_MS * slowness / 1_000
 }

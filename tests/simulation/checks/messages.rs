@@ -8,26 +8,90 @@ use spinney::{LogIndex, MemberId, Term, Timestamp};
 use crate::world::World;
 use crate::world::truth::Mark;
 
-/// What one process has said, or was told.
+/// What one process has promised in its messages, and who has responded to it.
 #[derive(Default)]
-pub(crate) struct Promises {
-    /// The member whose entries or heartbeat it handles in the present step.
-    pub(crate) handles_append_of: Option<MemberId>,
-    /// Its term and its tick when it last answered a leader. A broken connection frees it.
-    pub(crate) followed_at: Option<(Term, u64)>,
-    /// Its tick when it last granted a lease, or 0 if an earlier process may have.
-    pub(crate) lease_at: Option<u64>,
-    /// As a leader, what it has told each follower that it has acknowledged.
+pub(crate) struct MessageChecker {
+    /// The member whose entries or heartbeat the process handles in the present step.
+    append_sender: Option<MemberId>,
+    /// The term and the tick of the process when it last responded to a leader.
+    followed_at: Option<(Term, u64)>,
+    /// The tick of the process when it last granted a lease.
+    lease_at: Option<u64>,
+    /// As a leader, the match index that it has last sent to each follower.
     matched: BTreeMap<(Term, MemberId), LogIndex>,
-    /// As a leader, who has answered it since it was asked for a change of the voters.
-    pub(super) answered_by: BTreeSet<MemberId>,
+    /// As a leader, who has responded since a change of the voters was requested.
+    responders: BTreeSet<MemberId>,
+}
+
+impl MessageChecker {
+    pub(crate) fn note_received(&mut self, from: MemberId, envelope: &Envelope, own_term: Term) {
+        if matches!(envelope.message, Message::Append { .. }) && envelope.term >= own_term {
+            self.append_sender = Some(from);
+        }
+    }
+
+    /// Call this after the step that has handled a received message.
+    pub(crate) fn note_handled(&mut self) {
+        self.append_sender = None;
+    }
+
+    pub(super) fn append_sender(&self) -> Option<MemberId> {
+        self.append_sender
+    }
+
+    fn note_following(&mut self, term: Term, tick: u64) {
+        self.followed_at = Some((term, tick));
+    }
+
+    /// A broken connection frees a follower from its leader, but not from a lease.
+    pub(crate) fn note_connection_change(&mut self) {
+        self.followed_at = None;
+    }
+
+    pub(crate) fn note_lease(&mut self, tick: u64) {
+        self.lease_at = Some(tick);
+    }
+
+    fn note_response(&mut self, from: MemberId) {
+        self.responders.insert(from);
+    }
+
+    pub(super) fn forget_responses(&mut self) {
+        self.responders.clear();
+    }
+
+    pub(super) fn has_response_from(&self, member: MemberId) -> bool {
+        self.responders.contains(&member)
+    }
+
+    /// Checks that the process may grant a pre-vote at its tick `now`.
+    fn check_pre_vote(&self, at: usize, own_term: Term, now: u64, election_ticks: u64) {
+        // A member takes its first tick while it opens.
+        let is_recent = |tick: u64| now + 1 - tick < election_ticks;
+        let follows = self.followed_at.is_some_and(|(term, tick)| term == own_term && is_recent(tick));
+        check!(followers_stick_to_their_leader, !follows, "m{at} would vote, although it has a leader");
+        check!(
+            followers_stick_to_their_leader,
+            !self.lease_at.is_some_and(is_recent),
+            "m{at} would vote during a lease"
+        );
+    }
+
+    fn check_matched(&mut self, at: usize, term: Term, follower: MemberId, matched: LogIndex) {
+        let before = self.matched.insert((term, follower), matched);
+        check!(
+            raft_state_is_monotonic,
+            before <= Some(matched),
+            "m{at} forgets what member {follower} has acknowledged"
+        );
+    }
 }
 
 impl World {
     /// Checks a message that the last step of the machine `at` has sent to the machine `peer`.
     pub(crate) fn check_message(&mut self, at: usize, peer: usize, envelope: &Envelope) {
         let Envelope { from, to, term, ref message } = *envelope;
-        self.machines[at].process.as_mut().unwrap().read_proof.note_sent(envelope, self.truth.steps);
+        self.machines[at].process.as_mut().unwrap().reads.note_sent(envelope, self.truth.steps);
         self.scope.note_message(at, peer, message);
         if let Some(overheard) = &mut self.overheard {
             overheard.push((at, peer, message.clone()));
@@ -41,21 +105,7 @@ impl World {
         let process = self.machines[at].process.as_mut().unwrap();
         match *message {
             Message::PreVoteAnswer { granted: true, .. } => {
-                let Promises { followed_at, lease_at, .. } = process.promises;
-                // A member takes its first tick while it opens.
-                let is_recent = |tick: u64| process.ticks + 1 - tick < timeout;
-                let follows =
-                    followed_at.is_some_and(|(term, tick)| term == process.raft.term && is_recent(tick));
-                check!(
-                    followers_stick_to_their_leader,
-                    !follows,
-                    "m{at} would vote, although it has a leader"
-                );
-                check!(
-                    followers_stick_to_their_leader,
-                    !lease_at.is_some_and(is_recent),
-                    "m{at} would vote during a lease"
-                );
+                process.messages.check_pre_vote(at, process.raft.term, process.ticks, timeout);
             }
             Message::VoteAnswer { granted: true, .. } => self.check_vote(at, term, to),
             Message::Vote { last, .. } => {
@@ -65,27 +115,20 @@ impl World {
                     self.check_stored(at, term, last.index);
                 }
             }
-            Message::Append { matched, .. } => {
-                let before = process.promises.matched.insert((term, to), matched);
-                check!(
-                    raft_state_is_monotonic,
-                    before <= Some(matched),
-                    "m{at} forgets what m{peer} has acknowledged"
-                );
-            }
+            Message::Append { matched, .. } => process.messages.check_matched(at, term, to, matched),
             Message::AppendAnswer { outcome, lease_until, .. } => {
-                if process.promises.handles_append_of == Some(to) && process.raft.leader == Some(to) {
+                if process.messages.append_sender() == Some(to) && process.raft.leader == Some(to) {
                     // A member that wants to replace a stuck leader promises it nothing, except by a lease.
                     if process.replica(|it| it.raft().seeks_better_leader()) == Some(false) {
-                        process.promises.followed_at = Some((term, process.ticks));
+                        process.messages.note_following(term, process.ticks);
                     }
                     if lease_until > Timestamp::default() {
-                        process.promises.lease_at = Some(process.ticks);
+                        process.messages.note_lease(process.ticks);
                         self.truth.reach(Mark::GrantedLease);
                     }
                 }
                 if let Some(leader) = &mut self.machines[peer].process {
-                    leader.promises.answered_by.insert(from);
+                    leader.messages.note_response(from);
                 }
                 if let AppendOutcome::Matched(index) = outcome
                     && self.random.one_in(4)
@@ -109,14 +152,7 @@ impl World {
         }
 
         let voter = self.process(at).raft.id;
-        let earlier = self.truth.votes.insert((voter, term), candidate);
-        // A member that has lost its disk may forget a vote for itself, because the process that counted it is gone.
-        let is_void = earlier == Some(voter) && self.machines[at].directory.is_damaged;
-        check!(
-            election_safety,
-            is_void || earlier.is_none_or(|it| it == candidate),
-            "m{at} votes twice in term {term}"
-        );
+        self.elections.check_vote(voter, term, candidate, self.machines[at].directory.is_damaged);
     }
 
     /// Checks that a log is durable up to `index`, unless the leader of a later term may have truncated it.

@@ -1,6 +1,6 @@
 //! Raft's invariants, checked after each step.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use spinney::internals::entry::{Entry, EntryId, Membership, Payload};
 use spinney::internals::member::SteppedMember;
@@ -51,10 +51,69 @@ impl RaftState {
     }
 }
 
+/// The leaders and votes of all terms.
+#[derive(Default)]
+pub(crate) struct ElectionChecker {
+    leaders: BTreeMap<Term, MemberId>,
+    /// The candidate for which each member has voted in each term.
+    votes: BTreeMap<(MemberId, Term), MemberId>,
+}
+
+impl ElectionChecker {
+    pub(super) fn starting_at(term: Term, leader: MemberId) -> Self {
+        Self { leaders: [(term, leader)].into(), votes: BTreeMap::new() }
+    }
+
+    /// Returns the number of terms that have had a leader.
+    pub(crate) fn count(&self) -> usize {
+        self.leaders.len()
+    }
+
+    pub(super) fn has_leader_after(&self, term: Term) -> bool {
+        self.leaders.last_key_value().is_some_and(|(newest, _)| term < *newest)
+    }
+
+    fn check_leader(&mut self, term: Term, leader: MemberId) {
+        let first = *self.leaders.entry(term).or_insert(leader);
+        check_eq!(election_safety, first, leader, "term {term} has two leaders");
+    }
+
+    pub(super) fn check_vote(
+        &mut self,
+        voter: MemberId,
+        term: Term,
+        candidate: MemberId,
+        has_lost_data: bool,
+    ) {
+        let earlier = self.votes.insert((voter, term), candidate);
+        // A member that has lost its disk may forget a vote for itself, because the process that counted it is gone.
+        let is_void = earlier == Some(voter) && has_lost_data;
+        check!(
+            election_safety,
+            is_void || earlier.is_none_or(|it| it == candidate),
+            "member {voter} votes twice in term {term}"
+        );
+    }
+}
+
 impl World {
+    /// Call this after each step, before its messages are checked.
+    pub(crate) fn check_reads(&mut self, at: usize) {
+        let machine = &mut self.machines[at];
+        let process = machine.process.as_mut().unwrap();
+        let lease_clock =
+            if machine.options.has_leases { process.member(SteppedMember::log_time) } else { None };
+        let mut reads = std::mem::take(&mut process.reads);
+        process.replica(|replica| reads.note_step(replica.raft(), self.truth.steps, lease_clock));
+        reads.check_completed(at, self.scope.contains(at));
+        process.reads = reads;
+    }
+
     /// Returns whether the member has just been elected, or has begun to change the members.
     pub(crate) fn check_raft(&mut self, at: usize) -> bool {
-        let process = self.machines[at].process.as_mut().unwrap();
+        let wall = self.wall(at);
+        let Machine { process, directory, .. } = &mut self.machines[at];
+        let process = process.as_mut().unwrap();
         let Some(now) = process.replica(RaftState::of) else { return false };
         let applied = process.member(SteppedMember::take_applied).unwrap();
         let before = std::mem::replace(&mut process.raft, now);
@@ -64,19 +123,22 @@ impl World {
             is_new || now.may_follow(&before),
             "m{at} goes from {before:?} to {now:?}"
         );
-        if now.last.index > process.furthest {
-            process.furthest = now.last.index;
-            process.received_at = if is_new || now.is_leader { None } else { Some(process.ticks) };
-        }
+        process.catch_up.note_log(now.last.index, !is_new && !now.is_leader, process.ticks);
         if !before.is_checking_voters {
-            process.promises.answered_by.clear();
+            process.messages.forget_responses();
         }
 
-        self.check_durable_promises(at, is_new);
+        if !now.is_leader {
+            process.time_source.note_follower_step(&now, process.messages.append_sender());
+        }
+        process.member(|member| directory.promises.check_step(at, member, is_new, wall, &directory.disk));
 
         let is_elected = now.is_leader && (!before.is_leader || before.term != now.term);
-        self.check_log_time(at, is_elected);
         if self.scope.contains(at) {
+            if now.is_leader {
+                let Self { log_times, machines, scope, elections, truth, .. } = self;
+                log_times.check_leader_step(at, is_elected, machines, scope, elections, truth);
+            }
             self.check_against_reference(at, &before, &applied);
         }
         now.is_leader && self.check_leader_step(at, &before, is_elected)
@@ -114,7 +176,8 @@ impl World {
         }
 
         if (now.last, now.term) != (before.last, before.term) && self.is_time_for_slow_check() {
-            self.check_no_false_divergence(at);
+            let process = self.machines[at].process.as_ref().unwrap();
+            process.replica(|replica| self.divergence.check(replica, &mut self.random));
         }
 
         for (mark, is_reached) in [
@@ -126,6 +189,14 @@ impl World {
                 self.truth.reach(mark);
             }
         }
+    }
+
+    /// Compares the index of a member's tree, and if `is_thorough` all its replicated state.
+    pub(super) fn check_state(&mut self, at: usize, is_thorough: bool) {
+        let was_any_full = self.machines.iter().any(|machine| machine.was_ever_full);
+        let history_len = if was_any_full { None } else { Some(self.options.history) };
+        let process = self.machines[at].process.as_ref().unwrap();
+        process.replica(|replica| self.reference.compare(replica, history_len, is_thorough));
     }
 
     /// Reading disks and comparing whole trees takes long, so only some steps do it.
@@ -163,9 +234,11 @@ impl World {
             );
             return;
         }
-        self.check_entry_time(entry);
-        if let Some(command) = self.reference.push(entry, term, &mut self.truth) {
-            self.check_command(entry, command);
+        self.log_times.check_entry_time(entry, &self.reference, &self.machines, self.truth.now);
+        if let Some(command) = self.reference.push(entry, term, &mut self.truth)
+            && let Some(began) = self.writes.check_applied(entry.id, command, &self.machines)
+        {
+            self.log_times.check_appended_by(entry, began + self.request_ticks(), &self.machines);
         }
     }
 
@@ -187,7 +260,7 @@ impl World {
         if membership.is_joint() && is_elected {
             self.truth.reach(Mark::ElectedInJointMembership);
         } else if membership.is_joint() {
-            let works = |member| member == now.id || process.promises.answered_by.contains(&member);
+            let works = |member| member == now.id || process.messages.has_response_from(member);
             check!(
                 new_voters_are_reachable,
                 is_majority(&membership.voters, works),
@@ -202,8 +275,7 @@ impl World {
     fn check_election(&mut self, at: usize) {
         self.truth.reach(Mark::Elected);
         let RaftState { id, term, applied, .. } = self.process(at).raft;
-        let first = *self.truth.leaders.entry(term).or_insert(id);
-        check_eq!(election_safety, first, id, "term {term} has two leaders");
+        self.elections.check_leader(term, id);
 
         // A later leader may have committed entries before this election was decided.
         let Some(slot) = self.reference.slots.iter().rfind(|slot| slot.known_in < term) else { return };
@@ -232,7 +304,8 @@ impl World {
 
         // A disk that is damaged or gone may have had the entry.
         let logs = self
-            .machines_in_scope()
+            .scope
+            .select(&self.machines)
             .filter(|machine| !machine.directory.is_damaged)
             .filter_map(Machine::durable_log);
         let lacking = logs.filter(|log| log.last() < EntryId { term, index: committed });

@@ -4,7 +4,7 @@
 //! that applies each entry once, and never restarts or reads a snapshot, computes the expected effect. `tests/api`
 //! compares such a tree with naive models.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use spinney::internals::codec;
@@ -13,7 +13,6 @@ use spinney::internals::replica::Replica;
 use spinney::internals::tree::{Command, Effect, Loader, NodeImages, Tree, v3};
 use spinney::{Change, Edit, Error, Index, LogIndex, MemberId, Node, Term, Timestamp};
 
-use super::dedup_model::DedupModel;
 use super::grace_laws::GraceLaws;
 use super::replicated_state::ExpectedState;
 use crate::world::truth::{Mark, Truth};
@@ -155,7 +154,9 @@ impl ReferenceLog {
     }
 
     fn run(&mut self, command: Command, time: Timestamp, truth: &mut Truth) -> Ran {
-        self.grace_laws.is_enabled |= command == Command::EnableGrace;
+        if command == Command::EnableGrace {
+            self.grace_laws.enable();
+        }
         let mut timed = Vec::new();
         while self.tree.expire_due(time, usize::MAX, &mut timed) {}
         if timed.iter().any(|effect| effect.change.refresh) {
@@ -211,5 +212,55 @@ impl ReferenceLog {
             known.map(|(_, edit)| edit).eq(&own),
             "other members have other edits than {own:?}"
         );
+    }
+}
+
+/// Naive model of [`AppliedProposals`](spinney::internals::dedup::AppliedProposals), which remembers all
+/// applied proposals.
+#[derive(Debug, Default)]
+struct DedupModel {
+    /// Members of the newest membership, with the applied numbers of each boot.
+    members: BTreeMap<MemberId, BTreeMap<u64, BTreeSet<u64>>>,
+}
+
+impl DedupModel {
+    /// Begins with the proposals that a member has applied.
+    fn starting_at(replica: &Replica) -> Self {
+        let proposals = replica.applied_proposals();
+        let mut model = Self::default();
+        for member in replica.applied_membership().members() {
+            let boot = proposals.newest_boot(member);
+            let applied = (1..=proposals.applied(member, boot)).collect();
+            model.members.insert(member, [(boot.get(), applied)].into());
+        }
+        model
+    }
+
+    /// Returns the command of `entry` if it is to run.
+    fn admit<'a>(&mut self, entry: &'a Entry) -> Option<&'a [u8]> {
+        match &entry.payload {
+            Payload::Noop => None,
+            Payload::Membership(membership) => {
+                self.members.retain(|member, _| membership.contains(*member));
+                for member in membership.members() {
+                    self.members.entry(member).or_default();
+                }
+                None
+            }
+            Payload::Command(bytes) => {
+                let Some(proposal_id) = entry.proposal_id else { return Some(bytes) };
+                let boots = self.members.get_mut(&proposal_id.member)?;
+                let newest = boots.keys().last().copied().unwrap_or(0);
+                if proposal_id.boot.get() < newest {
+                    return None;
+                }
+                let applied = boots.get(&proposal_id.boot.get()).map_or(0, BTreeSet::len) as u64;
+                let is_next = proposal_id.sequence == applied + 1;
+                if is_next {
+                    boots.entry(proposal_id.boot.get()).or_default().insert(proposal_id.sequence);
+                }
+                is_next.then_some(&**bytes)
+            }
+        }
     }
 }

@@ -12,8 +12,6 @@ use spinney::internals::replica::{Replica, Revisions};
 use spinney::internals::tree::{Effect, Tree, v3};
 use spinney::{Change, Index, LogIndex};
 
-use crate::world::World;
-
 /// The state that a member must have after each committed entry.
 #[derive(Default)]
 pub(super) struct ExpectedState {
@@ -38,16 +36,6 @@ struct Summary {
     keys_by_lease: Vec<Vec<Vec<u8>>>,
     grace: Option<Vec<u8>>,
     proposals: AppliedProposals,
-}
-
-impl World {
-    /// Compares the index of a member's tree, and if `is_thorough` all its replicated state.
-    pub(super) fn check_state(&mut self, at: usize, is_thorough: bool) {
-        let was_any_full = self.machines.iter().any(|machine| machine.was_ever_full);
-        let history_len = if was_any_full { None } else { Some(self.options.history) };
-        let process = self.machines[at].process.as_ref().unwrap();
-        process.replica(|replica| self.reference.compare(replica, history_len, is_thorough));
-    }
 }
 
 impl ExpectedState {

@@ -1,12 +1,13 @@
 //! Checks a cluster after all faults: it takes calls, expires keys in time, and then rests.
 
+use std::sync::Arc;
+
 use spinney::internals::member::{SteppedMember, offer_client_urls};
 use spinney::internals::raft::Message;
 use spinney::internals::tree::{Command, Put};
 
-use crate::invariants::Invariant;
 use crate::world::workload::put;
-use crate::world::{MACHINES, WAIT_TICKS_MAX, World};
+use crate::world::{WAIT_TICKS_MAX, World, address_of};
 
 /// Maximum delay of an expiry: a tick, and the time to commit, twice if another key expires just then.
 const LATE_MS_MAX: u64 = 300;
@@ -16,16 +17,13 @@ const RECOVERY_TICKS: u64 = 300;
 
 const LISTENING_TICKS: u64 = 60;
 
-impl World {
-    /// Waits until no open store has a call in progress.
-    pub(crate) fn finish_requests(&mut self) {
-        let were_idle = std::mem::replace(&mut self.are_clients_idle, true);
-        self.pass_until(Invariant::calls_return_in_time, "all calls return", |world| {
-            (0..MACHINES).all(|at| world.store(at).is_none() || !world.process(at).has_requests())
-        });
-        self.are_clients_idle = were_idle;
-    }
+/// Members report clocks that differ by a second. Near that, they may or may not.
+const CLOCK_DIFFERENCE_MS: std::ops::Range<u64> = 700..1_300;
 
+/// A follower learns log time from heartbeats, so it may be wrong by this much.
+const LOG_TIME_ERROR_MS_MAX: u64 = 100;
+
+impl World {
     pub(crate) fn check_at_rest(&mut self) {
         self.are_clients_idle = true;
         for at in self.settle() {
@@ -51,7 +49,9 @@ impl World {
         self.wait_for_expiry();
         self.check_only_heartbeats(&serving);
         for &at in &serving {
-            self.finish_watchers(at);
+            let process = self.machines[at].process.as_mut().unwrap();
+            let state = process.replica(|it| Arc::clone(it.state())).unwrap();
+            process.watches.finish(&state, &self.reference, &mut self.truth);
             self.check_log(at);
         }
         self.check_status(&serving);
@@ -123,5 +123,88 @@ impl World {
             "m{at} would start with less than it has shown"
         );
         check_eq!(idle_cluster_comes_to_rest, status.waiting, 0, "requests wait at m{at}");
+    }
+
+    /// Call this when nothing has happened to the cluster for a while, and only `serving` run as its members.
+    pub(crate) fn check_status(&mut self, serving: &[usize]) {
+        let Some(leader) = self.leader() else { fail!(healthy_quorum_accepts_writes, "there is no leader") };
+        let log_time =
+            self.step(leader, |process| process.member(SteppedMember::log_time)).flatten().unwrap();
+        for &at in serving {
+            let store = self.store(at).unwrap();
+            let (now, status) = self.step(at, |_| (store.now(), store.status())).unwrap();
+            check!(
+                status_is_accurate,
+                now.get().abs_diff(log_time.get()) <= LOG_TIME_ERROR_MS_MAX,
+                "m{at} shows a wrong time"
+            );
+            check_eq!(
+                status_is_accurate,
+                store.cluster().unwrap().term(),
+                self.process(leader).raft.term,
+                "m{at} shows a wrong term"
+            );
+            self.check_list_of_members(at, leader, serving);
+            self.check_problems(at, leader, serving, [status.problems, status.warnings].concat());
+        }
+    }
+
+    fn check_list_of_members(&self, at: usize, leader: usize, serving: &[usize]) {
+        let membership = self.membership(leader);
+        let members = self.store(at).unwrap().cluster().unwrap().members();
+        check_eq!(status_is_accurate, members.len(), membership.members().count(), "m{at} shows {members:?}");
+        for shown in members {
+            let machine = serving.iter().copied().find(|other| self.member_at(*other) == shown.id);
+            let has_right_entry = machine.is_none_or(|machine| {
+                shown.name == self.machines[machine].options.name
+                    && shown.peer_addresses == [address_of(machine)]
+                    && shown.client_urls == self.process(machine).client_urls
+            });
+            let has_right_state = shown.is_reachable == machine.is_some()
+                && shown.is_leader == (machine == Some(leader))
+                && shown.is_voter == membership.is_voter(shown.id);
+            check!(
+                status_is_accurate,
+                has_right_entry && has_right_state,
+                "m{at} shows {shown:?}\n{}",
+                self.describe_all()
+            );
+        }
+    }
+
+    /// Checks that a member reports all that is wrong, and nothing else.
+    fn check_problems(&self, at: usize, leader: usize, serving: &[usize], mut reported: Vec<String>) {
+        let membership = self.membership(leader);
+        let mut expected = Vec::new();
+        for (&member, known) in &membership.contacts {
+            let is_standby = self.options.voters.is_some() && !membership.is_voter(member);
+            if !is_standby && serving.iter().all(|other| self.member_at(*other) != member) {
+                expected.push(format!("member {} is ", known.name));
+            }
+        }
+        let running = self.voters(serving).len();
+        if running < membership.voters.len() && 2 * (running - 1) <= membership.voters.len() {
+            expected.push("one more failure stops the cluster".to_owned());
+        }
+
+        let difference_ms = self.wall(at).get().abs_diff(self.wall(leader).get());
+        if CLOCK_DIFFERENCE_MS.contains(&difference_ms) {
+            reported.retain(|text| !text.contains("member's clock"));
+        } else if difference_ms >= CLOCK_DIFFERENCE_MS.end {
+            let direction = if self.wall(at) > self.wall(leader) { "ahead of" } else { "behind" };
+            expected.push(format!("{direction} the leader's"));
+        }
+
+        // These tell of the recent past.
+        reported.retain(|text| {
+            !text.starts_with("the disk is slow") && !text.starts_with("the last snapshot failed")
+        });
+        let has_all = expected.iter().all(|words| reported.iter().any(|text| text.contains(words)));
+        check!(
+            status_is_accurate,
+            has_all && reported.len() == expected.len(),
+            "m{at} reports {reported:?} instead of {expected:?}\n{}",
+            self.describe_all()
+        );
     }
 }

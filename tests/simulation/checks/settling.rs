@@ -2,6 +2,11 @@
 
 use spinney::internals::lineage::StopKind;
 
+use super::lineage::DivergenceChecker;
+use super::log_time::LogTimeChecker;
+use super::raft::ElectionChecker;
+use super::reference_log::ReferenceLog;
+use super::scope::Scope;
 use crate::invariants::Invariant;
 use crate::world::truth::{Facts, Mark};
 use crate::world::{Exit, MACHINES, World, machine_at};
@@ -11,6 +16,9 @@ const READ_TICKS: u64 = 30;
 
 /// Maximum number of rounds of reads until the cluster has settled: 30 s.
 const SETTLE_ROUNDS_MAX: usize = 100;
+
+/// Number of ticks within which a settled cluster applies the writes in progress.
+const APPLY_TICKS_MAX: u64 = 20;
 
 impl World {
     /// Returns the machines that serve afterwards.
@@ -41,16 +49,58 @@ impl World {
         invariant.fail(format!("{details}\n{}", self.describe_all()));
     }
 
-    pub(crate) fn has_read_since(&self, at: usize, tick: u64) -> bool {
-        self.awake(at).is_some_and(|process| process.answered_read >= Some(tick))
+    /// Lets the machines settle after tampering, and brings the largest cluster back into the scope.
+    pub(crate) fn settle_and_resume_checks(&mut self) {
+        let serving = self.settle();
+        if !self.truth.has_tampered {
+            return;
+        }
+
+        for _ in 0..APPLY_TICKS_MAX {
+            let clusters = serving.iter().map(|at| (*at, self.cluster_led_by(*at, &serving)));
+            let Some((leader, members)) = clusters.max_by_key(|(_, members)| members.len()) else { return };
+            if members.iter().all(|at| self.scope.contains(*at)) {
+                return;
+            }
+            let last = self.process(leader).raft.last;
+            if members.iter().all(|at| self.process(*at).replica(|it| it.applied()) == Some(last)) {
+                return self.resume_checks(leader, &members);
+            }
+            self.pass(1);
+        }
     }
 
-    pub(crate) fn describe_all(&self) -> String {
-        let describe = |at| {
-            let problems = self.store(at).map(|store| store.status().problems).unwrap_or_default();
-            format!("{} {problems:?}\n", self.describe(at))
+    /// Returns a leader and its followers, or nothing if the machine does not lead.
+    fn cluster_led_by(&self, leader: usize, serving: &[usize]) -> Vec<usize> {
+        if !self.is_leader(leader) {
+            return Vec::new();
+        }
+        let own = self.process(leader).raft;
+        let follows = |at: &usize| {
+            let Some(process) = self.awake(*at) else { return false };
+            let connected = self.endpoint(*at, |it| it.connections.get(&own.id).map(|end| end.machine));
+            connected == Some(Some(leader))
+                && (process.raft.leader, process.raft.term) == (Some(own.id), own.term)
         };
-        (0..MACHINES).map(describe).collect()
+        serving.iter().copied().filter(|at| *at == leader || follows(at)).collect()
+    }
+
+    fn resume_checks(&mut self, leader: usize, members: &[usize]) {
+        self.truth.log(format!("the checks of the log resume for {members:?}"));
+        self.truth.reach(Mark::ResumedChecks);
+        self.scope = Scope::of(members);
+
+        let raft = self.process(leader).raft;
+        self.reference = self.process(leader).replica(ReferenceLog::starting_at).unwrap();
+        self.log_times = LogTimeChecker::default();
+        self.writes.stop_checking_earlier();
+        self.elections = ElectionChecker::starting_at(raft.term, raft.id);
+        self.divergence = DivergenceChecker::default();
+
+        for &at in members {
+            self.check_state(at, true);
+            self.process(at).sockets.0.lock().bad_message = None;
+        }
     }
 
     /// Checks for a split brain. `readers` have answered a linearizable read, and `before` is from the start of those reads.

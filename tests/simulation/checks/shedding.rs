@@ -3,7 +3,7 @@
 use spinney::internals::member::SteppedMember;
 use spinney::internals::raft::Message;
 
-use crate::world::truth::Mark;
+use crate::world::truth::{Mark, Truth};
 use crate::world::{MACHINES, Pause, World};
 
 /// A member may learn this late that its disk works again, because it retries a full disk only once per second.
@@ -18,7 +18,7 @@ const SLOW_LAG_TICKS: u64 = 400;
 
 /// Whether a process sheds its clients, and the last ticks at which it had a reason to.
 #[derive(Default)]
-pub(crate) struct Shedding {
+pub(crate) struct SheddingChecker {
     is_on: bool,
     faulty_disk_at: Option<u64>,
     /// When any fault could last keep it from catching up.
@@ -27,7 +27,15 @@ pub(crate) struct Shedding {
     leader_at: u64,
 }
 
-impl Shedding {
+/// The situation of a process in one tick.
+struct Observation {
+    is_on: bool,
+    has_faulty_disk: bool,
+    is_hindered: bool,
+    may_have_leader: bool,
+}
+
+impl SheddingChecker {
     pub(crate) fn is_on(&self) -> bool {
         self.is_on
     }
@@ -36,6 +44,45 @@ impl Shedding {
     pub(crate) fn note_received(&mut self, message: &Message, now: u64) {
         if matches!(message, Message::Append { .. } | Message::Committed { .. }) {
             self.leader_at = now;
+        }
+    }
+
+    fn check(&mut self, at: usize, observed: Observation, truth: &mut Truth) {
+        let Observation { is_on, has_faulty_disk, is_hindered, may_have_leader } = observed;
+        let now = truth.now;
+        let was_on = std::mem::replace(&mut self.is_on, is_on);
+        if has_faulty_disk {
+            self.faulty_disk_at = Some(now);
+        }
+        if is_hindered {
+            self.hindered_at = now;
+        }
+        if may_have_leader {
+            self.leader_at = now;
+        }
+
+        if is_on && !was_on {
+            truth.log(format!("m{at} sheds its clients"));
+            truth.reach(Mark::ShedClients);
+            let has_reason = self.faulty_disk_at.is_some_and(|tick| now - tick <= NOTICE_TICKS_MAX);
+            check!(
+                shedding_is_justified,
+                has_reason,
+                "m{at} sheds its clients, although its disk is healthy"
+            );
+        } else if is_on {
+            check!(
+                shedding_is_justified,
+                now - self.hindered_at <= RETURN_TICKS_MAX,
+                "m{at} sheds after its recovery"
+            );
+            check!(
+                shedding_is_justified,
+                now - self.leader_at <= RETURN_TICKS_MAX,
+                "m{at} sheds without a leader"
+            );
+        } else if was_on {
+            truth.log(format!("m{at} takes clients again"));
         }
     }
 }
@@ -52,42 +99,9 @@ impl World {
         let may_have_leader =
             !is_on || is_paused || (0..MACHINES).any(|other| other != at && self.is_leader(other));
 
-        let now = self.truth.now;
+        let observed = Observation { is_on, has_faulty_disk, is_hindered, may_have_leader };
         let shedding = &mut self.machines[at].process.as_mut().unwrap().shedding;
-        let was_on = std::mem::replace(&mut shedding.is_on, is_on);
-        if has_faulty_disk {
-            shedding.faulty_disk_at = Some(now);
-        }
-        if is_hindered {
-            shedding.hindered_at = now;
-        }
-        if may_have_leader {
-            shedding.leader_at = now;
-        }
-
-        if is_on && !was_on {
-            self.truth.log(format!("m{at} sheds its clients"));
-            self.truth.reach(Mark::ShedClients);
-            let has_reason = shedding.faulty_disk_at.is_some_and(|tick| now - tick <= NOTICE_TICKS_MAX);
-            check!(
-                shedding_is_justified,
-                has_reason,
-                "m{at} sheds its clients, although its disk is healthy"
-            );
-        } else if is_on {
-            check!(
-                shedding_is_justified,
-                now - shedding.hindered_at <= RETURN_TICKS_MAX,
-                "m{at} sheds after its recovery"
-            );
-            check!(
-                shedding_is_justified,
-                now - shedding.leader_at <= RETURN_TICKS_MAX,
-                "m{at} sheds without a leader"
-            );
-        } else if was_on {
-            self.truth.log(format!("m{at} takes clients again"));
-        }
+        shedding.check(at, observed, &mut self.truth);
     }
 
     fn has_faulty_disk(&self, at: usize) -> bool {

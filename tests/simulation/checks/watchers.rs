@@ -2,16 +2,23 @@
 
 use std::sync::Arc;
 
+use spinney::internals::replica::StateMachine;
 use spinney::internals::tree::{Effect, find};
 use spinney::{Event, Index, Key, Watch};
 
 use super::reference_log::ReferenceLog;
+use crate::random::Random;
 use crate::world::truth::{Mark, Truth};
-use crate::world::{MACHINES, World};
 
 const WATCHERS_PER_PROCESS: usize = 3;
 
-pub(crate) struct Watcher {
+/// The watchers of one process.
+#[derive(Default)]
+pub(crate) struct WatchChecker {
+    watchers: Vec<Watcher>,
+}
+
+struct Watcher {
     watch: Watch,
     key: Key,
     is_recursive: bool,
@@ -26,43 +33,45 @@ enum Concern {
     None,
 }
 
-impl World {
-    /// Lets the watchers of one machine receive some events. Sometimes one begins, or ends early.
-    pub(crate) fn advance_watchers(&mut self) {
-        let Self { machines, random, reference, truth, .. } = self;
-        let Some(process) = &mut machines[random.below(MACHINES as u64) as usize].process else { return };
-        let Some(state) = process.replica(|it| Arc::clone(it.state())) else { return };
-        if process.store.is_some() && process.watchers.len() < WATCHERS_PER_PROCESS {
+impl WatchChecker {
+    /// Lets the watchers receive some events. Sometimes a watch ends early, or begins if the store `is_open`.
+    pub(crate) fn advance(
+        &mut self,
+        state: &Arc<StateMachine>,
+        is_open: bool,
+        reference: &ReferenceLog,
+        random: &mut Random,
+        truth: &mut Truth,
+    ) {
+        if is_open && self.watchers.len() < WATCHERS_PER_PROCESS {
             let key = Key::parse(random.pick::<&str>(&["/", "/a", "/a/x", "/queue", "/c"])).unwrap();
             let is_recursive = random.one_in(2);
             let back = if random.one_in(2) { 0 } else { random.below(20) };
             let next = state.tree().index().get().saturating_sub(back) + 1;
             let since = if back > 0 { Some(Index::new(next)) } else { None };
             let watch = state.watch(key.clone(), is_recursive, since, *random.pick(&[1, 3, 100]));
-            process.watchers.push(Watcher { watch, key, is_recursive, next });
+            self.watchers.push(Watcher { watch, key, is_recursive, next });
         }
 
         state.serve_watchers();
-        for watcher in &mut process.watchers {
+        for watcher in &mut self.watchers {
             for _ in 0..random.below(10) {
                 watcher.receive(reference, truth);
             }
         }
         if random.one_in(30) {
-            process.watchers.pop();
+            self.watchers.pop();
         }
     }
 
     /// Lets the watchers of a member receive all events, and checks that none is missing.
-    pub(super) fn finish_watchers(&mut self, at: usize) {
-        let process = self.machines[at].process.as_mut().unwrap();
-        let state = process.replica(|it| Arc::clone(it.state())).unwrap();
-        for mut watcher in process.watchers.drain(..) {
+    pub(super) fn finish(&mut self, state: &StateMachine, reference: &ReferenceLog, truth: &mut Truth) {
+        for mut watcher in self.watchers.drain(..) {
             state.serve_watchers();
-            while watcher.receive(&self.reference, &mut self.truth) {
+            while watcher.receive(reference, truth) {
                 state.serve_watchers();
             }
-            watcher.skip_to(state.tree().index().next(), &self.reference);
+            watcher.skip_to(state.tree().index().next(), reference);
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Networks, processes, clocks and disks fail at random, while clients make calls of all kinds.
 
+use std::sync::Arc;
+
 use spinney::internals::lineage::StopKind;
 use spinney::internals::member;
 use spinney::internals::raft::Change;
@@ -105,6 +107,14 @@ impl World {
                 self.submit(at, workload.command());
             }
         }
+    }
+
+    fn advance_watchers(&mut self) {
+        let at = self.any_machine();
+        let Self { machines, random, reference, truth, .. } = self;
+        let Some(process) = &mut machines[at].process else { return };
+        let Some(state) = process.replica(|it| Arc::clone(it.state())) else { return };
+        process.watches.advance(&state, process.store.is_some(), reference, random, truth);
     }
 
     fn any_installed(&mut self) -> usize {

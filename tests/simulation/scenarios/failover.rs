@@ -4,9 +4,10 @@ use spinney::internals::tree::Command;
 use spinney::internals::tree::v3::{self, KeyRange};
 
 use crate::checks::clients::{LeaseClient, UNSERVED_TICKS_MAX, WatchClient};
+use crate::checks::writes::AvailabilityChecker;
 use crate::world::actions::Action;
 use crate::world::ailments::Ailment;
-use crate::world::truth::{Mark, Service};
+use crate::world::truth::Mark;
 use crate::world::workload::{put, v3_command};
 use crate::world::{Options, Pause, World};
 
@@ -97,7 +98,7 @@ impl World {
         if self.machines[sick].process.as_ref().is_some_and(|process| process.shedding.is_on()) {
             self.truth.reach(Mark::LostMajorityWhileShedding);
         }
-        self.truth.service = None;
+        self.availability = None;
         let spared = self.any_machine();
         let lost: Vec<_> = sound.iter().copied().filter(|at| *at != spared).collect();
         self.carry_out(Action::SwitchOff, &lost);
@@ -112,11 +113,8 @@ impl Clients {
         let watches =
             serving.iter().map(|at| WatchClient::new(world, *at, KeyRange::single(WATCHED_KEY))).collect();
         let sound: Vec<_> = serving.iter().copied().filter(|at| *at != sick).collect();
-        world.truth.service = Some(Service {
-            machines: sound.clone(),
-            gap_ticks_max: UNSERVED_TICKS_MAX,
-            served_at: world.truth.now,
-        });
+        world.availability =
+            Some(AvailabilityChecker::new(sound.clone(), UNSERVED_TICKS_MAX, world.truth.now));
         Self {
             leases,
             watches,

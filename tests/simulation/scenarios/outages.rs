@@ -3,10 +3,11 @@
 use spinney::ClusterRecovery;
 use spinney::internals::member;
 
+use crate::checks::writes::AvailabilityChecker;
 use crate::world::actions::Action;
 use crate::world::ailments::Ailment;
 use crate::world::process::Outcome;
-use crate::world::truth::{Mark, Service};
+use crate::world::truth::Mark;
 use crate::world::{Directory, MACHINES, Options, Pause, SYNC_TICKS_MAX, World};
 
 const OUTAGES_PER_RUN: usize = 2;
@@ -45,7 +46,7 @@ pub(super) fn play(world: &mut World) {
         } else {
             world.endure_outage(&serving);
         }
-        world.truth.service = None;
+        world.availability = None;
         serving = world.settle();
         world.check_all_are_healthy(&serving);
     }
@@ -82,19 +83,18 @@ impl World {
 
         let has_majority = 2 * voters.iter().filter(|at| sound.contains(at)).count() > voters.len();
         if has_majority {
-            self.truth.service =
-                Some(Service { machines: sound.clone(), gap_ticks_max, served_at: self.truth.now });
+            self.availability = Some(AvailabilityChecker::new(sound.clone(), gap_ticks_max, self.truth.now));
         }
         let mut periods_served = 0;
         for _ in 0..PERIODS_MAX {
-            let elections = self.truth.leaders.len();
+            let elections = self.elections.count();
             let writers = self.write_and_check_health(serving, &sound);
             if writers.iter().any(|at| sound.contains(at)) {
                 periods_served += 1;
             } else {
                 periods_served = 0;
             }
-            if periods_served >= 2 && self.truth.leaders.len() == elections
+            if periods_served >= 2 && self.elections.count() == elections
                 || !has_majority && writers.is_empty()
             {
                 return;
@@ -108,10 +108,6 @@ impl World {
         );
     }
 
-    pub(crate) fn voters(&self, serving: &[usize]) -> Vec<usize> {
-        serving.iter().copied().filter(|at| self.membership(*at).is_voter(self.member_at(*at))).collect()
-    }
-
     /// Keeps writing through each member, and checks that those are unhealthy at which all writes fail. Returns the
     /// others.
     fn write_and_check_health(&mut self, members: &[usize], sound: &[usize]) -> Vec<usize> {
@@ -122,7 +118,7 @@ impl World {
             let is_steady =
                 machine.failed_at + HEALTH_TICKS < began && machine.acknowledged_at + 25 > self.truth.now;
             if is_steady
-                && self.truth.service.is_some()
+                && self.availability.is_some()
                 && self.leader().is_some_and(|leader| sound.contains(&leader))
             {
                 check_eq!(

@@ -253,7 +253,7 @@ impl World {
         self.install(to, asked);
         self.machines[to].directory = self.machines[from].directory.copy();
         self.machines[to].options.is_learner = self.machines[from].options.is_learner;
-        self.truth.names.remove(&self.member_at(from));
+        self.member_ids.allow_rename(self.member_at(from));
         self.uninstall(from);
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod actions;
 pub(crate) mod ailments;
+mod calls;
 mod disk_work;
 mod machine;
 pub(crate) mod options;
@@ -19,14 +20,17 @@ use std::time::{Duration, Instant};
 use spinney::internals::entry::{EntryId, Membership};
 use spinney::internals::lineage::StopKind;
 use spinney::internals::member::{SteppedMember, Surroundings, simulate};
-use spinney::internals::raft::Message;
+use spinney::internals::raft::{Message, Role};
 use spinney::internals::replica::{ReplicaConfig, StartMode, UnopenedReplica};
 use spinney::{MemberId, Store, Timestamp};
 
-use super::checks::calls::Writes;
-use super::checks::log_time::LogTimes;
+use super::checks::lineage::{DivergenceChecker, MemberIdChecker};
+use super::checks::log_time::LogTimeChecker;
+use super::checks::raft::ElectionChecker;
+use super::checks::reads::CatchUpChecker;
 use super::checks::reference_log::ReferenceLog;
 use super::checks::scope::Scope;
+use super::checks::writes::{AvailabilityChecker, WriteChecker};
 use super::plan::{Fault, Plan};
 use super::random::Random;
 use crate::invariants::Invariant;
@@ -68,6 +72,11 @@ pub(crate) fn machine_at(address: &str) -> usize {
     address.rsplit(':').next().unwrap().parse::<usize>().unwrap() - FIRST_PORT
 }
 
+/// Without faults, the machines' wall clocks differ by less than a tick.
+pub(crate) fn wall_clock(machines: &[Machine], at: usize, now: u64) -> Timestamp {
+    Timestamp::new(machines[at].clock.wall_ms(now) + at as u64)
+}
+
 pub(crate) struct World {
     pub(crate) seed: u64,
     pub(crate) random: Random,
@@ -88,8 +97,13 @@ pub(crate) struct World {
     pub(crate) truth: Truth,
     pub(crate) reference: ReferenceLog,
     pub(crate) scope: Scope,
-    pub(crate) writes: Writes,
-    pub(crate) log_times: LogTimes,
+    pub(crate) writes: WriteChecker,
+    pub(crate) log_times: LogTimeChecker,
+    pub(crate) elections: ElectionChecker,
+    pub(crate) member_ids: MemberIdChecker,
+    pub(crate) divergence: DivergenceChecker,
+    /// Set while a scenario keeps a quorum healthy.
+    pub(crate) availability: Option<AvailabilityChecker>,
     /// The messages of Raft with their two machines, while a check listens.
     pub(crate) overheard: Option<Vec<(usize, usize, Message)>>,
 }
@@ -125,15 +139,19 @@ impl World {
             truth: Truth::default(),
             reference: ReferenceLog::default(),
             scope: Scope::default(),
-            writes: Writes::default(),
-            log_times: LogTimes::default(),
+            writes: WriteChecker::default(),
+            log_times: LogTimeChecker::default(),
+            elections: ElectionChecker::default(),
+            member_ids: MemberIdChecker::default(),
+            divergence: DivergenceChecker::default(),
+            availability: None,
             overheard: None,
         }
     }
 
-    /// Returns the wall clock of a machine. Without faults, the machines differ by less than a tick.
+    /// Returns the wall clock of a machine.
     pub(crate) fn wall(&self, at: usize) -> Timestamp {
-        Timestamp::new(self.machines[at].clock.wall_ms(self.truth.now) + at as u64)
+        wall_clock(&self.machines, at, self.truth.now)
     }
 
     /// Decides whether a fault of the plan happens on this occasion.
@@ -155,7 +173,6 @@ impl World {
         let result = work(self.machines[at].process.as_mut()?);
         self.truth.steps += 1;
 
-        self.update_read_proof(at);
         self.check_reads(at);
         self.note_removals(at);
         let is_critical = self.check_raft(at);
@@ -203,6 +220,50 @@ impl World {
     /// Returns the newest membership that a running member knows.
     pub(crate) fn membership(&self, at: usize) -> Membership {
         self.process(at).replica(|it| it.raft().membership().clone()).unwrap()
+    }
+
+    pub(crate) fn voters(&self, serving: &[usize]) -> Vec<usize> {
+        serving.iter().copied().filter(|at| self.membership(*at).is_voter(self.member_at(*at))).collect()
+    }
+
+    pub(crate) fn is_leader(&self, at: usize) -> bool {
+        self.awake(at).and_then(|process| process.replica(|it| it.raft().role())) == Some(Role::Leader)
+    }
+
+    pub(crate) fn leader(&self) -> Option<usize> {
+        (0..MACHINES).find(|at| self.is_leader(*at))
+    }
+
+    pub(crate) fn describe(&self, at: usize) -> String {
+        let machine = &self.machines[at];
+        let Some(process) = &machine.process else { return format!("m{at} is down: {:?}", machine.exit) };
+        let member = process.replica(|replica| {
+            let raft = replica.raft();
+            let membership = raft.membership();
+            let entry = |(id, known): (_, &spinney::internals::entry::MemberAddresses)| {
+                format!("{}={id}{}", known.name, if membership.is_voter(id) { "" } else { " (learner)" })
+            };
+            let members: Vec<_> = membership.contacts.iter().map(|(id, known)| entry((*id, known))).collect();
+            format!(
+                "m{at} as {} among [{}], {:?} in term {}, applied {} of {}, history {:?}",
+                raft.id(),
+                members.join(" "),
+                raft.role(),
+                raft.hard_state().term,
+                replica.applied().index,
+                raft.last().index,
+                self.facts(at).history.map(|history| history.number),
+            )
+        });
+        member.unwrap_or_else(|| format!("m{at} is opening, after {:?}", machine.exit))
+    }
+
+    pub(crate) fn describe_all(&self) -> String {
+        let describe = |at| {
+            let problems = self.store(at).map(|store| store.status().problems).unwrap_or_default();
+            format!("{} {problems:?}\n", self.describe(at))
+        };
+        (0..MACHINES).map(describe).collect()
     }
 
     /// Reads the state with which a member would start on a machine.
@@ -304,13 +365,13 @@ impl World {
             match outcome {
                 Outcome::Opened(Ok(store)) => {
                     process.store = Some(store);
-                    self.check_opened(at);
+                    self.process(at).catch_up.check_opened(self, at);
                 }
                 Outcome::Opened(Err(error)) => self.handle_failed_open(at, &error),
                 Outcome::Closed => self.kill(at),
                 Outcome::Written(number, result) => {
                     process.open_writes.remove(&number);
-                    self.check_result(number, result);
+                    self.finish_write(at, number, result);
                 }
                 Outcome::Changed(result) => process.change = Some(result),
                 Outcome::Ignored => {}
@@ -360,10 +421,11 @@ impl World {
             let has_data = facts.history.is_some();
             let mut process = Process::new(self.builder(at), machine.directory.shared_disk(), facts);
             if has_data || !machine.options.join.is_empty() {
-                process.began = Some((self.truth.now, self.reference.tree.index()));
+                process.catch_up = CatchUpChecker::new(self.truth.now, self.reference.tree.index());
             }
             if has_data {
-                process.promises.lease_at = Some(0);
+                // An earlier process may have granted a lease just before it died.
+                process.messages.note_lease(0);
             }
             // A process may die after it has deleted an empty log. Its boot id is then lost, as with a lost disk.
             if !has_data && machine.directory.log().is_some_and(|log| log.hard_state().is_none()) {

@@ -13,19 +13,20 @@ use spinney::internals::lineage::{StopKind, WaitReason};
 use spinney::internals::member::{self, SteppedMember, Task};
 use spinney::internals::replica::Replica;
 use spinney::internals::wal::Disk;
-use spinney::{Builder, Error, Index, LogIndex, MemberId, Store};
+use spinney::{Builder, Error, MemberId, Store};
 
 use super::disk_work::DiskWork;
 use super::questions::OpenQuestion;
 use super::sockets::Sockets;
 use super::truth::Facts;
-use crate::checks::calls::Read;
-use crate::checks::messages::Promises;
+use crate::checks::lineage::KnownPeers;
+use crate::checks::log_time::TimeSource;
+use crate::checks::messages::MessageChecker;
 use crate::checks::raft::RaftState;
-use crate::checks::read_proofs::ReadProof;
+use crate::checks::reads::{CatchUpChecker, ReadChecker};
 use crate::checks::reference_log::Ran;
-use crate::checks::shedding::Shedding;
-use crate::checks::watchers::Watcher;
+use crate::checks::shedding::SheddingChecker;
+use crate::checks::watchers::WatchChecker;
 
 /// How a call of the program has ended.
 pub(crate) enum Outcome {
@@ -60,39 +61,28 @@ pub(crate) struct Process {
     /// The true state of its member after its last step.
     pub(crate) facts: Facts,
     pub(crate) raft: RaftState,
-    pub(crate) promises: Promises,
-    pub(crate) read_proof: ReadProof,
-    pub(crate) shedding: Shedding,
     /// Its membership after its last step as a leader.
     pub(crate) leads_with: Membership,
-    /// The longest that its log has been, and the value of `ticks` when a leader has made it so long.
-    pub(crate) furthest: LogIndex,
-    pub(crate) received_at: Option<u64>,
     /// Where its program serves clients.
     pub(crate) client_urls: Vec<String>,
-    /// Whether a leader has told it the log time.
-    pub(crate) has_followed: bool,
-    /// Whether its log has also ended with an entry of such a leader.
-    pub(crate) has_leader_entry: bool,
     /// Whether the member has come as far as listening, and was judged for that.
     pub(crate) has_started: bool,
-    /// The tick at which the process began, and the greatest index that any member had then. `None` for an initial
-    /// member without data.
-    pub(crate) began: Option<(u64, Index)>,
     /// Number of ticks for which it has run.
     pub(crate) ticks: u64,
     /// The values of `ticks` at which the open writes began, by their numbers.
     pub(crate) open_writes: BTreeMap<usize, u64>,
-    pub(crate) open_reads: Vec<Read>,
-    pub(crate) watchers: Vec<Watcher>,
     pub(crate) stop: Option<StopKind>,
-    /// The true states of those that have described themselves to this process.
-    pub(crate) heard: Vec<Facts>,
     /// The applied members at the last step.
     pub(crate) members: Vec<MemberId>,
-    /// Tick at which the newest linearizable read that was answered had begun.
-    pub(crate) answered_read: Option<u64>,
     pub(crate) change: Option<Result<Option<MemberId>, Error>>,
+
+    pub(crate) messages: MessageChecker,
+    pub(crate) reads: ReadChecker,
+    pub(crate) catch_up: CatchUpChecker,
+    pub(crate) watches: WatchChecker,
+    pub(crate) shedding: SheddingChecker,
+    pub(crate) time_source: TimeSource,
+    pub(crate) known_peers: KnownPeers,
 }
 
 impl Process {

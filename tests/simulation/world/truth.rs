@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use spinney::internals::lineage::{DataSummary, HistoryId, StopKind};
+use spinney::internals::lineage::{HistoryId, StopKind};
 use spinney::internals::replica::Replica;
 use spinney::internals::wal::Identity;
-use spinney::{ClusterId, Index, MemberId, Term};
+use spinney::{ClusterId, Index, MemberId};
 
 /// A history, which begins when a cluster is created, restored or recovered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,14 +125,6 @@ pub(crate) enum Mark {
     MovedRenewals,
 }
 
-/// Machines of which one has to take a write every so often.
-#[derive(PartialEq)]
-pub(crate) struct Service {
-    pub(crate) machines: Vec<usize>,
-    pub(crate) gap_ticks_max: u64,
-    pub(crate) served_at: u64,
-}
-
 /// The record of a run.
 #[derive(Default, PartialEq)]
 pub(crate) struct Truth {
@@ -144,19 +136,11 @@ pub(crate) struct Truth {
     pub(crate) has_tampered: bool,
     /// The machines of a majority whose disks the operator leaves alone, if the run has one.
     pub(crate) healthy: Vec<usize>,
-    /// The name with which each id has run.
-    pub(crate) names: BTreeMap<MemberId, String>,
     /// Members whose removal is committed.
     pub(crate) removed: BTreeSet<MemberId>,
     /// Members whose demotion was requested last, and whether that call has succeeded.
     pub(crate) demoted: BTreeMap<MemberId, bool>,
-    pub(crate) service: Option<Service>,
-    /// What members have said about their data at earlier times.
-    pub(crate) summaries: Vec<DataSummary>,
     pub(crate) acknowledged: Vec<u64>,
-    pub(crate) leaders: BTreeMap<Term, MemberId>,
-    /// The candidate for which each member has voted in each term.
-    pub(crate) votes: BTreeMap<(MemberId, Term), MemberId>,
     /// Number of starts that have failed, although their member had no reason to stop.
     pub(crate) failed_starts: u64,
     pub(crate) reached: HashMap<Mark, u64>,

@@ -76,7 +76,7 @@ impl World {
     /// Gives an event to the member on a machine, which handles it at once.
     pub(super) fn emit(&mut self, at: usize, event: Event) {
         if matches!(event, Event::Connected { .. } | Event::Disconnected { .. }) {
-            self.machines[at].process.as_mut().unwrap().promises.followed_at = None;
+            self.machines[at].process.as_mut().unwrap().messages.note_connection_change();
         }
         let on_events = self.endpoint(at, |endpoint| {
             endpoint.events.send(event).unwrap();
@@ -202,16 +202,14 @@ impl World {
         let event = Event::Messages { from, session: SessionId(sent.session), frames };
         let process = self.machines[at].process.as_mut().unwrap();
         if let Content::Raft(envelope) = &content {
-            process.read_proof.note_received(envelope, confirmed_step);
+            process.reads.note_received(envelope, confirmed_step);
+            process.messages.note_received(from, envelope, process.raft.term);
             process.shedding.note_received(&envelope.message, self.truth.now);
         }
         match content {
             Content::Greeting(states) => states.into_iter().for_each(|facts| self.hear(at, facts)),
             Content::Report => {}
             Content::Raft(envelope) => match envelope.message {
-                Message::Append { .. } if envelope.term >= process.raft.term => {
-                    process.promises.handles_append_of = Some(from);
-                }
                 // Some messages wait, so that one turn handles several.
                 Message::AppendAnswer { .. } | Message::Forward { .. } if self.random.one_in(2) => {
                     process.sockets.endpoint(|endpoint| endpoint.events.send(event).unwrap());
@@ -221,7 +219,7 @@ impl World {
             },
         }
         self.emit(at, event);
-        self.machines[at].process.as_mut().unwrap().promises.handles_append_of = None;
+        self.machines[at].process.as_mut().unwrap().messages.note_handled();
     }
 
     /// Checks the messages of a step, and puts them on their way. `before` is the sender's state before the step.
@@ -248,7 +246,7 @@ impl World {
                 Content::Raft(envelope)
             };
             let delay = self.random.exponential(self.plan.latency_ticks) + self.machines[sent.to].delay_ticks;
-            let confirmed_step = self.process(at).read_proof.confirmed_step();
+            let confirmed_step = self.process(at).reads.confirmed_step();
             self.post(at, Parcel { sent, content, confirmed_step, arrives_at: self.truth.now + delay });
         }
     }

@@ -1,24 +1,39 @@
-//! Checks what has entitled a member to answer a linearizable read.
+//! Checks that linearizable reads, and `open`, return current data.
 //!
 //! A wrongly confirmed read is stale only if another leader commits at that very moment. So the value proves little.
 //! Instead, each read needs proof that a leader still had its quorum after the read began. Moments are counted in
 //! steps of the world.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
 
 use spinney::internals::entry::Membership;
-use spinney::internals::member::SteppedMember;
 use spinney::internals::raft::{Envelope, Message, Raft, Role};
-use spinney::{MemberId, Term, Timestamp};
+use spinney::{Index, LogIndex, MemberId, Term, Timestamp, View, Waiter};
 
 use crate::world::World;
 
-/// What the messages to one process have proved.
+/// The linearizable reads of one process, and what the messages to that process have proved.
 #[derive(Default)]
-pub(crate) struct ReadProof {
+pub(crate) struct ReadChecker {
+    open: Vec<Read>,
+    /// The tick at which the newest successful read began.
+    newest_success: Option<u64>,
     /// The process may answer the reads that began up to this step.
     confirmed_step: u64,
     leadership: Option<Leadership>,
+}
+
+pub(crate) struct Read {
+    pub(crate) view: Waiter<View>,
+    /// The time of the call, in ticks of the world and of its process.
+    pub(crate) began: u64,
+    pub(crate) process_ticks: u64,
+    /// The step of the world that has made the call.
+    pub(crate) step: u64,
+    /// The greatest index that any member had then.
+    pub(crate) committed: Index,
 }
 
 #[derive(Default)]
@@ -40,20 +55,47 @@ struct Answer {
     lease_until: Timestamp,
 }
 
-impl World {
-    /// Call this after each step, before its reads and messages are checked.
-    pub(crate) fn update_read_proof(&mut self, at: usize) {
-        let machine = &mut self.machines[at];
-        let process = machine.process.as_mut().unwrap();
-        let lease_clock =
-            if machine.options.has_leases { process.member(SteppedMember::log_time) } else { None };
-        let mut proof = std::mem::take(&mut process.read_proof);
-        process.replica(|replica| proof.note_step(replica.raft(), self.truth.steps, lease_clock));
-        process.read_proof = proof;
+impl ReadChecker {
+    pub(crate) fn begin(&mut self, read: Read) {
+        self.open.push(read);
     }
-}
 
-impl ReadProof {
+    pub(crate) fn open_count(&self) -> usize {
+        self.open.len()
+    }
+
+    pub(crate) fn oldest_open(&self) -> Option<&Read> {
+        self.open.first()
+    }
+
+    /// Whether a read that began at `tick` or later has succeeded.
+    pub(crate) fn has_read_since(&self, tick: u64) -> bool {
+        self.newest_success >= Some(tick)
+    }
+
+    /// Checks the reads that a step has completed, before a later step can make their data current.
+    pub(super) fn check_completed(&mut self, at: usize, is_in_scope: bool) {
+        self.open.retain_mut(|Read { view, began, step, committed, .. }| {
+            let Poll::Ready(result) = Pin::new(view).poll(&mut Context::from_waker(Waker::noop())) else {
+                return true;
+            };
+            if let Ok(view) = result {
+                check!(
+                    calls_are_linearizable,
+                    !is_in_scope || view.index() >= *committed,
+                    "a read of tick {began} at m{at} is stale"
+                );
+                check!(
+                    reads_are_confirmed_by_quorum,
+                    self.confirmed_step >= *step,
+                    "no quorum has confirmed the read of tick {began} at m{at}"
+                );
+                self.newest_success = self.newest_success.max(Some(*began));
+            }
+            false
+        });
+    }
+
     pub(crate) fn confirmed_step(&self) -> u64 {
         self.confirmed_step
     }
@@ -88,8 +130,9 @@ impl ReadProof {
         self.leadership.as_mut().filter(|leadership| leadership.term == term)
     }
 
+    /// Call this after each step, before its reads and messages are checked.
     /// `lease_clock` is the log time, if the member may use leases.
-    fn note_step(&mut self, raft: &Raft, step: u64, lease_clock: Option<Timestamp>) {
+    pub(super) fn note_step(&mut self, raft: &Raft, step: u64, lease_clock: Option<Timestamp>) {
         let term = raft.hard_state().term;
         let is_leader = raft.role() == Role::Leader;
         if is_leader && self.leadership_in(term).is_none() {
@@ -127,5 +170,44 @@ impl Leadership {
             if steps.is_empty() { step } else { steps[(steps.len() - 1) / 2] }
         };
         majority_step(&self.membership.voters).min(majority_step(&self.membership.outgoing))
+    }
+}
+
+/// Checks that `open` waits for the writes that the member has missed. It may give up only after a timeout in
+/// which the member has received nothing.
+#[derive(Default)]
+pub(crate) struct CatchUpChecker {
+    /// The tick at which the process began, and the greatest index that any member had then. `None` for an
+    /// initial member without data.
+    target: Option<(u64, Index)>,
+    /// The greatest log index so far, and the tick of the process at which a leader sent that entry.
+    furthest: LogIndex,
+    received_at: Option<u64>,
+}
+
+impl CatchUpChecker {
+    pub(crate) fn new(now: u64, committed: Index) -> Self {
+        Self { target: Some((now, committed)), ..Self::default() }
+    }
+
+    pub(super) fn note_log(&mut self, last: LogIndex, is_from_leader: bool, process_ticks: u64) {
+        if last > self.furthest {
+            self.furthest = last;
+            self.received_at = is_from_leader.then_some(process_ticks);
+        }
+    }
+
+    pub(crate) fn check_opened(&self, world: &World, at: usize) {
+        let process = world.process(at);
+        let Some((began, committed)) = self.target else { return };
+        if !world.scope.contains(at) || process.stop.is_some() || process.facts.index >= committed {
+            return;
+        }
+        let is_receiving = self.received_at.is_some_and(|tick| (1..10).contains(&(process.ticks - tick)));
+        check!(
+            open_returns_current_data,
+            world.truth.now - began >= world.request_ticks() && !is_receiving,
+            "m{at} has opened with stale data"
+        );
     }
 }
