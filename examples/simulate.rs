@@ -3,7 +3,8 @@
 //! ```text
 //! cargo run --profile sweep --features testing --example simulate -- --seeds 1000
 //! ```
-//! The profile `sweep` is an optimized build that keeps debug assertions, because they check the core's invariants.
+//! The profile `sweep` is an optimized build that keeps debug assertions, because they check the core's
+//! invariants.
 
 #[path = "../tests/simulation"]
 #[allow(clippy::unwrap_used, reason = "a panic fails the seed")]
@@ -38,7 +39,7 @@ const USAGE: &str = "  --seeds N        run this many seeds; default: 100
 /// A line of progress is printed each time this many more seeds have run.
 const PROGRESS_SEEDS: u64 = 100;
 
-/// So many seeds have to reach all rare situations. Otherwise they prove too little.
+/// This many seeds have to reach all coverage points. Otherwise they prove too little.
 const THOROUGH_SEEDS: u64 = 2_000;
 
 fn main() -> ExitCode {
@@ -54,7 +55,7 @@ fn main() -> ExitCode {
         }
     };
 
-    // The sweep prints the message of each panic with its story.
+    // The sweep prints the message of each panic with its trace.
     if sweep.shrinks {
         std::panic::set_hook(Box::new(|_| {}));
     }
@@ -105,7 +106,9 @@ fn number(text: &str) -> Result<u64, String> {
     text.parse().map_err(|_| format!("{text:?} is not a whole number from 0 on"))
 }
 
+/// `applicants` is an alias of `joins`.
 fn scenario(name: &str) -> Result<Scenario, String> {
+    let name = if name == "applicants" { "joins" } else { name };
     let found = Scenario::ALL.into_iter().find(|scenario| scenario.to_string() == name);
     found.ok_or_else(|| format!("there is no scenario called {name:?}"))
 }

@@ -32,15 +32,15 @@ macro_rules! faults {
 }
 
 faults! {
-    /// Messages of Raft are lost.
+    /// Raft messages are lost.
     Loss = "loss" in "net",
-    /// They are duplicated, and the copy may come much later.
+    /// Messages are duplicated, and the copy may come much later.
     Duplication = "duplication" in "net",
-    /// They overtake each other.
+    /// Messages overtake each other.
     Reordering = "reordering" in "net",
     /// Connections are slow for a while.
     Delay = "delay" in "net",
-    /// Connections break, as they do after a damaged frame.
+    /// Connections break, as they do after a corrupt frame.
     Reset = "reset" in "net",
     /// The members are split into groups that cannot reach each other.
     Partition = "partition" in "net",
@@ -48,27 +48,27 @@ faults! {
     Cut = "cut" in "net",
     /// Processes close, or are killed: also between two messages, or two writes to the disk.
     Crash = "crash" in "process",
-    /// Machines lose power, and with it any part of what was not synced.
+    /// Machines lose power, and with it any part of what was not fsynced.
     PowerLoss = "power" in "process",
     /// All machines lose power at once.
     Blackout = "blackout" in "process",
     /// Processes are paused, or their drivers hang in a long entry or in a write.
     Pause = "pause" in "process",
-    /// A leader is killed, cut off or paused right after its election or during a membership change.
-    Upheaval = "upheaval" in "process",
+    /// A leader is killed, partitioned or paused right after its election or during a membership change.
+    LeaderDisruption = "upheaval" in "process",
     /// Clocks differ in their speed.
     Drift = "drift" in "clock",
     /// Wall clocks are set.
     WallStep = "wall" in "clock",
     /// Machines are paused, and their monotonic clocks stop meanwhile.
     Suspend = "suspend" in "clock",
-    /// Some syncs and background jobs take long.
+    /// Some fsyncs and background jobs take long.
     SlowSync = "slow-sync" in "disk",
     FailedSync = "failed-sync" in "disk",
     FullDisk = "full" in "disk",
     /// Durable bits are flipped.
-    Rot = "rot" in "disk",
-    /// A sector is written to a wrong place.
+    BitRot = "rot" in "disk",
+    /// A sector is written to a wrong offset.
     Misdirection = "misdirected" in "disk",
     /// A member starts again with an empty disk.
     DiskLoss = "disk-loss" in "disk",
@@ -88,10 +88,10 @@ pub(crate) struct Plan {
     pub(crate) pace_ticks: u64,
     /// Mean number of ticks between two calls.
     pub(crate) think_ticks: u64,
-    /// Mean delay of a message, and of a sync.
+    /// Mean delay of a message, and of an fsync.
     pub(crate) latency_ticks: u64,
     pub(crate) sync_ticks: u64,
-    /// Lost and duplicated messages, and slow syncs, of a thousand.
+    /// Lost and duplicated messages, and slow fsyncs, per thousand.
     pub(crate) loss: u64,
     pub(crate) duplication: u64,
     pub(crate) slow_syncs: u64,

@@ -1,43 +1,44 @@
-//! Cases that few seeds reach. They are written out, because a seed leads to another run as soon as the simulator changes.
+//! Cases that few seeds reach. They are written out, because a seed leads to another run as soon as the
+//! simulator changes.
 
 use spinney::internals::raft::is_initial_member;
 
 use super::world::actions::Action;
-use super::world::ailments::Ailment;
-use super::world::truth::Mark;
+use super::world::oracle::CoveragePoint;
+use super::world::permanent_faults::PermanentFault;
 use super::world::{Options, Pause, World};
 use crate::invariants::Invariant;
 
 #[test]
-fn a_member_that_has_no_address_to_ask_says_what_it_waits_for() {
+fn a_member_that_knows_no_peer_address_says_what_it_waits_for() {
     let mut world = World::new(1, &[]);
-    world.options.founders = 1;
+    world.options.initial_members = 1;
     world.options.voters = None;
     (1..4).for_each(|at| world.uninstall(at));
     world.install_anew(1);
     world.settle();
 
-    // The first member moves to the address of the only other one.
+    // The first member moves to the address of the only other member.
     world.replace_directory(1, world.machines[0].directory.copy());
     world.machines[1].options = Options::first(0, 1);
     world.uninstall(0);
-    world.pass_until(Invariant::waiting_member_says_why, "it says why it does not serve", |world| {
+    world.pass_until(Invariant::waiting_member_says_why, "the member says why it does not serve", |world| {
         world.awake(1).is_some_and(|it| it.explains_wait())
     });
 }
 
-/// Peers that have met its first start would refuse a lower boot id for good.
+/// Peers that have met the member's first process would refuse a lower boot id permanently.
 #[test]
-fn a_member_that_gets_its_id_again_counts_its_starts_on() {
+fn a_member_that_gets_its_id_again_keeps_raising_its_boot_id() {
     let mut world = World::new(1, &[]);
     world.uninstall(3);
     world.settle();
     world.install_anew(3);
 
-    // It dies before it has received anything, and then asks another member.
-    let [first, second] = [0, 1].map(|asked| {
-        world.machines[3].options.join = vec![asked];
-        world.pass_until(Invariant::membership_converges, "it joins", |world| {
+    // The member dies before it has received anything, and then joins through another peer.
+    let [first, second] = [0, 1].map(|via| {
+        world.machines[3].options.join = vec![via];
+        world.pass_until(Invariant::membership_converges, "the member joins", |world| {
             world.awake(3).is_some_and(|it| it.has_started)
         });
         let start = world.process(3).replica(|it| (it.raft().id(), it.raft().boot())).unwrap();
@@ -49,21 +50,21 @@ fn a_member_that_gets_its_id_again_counts_its_starts_on() {
 }
 
 #[test]
-fn a_member_that_joins_through_its_list_of_peers_counts_its_starts_on() {
+fn a_member_that_joins_through_its_list_of_peers_keeps_raising_its_boot_id() {
     let mut world = World::new(1, &[]);
     world.options.waits_for_peers = true;
     world.uninstall(3);
     world.settle();
-    world.carry_out(Action::Wipe, &[2]);
+    world.perform(Action::Wipe, &[2]);
 
     let [first, second] = [(); 2].map(|()| {
         let has_joined =
             |world: &World| world.process(2).has_started && !is_initial_member(world.member_at(2));
-        world.pass_until(Invariant::membership_converges, "it joins", |world| {
+        world.pass_until(Invariant::membership_converges, "the member joins", |world| {
             world.awake(2).is_some() && has_joined(world)
         });
         let start = world.process(2).replica(|it| (it.raft().id(), it.raft().boot())).unwrap();
-        world.carry_out(Action::Crash, &[0, 1, 2]);
+        world.perform(Action::Crash, &[0, 1, 2]);
         world.machines[2].clock.wall_error_ms -= 60_000;
         start
     });
@@ -93,7 +94,7 @@ fn a_leader_that_applies_an_endless_entry_is_replaced_after_five_seconds() {
     let mut world = World::new(1, &[]);
     world.options.has_default_timeouts = true;
     world.settle();
-    world.afflict(world.leader().unwrap(), Ailment::Paused(Pause::LongApply));
+    world.inject_permanently(world.leader().unwrap(), PermanentFault::Paused(Pause::LongApply));
 
     world.pass(490);
     assert_eq!(world.leader(), None);
@@ -101,7 +102,7 @@ fn a_leader_that_applies_an_endless_entry_is_replaced_after_five_seconds() {
     assert!(world.leader().is_some());
 }
 
-/// The member waits for a segment, a snapshot and several syncs, of which none stalls.
+/// The member waits for a segment, a snapshot and several fsyncs, none of which stalls.
 #[test]
 fn a_slow_disk_sheds_clients_only_while_it_is_far_behind() {
     let mut world = World::new(1, &[]);
@@ -111,14 +112,14 @@ fn a_slow_disk_sheds_clients_only_while_it_is_far_behind() {
     let follower = (leader + 1) % 3;
     world.machines[follower].sync_ticks = 140;
     world.pass(800);
-    assert!(!world.truth.reached.contains_key(&Mark::ShedClients));
+    assert!(!world.oracle.reached.contains_key(&CoveragePoint::ShedClients));
 
-    world.carry_out(Action::Compact, &[leader; 2]);
+    world.perform(Action::Compact, &[leader; 2]);
     world.pass(700);
     assert!(world.process(follower).shedding.is_on());
 
     world.machines[follower].sync_ticks = 70;
-    world.pass_until(Invariant::shedding_is_justified, "it takes clients again", |world| {
+    world.pass_until(Invariant::shedding_is_justified, "the member accepts clients again", |world| {
         !world.process(follower).shedding.is_on()
     });
 }
@@ -133,7 +134,7 @@ fn a_slow_leader_is_replaced_if_a_large_write_holds_up_all_others() {
     let follower = (leader + 1) % 3;
     world.machines[leader].sync_ticks = 200;
 
-    // Three values leave room for small writes in the segment, but not for the fourth.
+    // Three values leave space for small writes in the segment, but not for the fourth.
     for _ in 0..4 {
         assert!(world.fill(follower, 20 << 10));
     }

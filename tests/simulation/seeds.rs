@@ -6,7 +6,8 @@ use crate::scenarios::Scenario;
 use crate::sizes::quick_and_long;
 use crate::sweep::Sweep;
 
-/// Runs `count` seeds, which have to carry out all actions of the scenario, and to reach all its situations.
+/// Runs `count` seeds, which have to carry out all actions of the scenario, and to reach all its coverage
+/// points.
 fn sweep(scenario: Scenario, count: u64) {
     let sweep = Sweep { scenario: Some(scenario), violations_max: 1, ..Sweep::new(seeds(count)) };
     let report = sweep.run(|_| {});
@@ -38,7 +39,7 @@ long_sweeps! {
     failover: Failover, 60;
     space: Space, 30;
     deploys: Deploys, 30;
-    applicants: Applicants, 60;
+    joins: Joins, 60;
     growth: Growth, 150;
 }
 

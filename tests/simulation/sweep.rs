@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 
 use super::plan::{Fault, Plan};
 use super::scenarios::Scenario;
-use super::world::truth::Truth;
+use super::world::oracle::Oracle;
 use super::world::{TICK, World};
 
 /// A violation is shown with this many of the events before it.
-const STORY_EVENTS_MAX: usize = 60;
+const TRACE_EVENTS_MAX: usize = 60;
 
 pub(crate) struct Sweep {
     pub(crate) seeds: Range<u64>,
@@ -37,7 +37,7 @@ pub(crate) struct Report {
     major_actions: u64,
     /// How often each fault or action of the operator has happened.
     survived: BTreeMap<String, u64>,
-    /// How often each rare situation has come about.
+    /// How often each coverage point was reached.
     reached: BTreeMap<String, u64>,
     longest_waits: BTreeMap<String, u64>,
     /// What the scenarios should have done or reached, but no seed has.
@@ -86,7 +86,7 @@ impl Sweep {
         report
     }
 
-    fn run_and_shrink(&self, seed: u64) -> Result<Truth, String> {
+    fn run_and_shrink(&self, seed: u64) -> Result<Oracle, String> {
         let scenario = self.scenario.unwrap_or(Scenario::of(seed));
         let mut faults = Plan::of(seed, &self.faults).faults;
         let mut result = run(scenario, seed, &faults);
@@ -108,22 +108,22 @@ impl Sweep {
 }
 
 /// Runs one seed. The error tells what has happened, and how to repeat it.
-fn run(scenario: Scenario, seed: u64, faults: &[Fault]) -> Result<Truth, String> {
+fn run(scenario: Scenario, seed: u64, faults: &[Fault]) -> Result<Oracle, String> {
     let mut world = World::new(seed, faults);
     let Err(cause) = panic::catch_unwind(AssertUnwindSafe(|| scenario.play(&mut world))) else {
-        return Ok(world.truth);
+        return Ok(world.oracle);
     };
 
     let text = cause.downcast_ref::<String>().map(String::as_str).or(cause.downcast_ref::<&str>().copied());
-    let Truth { events, now, .. } = &world.truth;
-    let story = events[events.len().saturating_sub(STORY_EVENTS_MAX)..].join("\n");
+    let Oracle { trace, now, .. } = &world.oracle;
+    let trace = trace[trace.len().saturating_sub(TRACE_EVENTS_MAX)..].join("\n");
     let mut arguments = format!("--scenario {scenario} --seed {seed} --seeds 1 --first");
     if scenario == Scenario::Chaos {
         let names: Vec<_> = faults.iter().map(|fault| fault.name()).collect();
         arguments += &format!(" --only '{}'", names.join(","));
     }
     Err(format!(
-        "{:?}\n tick (10 ms), and what happened to the machines m0 to m4:\n{story}\nseed {seed} of {scenario} fails at tick {now}: {}\n\
+        "{:?}\n tick (10 ms), and what happened to the machines m0 to m4:\n{trace}\nseed {seed} of {scenario} fails at tick {now}: {}\n\
          the invariants are in tests/simulation/invariants.rs\n\
          replay: cargo run --profile sweep --features testing --example simulate -- {arguments}",
         world.options,
@@ -132,28 +132,28 @@ fn run(scenario: Scenario, seed: u64, faults: &[Fault]) -> Result<Truth, String>
 }
 
 impl Report {
-    fn add(&mut self, run: Result<Truth, String>) {
+    fn add(&mut self, run: Result<Oracle, String>) {
         self.seeds += 1;
-        let truth = match run {
-            Ok(truth) => truth,
+        let oracle = match run {
+            Ok(oracle) => oracle,
             Err(violation) => {
                 println!("{violation}\n");
                 self.violations += 1;
                 return;
             }
         };
-        self.ticks += truth.now;
-        self.steps += truth.steps;
-        self.major_actions += truth.major_actions;
-        for (action, count) in truth.actions {
+        self.ticks += oracle.now;
+        self.steps += oracle.steps;
+        self.major_actions += oracle.major_actions;
+        for (action, count) in oracle.actions {
             *self.survived.entry(action).or_default() += count;
         }
-        for (kind, ticks) in truth.longest_waits {
+        for (kind, ticks) in oracle.longest_waits {
             let longest = self.longest_waits.entry(kind).or_default();
             *longest = ticks.max(*longest);
         }
-        for (mark, count) in truth.reached {
-            *self.reached.entry(format!("{mark:?}")).or_default() += count;
+        for (point, count) in oracle.reached {
+            *self.reached.entry(format!("{point:?}")).or_default() += count;
         }
     }
 }
@@ -189,7 +189,7 @@ impl fmt::Display for Report {
         let hours = TICK.as_secs_f64() * *ticks as f64 / 3600.0;
         write!(
             f,
-            "{seeds} seeds, {hours:.1} simulated hours, {steps} steps, {major_actions} faults and actions beyond single messages and syncs, 0 violations"
+            "{seeds} seeds, {hours:.1} simulated hours, {steps} steps, {major_actions} faults and actions beyond single messages and fsyncs, 0 violations"
         )
     }
 }

@@ -1,8 +1,9 @@
 //! Clients of the v3 API that know all members.
 //!
-//! They behave like etcd's Go client with its default options. A stream stays with its member, however long that is
-//! silent. The client reopens it only if the connection breaks, the member ends the stream with an error, or the member
-//! sheds its clients. The new stream goes to any member that accepts connections, which may be the same one.
+//! They behave like etcd's Go client with its default options. A stream stays with its member, however long
+//! the member is silent. The client reopens it only if the connection breaks, the member ends the stream with
+//! an error, or the member sheds its clients. The new stream goes to any member that accepts connections,
+//! which may be the same one.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -10,7 +11,7 @@ use std::task::Waker;
 use spinney::internals::replica::{Cursor, KeyEvent};
 use spinney::internals::tree::v3::{self, Action, KeyRange, LeaseId, Revision};
 
-use crate::world::truth::Mark;
+use crate::world::oracle::CoveragePoint;
 use crate::world::workload::v3_command;
 use crate::world::{MACHINES, TICK_MS, World};
 
@@ -21,14 +22,15 @@ const TTL_SECONDS: u64 = 15;
 /// The Go client renews after a third of the TTL.
 const RENEWAL_TICKS: u64 = TTL_SECONDS * 1_000 / 3 / TICK_MS;
 
-/// The Go client repeats an unanswered renewal at this interval, and waits as long before it reopens that stream.
+/// The Go client retries a renewal without a response at this interval, and waits as long before it reopens
+/// that stream.
 const RETRY_TICKS: u64 = 50;
 
 /// A client that keeps one lease alive.
 pub(crate) struct LeaseClient {
     id: LeaseId,
     stream: Option<Stream>,
-    /// The numbers of the unanswered writes on the stream, oldest first.
+    /// The numbers of the pending writes on the stream, oldest first.
     renewals: VecDeque<usize>,
     /// Number of renewals that wait in the socket while the member is blocked.
     queued: usize,
@@ -64,14 +66,14 @@ impl LeaseClient {
             stream: Some(Stream::to(world, at)),
             renewals: VecDeque::new(),
             queued: 0,
-            due_at: world.truth.now + world.random.below(RENEWAL_TICKS),
+            due_at: world.oracle.now + world.random.below(RENEWAL_TICKS),
             next_attempt_at: 0,
         }
     }
 
     /// Returns for how many ticks a renewal has been due.
     pub(crate) fn tick(&mut self, world: &mut World) -> u64 {
-        let now = world.truth.now;
+        let now = world.oracle.now;
         if let Some(stream) = self.stream
             && !(stream.is_open(world) && self.receive(world, stream.machine))
         {
@@ -118,7 +120,7 @@ impl LeaseClient {
                 return false;
             }
             self.renewals.pop_front();
-            self.due_at = world.truth.now + RENEWAL_TICKS;
+            self.due_at = world.oracle.now + RENEWAL_TICKS;
         }
         true
     }
@@ -127,11 +129,11 @@ impl LeaseClient {
         if self.stream.is_none()
             && let Some(stream) = Stream::to_any_member(world)
         {
-            world.truth.log(format!("lease {} moves to m{}", self.id, stream.machine));
-            world.truth.reach(Mark::MovedRenewals);
+            world.oracle.log(format!("lease {} moves to m{}", self.id, stream.machine));
+            world.oracle.reach(CoveragePoint::MovedRenewals);
             self.stream = Some(stream);
         }
-        if self.stream.is_some() && world.truth.now >= self.due_at {
+        if self.stream.is_some() && world.oracle.now >= self.due_at {
             self.queued += 1;
         }
     }
@@ -149,7 +151,7 @@ impl WatchClient {
 
     /// Returns for how many ticks the oldest missing event has been committed.
     pub(crate) fn tick(&mut self, world: &mut World) -> u64 {
-        let now = world.truth.now;
+        let now = world.oracle.now;
         self.expected.extend(read_events(&mut self.reference).into_iter().map(|event| (now, event)));
 
         self.stream.take_if(|(stream, _)| !stream.is_open(world));
@@ -166,8 +168,8 @@ impl WatchClient {
                 self.next = revision + 1;
             }
         } else if let Some(stream) = Stream::to_any_member(world) {
-            world.truth.log(format!("a watch moves to m{}", stream.machine));
-            world.truth.reach(Mark::MovedWatch);
+            world.oracle.log(format!("a watch moves to m{}", stream.machine));
+            world.oracle.reach(CoveragePoint::MovedWatch);
             self.resume(world, stream);
         }
 
@@ -191,7 +193,7 @@ impl WatchClient {
 
 impl Stream {
     fn to(world: &World, machine: usize) -> Self {
-        Self { machine, opened_at: world.truth.now }
+        Self { machine, opened_at: world.oracle.now }
     }
 
     fn to_any_member(world: &mut World) -> Option<Self> {

@@ -1,7 +1,8 @@
 //! The promises that outlast a process.
 //!
-//! A broken promise rarely leads to visible harm. A forgotten vote, for example, matters only if a second candidate of
-//! the same term asks right after the restart. So the member's state is compared with its promises after each step.
+//! A broken promise rarely leads to visible harm. A forgotten vote, for example, matters only if a second
+//! candidate of the same term requests a vote right after the restart. So the member's state is compared with
+//! its promises after each step.
 
 use spinney::internals::BootId;
 use spinney::internals::entry::EntryId;
@@ -13,11 +14,12 @@ use spinney::{LogIndex, MemberId, Term, Timestamp};
 
 use super::log_time::JUMP_MS_MAX;
 
-/// What the member of one directory has promised. A copy of the directory inherits the promises up to that moment.
+/// What the member of one directory has promised. A copy of the directory inherits the promises up to that
+/// moment.
 #[derive(Clone, Default)]
 pub(crate) struct DurablePromises {
     identity: Option<Identity>,
-    /// The newest term in which it has voted or answered a leader.
+    /// The newest term in which the member has voted or responded to a leader.
     term: Term,
     vote: Option<(Term, MemberId)>,
     /// The newest term in which it has acknowledged entries, and the last of these.
@@ -29,8 +31,8 @@ pub(crate) struct DurablePromises {
     lag: PromisedLag,
 }
 
-/// How far log time is behind the wall clock, in milliseconds. An entry may become durable only with the lag that
-/// explains its time.
+/// How far log time is behind the wall clock, in milliseconds. An entry may become durable only with the lag
+/// that explains its time.
 #[derive(Clone, Default)]
 struct PromisedLag {
     /// The lag and the last entry after the previous step.
@@ -43,7 +45,8 @@ struct PromisedLag {
 }
 
 impl DurablePromises {
-    /// Checks a member after a step. `is_new` says whether that was the first step of its process, or of its id.
+    /// Checks a member after a step. `is_new` says whether that was the first step of its process, or of its
+    /// id.
     pub(super) fn check_step(
         &mut self,
         at: usize,

@@ -1,4 +1,4 @@
-//! Judges each start, step and stop by the truth.
+//! Checks each start, step and stop of a member against the oracle.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use spinney::{Error, MemberId};
 
 use crate::invariants::Invariant;
 use crate::random::Random;
-use crate::world::truth::{Facts, Mark, Usage};
+use crate::world::oracle::{CoveragePoint, MemberFacts, RestoreStage};
 use crate::world::{Exit, World};
 
 /// Number of states of other members that a process remembers, as possible causes of a stop.
-const HEARD_MAX: usize = 32;
+const KNOWN_PEERS_MAX: usize = 32;
 
 /// The words by which an operator recognizes why a start has failed.
 const STOP_TEXTS: [(&str, StopKind); 8] = [
@@ -32,7 +32,7 @@ const REFUSED_RESTORE: &str = "its former cluster still runs";
 
 impl World {
     /// Notes that the process on a machine is about to learn of a member in this state.
-    pub(crate) fn hear(&mut self, at: usize, facts: Facts) {
+    pub(crate) fn learn_of_peer(&mut self, at: usize, facts: MemberFacts) {
         if let Some(process) = &mut self.machines[at].process {
             process.known_peers.note(facts);
         }
@@ -43,23 +43,24 @@ impl World {
         let process = self.machines[at].process.as_mut().unwrap();
         if let Some(members) = process.replica(|it| it.raft().applied_membership().members().collect()) {
             let before = std::mem::replace(&mut process.members, members);
-            self.truth.removed.extend(before.iter().filter(|member| !process.members.contains(member)));
+            self.oracle.removed.extend(before.iter().filter(|member| !process.members.contains(member)));
         }
     }
 
-    /// Updates the facts about a member after one of its steps.
-    pub(crate) fn observe(&mut self, before: &Facts) {
+    /// Updates the oracle's view of a member after one of its steps.
+    pub(crate) fn observe(&mut self, before: &MemberFacts) {
         let at = before.machine;
         let process = self.machines[at].process.as_mut().unwrap();
         let Some(is_starting) = process.member(SteppedMember::is_starting) else { return };
-        let mut facts = process.replica(|replica| self.truth.with_data_of(replica, before)).unwrap();
+        let mut facts = process.replica(|replica| self.oracle.with_data_of(replica, before)).unwrap();
         facts.has_leader = !is_starting && process.replica(|it| it.raft().leader()).unwrap().is_some();
 
         let stop = process.member(SteppedMember::stop_reason).flatten();
-        if facts.usage != Usage::Used && !is_starting && stop.is_none() {
+        if facts.restore_stage != RestoreStage::Used && !is_starting && stop.is_none() {
             let has_applied =
                 process.replica(|it| it.applied().term == it.raft().hard_state().term && facts.has_leader);
-            facts.usage = if has_applied == Some(true) { Usage::Used } else { Usage::Admitted };
+            facts.restore_stage =
+                if has_applied == Some(true) { RestoreStage::Used } else { RestoreStage::Admitted };
         }
         check!(
             applied_writes_are_kept,
@@ -87,7 +88,7 @@ impl World {
 
         let is_new = !std::mem::replace(&mut process.has_started, true);
         let is_new_stop = std::mem::replace(&mut process.stop, stop.as_ref().map(|it| it.kind())).is_none();
-        self.machines[at].directory.usage = facts.usage;
+        self.machines[at].directory.restore_stage = facts.restore_stage;
         if is_new {
             self.check_start(before);
         }
@@ -101,16 +102,16 @@ impl World {
             self.check_stop(
                 reason.kind(),
                 &reason.to_string(),
-                &Facts { has_leader: before.has_leader, ..facts },
+                &MemberFacts { has_leader: before.has_leader, ..facts },
             );
         }
     }
 
-    /// Judges that a member with the directory `own` has begun to listen.
-    fn check_start(&mut self, own: &Facts) {
+    /// Checks that a member with the directory `own` may begin to listen.
+    fn check_start(&mut self, own: &MemberFacts) {
         let machine = &mut self.machines[own.machine];
         machine.exit = None;
-        if own.history.is_none() {
+        if own.timeline.is_none() {
             machine.directory.final_stop = None;
             return;
         }
@@ -124,8 +125,8 @@ impl World {
 
         let process = self.process(own.machine);
         let applied = process.replica(|it| it.applied()).unwrap();
-        let is_unused = own.usage == Usage::Unused;
-        for peer in process.known_peers.iter().filter(|peer| peer.history.is_some() && peer.has_leader) {
+        let is_unused = own.restore_stage == RestoreStage::Unused;
+        for peer in process.known_peers.iter().filter(|peer| peer.timeline.is_some() && peer.has_leader) {
             // Two copies that have both run can also differ in entries that hold no client's write.
             let term =
                 self.awake(peer.machine).and_then(|it| it.replica(|it| it.raft().term_at(applied.index))?);
@@ -144,17 +145,21 @@ impl World {
         }
     }
 
-    fn check_identity(&mut self, before: &Facts, own: &Facts) {
+    fn check_identity(&mut self, before: &MemberFacts, own: &MemberFacts) {
         let member = own.identity.unwrap().member;
         let machine = &mut self.machines[own.machine];
         let name = machine.options.name.clone();
-        machine.identity_since = self.truth.now;
+        machine.identity_since = self.oracle.now;
         let promised = machine.promised_id.take();
-        self.truth.log(format!("starts: {}", self.describe(own.machine)));
+        self.oracle.log(format!("starts: {}", self.describe(own.machine)));
         if own.identity != before.identity && !is_initial_member(member) {
-            self.truth.reach(if before.history.is_some() { Mark::Rejoined } else { Mark::Joined });
+            self.oracle.reach(if before.timeline.is_some() {
+                CoveragePoint::Rejoined
+            } else {
+                CoveragePoint::Joined
+            });
         }
-        if self.truth.has_tampered {
+        if self.oracle.has_tampered {
             return;
         }
 
@@ -165,12 +170,12 @@ impl World {
                 member == promised,
                 "`add` has returned {promised}, but {name} gets {member}"
             );
-            self.truth.reach(Mark::TookReservedId);
+            self.oracle.reach(CoveragePoint::TookReservedId);
         }
     }
 
     /// Checks that a member agrees with the leader that it is connected to.
-    fn check_leader(&mut self, own: &Facts, is_new: bool) {
+    fn check_leader(&mut self, own: &MemberFacts, is_new: bool) {
         let state = |at: usize| {
             let process = self.machines[at].process.as_ref()?;
             process.replica(|it| (it.raft().leader(), it.raft().hard_state().term))
@@ -186,7 +191,7 @@ impl World {
             check!(follower_agrees_with_leader, own.agrees_with(&theirs), "{own:?} follows {theirs:?}");
         }
         if is_new && self.is_leader(own.machine) {
-            self.truth.log(format!("leads: {}", self.describe(own.machine)));
+            self.oracle.log(format!("leads: {}", self.describe(own.machine)));
         }
     }
 
@@ -202,19 +207,19 @@ impl World {
             if matches!(error.root_cause(), Error::Log(error) if error.is_damage()) {
                 check!(
                     no_false_alarms,
-                    self.machines[at].directory.is_damaged,
-                    "m{at} refuses a sound directory: {text}"
+                    self.machines[at].directory.is_corrupt,
+                    "m{at} refuses an intact directory: {text}"
                 );
-                self.truth.reach(Mark::RefusedDamage);
+                self.oracle.reach(CoveragePoint::RefusedCorruption);
             }
-            self.truth.failed_starts += 1;
+            self.oracle.failed_starts += 1;
             return self.exit(at, Exit::Failed(text));
         };
 
         let own = self.facts(at);
         let machine = &self.machines[at];
         if machine.directory.final_stop == Some(kind) && !machine.process.as_ref().unwrap().has_started {
-            self.truth.reach(Mark::StayedOut);
+            self.oracle.reach(CoveragePoint::StayedOut);
         } else if machine.process.as_ref().unwrap().stop.is_none() {
             self.check_stop(kind, &text, &own);
             check_eq!(
@@ -228,14 +233,14 @@ impl World {
     }
 
     /// Checks that the member `own` has a true reason to stop.
-    fn check_stop(&mut self, kind: StopKind, text: &str, own: &Facts) {
+    fn check_stop(&mut self, kind: StopKind, text: &str, own: &MemberFacts) {
         let machine = &mut self.machines[own.machine];
         if machine.exit != Some(Exit::Stopped(kind)) {
-            self.truth.log(format!("m{} stops: {text}", own.machine));
+            self.oracle.log(format!("m{} stops: {text}", own.machine));
         }
-        self.truth.reach(Mark::Stopped(kind));
+        self.oracle.reach(CoveragePoint::Stopped(kind));
         if kind == StopKind::DiskFailed && text.contains("damaged") {
-            self.truth.reach(Mark::FoundDamage);
+            self.oracle.reach(CoveragePoint::FoundCorruption);
         }
         let is_final = match kind {
             StopKind::Removed => self.options.voters.is_none(),
@@ -246,26 +251,26 @@ impl World {
             machine.directory.final_stop = Some(kind);
         }
 
-        let heard = &machine.process.as_ref().unwrap().known_peers;
+        let known_peers = &machine.process.as_ref().unwrap().known_peers;
         let require = |holds: bool, invariant: Invariant| {
             if !holds {
-                invariant.fail(format!("{kind:?} at {own:?} after {heard:?}"));
+                invariant.fail(format!("{kind:?} at {own:?} after {known_peers:?}"));
             }
         };
-        require(!self.truth.healthy.contains(&own.machine), Invariant::healthy_majority_never_stops);
+        require(!self.oracle.healthy.contains(&own.machine), Invariant::healthy_majority_never_stops);
         match kind {
             StopKind::Removed => {
                 let identity = own.identity.or_else(|| machine.directory.log()?.identity());
-                let is_removed = self.truth.removed.contains(&identity.unwrap().member);
-                return require(is_removed || self.truth.has_tampered, Invariant::stops_are_justified);
+                let is_removed = self.oracle.removed.contains(&identity.unwrap().member);
+                return require(is_removed || self.oracle.has_tampered, Invariant::stops_are_justified);
             }
             StopKind::DiskFailed => return self.check_disk_failure(own.machine),
             // After the loss of its disk, a member may number its starts from a wall clock that was set back.
-            StopKind::LostData | StopKind::RunsElsewhere if machine.directory.is_damaged => return,
-            StopKind::MustRejoin => return require(own.history.is_none(), Invariant::stops_are_justified),
-            _ => require(self.truth.has_tampered, Invariant::no_false_alarms),
+            StopKind::LostData | StopKind::RunsElsewhere if machine.directory.is_corrupt => return,
+            StopKind::MustRejoin => return require(own.timeline.is_none(), Invariant::stops_are_justified),
+            _ => require(self.oracle.has_tampered, Invariant::no_false_alarms),
         }
-        let Some(history) = own.history else { return };
+        let Some(timeline) = own.timeline else { return };
         if matches!(kind, StopKind::LostData | StopKind::RunsElsewhere) {
             return;
         }
@@ -274,37 +279,38 @@ impl World {
             !own.has_leader || machine.directory.has_run_alone,
             Invariant::member_with_leader_keeps_serving,
         );
-        let is_cause = |peer: &Facts| match (peer.history, kind) {
+        let is_cause = |peer: &MemberFacts| match (peer.timeline, kind) {
             (None, _) => false,
             (Some(theirs), _) if text.contains(REFUSED_RESTORE) => {
-                own.usage != Usage::Used && history.supersedes(theirs)
+                own.restore_stage != RestoreStage::Used && timeline.supersedes(theirs)
             }
-            (Some(theirs), StopKind::Superseded) => theirs.supersedes(history),
-            (Some(theirs), StopKind::Forked) => theirs == history,
-            (Some(theirs), _) => theirs.origin != history.origin,
+            (Some(theirs), StopKind::Superseded) => theirs.supersedes(timeline),
+            (Some(theirs), StopKind::Forked) => theirs == timeline,
+            (Some(theirs), _) => theirs.origin != timeline.origin,
         };
-        require(heard.iter().any(is_cause), Invariant::stops_are_justified);
+        require(known_peers.iter().any(is_cause), Invariant::stops_are_justified);
         if text.contains(REFUSED_RESTORE) {
-            self.truth.reach(Mark::RefusedRestore);
+            self.oracle.reach(CoveragePoint::RefusedRestore);
         }
-        if kind == StopKind::Forked && heard.iter().any(|peer| is_cause(peer) && !own.agrees_with(peer)) {
-            self.truth.reach(Mark::ReportedLoss);
+        if kind == StopKind::Forked && known_peers.iter().any(|peer| is_cause(peer) && !own.agrees_with(peer))
+        {
+            self.oracle.reach(CoveragePoint::ReportedLoss);
         }
     }
 }
 
 /// The true states of the members that have described themselves to one process, newest first.
 #[derive(Debug, Default)]
-pub(crate) struct KnownPeers(Vec<Facts>);
+pub(crate) struct KnownPeers(Vec<MemberFacts>);
 
 impl KnownPeers {
-    fn note(&mut self, facts: Facts) {
+    fn note(&mut self, facts: MemberFacts) {
         self.0.retain(|known| *known != facts);
         self.0.insert(0, facts);
-        self.0.truncate(HEARD_MAX);
+        self.0.truncate(KNOWN_PEERS_MAX);
     }
 
-    fn iter(&self) -> impl Iterator<Item = &Facts> {
+    fn iter(&self) -> impl Iterator<Item = &MemberFacts> {
         self.0.iter()
     }
 }

@@ -10,8 +10,8 @@ use spinney::{MemberId, Term};
 use super::raft::{ElectionChecker, RaftState};
 use super::reference_log::ReferenceLog;
 use super::scope::Scope;
+use crate::world::oracle::{CoveragePoint, Oracle};
 use crate::world::process::Process;
-use crate::world::truth::{Mark, Truth};
 use crate::world::{MACHINES, Machine, TICK_MS, wall_clock};
 
 /// Maximum jump of log time that the clocks' speeds do not explain. Clocks are read in whole milliseconds.
@@ -24,9 +24,10 @@ pub(crate) struct LogTimeChecker {
     ahead_ms: BTreeMap<Term, u64>,
     /// Tick at which a leader has appended the entries up to this one.
     appended: BTreeMap<EntryId, u64>,
-    /// Newest term whose leader had got no other leader's entry since its start, so that its wall clock still counted.
+    /// Newest term whose leader had got no other leader's entry since its start, so that its wall clock still
+    /// counted.
     restarted: Term,
-    /// How far wall clocks were set ahead in total. One that is always wrong by the same time is no excuse for a jump.
+    /// How far wall clocks were set ahead in total. A constant error of a clock does not excuse a jump.
     set_ahead_ms: u64,
     /// Log time and tick of the committed entry that was least ahead, since log time was last allowed to jump.
     least: Option<(u64, u64)>,
@@ -45,11 +46,11 @@ impl LogTimeChecker {
         machines: &[Machine],
         scope: &Scope,
         elections: &ElectionChecker,
-        truth: &mut Truth,
+        oracle: &mut Oracle,
     ) {
         let process = machines[at].process.as_ref().unwrap();
         let raft = process.raft;
-        self.appended.entry(raft.last).or_insert(truth.now);
+        self.appended.entry(raft.last).or_insert(oracle.now);
         // A candidate can win after a later term has got its leader. It commits nothing.
         if elections.has_leader_after(raft.term) {
             return;
@@ -58,7 +59,7 @@ impl LogTimeChecker {
             self.restarted = self.restarted.max(raft.term);
         }
 
-        let ahead_ms = process.member(SteppedMember::log_time).unwrap().get() - truth.now * TICK_MS;
+        let ahead_ms = process.member(SteppedMember::log_time).unwrap().get() - oracle.now * TICK_MS;
         let before = self.ahead_ms.last_key_value().map_or(ahead_ms, |(_, before)| *before);
         self.ahead_ms.insert(raft.term, before.max(ahead_ms));
         if ahead_ms > before + JUMP_MS_MAX {
@@ -68,12 +69,12 @@ impl LogTimeChecker {
                 "log time jumps by {} ms at m{at}",
                 ahead_ms - before
             );
-            truth.reach(Mark::LogTimeFromWallClock);
+            oracle.reach(CoveragePoint::LogTimeFromWallClock);
         }
     }
 
-    /// Checks that no more log time than true time passes between two committed entries. Otherwise a key that the
-    /// first one writes could expire early. Call this before the reference log applies `entry`.
+    /// Checks that no more log time than true time passes between two committed entries. Otherwise a key that
+    /// the first one writes could expire early. Call this before the reference log applies `entry`.
     pub(super) fn check_entry_time(
         &mut self,
         entry: &Entry,
@@ -106,13 +107,14 @@ impl LogTimeChecker {
         }
     }
 
-    /// Returns how far log time may jump with the leader of `term`, which has just restarted. Before that, log time was
-    /// `ahead_ms` ahead of true time.
+    /// Returns how far log time may jump with the leader of `term`, which has just restarted. Before that,
+    /// log time was `ahead_ms` ahead of true time.
     fn restart_jump_ms_max(&self, term: Term, ahead_ms: u64, machines: &[Machine], now: u64) -> u64 {
         let jump_ms = drift_ms(machines, now) + self.set_ahead_ms;
 
-        // A member whose wall clock is behind log time records no lag. After a restart, it may take the time of a peer
-        // that was cut off. That time comes from an earlier leader, and is wrong by at most as much as the clocks are.
+        // A member whose wall clock is behind log time records no lag. After a restart, it may take the time
+        // of a peer that was partitioned. That time comes from an earlier leader, and is wrong by at most as
+        // much as the clocks are.
         let walls = (0..MACHINES).map(|at| wall_clock(machines, at, now).get());
         let spread_ms = walls.clone().max().unwrap() - walls.min().unwrap();
         let earlier_ms = self.ahead_ms.range(..term).next_back().map_or(0, |(_, earlier)| *earlier);

@@ -6,7 +6,7 @@ use spinney::internals::raft::{AppendOutcome, Envelope, Message, Role};
 use spinney::{LogIndex, MemberId, Term, Timestamp};
 
 use crate::world::World;
-use crate::world::truth::Mark;
+use crate::world::oracle::CoveragePoint;
 
 /// What one process has promised in its messages, and who has responded to it.
 #[derive(Default)]
@@ -91,10 +91,10 @@ impl World {
     /// Checks a message that the last step of the machine `at` has sent to the machine `peer`.
     pub(crate) fn check_message(&mut self, at: usize, peer: usize, envelope: &Envelope) {
         let Envelope { from, to, term, ref message } = *envelope;
-        self.machines[at].process.as_mut().unwrap().reads.note_sent(envelope, self.truth.steps);
+        self.machines[at].process.as_mut().unwrap().reads.note_sent(envelope, self.oracle.steps);
         self.scope.note_message(at, peer, message);
-        if let Some(overheard) = &mut self.overheard {
-            overheard.push((at, peer, message.clone()));
+        if let Some(captured) = &mut self.captured {
+            captured.push((at, peer, message.clone()));
         }
 
         let committed =
@@ -118,13 +118,13 @@ impl World {
             Message::Append { matched, .. } => process.messages.check_matched(at, term, to, matched),
             Message::AppendAnswer { outcome, lease_until, .. } => {
                 if process.messages.append_sender() == Some(to) && process.raft.leader == Some(to) {
-                    // A member that wants to replace a stuck leader promises it nothing, except by a lease.
+                    // A member that wants to replace a stalled leader promises it nothing, except by a lease.
                     if process.replica(|it| it.raft().seeks_better_leader()) == Some(false) {
                         process.messages.note_following(term, process.ticks);
                     }
                     if lease_until > Timestamp::default() {
                         process.messages.note_lease(process.ticks);
-                        self.truth.reach(Mark::GrantedLease);
+                        self.oracle.reach(CoveragePoint::GrantedLease);
                     }
                 }
                 if let Some(leader) = &mut self.machines[peer].process {
@@ -152,7 +152,7 @@ impl World {
         }
 
         let voter = self.process(at).raft.id;
-        self.elections.check_vote(voter, term, candidate, self.machines[at].directory.is_damaged);
+        self.elections.check_vote(voter, term, candidate, self.machines[at].directory.is_corrupt);
     }
 
     /// Checks that a log is durable up to `index`, unless the leader of a later term may have truncated it.

@@ -5,7 +5,7 @@
 
 pub(crate) mod clients;
 pub(crate) mod durable_promises;
-mod grace_laws;
+mod grace_periods;
 pub(crate) mod lineage;
 pub(crate) mod log_time;
 pub(crate) mod messages;

@@ -8,7 +8,7 @@ use spinney::internals::raft::Role;
 use spinney::internals::replica::Replica;
 use spinney::{LogIndex, MemberId, Term, WalError};
 
-use crate::world::truth::Mark;
+use crate::world::oracle::CoveragePoint;
 use crate::world::{Machine, World};
 
 /// The state of a member after one step.
@@ -86,7 +86,8 @@ impl ElectionChecker {
         has_lost_data: bool,
     ) {
         let earlier = self.votes.insert((voter, term), candidate);
-        // A member that has lost its disk may forget a vote for itself, because the process that counted it is gone.
+        // A member that has lost its disk may forget a vote for itself, because the process that counted it
+        // is gone.
         let is_void = earlier == Some(voter) && has_lost_data;
         check!(
             election_safety,
@@ -104,12 +105,12 @@ impl World {
         let lease_clock =
             if machine.options.has_leases { process.member(SteppedMember::log_time) } else { None };
         let mut reads = std::mem::take(&mut process.reads);
-        process.replica(|replica| reads.note_step(replica.raft(), self.truth.steps, lease_clock));
+        process.replica(|replica| reads.note_step(replica.raft(), self.oracle.steps, lease_clock));
         reads.check_completed(at, self.scope.contains(at));
         process.reads = reads;
     }
 
-    /// Returns whether the member has just been elected, or has begun to change the members.
+    /// Returns whether the member has just been elected, or has begun a membership change.
     pub(crate) fn check_raft(&mut self, at: usize) -> bool {
         let wall = self.wall(at);
         let Machine { process, directory, .. } = &mut self.machines[at];
@@ -136,8 +137,8 @@ impl World {
         let is_elected = now.is_leader && (!before.is_leader || before.term != now.term);
         if self.scope.contains(at) {
             if now.is_leader {
-                let Self { log_times, machines, scope, elections, truth, .. } = self;
-                log_times.check_leader_step(at, is_elected, machines, scope, elections, truth);
+                let Self { log_times, machines, scope, elections, oracle, .. } = self;
+                log_times.check_leader_step(at, is_elected, machines, scope, elections, oracle);
             }
             self.check_against_reference(at, &before, &applied);
         }
@@ -148,11 +149,11 @@ impl World {
         let now = self.process(at).raft;
         let is_new = now.id != before.id;
         if is_new {
-            let expected = self.machines[at].directory.last_before_damage.take();
+            let expected = self.machines[at].directory.last_before_corruption.take();
             check!(
                 corruption_is_detected,
                 Some(now.last) >= expected,
-                "m{at} opens a damaged log, and drops entries"
+                "m{at} opens a corrupt log, and drops entries"
             );
             self.check_applied_at_start(at);
         } else if now.last.index < before.last.index {
@@ -180,13 +181,13 @@ impl World {
             process.replica(|replica| self.divergence.check(replica, &mut self.random));
         }
 
-        for (mark, is_reached) in [
-            (Mark::TruncatedLog, now.last.index < before.last.index),
-            (Mark::TruncatedMembership, now.membership < before.membership),
-            (Mark::InstalledSnapshot, !is_new && has_skipped_entries),
+        for (point, is_reached) in [
+            (CoveragePoint::TruncatedLog, now.last.index < before.last.index),
+            (CoveragePoint::TruncatedMembership, now.membership < before.membership),
+            (CoveragePoint::InstalledSnapshot, !is_new && has_skipped_entries),
         ] {
             if is_reached {
-                self.truth.reach(mark);
+                self.oracle.reach(point);
             }
         }
     }
@@ -204,7 +205,8 @@ impl World {
         self.random.one_in(if self.is_chaotic { 12 } else { 100 })
     }
 
-    /// A sole voter applies its whole log while it opens, with entries that no earlier process has come to apply.
+    /// A sole voter applies its whole log while it opens, with entries that no earlier process has come to
+    /// apply.
     fn check_applied_at_start(&mut self, at: usize) {
         let RaftState { term, applied, .. } = self.process(at).raft;
         let first = self.reference.last_index().next();
@@ -234,8 +236,8 @@ impl World {
             );
             return;
         }
-        self.log_times.check_entry_time(entry, &self.reference, &self.machines, self.truth.now);
-        if let Some(command) = self.reference.push(entry, term, &mut self.truth)
+        self.log_times.check_entry_time(entry, &self.reference, &self.machines, self.oracle.now);
+        if let Some(command) = self.reference.push(entry, term, &mut self.oracle)
             && let Some(began) = self.writes.check_applied(entry.id, command, &self.machines)
         {
             self.log_times.check_appended_by(entry, began + self.request_ticks(), &self.machines);
@@ -258,13 +260,13 @@ impl World {
         let membership = self.membership(at);
         let process = self.machines[at].process.as_mut().unwrap();
         if membership.is_joint() && is_elected {
-            self.truth.reach(Mark::ElectedInJointMembership);
+            self.oracle.reach(CoveragePoint::ElectedInJointMembership);
         } else if membership.is_joint() {
             let works = |member| member == now.id || process.messages.has_response_from(member);
             check!(
                 new_voters_are_reachable,
                 is_majority(&membership.voters, works),
-                "m{at} relies on voters that have not answered"
+                "m{at} relies on voters that have not responded"
             );
         }
         process.leads_with = membership;
@@ -273,7 +275,7 @@ impl World {
 
     /// Checks that a new leader is the only one of its term, and has what was committed in earlier terms.
     fn check_election(&mut self, at: usize) {
-        self.truth.reach(Mark::Elected);
+        self.oracle.reach(CoveragePoint::Elected);
         let RaftState { id, term, applied, .. } = self.process(at).raft;
         self.elections.check_leader(term, id);
 
@@ -288,7 +290,7 @@ impl World {
         );
     }
 
-    /// Checks that the entry which a leader has committed would survive a loss of power on a majority of disks.
+    /// Checks that the entry which a leader has committed would survive a power loss on a quorum of disks.
     fn check_commit(&mut self, at: usize) {
         let RaftState { term, committed, .. } = self.process(at).raft;
         let found = self.process(at).replica(|it| it.raft().term_at(committed)).unwrap();
@@ -302,11 +304,11 @@ impl World {
             return;
         }
 
-        // A disk that is damaged or gone may have had the entry.
+        // A disk that is corrupt or lost may have had the entry.
         let logs = self
             .scope
             .select(&self.machines)
-            .filter(|machine| !machine.directory.is_damaged)
+            .filter(|machine| !machine.directory.is_corrupt)
             .filter_map(Machine::durable_log);
         let lacking = logs.filter(|log| log.last() < EntryId { term, index: committed });
         let lacking: Vec<_> = lacking.filter_map(|log| Some(log.identity()?.member)).collect();
@@ -326,8 +328,9 @@ impl World {
     pub(super) fn check_disk_failure(&self, at: usize) {
         let machine = &self.machines[at];
         let is_explained = self.process(at).replica(|replica| match &**replica.failure().unwrap() {
-            _ if machine.directory.is_damaged => true,
-            // Elections can use up the last room of a full log. But commands must be refused before they are appended.
+            _ if machine.directory.is_corrupt => true,
+            // Elections can use up the last space of a full log. But commands must be refused before they are
+            // appended.
             WalError::NoSpace { .. } => {
                 let stored = machine.directory.log().unwrap().last().index;
                 let unstored = (stored.get() + 1..=replica.raft().last().index.get()).map(LogIndex::new);

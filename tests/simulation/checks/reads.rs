@@ -1,8 +1,8 @@
 //! Checks that linearizable reads, and `open`, return current data.
 //!
-//! A wrongly confirmed read is stale only if another leader commits at that very moment. So the value proves little.
-//! Instead, each read needs proof that a leader still had its quorum after the read began. Moments are counted in
-//! steps of the world.
+//! A wrongly confirmed read is stale only if another leader commits at that very moment. So the value proves
+//! little. Instead, each read needs proof that a leader still had its quorum after the read began. Moments
+//! are counted in steps of the world.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -20,7 +20,7 @@ pub(crate) struct ReadChecker {
     open: Vec<Read>,
     /// The tick at which the newest successful read began.
     newest_success: Option<u64>,
-    /// The process may answer the reads that began up to this step.
+    /// The process may serve the reads that began up to this step.
     confirmed_step: u64,
     leadership: Option<Leadership>,
 }
@@ -43,14 +43,14 @@ struct Leadership {
     membership: Membership,
     /// The step that has first sent each round of heartbeats.
     rounds: BTreeMap<u64, u64>,
-    answers: BTreeMap<MemberId, Answer>,
+    confirmations: BTreeMap<MemberId, Confirmation>,
     /// Voters ignore their leases in the election of a transfer.
     has_begun_transfer: bool,
 }
 
-/// The best that a peer has answered in one term.
+/// The newest round and the longest lease that a peer has confirmed in one term.
 #[derive(Default)]
-struct Answer {
+struct Confirmation {
     round_step: u64,
     lease_until: Timestamp,
 }
@@ -118,9 +118,9 @@ impl ReadChecker {
             Message::AppendAnswer { round, lease_until, .. } => {
                 let Some(leadership) = self.leadership_in(envelope.term) else { return };
                 let round_step = leadership.rounds.get(&round).copied().unwrap_or_default();
-                let answer = leadership.answers.entry(envelope.from).or_default();
-                answer.round_step = answer.round_step.max(round_step);
-                answer.lease_until = answer.lease_until.max(lease_until);
+                let confirmation = leadership.confirmations.entry(envelope.from).or_default();
+                confirmation.round_step = confirmation.round_step.max(round_step);
+                confirmation.lease_until = confirmation.lease_until.max(lease_until);
             }
             _ => {}
         }
@@ -141,7 +141,8 @@ impl ReadChecker {
         }
         let Some(leadership) = &mut self.leadership else { return };
 
-        // The step may have confirmed reads before it changed the members, or before the leader stepped down.
+        // The step may have confirmed reads before it changed the membership, or before the leader stepped
+        // down.
         self.confirmed_step = self.confirmed_step.max(leadership.quorum_step(raft.id(), step, lease_clock));
         if leadership.membership != *raft.membership() {
             leadership.membership = raft.membership().clone();
@@ -158,10 +159,10 @@ impl Leadership {
     /// Returns the last step at which a quorum is known to have followed the leader.
     fn quorum_step(&self, leader: MemberId, step: u64, lease_clock: Option<Timestamp>) -> u64 {
         let is_valid = |until| !self.has_begun_transfer && lease_clock.is_some_and(|now| now < until);
-        let followed_at = |voter: &MemberId| match self.answers.get(voter) {
+        let followed_at = |voter: &MemberId| match self.confirmations.get(voter) {
             _ if *voter == leader => step,
-            Some(answer) if is_valid(answer.lease_until) => step,
-            Some(answer) => answer.round_step,
+            Some(confirmation) if is_valid(confirmation.lease_until) => step,
+            Some(confirmation) => confirmation.round_step,
             None => 0,
         };
         let majority_step = |voters: &BTreeSet<MemberId>| {
@@ -206,7 +207,7 @@ impl CatchUpChecker {
         let is_receiving = self.received_at.is_some_and(|tick| (1..10).contains(&(process.ticks - tick)));
         check!(
             open_returns_current_data,
-            world.truth.now - began >= world.request_ticks() && !is_receiving,
+            world.oracle.now - began >= world.request_ticks() && !is_receiving,
             "m{at} has opened with stale data"
         );
     }

@@ -1,8 +1,8 @@
 //! The committed entries of a run, and their effect.
 //!
-//! Each entry that a member applies is either the next one of this log, or equal to the one at that position. A tree
-//! that applies each entry once, and never restarts or reads a snapshot, computes the expected effect. `tests/api`
-//! compares such a tree with naive models.
+//! Each entry that a member applies is either the next one of this log, or equal to the one at that position.
+//! A tree that applies each entry once, and never restarts or reads a snapshot, computes the expected effect.
+//! `tests/api` compares such a tree with naive models.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use spinney::internals::replica::Replica;
 use spinney::internals::tree::{Command, Effect, Loader, NodeImages, Tree, v3};
 use spinney::{Change, Edit, Error, Index, LogIndex, MemberId, Node, Term, Timestamp};
 
-use super::grace_laws::GraceLaws;
+use super::grace_periods::GracePeriodChecker;
 use super::replicated_state::ExpectedState;
-use crate::world::truth::{Mark, Truth};
+use crate::world::oracle::{CoveragePoint, Oracle};
 
 /// What a command has done.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Ran {
+pub(crate) enum CommandResult {
     Changed(Vec<Arc<Change>>),
     /// The tree has refused it with this message.
     Failed(String),
@@ -36,7 +36,7 @@ pub(super) struct Slot {
     pub(super) index: Index,
     pub(super) root: Node,
     /// The result of its command, until a caller has received it.
-    pub(super) result: Option<Ran>,
+    pub(super) result: Option<CommandResult>,
 }
 
 #[derive(Default)]
@@ -51,7 +51,7 @@ pub(crate) struct ReferenceLog {
     edits: BTreeMap<Index, Edit>,
     members: Vec<MemberId>,
     proposals: DedupModel,
-    grace_laws: GraceLaws,
+    grace_periods: GracePeriodChecker,
     pub(super) state: ExpectedState,
 }
 
@@ -113,12 +113,13 @@ impl ReferenceLog {
         self.tree.root().descendants_with_hidden().filter_map(Node::deadline).min()
     }
 
-    /// Adds the entry that a member is the first to apply, in its term `known_in`. Returns its command if that has run.
+    /// Adds the entry that a member is the first to apply, in its term `known_in`. Returns its command if the
+    /// command has run.
     pub(super) fn push<'a>(
         &mut self,
         entry: &'a Entry,
         known_in: Term,
-        truth: &mut Truth,
+        oracle: &mut Oracle,
     ) -> Option<&'a [u8]> {
         let (last, time) = self.slots.last().map(|slot| (slot.entry.id, slot.entry.time)).unwrap_or_default();
         let id = entry.id;
@@ -131,21 +132,21 @@ impl ReferenceLog {
 
         // A sole voter can apply a removal while it opens, before any step is observed.
         if let Payload::Membership(membership) = &entry.payload {
-            truth.removed.extend(self.members.iter().filter(|member| !membership.contains(**member)));
+            oracle.removed.extend(self.members.iter().filter(|member| !membership.contains(**member)));
             self.members = membership.members().collect();
         }
         let command = self.proposals.admit(entry);
         if command.is_none() && entry.proposal_id.is_some() {
-            truth.reach(Mark::RepeatedProposal);
+            oracle.reach(CoveragePoint::DuplicateProposal);
         }
         let effects_before = self.effects.len();
-        let result = command.map(|bytes| self.run(codec::decode(bytes).unwrap(), entry.time, truth));
+        let result = command.map(|bytes| self.run(codec::decode(bytes).unwrap(), entry.time, oracle));
         self.tree.update_derived(usize::MAX);
         self.state.push(entry, &self.tree, &self.effects[effects_before..]);
         self.slots.push(Slot {
             entry: entry.clone(),
             known_in,
-            applied_at: truth.now,
+            applied_at: oracle.now,
             index: self.tree.index(),
             root: self.tree.root().clone(),
             result,
@@ -153,25 +154,27 @@ impl ReferenceLog {
         command
     }
 
-    fn run(&mut self, command: Command, time: Timestamp, truth: &mut Truth) -> Ran {
+    fn run(&mut self, command: Command, time: Timestamp, oracle: &mut Oracle) -> CommandResult {
         if command == Command::EnableGrace {
-            self.grace_laws.enable();
+            self.grace_periods.enable();
         }
         let mut timed = Vec::new();
         while self.tree.expire_due(time, usize::MAX, &mut timed) {}
         if timed.iter().any(|effect| effect.change.refresh) {
-            truth.reach(Mark::GracePeriod);
+            oracle.reach(CoveragePoint::GracePeriod);
         }
 
         let mut own = Vec::new();
         let result = match command {
-            Command::V3(command) => Ran::V3(self.tree.apply_v3(time, *command, &mut own)),
+            Command::V3(command) => CommandResult::V3(self.tree.apply_v3(time, *command, &mut own)),
             command => match self.tree.apply(time, command, &mut own) {
-                Ok(_) => Ran::Changed(own.iter().map(|effect| Arc::clone(&effect.change)).collect()),
-                Err(refusal) => Ran::Failed(format!("{:?}", Error::from(refusal))),
+                Ok(_) => {
+                    CommandResult::Changed(own.iter().map(|effect| Arc::clone(&effect.change)).collect())
+                }
+                Err(refusal) => CommandResult::Failed(format!("{:?}", Error::from(refusal))),
             },
         };
-        self.grace_laws.check(time.get(), &timed, &own);
+        self.grace_periods.check(time.get(), &timed, &own);
         check!(
             keys_expire_on_time,
             self.first_deadline().is_none_or(|due| due >= time),

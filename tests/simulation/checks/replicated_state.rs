@@ -1,6 +1,7 @@
 //! Compares the replicated state besides the nodes of the tree.
 //!
-//! A start and a snapshot rebuild each part separately. If one part is wrong, no call may show that for a long time.
+//! A start and a snapshot rebuild each part separately. If one part is wrong, no call may show that for a
+//! long time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,8 +79,8 @@ impl ExpectedState {
         &self.revisions
     }
 
-    /// Checks a member whose option `history` is `history_len`. That is `None` once a disk has been full, because a
-    /// snapshot that does not fit is written without the histories.
+    /// Checks a member whose option `history` is `history_len`. That is `None` once a disk has been full,
+    /// because a snapshot that does not fit is written without the histories.
     pub(super) fn compare(&mut self, replica: &Replica, history_len: Option<usize>) {
         let applied = replica.applied().index;
         let tree = replica.state().tree();

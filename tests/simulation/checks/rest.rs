@@ -1,4 +1,5 @@
-//! Checks a cluster after all faults: it takes calls, expires keys in time, and then rests.
+//! Checks a cluster after all faults: it serves calls, expires keys in time, comes to rest, and reports its
+//! true status.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ const RECOVERY_TICKS: u64 = 300;
 
 const LISTENING_TICKS: u64 = 60;
 
-/// Members report clocks that differ by a second. Near that, they may or may not.
+/// Members report clocks that differ by a second. Within this range, a report is optional.
 const CLOCK_DIFFERENCE_MS: std::ops::Range<u64> = 700..1_300;
 
 /// A follower learns log time from heartbeats, so it may be wrong by this much.
@@ -42,7 +43,7 @@ impl World {
             check!(
                 healthy_quorum_accepts_writes,
                 is_written,
-                "m{at} takes no write after the faults\n{}",
+                "m{at} accepts no write after the faults\n{}",
                 self.describe_all()
             );
         }
@@ -51,14 +52,14 @@ impl World {
         for &at in &serving {
             let process = self.machines[at].process.as_mut().unwrap();
             let state = process.replica(|it| Arc::clone(it.state())).unwrap();
-            process.watches.finish(&state, &self.reference, &mut self.truth);
+            process.watches.finish(&state, &self.reference, &mut self.oracle);
             self.check_log(at);
         }
         self.check_status(&serving);
     }
 
     fn wait_for_expiry(&mut self) {
-        let began = self.truth.now;
+        let began = self.oracle.now;
         while let Some(deadline) = self.reference.first_deadline() {
             let Some(leader) = self.leader() else {
                 fail!(idle_cluster_comes_to_rest, "the leader is gone\n{}", self.describe_all())
@@ -71,7 +72,7 @@ impl World {
             );
             check!(
                 log_time_tracks_true_time,
-                self.truth.now - began < WAIT_TICKS_MAX,
+                self.oracle.now - began < WAIT_TICKS_MAX,
                 "log time is too slow"
             );
             self.pass(5);
@@ -80,9 +81,9 @@ impl World {
 
     fn check_only_heartbeats(&mut self, serving: &[usize]) {
         self.pass(30);
-        self.overheard = Some(Vec::new());
+        self.captured = Some(Vec::new());
         self.pass(LISTENING_TICKS);
-        let mut messages = self.overheard.take().unwrap();
+        let mut messages = self.captured.take().unwrap();
         messages.retain(|(from, to, _)| serving.contains(from) && serving.contains(to));
 
         for (from, to, message) in &messages {
@@ -195,7 +196,7 @@ impl World {
             expected.push(format!("{direction} the leader's"));
         }
 
-        // These tell of the recent past.
+        // These problems describe the recent past.
         reported.retain(|text| {
             !text.starts_with("the disk is slow") && !text.starts_with("the last snapshot failed")
         });

@@ -1,8 +1,9 @@
 //! Decides which machines are compared with the reference log.
 //!
-//! A directory that the operator has tampered with may hold another log, so its machine leaves the scope. The other
-//! machines stay until it takes part in their consensus, because only then can it cost a write. Once a cluster has
-//! settled, its state begins a new reference log, and its members are in the scope again.
+//! A directory that the operator has tampered with may hold another log, so its machine leaves the scope. The
+//! other machines stay until that machine takes part in their consensus, because only then can it cost a
+//! write. Once a cluster has settled, its state begins a new reference log, and its members are in the scope
+//! again.
 
 use spinney::internals::raft::Message;
 
@@ -31,7 +32,7 @@ impl Scope {
     }
 
     pub(super) fn note_message(&mut self, from: usize, to: usize, message: &Message) {
-        // A member that waits outside of the cluster keeps asking for pre-votes, which changes no log.
+        // A member that waits outside of the cluster keeps requesting pre-votes, which changes no log.
         if !self.contains(from) && self.contains(to) && !matches!(message, Message::PreVote { .. }) {
             self.is_excluded = [true; MACHINES];
         }

@@ -8,7 +8,7 @@ use super::raft::ElectionChecker;
 use super::reference_log::ReferenceLog;
 use super::scope::Scope;
 use crate::invariants::Invariant;
-use crate::world::truth::{Facts, Mark};
+use crate::world::oracle::{CoveragePoint, MemberFacts};
 use crate::world::{Exit, MACHINES, World, machine_at};
 
 /// Number of ticks that a linearizable read may take in a settled cluster.
@@ -23,13 +23,13 @@ const APPLY_TICKS_MAX: u64 = 20;
 impl World {
     /// Returns the machines that serve afterwards.
     pub(crate) fn settle(&mut self) -> Vec<usize> {
-        self.truth.log("any faults end, and the cluster has to settle".to_owned());
+        self.oracle.log("any faults end, and the cluster has to settle".to_owned());
         (0..MACHINES).for_each(|at| self.heal(at));
 
         let mut violation = None;
         for _ in 0..SETTLE_ROUNDS_MAX {
-            let began = self.truth.now;
-            let acknowledged = self.truth.acknowledged.clone();
+            let began = self.oracle.now;
+            let acknowledged = self.oracle.acknowledged.clone();
             let before: Vec<_> = self.running().map(|at| self.facts(at)).collect();
             (0..MACHINES).for_each(|at| self.read(at));
             self.pass(READ_TICKS);
@@ -37,7 +37,7 @@ impl World {
             let readers: Vec<_> = self.running().filter(|at| self.has_read_since(*at, began)).collect();
             let mut checked =
                 self.check_neighbours(&readers, &before).and_then(|()| self.check_service(&readers));
-            if !self.truth.has_tampered {
+            if !self.oracle.has_tampered {
                 checked = checked.and_then(|()| self.check_members(&readers, &acknowledged));
             }
             match checked {
@@ -52,7 +52,7 @@ impl World {
     /// Lets the machines settle after tampering, and brings the largest cluster back into the scope.
     pub(crate) fn settle_and_resume_checks(&mut self) {
         let serving = self.settle();
-        if !self.truth.has_tampered {
+        if !self.oracle.has_tampered {
             return;
         }
 
@@ -86,8 +86,8 @@ impl World {
     }
 
     fn resume_checks(&mut self, leader: usize, members: &[usize]) {
-        self.truth.log(format!("the checks of the log resume for {members:?}"));
-        self.truth.reach(Mark::ResumedChecks);
+        self.oracle.log(format!("the checks of the log resume for {members:?}"));
+        self.oracle.reach(CoveragePoint::ResumedChecks);
         self.scope = Scope::of(members);
 
         let raft = self.process(leader).raft;
@@ -103,8 +103,13 @@ impl World {
         }
     }
 
-    /// Checks for a split brain. `readers` have answered a linearizable read, and `before` is from the start of those reads.
-    fn check_neighbours(&mut self, readers: &[usize], before: &[Facts]) -> Result<(), (Invariant, String)> {
+    /// Checks for a split brain. `readers` have served a linearizable read, and `before` is from the start of
+    /// those reads.
+    fn check_neighbours(
+        &mut self,
+        readers: &[usize],
+        before: &[MemberFacts],
+    ) -> Result<(), (Invariant, String)> {
         for &reader in readers {
             let read = self.facts(reader);
             for earlier in before.iter().filter(|earlier| self.machines[earlier.machine].process.is_some()) {
@@ -114,7 +119,7 @@ impl World {
                     continue;
                 }
                 let is_settled = if earlier.has_leader {
-                    [reader, other].iter().all(|at| self.awake(*at).unwrap().reports_second_cluster())
+                    [reader, other].iter().all(|at| self.awake(*at).unwrap().reports_split_brain())
                 } else {
                     earlier.supersedes(&read) || readers.iter().any(|at| self.facts(*at).agrees_with(earlier))
                 };
@@ -125,7 +130,7 @@ impl World {
                     ));
                 }
                 if earlier.has_leader {
-                    self.truth.reach(Mark::ReportedSecondCluster);
+                    self.oracle.reach(CoveragePoint::ReportedSplitBrain);
                 }
             }
         }
@@ -134,11 +139,12 @@ impl World {
 
     /// Checks that the healthy majority serves, and that each member which does not serve says why.
     fn check_service(&self, readers: &[usize]) -> Result<(), (Invariant, String)> {
-        for at in self.truth.healthy.iter().filter(|at| !readers.contains(at)) {
-            // A member that has met a later start of its leader, from a copy, refuses that leader. The others serve.
+        for at in self.oracle.healthy.iter().filter(|at| !readers.contains(at)) {
+            // A member that has met a later start of its leader, from a copy, refuses that leader. The others
+            // serve.
             let refuses_leader =
                 readers.iter().any(|it| self.is_leader(*it) && self.knows_later_boot(*at, *it));
-            if !refuses_leader || !self.truth.healthy.iter().any(|at| readers.contains(at)) {
+            if !refuses_leader || !self.oracle.healthy.iter().any(|at| readers.contains(at)) {
                 return Err((Invariant::healthy_majority_never_stops, format!("m{at} does not serve")));
             }
         }
@@ -170,11 +176,11 @@ impl World {
                 "{read:?} has lost a write"
             );
 
-            // The first leader can answer a read just before it applies the stamp.
-            if read.history.is_none() {
+            // The first leader can serve a read just before it applies the incarnation id.
+            if read.timeline.is_none() {
                 return Err((
                     Invariant::foreign_clusters_stay_apart,
-                    format!("the cluster of m{at} has no stamp to tell it from strangers"),
+                    format!("the cluster of m{at} has no incarnation id"),
                 ));
             }
 
@@ -185,7 +191,7 @@ impl World {
                 member,
                 "m{at} shows another id"
             );
-            match (self.truth.demoted.get(&member), self.membership(at).voters.contains(&member)) {
+            match (self.oracle.demoted.get(&member), self.membership(at).voters.contains(&member)) {
                 (_, true) if self.machines[at].options.is_learner => {
                     fail!(membership_converges, "the learner m{at} votes")
                 }
@@ -228,7 +234,7 @@ impl World {
     }
 
     fn facts_are_empty(&self, at: usize) -> bool {
-        self.stored_facts(at).history.is_none()
+        self.stored_facts(at).timeline.is_none()
     }
 
     /// Iterates over the machines whose members run, and have not stopped.
@@ -259,22 +265,23 @@ impl World {
         });
         let mut known: Vec<usize> = stored.unwrap_or_default();
         if in_options {
-            known.extend(self.machines[at].options.machines(self.options.founders));
+            known.extend(self.machines[at].options.machines(self.options.initial_members));
         }
         known
     }
 
-    /// Whether the member on a machine has a reason to contact the machine `other`, and to care about the data there.
+    /// Whether the member on a machine has a reason to contact the machine `other`, and to care about the
+    /// data there.
     fn looks_for(&self, at: usize, other: usize) -> bool {
         let (own, theirs) = (self.facts(at), self.facts(other));
-        let (Some(history), Some(their_history)) = (own.history, theirs.history) else { return false };
+        let (Some(timeline), Some(their_timeline)) = (own.timeline, theirs.timeline) else { return false };
         // Addresses are reused, so an unrelated cluster matters only if clients would take the two for one.
         let has_same_id = own.identity.unwrap().cluster == theirs.identity.unwrap().cluster;
-        let lists_peers = self.machines[at].options.join.is_empty() && self.options.founders > 1;
-        if history.origin != their_history.origin && !has_same_id && !lists_peers {
+        let lists_peers = self.machines[at].options.join.is_empty() && self.options.initial_members > 1;
+        if timeline.origin != their_timeline.origin && !has_same_id && !lists_peers {
             return false;
         }
-        let asks = !own.has_leader || self.is_leader(at) && history.number > 0;
-        self.known_machines(at, asks).contains(&other)
+        let probes = !own.has_leader || self.is_leader(at) && timeline.number > 0;
+        self.known_machines(at, probes).contains(&other)
     }
 }

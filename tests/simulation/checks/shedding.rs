@@ -3,16 +3,18 @@
 use spinney::internals::member::SteppedMember;
 use spinney::internals::raft::Message;
 
-use crate::world::truth::{Mark, Truth};
+use crate::world::oracle::{CoveragePoint, Oracle};
 use crate::world::{MACHINES, Pause, World};
 
 /// A member may learn this late that its disk works again, because it retries a full disk only once per second.
 const NOTICE_TICKS_MAX: u64 = 200;
 
-/// Number of ticks within which a member has to stop shedding, after its recovery or the loss of the last leader.
+/// Number of ticks within which a member has to stop shedding, after its recovery or the loss of the last
+/// leader.
 const RETURN_TICKS_MAX: u64 = 700;
 
-/// A disk whose syncs take this long counts as faulty once the member has lacked a committed entry for that long.
+/// A disk whose fsyncs take this long counts as faulty once the member has lacked a committed entry for that
+/// long.
 const SLOW_SYNC_TICKS: u64 = 10;
 const SLOW_LAG_TICKS: u64 = 400;
 
@@ -21,7 +23,7 @@ const SLOW_LAG_TICKS: u64 = 400;
 pub(crate) struct SheddingChecker {
     is_on: bool,
     faulty_disk_at: Option<u64>,
-    /// When any fault could last keep it from catching up.
+    /// When any fault could last keep the member from catching up.
     hindered_at: u64,
     /// When a peer last led, or the member could not know that none did.
     leader_at: u64,
@@ -47,9 +49,9 @@ impl SheddingChecker {
         }
     }
 
-    fn check(&mut self, at: usize, observed: Observation, truth: &mut Truth) {
+    fn check(&mut self, at: usize, observed: Observation, oracle: &mut Oracle) {
         let Observation { is_on, has_faulty_disk, is_hindered, may_have_leader } = observed;
-        let now = truth.now;
+        let now = oracle.now;
         let was_on = std::mem::replace(&mut self.is_on, is_on);
         if has_faulty_disk {
             self.faulty_disk_at = Some(now);
@@ -62,8 +64,8 @@ impl SheddingChecker {
         }
 
         if is_on && !was_on {
-            truth.log(format!("m{at} sheds its clients"));
-            truth.reach(Mark::ShedClients);
+            oracle.log(format!("m{at} sheds its clients"));
+            oracle.reach(CoveragePoint::ShedClients);
             let has_reason = self.faulty_disk_at.is_some_and(|tick| now - tick <= NOTICE_TICKS_MAX);
             check!(
                 shedding_is_justified,
@@ -82,7 +84,7 @@ impl SheddingChecker {
                 "m{at} sheds without a leader"
             );
         } else if was_on {
-            truth.log(format!("m{at} takes clients again"));
+            oracle.log(format!("m{at} takes clients again"));
         }
     }
 }
@@ -95,22 +97,23 @@ impl World {
         let is_on = process.member(SteppedMember::is_left_behind) == Some(true);
         let has_faulty_disk = self.has_faulty_disk(at);
         let is_paused = self.awake(at).is_none() && machine.pause != Some(Pause::BlockedWrite);
-        let is_hindered = has_faulty_disk || is_paused || self.is_chaotic || !machine.ailments.is_empty();
+        let is_hindered =
+            has_faulty_disk || is_paused || self.is_chaotic || !machine.permanent_faults.is_empty();
         let may_have_leader =
             !is_on || is_paused || (0..MACHINES).any(|other| other != at && self.is_leader(other));
 
         let observed = Observation { is_on, has_faulty_disk, is_hindered, may_have_leader };
         let shedding = &mut self.machines[at].process.as_mut().unwrap().shedding;
-        shedding.check(at, observed, &mut self.truth);
+        shedding.check(at, observed, &mut self.oracle);
     }
 
     fn has_faulty_disk(&self, at: usize) -> bool {
         let machine = &self.machines[at];
         machine.capacity.is_some()
             || machine.has_bad_sync
-            || machine.directory.is_damaged
+            || machine.directory.is_corrupt
             || machine.pause == Some(Pause::BlockedWrite)
-            || self.process(at).has_overdue_disk_work(self.truth.now)
+            || self.process(at).has_overdue_disk_work(self.oracle.now)
             || self.lags_on_slow_disk(at)
     }
 
@@ -118,6 +121,6 @@ impl World {
         let process = self.process(at);
         let missing = self.reference.slot(process.raft.applied.next());
         process.last_sync_ticks >= SLOW_SYNC_TICKS
-            && missing.is_some_and(|slot| self.truth.now - slot.applied_at >= SLOW_LAG_TICKS)
+            && missing.is_some_and(|slot| self.oracle.now - slot.applied_at >= SLOW_LAG_TICKS)
     }
 }

@@ -8,7 +8,7 @@ use spinney::{Event, Index, Key, Watch};
 
 use super::reference_log::ReferenceLog;
 use crate::random::Random;
-use crate::world::truth::{Mark, Truth};
+use crate::world::oracle::{CoveragePoint, Oracle};
 
 const WATCHERS_PER_PROCESS: usize = 3;
 
@@ -27,7 +27,7 @@ struct Watcher {
 }
 
 #[derive(PartialEq)]
-enum Concern {
+enum Relevance {
     Must,
     May,
     None,
@@ -41,7 +41,7 @@ impl WatchChecker {
         is_open: bool,
         reference: &ReferenceLog,
         random: &mut Random,
-        truth: &mut Truth,
+        oracle: &mut Oracle,
     ) {
         if is_open && self.watchers.len() < WATCHERS_PER_PROCESS {
             let key = Key::parse(random.pick::<&str>(&["/", "/a", "/a/x", "/queue", "/c"])).unwrap();
@@ -56,7 +56,7 @@ impl WatchChecker {
         state.serve_watchers();
         for watcher in &mut self.watchers {
             for _ in 0..random.below(10) {
-                watcher.receive(reference, truth);
+                watcher.receive(reference, oracle);
             }
         }
         if random.one_in(30) {
@@ -65,10 +65,10 @@ impl WatchChecker {
     }
 
     /// Lets the watchers of a member receive all events, and checks that none is missing.
-    pub(super) fn finish(&mut self, state: &StateMachine, reference: &ReferenceLog, truth: &mut Truth) {
+    pub(super) fn finish(&mut self, state: &StateMachine, reference: &ReferenceLog, oracle: &mut Oracle) {
         for mut watcher in self.watchers.drain(..) {
             state.serve_watchers();
-            while watcher.receive(reference, truth) {
+            while watcher.receive(reference, oracle) {
                 state.serve_watchers();
             }
             watcher.skip_to(state.tree().index().next(), reference);
@@ -78,7 +78,7 @@ impl WatchChecker {
 
 impl Watcher {
     /// Checks the next event. Returns false if there is none.
-    fn receive(&mut self, log: &ReferenceLog, truth: &mut Truth) -> bool {
+    fn receive(&mut self, log: &ReferenceLog, oracle: &mut Oracle) -> bool {
         let Ok(event) = self.watch.try_recv() else { return false };
         let index = event.index();
         let is_right = match &event {
@@ -87,10 +87,10 @@ impl Watcher {
                 let expected = &log.effects[index.get() as usize - 1];
                 index.get() == self.next
                     && *change == expected.change
-                    && self.concern(expected) != Concern::None
+                    && self.relevance(expected) != Relevance::None
             }
             Event::Resync(resync) => {
-                truth.reach(Mark::Resync);
+                oracle.reach(CoveragePoint::Resync);
                 self.skip_to(resync.missed_from, log);
                 let mut slots = log.slots.iter().filter(|slot| slot.index == index);
                 index.get() + 1 >= self.next
@@ -115,7 +115,7 @@ impl Watcher {
             let effect = &log.effects[self.next as usize - 1];
             check!(
                 watchers_miss_nothing,
-                self.concern(effect) != Concern::Must,
+                self.relevance(effect) != Relevance::Must,
                 "the watcher of {} misses {effect:?}",
                 self.key
             );
@@ -123,19 +123,19 @@ impl Watcher {
         }
     }
 
-    fn concern(&self, effect: &Effect) -> Concern {
+    fn relevance(&self, effect: &Effect) -> Relevance {
         let key = self.key.as_str();
         let path = effect.change.key().as_str();
         match path.strip_prefix(key.trim_end_matches('/')) {
-            _ if effect.change.refresh => Concern::None,
-            Some("") => Concern::Must,
+            _ if effect.change.refresh => Relevance::None,
+            Some("") => Relevance::Must,
             Some(below) if self.is_recursive && below.starts_with('/') && !below.contains("/_") => {
-                Concern::Must
+                Relevance::Must
             }
             // The removal of a parent directory. Live watches report it if the key existed, and watches from
             // the history always.
-            _ if effect.removed.is_some() && key.starts_with(&format!("{path}/")) => Concern::May,
-            _ => Concern::None,
+            _ if effect.removed.is_some() && key.starts_with(&format!("{path}/")) => Relevance::May,
+            _ => Relevance::None,
         }
     }
 }

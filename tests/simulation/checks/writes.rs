@@ -11,8 +11,8 @@ use spinney::internals::codec;
 use spinney::internals::entry::{EntryId, Payload};
 use spinney::internals::tree::Command;
 
-use super::reference_log::{Ran, ReferenceLog};
-use crate::world::truth::{Mark, Truth};
+use super::reference_log::{CommandResult, ReferenceLog};
+use crate::world::oracle::{CoveragePoint, Oracle};
 use crate::world::workload::is_unique;
 use crate::world::{MACHINES, Machine};
 
@@ -20,9 +20,9 @@ use crate::world::{MACHINES, Machine};
 #[derive(Default)]
 pub(crate) struct WriteChecker {
     all: Vec<Write>,
-    /// The numbers of those whose command no other write has.
+    /// The numbers of the writes whose command no other write has.
     unique: HashMap<Arc<[u8]>, usize>,
-    /// For each machine, the last of these that has run.
+    /// For each machine, the last unique write that has run.
     last_run: [Option<usize>; MACHINES],
     /// The first write that began under the present reference log.
     first_checked: usize,
@@ -35,7 +35,7 @@ struct Write {
     /// The tick of the call, and the length of the committed log then.
     began: u64,
     entries_before: usize,
-    /// Its number in [`Facts::writes`](crate::world::truth::Facts), if it has one.
+    /// Its number in [`MemberFacts::writes`](crate::world::truth::Facts), if it has one.
     tracked_as: Option<u64>,
     has_run: bool,
     is_acknowledged: bool,
@@ -120,14 +120,14 @@ impl WriteChecker {
         Some(began)
     }
 
-    pub(crate) fn note_acknowledged(&mut self, number: usize, truth: &mut Truth) {
+    pub(crate) fn note_acknowledged(&mut self, number: usize, oracle: &mut Oracle) {
         let write = &mut self.all[number];
         write.is_acknowledged = true;
-        truth.acknowledged.extend(write.tracked_as);
+        oracle.acknowledged.extend(write.tracked_as);
     }
 
     /// Checks that an entry which was committed during the call has this result. Each entry explains one call.
-    pub(crate) fn check_result(&self, number: usize, result: &Ran, reference: &mut ReferenceLog) {
+    pub(crate) fn check_result(&self, number: usize, result: &CommandResult, reference: &mut ReferenceLog) {
         if number < self.first_checked {
             return;
         }
@@ -140,9 +140,9 @@ impl WriteChecker {
         }
     }
 
-    pub(crate) fn check_error(&mut self, number: usize, error: &Error, truth: &mut Truth) {
+    pub(crate) fn check_error(&mut self, number: usize, error: &Error, oracle: &mut Oracle) {
         if error.may_have_applied() {
-            return truth.reach(Mark::UnknownOutcome);
+            return oracle.reach(CoveragePoint::UnknownOutcome);
         }
         let write = &mut self.all[number];
         check!(
@@ -152,7 +152,7 @@ impl WriteChecker {
             write.machine
         );
         write.is_refused = true;
-        truth.reach(Mark::RefusedWrite);
+        oracle.reach(CoveragePoint::RefusedWrite);
     }
 }
 

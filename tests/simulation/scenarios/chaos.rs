@@ -6,12 +6,12 @@ use spinney::internals::lineage::StopKind;
 use spinney::internals::member;
 use spinney::internals::raft::Change;
 
-use super::damage::DAMAGE;
+use super::corruption::CORRUPTION;
 use crate::plan::Fault;
 use crate::world::actions::Action;
 use crate::world::options::Limits;
+use crate::world::oracle::CoveragePoint;
 use crate::world::process::Outcome;
-use crate::world::truth::Mark;
 use crate::world::workload::Workload;
 use crate::world::{Exit, MACHINES, Options, Pause, World};
 
@@ -20,22 +20,22 @@ const ROUNDS: usize = 2;
 /// Mean number of ticks after which the faults of a machine end.
 const FAULT_TICKS: u64 = 80;
 
-pub(super) const MARKS: &[Mark] = &[
-    Mark::Joined,
-    Mark::Stopped(StopKind::Removed),
-    Mark::Stopped(StopKind::DiskFailed),
-    Mark::ElectedInJointMembership,
-    Mark::TruncatedLog,
-    Mark::TruncatedMembership,
-    Mark::InstalledSnapshot,
-    Mark::GrantedLease,
-    Mark::RepeatedProposal,
-    Mark::RefusedWrite,
-    Mark::UnknownOutcome,
-    Mark::RefusedDamage,
-    Mark::Resync,
-    Mark::GracePeriod,
-    Mark::LogTimeFromWallClock,
+pub(super) const COVERAGE_POINTS: &[CoveragePoint] = &[
+    CoveragePoint::Joined,
+    CoveragePoint::Stopped(StopKind::Removed),
+    CoveragePoint::Stopped(StopKind::DiskFailed),
+    CoveragePoint::ElectedInJointMembership,
+    CoveragePoint::TruncatedLog,
+    CoveragePoint::TruncatedMembership,
+    CoveragePoint::InstalledSnapshot,
+    CoveragePoint::GrantedLease,
+    CoveragePoint::DuplicateProposal,
+    CoveragePoint::RefusedWrite,
+    CoveragePoint::UnknownOutcome,
+    CoveragePoint::RefusedCorruption,
+    CoveragePoint::Resync,
+    CoveragePoint::GracePeriod,
+    CoveragePoint::LogTimeFromWallClock,
 ];
 
 pub(super) fn play(world: &mut World) {
@@ -55,7 +55,7 @@ pub(super) fn play(world: &mut World) {
 
         world.is_chaotic = false;
         if let Some(victim) = victim {
-            world.replace_if_damaged(victim);
+            world.replace_if_corrupt(victim);
         }
         world.settle();
         world.finish_requests();
@@ -65,16 +65,16 @@ pub(super) fn play(world: &mut World) {
 
 impl World {
     fn draw_cluster(&mut self) {
-        let Self { options, random, plan, machines, truth, .. } = self;
-        options.founders = *random.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5]);
+        let Self { options, random, plan, machines, oracle, .. } = self;
+        options.initial_members = *random.pick(&[1, 2, 3, 3, 3, 3, 3, 4, 5, 5]);
         options.voters = *random.pick(&[None, None, None, None, None, Some(3), Some(5)]);
         options.has_default_timeouts = random.one_in(4);
         options.history = *random.pick(&[0, 3, 30, 1_000]);
         if plan.has(Fault::Degenerate) && random.one_in(2) {
-            truth.count(Fault::Degenerate);
+            oracle.count(Fault::Degenerate);
             options.limits = *random.pick(&[Limits::TinyMessages, Limits::TinyQueues]);
         } else if plan.has(Fault::Compaction) {
-            truth.count(Fault::Compaction);
+            oracle.count(Fault::Compaction);
             options.limits = Limits::ShortLog;
         }
 
@@ -85,13 +85,13 @@ impl World {
         }
         let wall_spread_ms = *random.pick(&[200, 200, 5_000, 7_200_000]);
         for (at, machine) in machines.iter_mut().enumerate() {
-            machine.is_installed = at < options.founders;
+            machine.is_installed = at < options.initial_members;
             machine.options = Options::joining_at(at, Vec::new());
             // A leader must not rely on its own options.
             machine.options.has_leases = has_leases && !random.one_in(4);
-            machine.options.is_patient = has_leases && random.one_in(4);
+            machine.options.has_long_election_timeout = has_leases && random.one_in(4);
             if plan.has(Fault::Drift) {
-                truth.count(Fault::Drift);
+                oracle.count(Fault::Drift);
                 machine.clock.slowness = random.below(90);
             }
             machine.clock.wall_error_ms = random.below(wall_spread_ms) as i64;
@@ -111,10 +111,10 @@ impl World {
 
     fn advance_watchers(&mut self) {
         let at = self.any_machine();
-        let Self { machines, random, reference, truth, .. } = self;
+        let Self { machines, random, reference, oracle, .. } = self;
         let Some(process) = &mut machines[at].process else { return };
         let Some(state) = process.replica(|it| Arc::clone(it.state())) else { return };
-        process.watches.advance(&state, process.store.is_some(), reference, random, truth);
+        process.watches.advance(&state, process.store.is_some(), reference, random, oracle);
     }
 
     fn any_installed(&mut self) -> usize {
@@ -122,11 +122,12 @@ impl World {
         *self.random.pick(&installed)
     }
 
-    /// Begins and ends the faults of one tick. Only the `victim` may lose data, and the members change only without one.
+    /// Begins and ends the faults of one tick. Only the `victim` may lose data, and the members change only
+    /// without one.
     fn inject_at_random(&mut self, victim: Option<usize>) {
         for at in 0..MACHINES {
             if self.random.one_in(FAULT_TICKS) {
-                self.truth.log(format!("the faults of m{at} end"));
+                self.oracle.log(format!("the faults of m{at} end"));
                 self.heal(at);
             }
         }
@@ -135,15 +136,15 @@ impl World {
         }
 
         // In a lull, changes can complete and members can catch up.
-        let is_lull = self.truth.now % 400 >= 300;
+        let is_lull = self.oracle.now % 400 >= 300;
         if is_lull || self.plan.faults.is_empty() || !self.random.one_in(self.plan.pace_ticks) {
             return;
         }
         let fault = *self.random.pick(&self.plan.faults);
         if let Some(victim) = victim
-            && DAMAGE.contains(&fault)
+            && CORRUPTION.contains(&fault)
         {
-            return self.damage(victim, fault);
+            return self.corrupt(victim, fault);
         }
         let leader = self.leader().filter(|_| self.random.one_in(3));
         let at = leader.unwrap_or_else(|| self.any_installed());
@@ -157,10 +158,10 @@ impl World {
         match fault {
             Fault::Delay => machine.delay_ticks = random.exponential(20),
             Fault::Reset => self.reset_connection(at, other),
-            Fault::Partition => return self.carry_out(Action::Partition, &[at, other]),
+            Fault::Partition => return self.perform(Action::Partition, &[at, other]),
             Fault::Cut => self.cut_some_links(at),
             Fault::Crash => match random.below(5) {
-                0 => return self.carry_out(Action::Close, &[at]),
+                0 => return self.perform(Action::Close, &[at]),
                 1 => self.kill(at),
                 2 => machine.dies_after_messages = Some(random.below(6)),
                 _ => machine.directory.disk.stop_after(random.below(12)),
@@ -189,18 +190,18 @@ impl World {
                     Outcome::Ignored
                 });
             }
-            // The others come with a message, a sync or an election, or are options.
+            // The other faults come with a message, an fsync or an election, or are options.
             _ => return,
         }
-        self.truth.note_action(fault, format!("m{at}"));
+        self.oracle.note_action(fault, format!("m{at}"));
     }
 
     fn change_members(&mut self) {
-        let asked = self.any_installed();
+        let via = self.any_installed();
         let at = self.any_machine();
         let machine = &mut self.machines[at];
         if !machine.is_installed || machine.exit == Some(Exit::Stopped(StopKind::Removed)) {
-            self.truth.note_action(Fault::Membership, format!("m{at} joins"));
+            self.oracle.note_action(Fault::Membership, format!("m{at} joins"));
             return self.install_anew(at);
         }
 
@@ -213,12 +214,12 @@ impl World {
                 Change::Remove(member)
             }
             1 => {
-                self.truth.demoted.insert(member, false);
+                self.oracle.demoted.insert(member, false);
                 Change::Demote(member)
             }
             _ => Change::Promote(member),
         };
-        self.truth.note_action(Fault::Membership, format!("{change:?} of m{at}, through m{asked}"));
-        self.begin_change(asked, change);
+        self.oracle.note_action(Fault::Membership, format!("{change:?} of m{at}, through m{via}"));
+        self.begin_change(via, change);
     }
 }

@@ -1,7 +1,7 @@
-//! The cluster chooses its voters, while replicas with ever new names replace each other.
+//! The cluster chooses its voters, while service replicas with ever new names replace each other.
 
 use crate::world::actions::Action;
-use crate::world::truth::Mark;
+use crate::world::oracle::CoveragePoint;
 use crate::world::{FORGET_TICKS, MACHINES, World};
 
 const STEPS_PER_RUN: usize = 8;
@@ -16,11 +16,11 @@ const CONNECTION_WAITS_MAX: usize = 30;
 pub(super) enum Step {
     /// A replica with a new name starts, perhaps at the address of an earlier one.
     Start,
-    /// A replica closes for good.
+    /// A replica closes permanently.
     Retire,
-    /// A replica is killed for good.
+    /// A replica is killed permanently.
     Destroy,
-    /// A replica is cut off or switched off for longer than `forget_after`.
+    /// A replica is partitioned or switched off for longer than `forget_after`.
     StayAway,
 }
 
@@ -30,7 +30,8 @@ pub(super) const STEPS: &[Step] = &[Step::Start, Step::Start, Step::Retire, Step
 const FAULTS: &[Action] =
     &[Action::Crash, Action::Close, Action::LosePower, Action::SwitchOff, Action::Freeze, Action::Partition];
 
-pub(super) const MARKS: &[Mark] = &[Mark::HandedOverVote, Mark::WriteSurvivedLeader, Mark::Rejoined];
+pub(super) const COVERAGE_POINTS: &[CoveragePoint] =
+    &[CoveragePoint::TransferredVote, CoveragePoint::WriteSurvivedLeader, CoveragePoint::Rejoined];
 
 pub(super) fn play(world: &mut World) {
     world.options.voters = Some(*world.random.pick(&[1, 3, 3]));
@@ -42,7 +43,7 @@ pub(super) fn play(world: &mut World) {
         for _ in 0..world.random.below(3) {
             let fault = *world.random.pick(FAULTS);
             let machines: Vec<_> = (0..MACHINES).filter(|_| world.random.one_in(3)).collect();
-            world.carry_out(fault, &machines);
+            world.perform(fault, &machines);
             let ticks = world.random.exponential(100);
             world.pass(ticks);
         }
@@ -96,12 +97,12 @@ impl World {
             return;
         }
 
-        self.truth.note_action(step, format!("m{at}"));
+        self.oracle.note_action(step, format!("m{at}"));
         match step {
             Step::Start => {
                 let new = *self.random.pick(&unused);
                 self.install(new, at);
-                self.machines[new].options.name = format!("r{}", self.truth.now);
+                self.machines[new].options.name = format!("r{}", self.oracle.now);
             }
             Step::Retire => self.retire(at, &others, has_standby),
             Step::Destroy => self.destroy(at, &others),
@@ -113,7 +114,7 @@ impl World {
         let member = self.member_at(at);
         let was_voter = self.membership(at).is_voter(member);
         self.machines[at].is_installed = false;
-        self.carry_out(Action::Close, &[at]);
+        self.perform(Action::Close, &[at]);
         for _ in 0..CHANGE_TICKS {
             if self.machines[at].process.is_some() {
                 self.pass(1);
@@ -123,14 +124,14 @@ impl World {
         self.uninstall(at);
 
         if was_voter && has_standby {
-            let has_handed_over = others.iter().any(|other| !self.membership(*other).is_voter(member));
+            let has_transferred = others.iter().any(|other| !self.membership(*other).is_voter(member));
             check!(
                 votes_move_to_running_members,
-                has_handed_over,
+                has_transferred,
                 "m{at} has closed with its vote\n{}",
                 self.describe_all()
             );
-            self.truth.reach(Mark::HandedOverVote);
+            self.oracle.reach(CoveragePoint::TransferredVote);
         }
     }
 
@@ -143,10 +144,10 @@ impl World {
         self.uninstall(at);
         if self.random.one_in(2) {
             self.pass(self.request_ticks());
-            let has_all = numbers.iter().all(|number| self.truth.acknowledged.contains(number));
+            let has_all = numbers.iter().all(|number| self.oracle.acknowledged.contains(number));
             check!(healthy_quorum_accepts_writes, has_all, "a write through a live member has failed");
             if was_leader {
-                self.truth.reach(Mark::WriteSurvivedLeader);
+                self.oracle.reach(CoveragePoint::WriteSurvivedLeader);
             }
         }
     }
@@ -155,16 +156,17 @@ impl World {
         let member = self.member_at(at);
         let present: Vec<_> = others.iter().map(|other| self.member_at(*other)).collect();
         let absence = *self.random.pick(&[Action::Partition, Action::SwitchOff]);
-        self.carry_out(absence, &[at]);
+        self.perform(absence, &[at]);
         self.pass(FORGET_TICKS - 10);
         check!(
             votes_move_to_running_members,
-            !self.truth.removed.contains(&member),
+            !self.oracle.removed.contains(&member),
             "m{at} is forgotten early"
         );
 
         self.pass(2 * CHANGE_TICKS);
-        // A member is not forgotten while a connection to it is open, and the simulated timeout of that has no limit.
+        // A member is not forgotten while a connection to it is open, and a simulated connection timeout has
+        // no limit.
         for _ in 0..CONNECTION_WAITS_MAX {
             if others
                 .iter()

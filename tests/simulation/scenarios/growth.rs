@@ -1,32 +1,35 @@
 //! Servers get one list of peers, although some of them have run alone before. They start and stop in
 //! any order.
 //!
-//! While they reach each other, two clusters never both serve. With `wait_for_peers`, as in the manual, they end in one
-//! cluster that has the data.
+//! While they reach each other, there is no split brain. With `wait_for_peers`, as in the manual, they end in
+//! one cluster that has the data.
 
 use spinney::internals::lineage::StopKind;
 
-use super::applicants::ARRIVAL_TICKS;
+use super::joins::ARRIVAL_TICKS;
 use crate::invariants::Invariant;
 use crate::world::actions::Action;
-use crate::world::truth::Mark;
+use crate::world::oracle::CoveragePoint;
 use crate::world::{Directory, MACHINES, Options, World};
 
-pub(super) const MARKS: &[Mark] =
-    &[Mark::Stopped(StopKind::OtherCluster), Mark::Joined, Mark::JoinedWithLongerList];
+pub(super) const COVERAGE_POINTS: &[CoveragePoint] = &[
+    CoveragePoint::Stopped(StopKind::OtherCluster),
+    CoveragePoint::Joined,
+    CoveragePoint::JoinedWithLongerList,
+];
 
 pub(super) fn play(world: &mut World) {
     // There may be several logs, which the checks of Raft cannot tell apart.
-    world.truth.has_tampered = true;
-    world.options.founders = world.random.between(2, 4) as usize;
-    let servers: Vec<_> = (0..world.options.founders).collect();
+    world.oracle.has_tampered = true;
+    world.options.initial_members = world.random.between(2, 4) as usize;
+    let servers: Vec<_> = (0..world.options.initial_members).collect();
     let singles = *world.random.pick(&[0, 1, 1, 1, 2]);
     (0..MACHINES).for_each(|at| world.uninstall(at));
     (0..singles).for_each(|at| world.run_alone(at));
 
     let is_partitioned = world.random.one_in(3);
     if is_partitioned {
-        world.carry_out(Action::Partition, &[0]);
+        world.perform(Action::Partition, &[0]);
     }
     for _ in 0..8 {
         let at = *world.random.pick(&servers);
@@ -36,7 +39,7 @@ pub(super) fn play(world: &mut World) {
             check!(
                 split_brain_ends_or_is_reported,
                 is_partitioned || world.has_one_cluster(),
-                "two clusters serve\n{}",
+                "split brain\n{}",
                 world.describe_all()
             );
         }
@@ -52,7 +55,7 @@ pub(super) fn play(world: &mut World) {
         "one of two clusters stops",
         World::has_one_cluster,
     );
-    world.pass_until(Invariant::split_brain_ends_or_is_reported, "the other one goes on", |world| {
+    world.pass_until(Invariant::split_brain_ends_or_is_reported, "the other cluster has a leader", |world| {
         world.leader().is_some()
     });
 
@@ -76,7 +79,7 @@ impl World {
     }
 
     fn restart_with_peers(&mut self, at: usize) {
-        self.carry_out(Action::Crash, &[at]);
+        self.perform(Action::Crash, &[at]);
         self.machines[at].options = Options::joining_at(at, Vec::new());
         self.machines[at].is_installed = true;
     }
@@ -88,7 +91,7 @@ impl World {
     }
 
     fn check_all_vote(&mut self, servers: &[usize]) {
-        let acknowledged = self.truth.acknowledged.clone();
+        let acknowledged = self.oracle.acknowledged.clone();
         let voters = self.options.voters.unwrap_or(MACHINES).min(servers.len());
         self.pass_until(
             Invariant::membership_converges,
@@ -103,8 +106,8 @@ impl World {
 
     /// Starts a further server, whose list includes it. It joins unless it has the token of another cluster.
     fn lengthen_list(&mut self) {
-        let new = self.options.founders;
-        self.options.founders += 1;
+        let new = self.options.initial_members;
+        self.options.initial_members += 1;
         self.replace_directory(new, Directory::default());
         self.restart_with_peers(new);
         if self.random.one_in(2) {
@@ -117,16 +120,16 @@ impl World {
             );
         } else {
             if self.random.one_in(4) {
-                // It dies before it has received anything, and stays away until it has lost its place.
-                self.pass_until(Invariant::membership_converges, "it joins", |world| {
+                // The member dies before it has received anything, and stays away until it is removed.
+                self.pass_until(Invariant::membership_converges, "the member joins", |world| {
                     world.awake(new).is_some_and(|it| it.has_started)
                 });
-                self.carry_out(Action::SwitchOff, &[new]);
+                self.perform(Action::SwitchOff, &[new]);
                 self.pass(ARRIVAL_TICKS);
                 self.heal(new);
             }
             self.check_all_vote(&Vec::from_iter(0..=new));
-            self.truth.reach(Mark::JoinedWithLongerList);
+            self.oracle.reach(CoveragePoint::JoinedWithLongerList);
         }
     }
 }

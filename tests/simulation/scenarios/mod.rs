@@ -1,11 +1,12 @@
-//! What happens in a run. If each seed mixed everything, few clusters would live long enough for any of it to matter.
+//! What happens in a run. If each seed mixed everything, few clusters would live long enough for any of it to
+//! matter.
 
-mod applicants;
 mod chaos;
-mod damage;
+mod corruption;
 mod deploys;
 mod failover;
 mod growth;
+mod joins;
 mod mistakes;
 mod outages;
 mod procedures;
@@ -17,7 +18,7 @@ use std::fmt::{self, Debug};
 use super::plan::Fault;
 use super::random::Random;
 use super::world::World;
-use super::world::ailments::Ailment;
+use super::world::permanent_faults::PermanentFault;
 
 /// The module of the same name describes each scenario.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -30,7 +31,7 @@ pub(crate) enum Scenario {
     Failover,
     Space,
     Deploys,
-    Applicants,
+    Joins,
     Growth,
 }
 
@@ -38,7 +39,7 @@ use Scenario::*;
 
 impl Scenario {
     pub(crate) const ALL: [Self; 10] =
-        [Chaos, Tampering, Mistakes, Procedures, Outages, Failover, Space, Deploys, Applicants, Growth];
+        [Chaos, Tampering, Mistakes, Procedures, Outages, Failover, Space, Deploys, Joins, Growth];
 
     /// Draws a scenario. Those with the most different runs come more often.
     pub(crate) fn of(seed: u64) -> Self {
@@ -57,24 +58,26 @@ impl Scenario {
             Failover => failover::play(world),
             Space => space::play(world),
             Deploys => deploys::play(world),
-            Applicants => applicants::play(world),
+            Joins => joins::play(world),
             Growth => growth::play(world),
         }
     }
 
-    /// Names the actions that many seeds have to carry out, and the situations that they have to reach.
+    /// Names the actions that many seeds have to carry out, and the coverage points that they have to reach.
     pub(super) fn expected(self) -> Vec<String> {
         match self {
-            Chaos => [names(Fault::ALL), names(chaos::MARKS)].concat(),
-            Tampering => [names(&tampering::TAMPERING.concat()), names(tampering::MARKS)].concat(),
-            Mistakes => [names(mistakes::MISTAKES), names(mistakes::MARKS)].concat(),
-            Procedures => [names(&procedures::PROCEDURES.concat()), names(procedures::MARKS)].concat(),
-            Outages => [names(&Ailment::all()), names(outages::MARKS)].concat(),
-            Failover => [names(failover::AILMENTS), names(failover::MARKS)].concat(),
-            Space => names(space::MARKS),
-            Applicants => names(applicants::MARKS),
-            Growth => names(growth::MARKS),
-            Deploys => [names(deploys::STEPS), names(deploys::MARKS)].concat(),
+            Chaos => [names(Fault::ALL), names(chaos::COVERAGE_POINTS)].concat(),
+            Tampering => [names(&tampering::TAMPERING.concat()), names(tampering::COVERAGE_POINTS)].concat(),
+            Mistakes => [names(mistakes::MISTAKES), names(mistakes::COVERAGE_POINTS)].concat(),
+            Procedures => {
+                [names(&procedures::PROCEDURES.concat()), names(procedures::COVERAGE_POINTS)].concat()
+            }
+            Outages => [names(&PermanentFault::all()), names(outages::COVERAGE_POINTS)].concat(),
+            Failover => [names(failover::DISK_FAULTS), names(failover::COVERAGE_POINTS)].concat(),
+            Space => names(space::COVERAGE_POINTS),
+            Joins => names(joins::COVERAGE_POINTS),
+            Growth => names(growth::COVERAGE_POINTS),
+            Deploys => [names(deploys::STEPS), names(deploys::COVERAGE_POINTS)].concat(),
         }
     }
 }

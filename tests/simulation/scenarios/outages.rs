@@ -5,15 +5,15 @@ use spinney::internals::member;
 
 use crate::checks::writes::AvailabilityChecker;
 use crate::world::actions::Action;
-use crate::world::ailments::Ailment;
+use crate::world::oracle::CoveragePoint;
+use crate::world::permanent_faults::PermanentFault;
 use crate::world::process::Outcome;
-use crate::world::truth::Mark;
 use crate::world::{Directory, MACHINES, Options, Pause, SYNC_TICKS_MAX, World};
 
 const OUTAGES_PER_RUN: usize = 2;
 
-/// Number of ticks within which a sound majority takes a write, with quick disks and with the slowest. These and the
-/// following times are those of `docs/reference/guarantees.md`.
+/// Number of ticks within which a healthy quorum accepts a write, with quick disks and with the slowest.
+/// These and the following times are those of `docs/reference/guarantees.md`.
 const GAP_TICKS_MAX: u64 = 1_000;
 const SLOW_GAP_TICKS_MAX: u64 = 3_000;
 
@@ -23,19 +23,20 @@ const HEALTH_READ_TICKS: u64 = 100;
 /// Number of ticks after which `/health` has to know that writes fail, or that they work again.
 const HEALTH_TICKS: u64 = 600;
 
-/// Number of periods of [`HEALTH_TICKS`] after which a sound majority has to serve.
+/// Number of periods of [`HEALTH_TICKS`] after which a healthy quorum has to serve.
 const PERIODS_MAX: usize = 5;
 
 /// These are drawn more often, because a leader with one of them is useless, but still holds off elections.
-const FREQUENT_AILMENTS: &[Ailment] = &[
-    Ailment::StalledDisk,
-    Ailment::SlowDisk,
-    Ailment::FullDisk,
-    Ailment::CutOffInPart,
-    Ailment::Paused(Pause::LongApply),
+const FREQUENT_FAULTS: &[PermanentFault] = &[
+    PermanentFault::StalledDisk,
+    PermanentFault::SlowDisk,
+    PermanentFault::FullDisk,
+    PermanentFault::PartlyPartitioned,
+    PermanentFault::Paused(Pause::LongApply),
 ];
 
-pub(super) const MARKS: &[Mark] = &[Mark::Unhealthy, Mark::RecoveredByTerm];
+pub(super) const COVERAGE_POINTS: &[CoveragePoint] =
+    &[CoveragePoint::Unhealthy, CoveragePoint::RecoveredByTerm];
 
 pub(super) fn play(world: &mut World) {
     world.options.has_default_timeouts = true;
@@ -52,7 +53,7 @@ pub(super) fn play(world: &mut World) {
     }
     check_eq!(
         votes_move_to_running_members,
-        world.truth.removed,
+        world.oracle.removed,
         [].into(),
         "a member was forgotten after a short outage"
     );
@@ -62,78 +63,78 @@ pub(super) fn play(world: &mut World) {
 impl World {
     fn endure_outage(&mut self, serving: &[usize]) {
         let voters = self.voters(serving);
-        let (ailing, sound): (Vec<_>, Vec<_>) = serving.iter().partition(|_| self.random.one_in(3));
+        let (faulty, fault_free): (Vec<_>, Vec<_>) = serving.iter().partition(|_| self.random.one_in(3));
         let mut gap_ticks_max = GAP_TICKS_MAX;
         if self.random.one_in(4) {
             let ticks = *self.random.pick(&[35, 70, SYNC_TICKS_MAX]);
             let slow: Vec<_> = (0..MACHINES).filter(|_| !self.random.one_in(5)).collect();
-            self.truth.log(format!("the syncs of {slow:?} take {ticks} ticks"));
+            self.oracle.log(format!("the fsyncs of {slow:?} take {ticks} ticks"));
             slow.into_iter().for_each(|at| self.machines[at].sync_ticks = ticks);
             gap_ticks_max = SLOW_GAP_TICKS_MAX;
         }
-        for at in ailing {
+        for at in faulty {
             for _ in 0..self.random.between(1, 2) {
-                let choices = if self.random.one_in(2) { FREQUENT_AILMENTS } else { &Ailment::all() };
-                let ailment = *self.random.pick(choices);
-                self.afflict(at, ailment);
+                let choices = if self.random.one_in(2) { FREQUENT_FAULTS } else { &PermanentFault::all() };
+                let fault = *self.random.pick(choices);
+                self.inject_permanently(at, fault);
             }
         }
         let at = *self.random.pick(serving);
-        self.carry_out(Action::Compact, &[at]);
+        self.perform(Action::Compact, &[at]);
 
-        let has_majority = 2 * voters.iter().filter(|at| sound.contains(at)).count() > voters.len();
-        if has_majority {
-            self.availability = Some(AvailabilityChecker::new(sound.clone(), gap_ticks_max, self.truth.now));
+        let has_quorum = 2 * voters.iter().filter(|at| fault_free.contains(at)).count() > voters.len();
+        if has_quorum {
+            self.availability =
+                Some(AvailabilityChecker::new(fault_free.clone(), gap_ticks_max, self.oracle.now));
         }
         let mut periods_served = 0;
         for _ in 0..PERIODS_MAX {
             let elections = self.elections.count();
-            let writers = self.write_and_check_health(serving, &sound);
-            if writers.iter().any(|at| sound.contains(at)) {
+            let writers = self.write_and_check_health(serving, &fault_free);
+            if writers.iter().any(|at| fault_free.contains(at)) {
                 periods_served += 1;
             } else {
                 periods_served = 0;
             }
-            if periods_served >= 2 && self.elections.count() == elections
-                || !has_majority && writers.is_empty()
+            if periods_served >= 2 && self.elections.count() == elections || !has_quorum && writers.is_empty()
             {
                 return;
             }
         }
         check!(
             healthy_quorum_accepts_writes,
-            !has_majority,
-            "{sound:?} do not serve under one leader\n{}",
+            !has_quorum,
+            "{fault_free:?} do not serve under one leader\n{}",
             self.describe_all()
         );
     }
 
-    /// Keeps writing through each member, and checks that those are unhealthy at which all writes fail. Returns the
-    /// others.
-    fn write_and_check_health(&mut self, members: &[usize], sound: &[usize]) -> Vec<usize> {
-        let began = self.truth.now;
+    /// Keeps writing through each member, and checks that a member is unhealthy if all its writes fail.
+    /// Returns the other members.
+    fn write_and_check_health(&mut self, members: &[usize], fault_free: &[usize]) -> Vec<usize> {
+        let began = self.oracle.now;
         self.keep_writing(members, HEALTH_TICKS);
-        for &at in sound {
+        for &at in fault_free {
             let machine = &self.machines[at];
             let is_steady =
-                machine.failed_at + HEALTH_TICKS < began && machine.acknowledged_at + 25 > self.truth.now;
+                machine.failed_at + HEALTH_TICKS < began && machine.acknowledged_at + 25 > self.oracle.now;
             if is_steady
                 && self.availability.is_some()
-                && self.leader().is_some_and(|leader| sound.contains(&leader))
+                && self.leader().is_some_and(|leader| fault_free.contains(&leader))
             {
                 check_eq!(
                     health_is_accurate,
-                    self.complaint_of(at),
+                    self.why_writes_fail(at),
                     None,
-                    "m{at} takes writes, but complains"
+                    "m{at} accepts writes, but reports that they fail"
                 );
             }
         }
-        let healthy = self.ask_for_health(members);
+        let healthy = self.probe_health(members);
         // A member is right to call itself healthy if the next write succeeds.
         self.keep_writing(&healthy, HEALTH_READ_TICKS);
         if !healthy.iter().all(|at| self.has_written_since(*at, began)) {
-            // On slow disks, those writes are still under way.
+            // On slow disks, those writes are still in flight.
             self.pass(HEALTH_TICKS);
         }
 
@@ -141,16 +142,16 @@ impl World {
             members.iter().partition(|at| self.has_written_since(**at, began));
         for at in failing {
             // No process lives to see that its writes fail.
-            if self.machines[at].ailments.contains(&Ailment::CrashLoop) {
+            if self.machines[at].permanent_faults.contains(&PermanentFault::CrashLoop) {
                 continue;
             }
             check!(
                 health_is_accurate,
                 !healthy.contains(&at),
-                "m{at} is healthy, but takes no write\n{}",
+                "m{at} is healthy, but accepts no write\n{}",
                 self.describe_all()
             );
-            self.truth.reach(Mark::Unhealthy);
+            self.oracle.reach(CoveragePoint::Unhealthy);
         }
         writers
     }
@@ -163,10 +164,10 @@ impl World {
     }
 
     /// Returns the members that are healthy, as `/health` decides it.
-    fn ask_for_health(&mut self, members: &[usize]) -> Vec<usize> {
-        let began = self.truth.now;
+    fn probe_health(&mut self, members: &[usize]) -> Vec<usize> {
+        let began = self.oracle.now;
         for &at in members {
-            if self.complaint_of(at).is_none() {
+            if self.why_writes_fail(at).is_none() {
                 self.read(at);
             }
         }
@@ -174,7 +175,7 @@ impl World {
         members.iter().copied().filter(|at| self.has_read_since(*at, began)).collect()
     }
 
-    fn complaint_of(&self, at: usize) -> Option<String> {
+    fn why_writes_fail(&self, at: usize) -> Option<String> {
         member::why_writes_fail(&self.store(at)?)
     }
 
@@ -182,12 +183,12 @@ impl World {
     fn stall_majority(&mut self, serving: &[usize]) {
         let spared = self.any_machine();
         for &at in serving.iter().filter(|at| **at != spared) {
-            self.afflict(at, Ailment::StalledDisk);
+            self.inject_permanently(at, PermanentFault::StalledDisk);
         }
         let at = *self.random.pick(serving);
         self.keep_writing(&[at], HEALTH_TICKS + HEALTH_READ_TICKS);
         for &at in serving {
-            let why = self.complaint_of(at).unwrap_or_default();
+            let why = self.why_writes_fail(at).unwrap_or_default();
             let is_named = |other: &usize| why.contains(&format!("the disk of member n{other} stalls"));
             let names_cause = serving.iter().filter(|other| **other != spared).any(is_named);
             check!(
@@ -209,15 +210,16 @@ impl World {
     fn check_all_are_healthy(&mut self, serving: &[usize]) {
         self.are_clients_idle = true;
         self.pass(HEALTH_TICKS);
-        let healthy = self.ask_for_health(serving);
+        let healthy = self.probe_health(serving);
         check_eq!(health_is_accurate, healthy, serving, "members stay unhealthy\n{}", self.describe_all());
         self.are_clients_idle = false;
     }
 
-    /// Destroys some machines, after the leader has died with a write that no follower has. The operator then follows the manual.
+    /// Destroys some machines, after the leader has died with a write that no follower has. The operator then
+    /// follows the manual.
     fn recover_from_disaster(&mut self, serving: &[usize]) {
         let leaders: Vec<_> = serving.iter().copied().filter(|at| self.is_leader(*at)).collect();
-        self.carry_out(Action::Partition, &leaders);
+        self.perform(Action::Partition, &leaders);
         for &at in &leaders {
             let changes = self.random.below(60);
             self.request(at, |store| async move {
@@ -229,11 +231,11 @@ impl World {
         }
         // A leader that lived on would step down, and remove that write from its log.
         self.pass(5);
-        self.carry_out(Action::SwitchOff, &leaders);
+        self.perform(Action::SwitchOff, &leaders);
         let ticks = self.random.below(200);
         self.keep_writing(serving, ticks);
-        self.carry_out(Action::SwitchOff, serving);
-        self.truth.has_tampered = true;
+        self.perform(Action::SwitchOff, serving);
+        self.oracle.has_tampered = true;
 
         let (survivors, lost): (Vec<_>, Vec<_>) = serving.iter().partition(|_| self.random.chance(600));
         lost.into_iter().for_each(|at| self.uninstall(at));
@@ -244,19 +246,19 @@ impl World {
         let Some(newest) = newest else { return };
         let index_of = |at: &usize| self.read_for_recovery(*at).index;
         if survivors.iter().any(|at| index_of(at) > index_of(&newest)) {
-            self.truth.reach(Mark::RecoveredByTerm);
+            self.oracle.reach(CoveragePoint::RecoveredByTerm);
         }
 
         let mut expected: Vec<_> = survivors.iter().flat_map(|at| self.writes_in_log(*at)).collect();
-        expected.retain(|write| self.truth.acknowledged.contains(write));
-        self.carry_out(Action::Recover, &[newest]);
+        expected.retain(|write| self.oracle.acknowledged.contains(write));
+        self.perform(Action::Recover, &[newest]);
         self.machines[newest].options.is_alone = self.random.one_in(2);
         for &at in survivors.iter().filter(|at| **at != newest) {
             self.replace_directory(at, Directory::default());
             self.machines[at].options = Options::joining_at(at, vec![newest]);
         }
 
-        self.truth.healthy.clone_from(&survivors);
+        self.oracle.healthy.clone_from(&survivors);
         self.settle_and_resume_checks();
         for at in survivors {
             let writes = self.facts(at).writes;
@@ -283,6 +285,6 @@ impl World {
 
     fn has_written_since(&self, at: usize, tick: u64) -> bool {
         let is_meant = |write: &u64| write % MACHINES as u64 == at as u64 && write / MACHINES as u64 >= tick;
-        self.truth.acknowledged.iter().any(is_meant)
+        self.oracle.acknowledged.iter().any(is_meant)
     }
 }

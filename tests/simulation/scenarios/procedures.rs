@@ -8,20 +8,21 @@ use spinney::{Error, MemberId};
 
 use crate::invariants::Invariant;
 use crate::world::actions::Action;
+use crate::world::oracle::CoveragePoint;
 use crate::world::process::Outcome;
-use crate::world::truth::Mark;
 use crate::world::{Directory, MACHINES, Options, World, address_of};
 
 const PROCEDURES_PER_RUN: usize = 10;
 
-/// Number of ticks within which a call has a result: the timeout of a request, and that of a hand-over.
+/// Number of ticks within which a call has a result: the timeout of a request, and that of a leadership
+/// transfer.
 const CALL_TICKS_MAX: u64 = 500;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Procedure {
     /// The unused machines join, each through one member.
     Grow,
-    /// Two of them join, and the leader is cut off while it adds the first.
+    /// Two unused machines join, and the leader is partitioned while it adds the first.
     GrowUnderNewLeader,
     /// A member is added by a call, and then started.
     AddAndStart,
@@ -31,14 +32,14 @@ pub(super) enum Procedure {
     RemoveWhileOff,
     /// The machines that have stayed off are started.
     SwitchOn,
-    /// A member is cut off and removed, and then reaches the others again.
-    RemoveWhileCutOff,
+    /// A member is partitioned and removed, and then reaches the others again.
+    RemoveWhilePartitioned,
     /// A member is down for a while, and the others have to report that.
     TakeDown,
     /// The directory of a member moves to another machine, where it gets another name.
     Move,
     Leave,
-    /// A member tries to leave while it is cut off.
+    /// A member tries to leave while it is partitioned.
     FailToLeave,
     Transfer,
     Demote,
@@ -62,19 +63,24 @@ pub(super) const PROCEDURES: [&[Procedure]; 5] = [
         Demote,
         Promote,
         Restart,
-        RemoveWhileCutOff,
+        RemoveWhilePartitioned,
         TakeDown,
         Move,
         Transfer,
     ],
-    &[Grow, Grow, FailToLeave, FailToLeave, TakeDown, TakeDown, RemoveWhileCutOff, Move],
+    &[Grow, Grow, FailToLeave, FailToLeave, TakeDown, TakeDown, RemoveWhilePartitioned, Move],
     &[Grow, RemoveWhileOff, Replace, Replace, Replace, Replace, Replace],
     &[GrowUnderNewLeader, Leave],
     &[Restart, Restart, Grow, Leave, Demote, Replace],
 ];
 
-pub(super) const MARKS: &[Mark] =
-    &[Mark::TookReservedId, Mark::Demoted, Mark::Left, Mark::CutOffDuringChange, Mark::Rejoined];
+pub(super) const COVERAGE_POINTS: &[CoveragePoint] = &[
+    CoveragePoint::TookReservedId,
+    CoveragePoint::Demoted,
+    CoveragePoint::Left,
+    CoveragePoint::PartitionedDuringChange,
+    CoveragePoint::Rejoined,
+];
 
 pub(super) fn play(world: &mut World) {
     let mut serving = world.settle();
@@ -91,7 +97,7 @@ pub(super) fn play(world: &mut World) {
 impl World {
     fn follow(&mut self, procedure: Procedure, serving: &[usize]) {
         let suits = |at: &&usize| match procedure {
-            // A learner has the most to get wrong when it takes back its wish to leave.
+            // A learner has the most to get wrong when it withdraws its request to leave.
             FailToLeave => self.machines[**at].options.is_learner,
             // So a member that was away may find none of its peers again.
             Replace => is_initial_member(self.member_at(**at)),
@@ -101,14 +107,16 @@ impl World {
         let at = *preferred.unwrap_or(self.random.pick(serving));
         let member = self.member_at(at);
         let others: Vec<_> = serving.iter().copied().filter(|other| *other != at).collect();
-        let asked = if others.is_empty() { at } else { *self.random.pick(&others) };
+        let via = if others.is_empty() { at } else { *self.random.pick(&others) };
         let is_unused = |at: &usize| !serving.contains(at) && !self.machines[*at].is_parked;
         let unused: Vec<_> = (0..MACHINES).filter(is_unused).collect();
         let voters = self.membership(at).voters.len();
         let is_possible = match procedure {
             Grow | AddAndStart | Move => !unused.is_empty(),
             GrowUnderNewLeader => unused.len() >= 2 && voters >= 3,
-            Replace | RemoveWhileOff | RemoveWhileCutOff | TakeDown | FailToLeave | Demote => voters >= 3,
+            Replace | RemoveWhileOff | RemoveWhilePartitioned | TakeDown | FailToLeave | Demote => {
+                voters >= 3
+            }
             Leave => serving.len() > 3,
             Promote => self.options.voters.is_none() && !self.machines[at].options.is_learner,
             Transfer => self.membership(at).is_voter(member) && !self.is_leader(at),
@@ -120,68 +128,68 @@ impl World {
 
         let subject =
             if matches!(procedure, Grow | GrowUnderNewLeader | AddAndStart) { unused[0] } else { at };
-        self.truth.note_action(procedure, format!("m{subject}, through m{asked}"));
+        self.oracle.note_action(procedure, format!("m{subject}, through m{via}"));
         match procedure {
-            Grow => self.grow(&unused, asked),
+            Grow => self.grow(&unused, via),
             GrowUnderNewLeader => self.grow_under_new_leader(&unused, serving),
             AddAndStart => {
                 self.uninstall(unused[0]);
-                self.machines[unused[0]].promised_id = self.add(unused[0], asked);
-                self.install(unused[0], asked);
+                self.machines[unused[0]].promised_id = self.add(unused[0], via);
+                self.install(unused[0], via);
             }
-            Replace => self.replace(at, asked),
-            RemoveWhileCutOff => self.remove_while_cut_off(at, asked),
+            Replace => self.replace(at, via),
+            RemoveWhilePartitioned => self.remove_while_partitioned(at, via),
             TakeDown => self.take_down(at, &others),
-            Move => self.move_member(at, unused[0], asked),
-            Transfer => self.transfer(at, asked),
+            Move => self.move_member(at, unused[0], via),
+            Transfer => self.transfer(at, via),
             FailToLeave => {
-                self.carry_out(Action::Partition, &[at]);
+                self.perform(Action::Partition, &[at]);
                 self.leave(at);
             }
             RemoveWhileOff => {
-                self.carry_out(Action::SwitchOff, &[at]);
+                self.perform(Action::SwitchOff, &[at]);
                 self.machines[at].is_parked = true;
                 self.machines[at].may_be_removed = true;
                 // A member that stays would be missed in later procedures.
-                self.machines[at].is_parked = self.change(asked, Change::Remove(member)).is_ok();
+                self.machines[at].is_parked = self.change(via, Change::Remove(member)).is_ok();
             }
             SwitchOn => self.machines.iter_mut().for_each(|machine| machine.is_parked = false),
             Leave => self.leave(at),
-            Demote => self.demote(member, asked),
+            Demote => self.demote(member, via),
             Promote => {
-                let is_promoted = self.change(asked, Change::Promote(member)).is_ok();
+                let is_promoted = self.change(via, Change::Promote(member)).is_ok();
                 if is_promoted {
-                    self.truth.demoted.remove(&member);
-                } else if let Some(is_certain) = self.truth.demoted.get_mut(&member) {
+                    self.oracle.demoted.remove(&member);
+                } else if let Some(is_certain) = self.oracle.demoted.get_mut(&member) {
                     *is_certain = false;
                 }
             }
             Restart => {
-                self.carry_out(Action::Compact, &[at]);
+                self.perform(Action::Compact, &[at]);
                 self.pass(60);
-                self.carry_out(Action::Close, &[at]);
+                self.perform(Action::Close, &[at]);
             }
         }
     }
 
-    /// Starts a member with an empty directory, which joins through the machine `asked`.
-    pub(crate) fn install(&mut self, at: usize, asked: usize) {
+    /// Starts a member with an empty directory, which joins through the machine `via`.
+    pub(crate) fn install(&mut self, at: usize, via: usize) {
         self.replace_directory(at, Directory::default());
-        self.machines[at].options = Options::joining_at(at, vec![asked]);
+        self.machines[at].options = Options::joining_at(at, vec![via]);
         self.machines[at].may_be_removed = false;
         self.machines[at].is_installed = true;
     }
 
-    fn grow(&mut self, unused: &[usize], asked: usize) {
-        let failed_before = self.truth.failed_starts;
+    fn grow(&mut self, unused: &[usize], via: usize) {
+        let failed_before = self.oracle.failed_starts;
         for &new in unused {
-            self.install(new, asked);
+            self.install(new, via);
             self.machines[new].options.is_learner = self.random.one_in(3);
         }
         self.pass(60);
         check_eq!(
             membership_converges,
-            self.truth.failed_starts,
+            self.oracle.failed_starts,
             failed_before,
             "a healthy cluster refuses a new member"
         );
@@ -195,43 +203,43 @@ impl World {
             self.pass(1);
             let process = self.awake(leader).unwrap();
             if process.replica(|it| it.raft().membership_index() > it.raft().committed()) == Some(true) {
-                self.truth.reach(Mark::CutOffDuringChange);
+                self.oracle.reach(CoveragePoint::PartitionedDuringChange);
                 break;
             }
-            // An entry that is lost just before the change makes room for the next leader's first entry.
+            // An entry that is lost just before the change frees an index for the next leader's first entry.
             self.write(leader);
         }
 
-        self.carry_out(Action::Partition, &[leader, unused[0]]);
+        self.perform(Action::Partition, &[leader, unused[0]]);
         self.install(unused[1], followers[0]);
         let ticks = self.random.between(40, 120);
         self.pass(ticks);
     }
 
     /// Adds a member for the machine `new`, and returns its id.
-    pub(super) fn add(&mut self, new: usize, asked: usize) -> Option<MemberId> {
+    pub(super) fn add(&mut self, new: usize, via: usize) -> Option<MemberId> {
         let contact = MemberAddresses {
             name: Options::joining(new).name,
             peer_addresses: vec![address_of(new)],
             client_addresses: Vec::new(),
         };
-        self.change(asked, Change::Add(contact)).ok().flatten()
+        self.change(via, Change::Add(contact)).ok().flatten()
     }
 
     /// Deletes the log and the snapshots of a member, but not its other files.
-    fn replace(&mut self, at: usize, asked: usize) {
+    fn replace(&mut self, at: usize, via: usize) {
         let disk = self.machines[at].directory.disk.copy();
         for name in [self.files(at, ".wal"), self.files(at, ".snap")].concat() {
             disk.remove(&name).unwrap();
         }
-        self.install(at, asked);
+        self.install(at, via);
         self.machines[at].directory.disk = disk;
     }
 
-    fn remove_while_cut_off(&mut self, at: usize, asked: usize) {
-        self.carry_out(Action::Partition, &[at]);
+    fn remove_while_partitioned(&mut self, at: usize, via: usize) {
+        self.perform(Action::Partition, &[at]);
         self.machines[at].may_be_removed = true;
-        if self.change(asked, Change::Remove(self.member_at(at))).is_ok() {
+        if self.change(via, Change::Remove(self.member_at(at))).is_ok() {
             self.heal(at);
             self.pass_until(
                 Invariant::membership_changes_hold,
@@ -242,29 +250,29 @@ impl World {
     }
 
     fn take_down(&mut self, at: usize, others: &[usize]) {
-        self.carry_out(Action::Crash, &[at]);
+        self.perform(Action::Crash, &[at]);
         self.machines[at].is_installed = false;
         self.pass(300);
         self.check_status(others);
         self.machines[at].is_installed = true;
     }
 
-    fn move_member(&mut self, from: usize, to: usize, asked: usize) {
-        self.install(to, asked);
+    fn move_member(&mut self, from: usize, to: usize, via: usize) {
+        self.install(to, via);
         self.machines[to].directory = self.machines[from].directory.copy();
         self.machines[to].options.is_learner = self.machines[from].options.is_learner;
         self.member_ids.allow_rename(self.member_at(from));
         self.uninstall(from);
     }
 
-    fn transfer(&mut self, to: usize, asked: usize) {
+    fn transfer(&mut self, to: usize, via: usize) {
         let member = self.member_at(to);
-        self.request(asked, |store| async move {
+        self.request(via, |store| async move {
             Outcome::Changed(member::transfer(&store.cluster().unwrap(), Some(member)).await.map(|()| None))
         });
         check!(
             membership_changes_hold,
-            self.wait_for_change(asked).is_ok() && self.is_leader(to),
+            self.wait_for_change(via).is_ok() && self.is_leader(to),
             "m{to} does not get the leadership"
         );
     }
@@ -275,39 +283,39 @@ impl World {
         self.request(at, |store| async move {
             Outcome::Changed(member::leave(&store.cluster().unwrap()).await.map(|()| None))
         });
-        // The program may exit before the call returns.
+        // The application may exit before the call returns.
         if self.wait_for_change(at).is_ok() {
-            self.truth.reach(Mark::Left);
+            self.oracle.reach(CoveragePoint::Left);
         }
-        if self.truth.removed.contains(&self.stored_facts(at).identity.unwrap().member) {
+        if self.oracle.removed.contains(&self.stored_facts(at).identity.unwrap().member) {
             self.uninstall(at);
         } else {
             self.machines[at].is_installed = true;
         }
     }
 
-    fn demote(&mut self, member: MemberId, asked: usize) {
-        let is_demoted = self.change(asked, Change::Demote(member)).is_ok();
-        *self.truth.demoted.entry(member).or_default() |= is_demoted;
+    fn demote(&mut self, member: MemberId, via: usize) {
+        let is_demoted = self.change(via, Change::Demote(member)).is_ok();
+        *self.oracle.demoted.entry(member).or_default() |= is_demoted;
         if is_demoted {
-            self.truth.reach(Mark::Demoted);
+            self.oracle.reach(CoveragePoint::Demoted);
         }
     }
 
-    fn change(&mut self, asked: usize, change: Change) -> Result<Option<MemberId>, Error> {
-        self.begin_change(asked, change);
-        self.wait_for_change(asked)
+    fn change(&mut self, via: usize, change: Change) -> Result<Option<MemberId>, Error> {
+        self.begin_change(via, change);
+        self.wait_for_change(via)
     }
 
-    fn wait_for_change(&mut self, asked: usize) -> Result<Option<MemberId>, Error> {
+    fn wait_for_change(&mut self, via: usize) -> Result<Option<MemberId>, Error> {
         for _ in 0..CALL_TICKS_MAX {
             self.pass(1);
-            let Some(process) = &mut self.machines[asked].process else { return Err(Error::Closed) };
+            let Some(process) = &mut self.machines[via].process else { return Err(Error::Closed) };
             if let Some(result) = process.change.take() {
-                self.truth.log(format!("m{asked} returns {result:?}"));
+                self.oracle.log(format!("m{via} returns {result:?}"));
                 return result;
             }
         }
-        fail!(calls_return_in_time, "a call at m{asked} does not return");
+        fail!(calls_return_in_time, "a call at m{via} does not return");
     }
 }

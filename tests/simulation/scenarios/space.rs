@@ -8,20 +8,21 @@ use crate::plan::Fault;
 use crate::world::World;
 use crate::world::actions::Action;
 use crate::world::options::Limits;
-use crate::world::truth::Mark;
+use crate::world::oracle::CoveragePoint;
 use crate::world::workload::{delete, filler, put};
 
-/// Number of ticks within which a delete has to succeed. It may have to wait 5 s for each of two blocked leaders, and
-/// as long for a full member to campaign.
+/// Number of ticks within which a delete has to succeed. It may have to wait 5 s for each of two blocked
+/// leaders, and as long for a full member to campaign.
 const DELETE_TICKS_MAX: u64 = 2_000;
 
-/// The same if followers have stored the blocking entry. Up to three members then step down in turn, 11 s apart, before
-/// a leader overwrites the entry or stays with it.
+/// The same if followers have stored the blocking entry. Up to three members then step down in turn, 11 s
+/// apart, before a leader overwrites the entry or stays with it.
 const DELETE_TICKS_BEHIND_FOLLOWERS_MAX: u64 = 5_000;
 
 const TREE_BYTES: usize = 40_000;
 
-pub(super) const MARKS: &[Mark] = &[Mark::FullTree, Mark::DeletedOnFullDisks];
+pub(super) const COVERAGE_POINTS: &[CoveragePoint] =
+    &[CoveragePoint::FullTree, CoveragePoint::DeletedOnFullDisks];
 
 pub(super) fn play(world: &mut World) {
     world.options.has_default_timeouts = true;
@@ -34,12 +35,12 @@ pub(super) fn play(world: &mut World) {
     world.options.limits = *world.random.pick(&[Limits::Usual, Limits::ShortLog]);
     let serving = world.settle();
     world.options.limits = Limits::Usual;
-    world.carry_out(Action::Crash, &serving);
+    world.perform(Action::Crash, &serving);
     let serving = world.settle();
 
     let spared = world.any_machine();
     for &at in serving.iter().filter(|at| **at != spared) {
-        world.truth.note_action(Fault::FullDisk, format!("m{at}"));
+        world.oracle.note_action(Fault::FullDisk, format!("m{at}"));
         world.machines[at].fill_disk(world.random.below(Limits::Usual.segment_bytes() / 2));
     }
     world.write_large_values(&serving);
@@ -73,21 +74,21 @@ impl World {
             check!(
                 full_store_stays_usable,
                 self.submit_and_wait(serving[0], delete("/full")),
-                "a full tree takes no delete"
+                "a full tree accepts no delete"
             );
         }
-        self.truth.reach(Mark::FullTree);
+        self.oracle.reach(CoveragePoint::FullTree);
         self.check_at_rest();
     }
 
     fn write_large_values(&mut self, serving: &[usize]) {
-        // Larger writes could use up the room for deletes, which is at least half a segment.
+        // Larger writes could use up the space for deletes, which is at least half a segment.
         let bytes = Limits::Usual.value_bytes_max() / 3;
         let kills_leader_at = self.random.below(8);
         for nth in 0..self.random.between(1, 10) {
             if let Some(leader) = self.leader().filter(|_| nth == kills_leader_at) {
                 // Writes wait at each member while it may win the election.
-                self.carry_out(Action::SwitchOff, &[leader]);
+                self.perform(Action::SwitchOff, &[leader]);
                 for at in serving.repeat(10) {
                     self.submit(at, filler(self.writes.count(), bytes));
                 }
@@ -96,18 +97,19 @@ impl World {
             }
             let at = *self.random.pick(serving);
             if !self.fill(at, bytes) && self.random.one_in(2) {
-                // After a restart, the leader may no longer truncate a write that its followers could not store.
-                self.carry_out(Action::Crash, self.leader().as_slice());
+                // After a restart, the leader may no longer truncate a write that its followers could not
+                // store.
+                self.perform(Action::Crash, self.leader().as_slice());
             }
         }
     }
 
     /// Returns false in the one case in which `docs/reference/guarantees.md` lets deletes wait for space.
     fn check_delete(&mut self, mut at: usize) -> bool {
-        let began = self.truth.now;
+        let began = self.oracle.now;
         let mut ticks_max = DELETE_TICKS_MAX;
         while !self.submit_and_wait(at, delete("/filler")) {
-            // A follower that could not store a large write cannot answer its callers either.
+            // A follower that could not store a large write cannot respond to its callers either.
             at = self.leader().unwrap_or(at);
             if self.awake(at).and_then(|process| process.replica(has_minority_kept_entries)) == Some(true) {
                 if self.process(at).replica(|leader| leader.raft().is_commit_overdue()) == Some(true) {
@@ -117,12 +119,12 @@ impl World {
             }
             check!(
                 full_store_stays_usable,
-                self.truth.now - began < ticks_max,
-                "full disks take no delete\n{}",
+                self.oracle.now - began < ticks_max,
+                "full disks accept no delete\n{}",
                 self.describe_all()
             );
         }
-        self.truth.reach(Mark::DeletedOnFullDisks);
+        self.oracle.reach(CoveragePoint::DeletedOnFullDisks);
         true
     }
 

@@ -3,7 +3,7 @@
 use spinney::internals::lineage::StopKind;
 
 use crate::world::actions::Action::{self, *};
-use crate::world::truth::Mark;
+use crate::world::oracle::CoveragePoint;
 use crate::world::{Exit, INITIAL_MEMBERS, MACHINES, SPARE, World};
 
 /// Number of periods of faults in a run. After each, the cluster has to settle.
@@ -14,27 +14,28 @@ pub(super) const RESTORE_LISTEN_TICKS: u64 = 200;
 
 const ORDINARY: &[Action] = &[Crash, Close, LosePower, SwitchOff, Freeze, Partition, Heal, Compact, Remove];
 
-/// Each seed uses one of these lists. If all seeds mixed all actions, few clusters would live long enough to diverge.
+/// Each seed uses one of these lists. If all seeds mixed all actions, few clusters would live long enough to
+/// diverge.
 pub(super) const TAMPERING: [&[Action]; 4] = [
-    &[Wipe, GoBack, CopyToSpare, Restore, Recover],
-    &[GoBack, GoBack, GoBack, CopyToSpare],
-    &[Wipe, Wipe, GoBack],
+    &[Wipe, RevertDisk, CopyToSpare, Restore, Recover],
+    &[RevertDisk, RevertDisk, RevertDisk, CopyToSpare],
+    &[Wipe, Wipe, RevertDisk],
     &[Wipe, Restore, Recover, Revive],
 ];
 
-pub(super) const MARKS: &[Mark] = &[
-    Mark::Stopped(StopKind::Removed),
-    Mark::Stopped(StopKind::LostData),
-    Mark::Stopped(StopKind::MustRejoin),
-    Mark::Stopped(StopKind::OtherCluster),
-    Mark::Stopped(StopKind::Superseded),
-    Mark::Stopped(StopKind::Forked),
-    Mark::Stopped(StopKind::RunsElsewhere),
-    Mark::StayedOut,
-    Mark::Revived,
-    Mark::ResumedChecks,
-    Mark::ReportedLoss,
-    Mark::Rejoined,
+pub(super) const COVERAGE_POINTS: &[CoveragePoint] = &[
+    CoveragePoint::Stopped(StopKind::Removed),
+    CoveragePoint::Stopped(StopKind::LostData),
+    CoveragePoint::Stopped(StopKind::MustRejoin),
+    CoveragePoint::Stopped(StopKind::OtherCluster),
+    CoveragePoint::Stopped(StopKind::Superseded),
+    CoveragePoint::Stopped(StopKind::Forked),
+    CoveragePoint::Stopped(StopKind::RunsElsewhere),
+    CoveragePoint::StayedOut,
+    CoveragePoint::Revived,
+    CoveragePoint::ResumedChecks,
+    CoveragePoint::ReportedLoss,
+    CoveragePoint::Rejoined,
 ];
 
 pub(super) fn play(world: &mut World) {
@@ -60,48 +61,49 @@ impl World {
         let mut choices = ORDINARY;
         self.take_copies();
         if self.random.one_in(3) {
-            self.truth.has_tampered = true;
+            self.oracle.has_tampered = true;
             choices = TAMPERING[self.seed as usize % TAMPERING.len()];
             ticks += self.random.below(150);
             if self.random.one_in(2) {
-                self.carry_out(Heal, &chosen);
+                self.perform(Heal, &chosen);
             }
-            // Most harm is done while the machines that know better are away.
+            // Most harm is done while the machines with newer data are away.
             let absence = *self.random.pick(&[SwitchOff, Freeze, Partition, Heal]);
-            self.carry_out(absence, &others);
+            self.perform(absence, &others);
         }
         match *self.random.pick(choices) {
             action @ (Remove | CopyToSpare | Restore | Recover) => {
                 let at = self.random.below(SPARE as u64) as usize;
-                self.carry_out(action, &[at]);
+                self.perform(action, &[at]);
                 if self.random.one_in(3) {
                     self.interrupt_start(at);
                 } else if matches!(action, Restore | Recover) {
                     ticks += RESTORE_LISTEN_TICKS;
                 }
             }
-            action => self.carry_out(action, &chosen),
+            action => self.perform(action, &chosen),
         }
         self.pass(ticks);
     }
 
     /// Lets a member start while it reaches nobody, and kills it soon after it has begun to listen.
     fn interrupt_start(&mut self, at: usize) {
-        self.carry_out(Partition, &[at]);
+        self.perform(Partition, &[at]);
         for _ in 0..100 {
             if !self.awake(at).is_some_and(|process| process.has_started) {
                 self.pass(1);
             }
         }
         self.pass(10);
-        self.carry_out(Crash, &[at]);
-        self.carry_out(Heal, &Vec::from_iter(0..MACHINES));
+        self.perform(Crash, &[at]);
+        self.perform(Heal, &Vec::from_iter(0..MACHINES));
     }
 
-    /// Starts the cluster while one of its initial members is off. With `wait_for_peers`, the others have to wait.
+    /// Starts the cluster while one of its initial members is off. With `wait_for_peers`, the others have to
+    /// wait.
     fn start_without_one(&mut self) {
         let absent = self.random.below(INITIAL_MEMBERS as u64) as usize;
-        self.carry_out(SwitchOff, &[absent]);
+        self.perform(SwitchOff, &[absent]);
         self.pass(200);
         let has_leader = (0..MACHINES).any(|at| self.is_leader(at));
         check!(
@@ -111,7 +113,8 @@ impl World {
         );
     }
 
-    /// Follows the advice in the messages of most stopped members: empties their directories, and lets them join.
+    /// Follows the advice in the messages of most stopped members: empties their directories, and lets them
+    /// join.
     fn replace_stopped_members(&mut self) {
         for at in 0..MACHINES {
             if matches!(self.machines[at].exit, Some(Exit::Stopped(_))) && !self.random.one_in(4) {

@@ -6,8 +6,8 @@ use spinney::internals::raft::Change;
 use spinney::internals::wal::WalConfig;
 use spinney::{ClusterId, Error};
 
+use super::oracle::{CoveragePoint, RestoreStage, Timeline};
 use super::process::Outcome;
-use super::truth::{History, Mark, Usage};
 use super::{Directory, MACHINES, Options, Pause, SEGMENT_BYTES, SPARE, World};
 
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +22,7 @@ pub(crate) enum Action {
     Compact,
     Remove,
     Wipe,
-    GoBack,
+    RevertDisk,
     CopyToSpare,
     Restore,
     Recover,
@@ -32,8 +32,8 @@ pub(crate) enum Action {
 use Action::*;
 
 impl World {
-    pub(crate) fn carry_out(&mut self, action: Action, machines: &[usize]) {
-        self.truth.note_action(action, format!("{machines:?}"));
+    pub(crate) fn perform(&mut self, action: Action, machines: &[usize]) {
+        self.oracle.note_action(action, format!("{machines:?}"));
         let copies_back = self.random.exponential(2) as usize;
         for &at in machines {
             match action {
@@ -48,15 +48,15 @@ impl World {
                     self.machines[at].is_off = true;
                 }
                 Freeze => self.machines[at].pause = Some(Pause::Process),
-                Partition => self.machines[at].side = self.truth.events.len() as u64,
+                Partition => self.machines[at].side = self.oracle.trace.len() as u64,
                 Heal => self.heal(at),
                 Compact => self.fill_log(at),
                 Remove => self.remove(at),
                 Wipe => {
                     self.replace_directory(at, Directory::default());
-                    self.machines[at].options = Options::first(at, self.options.founders);
+                    self.machines[at].options = Options::first(at, self.options.initial_members);
                 }
-                GoBack => {
+                RevertDisk => {
                     let moment = self.old_copies.len().saturating_sub(2 + copies_back);
                     self.replace_directory(at, self.old_copies[moment][at].copy());
                 }
@@ -72,7 +72,7 @@ impl World {
         let machine = &mut self.machines[at];
         machine.is_off = machine.is_parked;
         machine.pause = None;
-        machine.ailments.clear();
+        machine.permanent_faults.clear();
         machine.side = 0;
         machine.sync_ticks = 0;
         machine.delay_ticks = 0;
@@ -85,31 +85,32 @@ impl World {
         self.cuts.retain(|(from, _)| *from != at);
     }
 
-    /// Hits a leader that has just been elected, or has begun to change the members.
+    /// Injects a fault at a leader that has just been elected, or has begun a membership change.
     ///
-    /// Most bugs of consensus need two leaders in short succession, and unfinished work of the first: an entry on few
-    /// disks, or a change that only it knows. These moments are so short that random faults rarely hit them.
-    pub(super) fn hit_leader(&mut self, at: usize) {
-        self.truth.log(format!("Upheaval m{at}"));
+    /// Most consensus bugs need two leaders in short succession, and unfinished work of the first: an entry
+    /// on few disks, or a change that no other member knows. These moments are so short that random faults
+    /// rarely hit them.
+    pub(super) fn disrupt_leader(&mut self, at: usize) {
+        self.oracle.log(format!("LeaderDisruption m{at}"));
         let companion = self.any_machine();
         match self.random.below(6) {
             0 | 1 => self.machines[at].dies_after_messages = Some(self.random.below(8)),
             2 => self.cut_some_links(at),
-            3 => self.carry_out(Partition, &[at, companion]),
+            3 => self.perform(Partition, &[at, companion]),
             4 => {
-                self.carry_out(Partition, &[at]);
+                self.perform(Partition, &[at]);
                 (0..MACHINES).for_each(|other| self.reset_connection(other, at));
             }
             _ => {
-                self.carry_out(Partition, &[at]);
-                self.carry_out(Freeze, &[at]);
+                self.perform(Partition, &[at]);
+                self.perform(Freeze, &[at]);
             }
         }
     }
 
     /// Starts a member with an empty directory, which joins at any other machine.
     pub(crate) fn install_anew(&mut self, at: usize) {
-        self.truth.log(format!("m{at} is emptied, and gets the option `join`"));
+        self.oracle.log(format!("m{at} is emptied, and gets the option `join`"));
         self.replace_directory(at, Directory::default());
         self.machines[at].options = Options::joining(at);
         self.machines[at].may_be_removed = false;
@@ -120,10 +121,10 @@ impl World {
         self.old_copies.push(self.machines.each_ref().map(|machine| machine.directory.copy()));
         let at = self.any_machine();
         if let Some(process) = self.awake(at)
-            && let Some(history) = self.facts(at).history
+            && let Some(timeline) = self.facts(at).timeline
             && let Some(backup) = process.replica(|replica| backup_of(replica, self.wall(at)).unwrap())
         {
-            self.backups.push((history, backup));
+            self.backups.push((timeline, backup));
         }
     }
 
@@ -150,7 +151,7 @@ impl World {
     }
 
     pub(crate) fn replace_directory(&mut self, at: usize, directory: Directory) {
-        if self.truth.has_tampered {
+        if self.oracle.has_tampered {
             self.scope.exclude(at);
         }
         self.machines[at].directory = directory;
@@ -163,21 +164,21 @@ impl World {
         self.machines[at].is_installed = false;
     }
 
-    pub(crate) fn begin_change(&mut self, asked: usize, change: Change) {
-        self.request(asked, |store| async move {
+    pub(crate) fn begin_change(&mut self, via: usize, change: Change) {
+        self.request(via, |store| async move {
             Outcome::Changed(member::change(&store.cluster().unwrap(), change).await)
         });
     }
 
-    /// Asks each leader to remove the member on a machine, whether that runs or not.
+    /// Asks each leader to remove the member on a machine, whether that member runs or not.
     fn remove(&mut self, at: usize) {
         self.machines[at].may_be_removed = true;
-        for asked in 0..MACHINES {
-            let Some(store) = self.store(asked).filter(|_| self.is_leader(asked)) else { continue };
+        for via in 0..MACHINES {
+            let Some(store) = self.store(via).filter(|_| self.is_leader(via)) else { continue };
             let members = store.cluster().unwrap().members();
             if let Some(member) = members.iter().find(|member| member.name == self.machines[at].options.name)
             {
-                self.begin_change(asked, Change::Remove(member.id));
+                self.begin_change(via, Change::Remove(member.id));
             }
         }
     }
@@ -195,8 +196,8 @@ impl World {
             return;
         }
         let (parent, backup) = self.random.pick(&self.backups).clone();
-        let directory = Directory { usage: Usage::Unused, ..Directory::default() };
-        self.new_history(at, parent).restore(&backup, directory.shared_disk()).unwrap();
+        let directory = Directory { restore_stage: RestoreStage::Unused, ..Directory::default() };
+        self.new_timeline(at, parent).restore(&backup, directory.shared_disk()).unwrap();
         self.replace_directory(at, directory);
         self.machines[at].is_installed = true;
     }
@@ -204,32 +205,35 @@ impl World {
     pub(crate) fn recover(&mut self, at: usize) {
         self.kill(at);
         let stored = self.stored_facts(at);
-        let Some(parent) = stored.history.filter(|_| !stored.writes.is_empty()) else { return };
-        let directory =
-            Directory { final_stop: None, usage: Usage::Unused, ..self.machines[at].directory.clone() };
-        match self.new_history(at, parent).recover(directory.shared_disk()) {
+        let Some(parent) = stored.timeline.filter(|_| !stored.writes.is_empty()) else { return };
+        let directory = Directory {
+            final_stop: None,
+            restore_stage: RestoreStage::Unused,
+            ..self.machines[at].directory.clone()
+        };
+        match self.new_timeline(at, parent).recover(directory.shared_disk()) {
             Err(Error::NothingToRecover { .. }) => return,
             result => result.unwrap(),
         }
         self.replace_directory(at, directory);
     }
 
-    /// Brings back a member that has given way or was refused, as its message says.
+    /// Brings back a member that was superseded or refused, as its message says.
     fn revive(&mut self, at: usize) {
         if let Some(StopKind::Superseded | StopKind::OtherCluster) = self.machines[at].directory.final_stop {
             self.kill(at);
             let directory = &mut self.machines[at].directory;
             stop_file::clear(&directory.disk).unwrap();
             directory.final_stop = None;
-            self.truth.reach(Mark::Revived);
+            self.oracle.reach(CoveragePoint::Revived);
         }
     }
 
-    fn new_history(&mut self, at: usize, parent: History) -> NewHistory {
+    fn new_timeline(&mut self, at: usize, parent: Timeline) -> NewHistory {
         // The step takes a tick, so that the clocks of all machines agree on the order of two steps.
-        self.truth.now += 1;
+        self.oracle.now += 1;
         let cluster = ClusterId::new(self.random.next().into());
-        self.truth.note_restore(cluster, parent);
+        self.oracle.note_restore(cluster, parent);
         let wal = WalConfig { segment_bytes: SEGMENT_BYTES, salt_seed: self.random.next() };
         NewHistory { cluster, now: self.wall(at), wal }
     }

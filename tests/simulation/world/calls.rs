@@ -8,7 +8,7 @@ use super::process::Outcome;
 use super::workload::{filler, put};
 use super::{MACHINES, World};
 use crate::checks::reads::Read;
-use crate::checks::reference_log::Ran;
+use crate::checks::reference_log::CommandResult;
 use crate::invariants::Invariant;
 
 /// A process has at most this many open writes, and as many reads.
@@ -17,7 +17,7 @@ const OPEN_CALLS_MAX: usize = 64;
 impl World {
     /// Returns the key that [`World::write`] would create now. It tells the tick and the machine.
     pub(crate) fn next_write(&self, at: usize) -> u64 {
-        self.truth.now * MACHINES as u64 + at as u64
+        self.oracle.now * MACHINES as u64 + at as u64
     }
 
     /// Begins to create a key that stays, and so shows in each copy of the data.
@@ -50,7 +50,7 @@ impl World {
         if self.awake(at)?.open_writes.len() == OPEN_CALLS_MAX {
             return None;
         }
-        let number = self.writes.begin(at, &command, self.truth.now, &self.reference)?;
+        let number = self.writes.begin(at, &command, self.oracle.now, &self.reference)?;
         self.step(at, |process| {
             process.open_writes.insert(number, process.ticks);
             process.request(async move { Outcome::Written(number, result_of(&store, command).await) });
@@ -58,22 +58,22 @@ impl World {
         Some(number)
     }
 
-    pub(super) fn finish_write(&mut self, at: usize, number: usize, result: Result<Ran, Error>) {
-        let now = self.truth.now;
+    pub(super) fn finish_write(&mut self, at: usize, number: usize, result: Result<CommandResult, Error>) {
+        let now = self.oracle.now;
         match result {
             Ok(result) => {
                 self.machines[at].acknowledged_at = now;
                 if let Some(availability) = &mut self.availability {
                     availability.check_acknowledged(at, now);
                 }
-                self.writes.note_acknowledged(number, &mut self.truth);
+                self.writes.note_acknowledged(number, &mut self.oracle);
                 if self.scope.contains(at) {
                     self.writes.check_result(number, &result, &mut self.reference);
                 }
             }
             Err(error) => {
                 self.machines[at].failed_at = now;
-                self.writes.check_error(number, &error, &mut self.truth);
+                self.writes.check_error(number, &error, &mut self.oracle);
             }
         }
     }
@@ -81,8 +81,8 @@ impl World {
     /// Begins a linearizable read.
     pub(crate) fn read(&mut self, at: usize) {
         let Some(store) = self.store(at) else { return };
-        let began = self.truth.now;
-        let step = self.truth.steps + 1;
+        let began = self.oracle.now;
+        let step = self.oracle.steps + 1;
         let committed = self.reference.tree.index();
         self.step(at, |process| {
             if process.reads.open_count() < OPEN_CALLS_MAX {
@@ -123,13 +123,15 @@ impl World {
     }
 }
 
-async fn result_of(store: &Store, command: Command) -> Result<Ran, Error> {
+async fn result_of(store: &Store, command: Command) -> Result<CommandResult, Error> {
     if matches!(command, Command::V3(_)) {
-        return member::submit(store, command).await.map(Ran::V3);
+        return member::submit(store, command).await.map(CommandResult::V3);
     }
     match member::submit(store, command).await {
         // These are etcd's codes for what the tree refuses.
-        Err(error) if matches!(error.code(), Some(100..=108)) => Ok(Ran::Failed(format!("{error:?}"))),
-        result => result.map(Ran::Changed),
+        Err(error) if matches!(error.code(), Some(100..=108)) => {
+            Ok(CommandResult::Failed(format!("{error:?}")))
+        }
+        result => result.map(CommandResult::Changed),
     }
 }

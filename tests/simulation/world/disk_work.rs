@@ -1,4 +1,4 @@
-//! The work of a member's disk threads: syncs of the log, and background jobs.
+//! The work of a member's disk threads: fsyncs of the log, and background jobs.
 
 use spinney::internals::member::SteppedMember;
 use spinney::internals::replica::{BackgroundJob, SyncJob};
@@ -13,42 +13,42 @@ const JOB_THREADS: usize = 2;
 pub(super) struct DiskWork {
     kind: WorkKind,
     began: u64,
-    /// Its duration on a disk that is not slow for good.
+    /// Its duration on a disk that is not permanently slow.
     ticks: u64,
 }
 
 enum WorkKind {
-    /// With the number of writes to the disk at its start. It makes no later ones durable.
+    /// With the number of writes to the disk at its start. The fsync makes no later writes durable.
     Sync(SyncJob, u64),
     Job(BackgroundJob),
 }
 
 impl DiskWork {
     fn syncs(&self) -> u64 {
-        // A job syncs up to three times: a file twice, and the directory.
+        // A job fsyncs up to three times: a file twice, and the directory.
         if matches!(self.kind, WorkKind::Job(_)) { 3 } else { 1 }
     }
 }
 
 impl Process {
-    /// Whether a sync or a job has taken longer than it would on a sound disk.
+    /// Whether an fsync or a job has taken longer than it would on a healthy disk.
     pub(crate) fn has_overdue_disk_work(&self, now: u64) -> bool {
         self.disk_work.iter().any(|work| now - work.began > SYNC_TICKS_MAX * work.syncs())
     }
 }
 
 impl World {
-    /// Begins what a member has asked for in its last step.
+    /// Begins the disk work that a member has requested in its last step.
     pub(super) fn begin_disk_work(&mut self, at: usize) {
         while let Some(kind) = self.take_disk_work(at) {
             let mut ticks = self.random.below(if matches!(kind, WorkKind::Job(_)) { 4 } else { 2 });
             if self.is_chaotic {
-                let is_slow = self.strikes(Fault::SlowSync, self.plan.slow_syncs);
+                let is_slow = self.draws_fault(Fault::SlowSync, self.plan.slow_syncs);
                 ticks += self.random.exponential(if is_slow { 100 } else { self.plan.sync_ticks });
             }
             self.machines[at].process.as_mut().unwrap().disk_work.push(DiskWork {
                 kind,
-                began: self.truth.now,
+                began: self.oracle.now,
                 ticks,
             });
         }
@@ -68,7 +68,7 @@ impl World {
             self.awake(at).and_then(|it| it.disk_work.iter().position(|work| self.is_due(at, work)))
         {
             let disk = self.machines[at].directory.disk.clone();
-            let now = self.truth.now;
+            let now = self.oracle.now;
             self.step(at, |process| {
                 let work = process.disk_work.remove(due);
                 match work.kind {
@@ -88,6 +88,6 @@ impl World {
     fn is_due(&self, at: usize, work: &DiskWork) -> bool {
         let syncs = work.syncs();
         let ticks = if self.is_chaotic { work.ticks } else { work.ticks.min(syncs) };
-        self.truth.now - work.began >= ticks.max(self.machines[at].sync_ticks.saturating_mul(syncs))
+        self.oracle.now - work.began >= ticks.max(self.machines[at].sync_ticks.saturating_mul(syncs))
     }
 }

@@ -8,25 +8,25 @@ use spinney::internals::lineage::StopKind;
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk};
 
 use super::TICK_MS;
-use super::ailments::Ailment;
 use super::options::Options;
+use super::oracle::RestoreStage;
+use super::permanent_faults::PermanentFault;
 use super::process::Process;
-use super::truth::Usage;
 use crate::checks::durable_promises::DurablePromises;
 
-/// A data directory, and the truth about it.
+/// A data directory, and what the oracle knows about it.
 #[derive(Clone, Default)]
 pub(crate) struct Directory {
     pub(crate) disk: SimulatedDisk,
-    pub(crate) usage: Usage,
+    pub(crate) restore_stage: RestoreStage,
     pub(crate) promises: DurablePromises,
     /// A reason for which no member may run with this directory again.
     pub(crate) final_stop: Option<StopKind>,
     /// Whether a fault has destroyed some of its data.
-    pub(crate) is_damaged: bool,
-    /// The last entry before that damage. A member that opens the directory must still have it.
-    pub(crate) last_before_damage: Option<EntryId>,
-    /// Whether it belongs to a single store, which was then given a list of peers.
+    pub(crate) is_corrupt: bool,
+    /// The last entry before the corruption. A member that opens the directory must still have this entry.
+    pub(crate) last_before_corruption: Option<EntryId>,
+    /// Whether the directory belongs to a standalone store, which was then given a list of peers.
     pub(crate) has_run_alone: bool,
 }
 
@@ -40,7 +40,7 @@ impl Directory {
         Arc::new(self.disk.clone())
     }
 
-    /// Returns `None` if the log is damaged.
+    /// Returns `None` if the log is corrupt.
     pub(crate) fn log(&self) -> Option<Recovery> {
         Recovery::scan(self.shared_disk()).ok()
     }
@@ -73,17 +73,17 @@ pub(crate) struct Machine {
     /// Stays until the next process listens.
     pub(crate) exit: Option<Exit>,
     pub(crate) is_installed: bool,
-    /// Whether a server with another secret answers at its address.
+    /// Whether a server with another secret listens at its address.
     pub(crate) is_foreign: bool,
-    /// Whether it stays off when all faults end.
+    /// Whether the machine stays off when all faults end.
     pub(crate) is_parked: bool,
-    /// Whether the operator has asked for the removal of its member.
+    /// Whether the operator has requested the removal of its member.
     pub(crate) may_be_removed: bool,
-    /// The id that a call of `add` has returned for it.
+    /// The id that a call of `add` has returned for this machine.
     pub(crate) promised_id: Option<MemberId>,
     /// The tick at which its member has started, or has got a new id.
     pub(crate) identity_since: u64,
-    /// The ticks at which a write through it last succeeded, and last failed.
+    /// The ticks at which a write through this machine last succeeded, and last failed.
     pub(crate) acknowledged_at: u64,
     pub(crate) failed_at: u64,
     /// The tick at which the supervisor starts the next process.
@@ -91,19 +91,19 @@ pub(crate) struct Machine {
 
     pub(crate) is_off: bool,
     pub(crate) pause: Option<Pause>,
-    pub(crate) ailments: Vec<Ailment>,
+    pub(crate) permanent_faults: Vec<PermanentFault>,
     /// Number of messages that its process still sends before it is killed.
     pub(crate) dies_after_messages: Option<u64>,
     /// Machines reach each other if they are on the same side of the partition.
     pub(crate) side: u64,
-    /// Additional delay of the messages to it.
+    /// Additional delay of the messages to this machine.
     pub(crate) delay_ticks: u64,
-    /// The least time for a sync.
+    /// Minimum duration of an fsync.
     pub(crate) sync_ticks: u64,
-    /// The size of its disk, while that is too small.
+    /// The size of its disk, while the disk is made full.
     pub(crate) capacity: Option<u64>,
     pub(crate) was_ever_full: bool,
-    /// Whether a sync was made to fail since its last process ended.
+    /// Whether an fsync was made to fail since the last process exited.
     pub(crate) has_bad_sync: bool,
 }
 
@@ -115,13 +115,13 @@ impl Machine {
         self.directory.disk.set_capacity(self.capacity);
     }
 
-    /// Lets `after` more syncs succeed, and makes the next one fail.
+    /// Lets `after` more fsyncs succeed, and makes the next one fail.
     pub(crate) fn fail_sync(&mut self, after: u64) {
         self.directory.disk.fail_sync(after);
         self.has_bad_sync = true;
     }
 
-    /// Returns the part of the log that would survive any loss of power, or `None` if it is damaged.
+    /// Returns the part of the log that would survive any power loss, or `None` if the log is corrupt.
     pub(crate) fn durable_log(&self) -> Option<Recovery> {
         Recovery::scan(Arc::new(self.directory.disk.durable())).ok()
     }

@@ -1,16 +1,16 @@
 //! The machines of a run, with their supervisor and their clients. All machines tick together.
 
 pub(crate) mod actions;
-pub(crate) mod ailments;
 mod calls;
 mod disk_work;
 mod machine;
+mod network;
 pub(crate) mod options;
+pub(crate) mod oracle;
+pub(crate) mod permanent_faults;
 pub(crate) mod process;
-mod questions;
+mod rpc;
 mod sockets;
-pub(crate) mod truth;
-mod wires;
 pub(crate) mod workload;
 
 use std::collections::BTreeSet;
@@ -37,11 +37,11 @@ use crate::invariants::Invariant;
 pub(crate) use machine::{Directory, Exit, Machine, Pause};
 use options::ClusterOptions;
 pub(crate) use options::Options;
+use oracle::{MemberFacts, Oracle, Timeline};
 use process::{Outcome, Process};
-use truth::{Facts, History, Truth};
 
-/// The first machines are the initial members. The others join them, but the last one can also receive copies of
-/// directories.
+/// The first machines are the initial members. The others join them, but the last one can also receive copies
+/// of directories.
 pub(crate) const INITIAL_MEMBERS: usize = 3;
 pub(crate) const SPARE: usize = 4;
 pub(crate) const MACHINES: usize = 5;
@@ -52,7 +52,7 @@ pub(crate) const FORGET_TICKS: u64 = 300;
 /// Longer than any timeout of a member, and than any TTL with its grace period.
 pub(crate) const WAIT_TICKS_MAX: u64 = 2_000;
 
-/// The slowest sync of a sound disk, as `docs/reference/guarantees.md` states it.
+/// The slowest fsync of a healthy disk, as `docs/reference/guarantees.md` states it.
 pub(crate) const SYNC_TICKS_MAX: u64 = 150;
 
 pub(crate) const TICK_MS: u64 = 10;
@@ -88,13 +88,13 @@ pub(crate) struct World {
     cuts: BTreeSet<(usize, usize)>,
     /// Copies of all directories, from several moments.
     old_copies: Vec<[Directory; MACHINES]>,
-    pub(crate) backups: Vec<(History, Vec<u8>)>,
+    pub(crate) backups: Vec<(Timeline, Vec<u8>)>,
     pub(crate) are_clients_idle: bool,
     pub(crate) plan: Plan,
     /// Whether the faults of the plan happen at present.
     pub(crate) is_chaotic: bool,
 
-    pub(crate) truth: Truth,
+    pub(crate) oracle: Oracle,
     pub(crate) reference: ReferenceLog,
     pub(crate) scope: Scope,
     pub(crate) writes: WriteChecker,
@@ -104,15 +104,15 @@ pub(crate) struct World {
     pub(crate) divergence: DivergenceChecker,
     /// Set while a scenario keeps a quorum healthy.
     pub(crate) availability: Option<AvailabilityChecker>,
-    /// The messages of Raft with their two machines, while a check listens.
-    pub(crate) overheard: Option<Vec<(usize, usize, Message)>>,
+    /// The Raft messages with their senders and receivers, while a check captures them.
+    pub(crate) captured: Option<Vec<(usize, usize, Message)>>,
 }
 
 impl World {
     pub(crate) fn new(seed: u64, faults: &[Fault]) -> Self {
         let mut random = Random::stream(seed, "world");
         let options = ClusterOptions {
-            founders: INITIAL_MEMBERS,
+            initial_members: INITIAL_MEMBERS,
             voters: *random.pick(&[None, Some(INITIAL_MEMBERS)]),
             waits_for_peers: random.one_in(2),
             history: 2,
@@ -136,7 +136,7 @@ impl World {
             are_clients_idle: false,
             plan: Plan::of(seed, faults),
             is_chaotic: false,
-            truth: Truth::default(),
+            oracle: Oracle::default(),
             reference: ReferenceLog::default(),
             scope: Scope::default(),
             writes: WriteChecker::default(),
@@ -145,33 +145,35 @@ impl World {
             member_ids: MemberIdChecker::default(),
             divergence: DivergenceChecker::default(),
             availability: None,
-            overheard: None,
+            captured: None,
         }
     }
 
     /// Returns the wall clock of a machine.
     pub(crate) fn wall(&self, at: usize) -> Timestamp {
-        wall_clock(&self.machines, at, self.truth.now)
+        wall_clock(&self.machines, at, self.oracle.now)
     }
 
     /// Decides whether a fault of the plan happens on this occasion.
-    fn strikes(&mut self, fault: Fault, per_mille: u64) -> bool {
-        let strikes = self.is_chaotic && self.plan.has(fault) && self.random.chance(per_mille);
-        if strikes {
-            self.truth.count(fault);
+    fn draws_fault(&mut self, fault: Fault, per_mille: u64) -> bool {
+        let is_drawn = self.is_chaotic && self.plan.has(fault) && self.random.chance(per_mille);
+        if is_drawn {
+            self.oracle.count(fault);
         }
-        strikes
+        is_drawn
     }
 
-    /// Lets the process on a machine do `work`, if it is awake. Then judges what has changed, and sends its messages.
+    /// Lets the process on a machine do `work`, if it is awake. Then checks what has changed, and sends its
+    /// messages.
     pub(crate) fn step<T>(&mut self, at: usize, work: impl FnOnce(&mut Process) -> T) -> Option<T> {
         self.awake(at)?;
-        let monotonic = *ORIGIN + Duration::from_millis(self.machines[at].clock.monotonic_ms(self.truth.now));
+        let monotonic =
+            *ORIGIN + Duration::from_millis(self.machines[at].clock.monotonic_ms(self.oracle.now));
         // Worlds with the same seed draw the same numbers only if they also began at the same time.
-        let seed = self.random.next() ^ self.truth.now;
+        let seed = self.random.next() ^ self.oracle.now;
         simulate(Some(Surroundings { monotonic, wall: self.wall(at), seed }));
         let result = work(self.machines[at].process.as_mut()?);
-        self.truth.steps += 1;
+        self.oracle.steps += 1;
 
         self.check_reads(at);
         self.note_removals(at);
@@ -183,8 +185,8 @@ impl World {
         }
         let before = self.facts(at);
         self.observe(&before);
-        if is_critical && self.strikes(Fault::Upheaval, 500) {
-            self.hit_leader(at);
+        if is_critical && self.draws_fault(Fault::LeaderDisruption, 500) {
+            self.disrupt_leader(at);
         }
         self.begin_disk_work(at);
         self.post_messages(at, &before);
@@ -203,13 +205,13 @@ impl World {
         machine.process.as_ref().filter(|process| !is_paused && !process.is_dead)
     }
 
-    /// Returns the store on a machine, if that is open and not paused.
+    /// Returns the store on a machine, if the store is open and not paused.
     pub(crate) fn store(&self, at: usize) -> Option<Store> {
         self.awake(at)?.store.clone()
     }
 
     /// Returns the state of the process on a machine, which must exist.
-    pub(crate) fn facts(&self, at: usize) -> Facts {
+    pub(crate) fn facts(&self, at: usize) -> MemberFacts {
         self.process(at).facts.clone()
     }
 
@@ -245,14 +247,14 @@ impl World {
             };
             let members: Vec<_> = membership.contacts.iter().map(|(id, known)| entry((*id, known))).collect();
             format!(
-                "m{at} as {} among [{}], {:?} in term {}, applied {} of {}, history {:?}",
+                "m{at} as {} among [{}], {:?} in term {}, applied {} of {}, timeline {:?}",
                 raft.id(),
                 members.join(" "),
                 raft.role(),
                 raft.hard_state().term,
                 replica.applied().index,
                 raft.last().index,
-                self.facts(at).history.map(|history| history.number),
+                self.facts(at).timeline.map(|timeline| timeline.number),
             )
         });
         member.unwrap_or_else(|| format!("m{at} is opening, after {:?}", machine.exit))
@@ -267,9 +269,10 @@ impl World {
     }
 
     /// Reads the state with which a member would start on a machine.
-    pub(crate) fn stored_facts(&self, at: usize) -> Facts {
+    pub(crate) fn stored_facts(&self, at: usize) -> MemberFacts {
         let directory = &self.machines[at].directory;
-        let facts = Facts { machine: at, usage: directory.usage, ..Facts::default() };
+        let facts =
+            MemberFacts { machine: at, restore_stage: directory.restore_stage, ..MemberFacts::default() };
         let log = directory.log().filter(|log| log.last() != EntryId::default());
         let Some(identity) = log.and_then(|log| log.identity()) else { return facts };
         match UnopenedReplica::read(
@@ -279,7 +282,7 @@ impl World {
             StartMode::Join,
             0,
         ) {
-            Ok(read) => self.truth.with_data_of(read.replica(), &facts),
+            Ok(read) => self.oracle.with_data_of(read.replica(), &facts),
             Err(_) => facts,
         }
     }
@@ -287,9 +290,9 @@ impl World {
     /// Lets time pass while clients write.
     pub(crate) fn pass(&mut self, ticks: u64) {
         for _ in 0..ticks {
-            self.truth.now += 1;
+            self.oracle.now += 1;
             for at in 0..MACHINES {
-                self.relapse(at);
+                self.inject_recurring(at);
                 self.supervise(at);
                 if self.awake(at).is_some() {
                     self.run_process(at);
@@ -307,9 +310,9 @@ impl World {
 
     /// Lets time pass until `holds` returns true. A timeout is a violation of `invariant`.
     pub(crate) fn pass_until(&mut self, invariant: Invariant, what: &str, holds: impl Fn(&Self) -> bool) {
-        let began = self.truth.now;
+        let began = self.oracle.now;
         while !holds(self) {
-            if self.truth.now - began >= WAIT_TICKS_MAX {
+            if self.oracle.now - began >= WAIT_TICKS_MAX {
                 invariant.fail(format!("timed out waiting until {what}\n{}", self.describe_all()));
             }
             self.pass(1);
@@ -317,7 +320,7 @@ impl World {
     }
 
     fn stay_paused(&mut self, at: usize) {
-        let is_pulse_due = self.truth.now.is_multiple_of(self.heartbeat_ticks());
+        let is_keepalive_due = self.oracle.now.is_multiple_of(self.heartbeat_ticks());
         let machine = &mut self.machines[at];
         if machine.clock.stops_for_ticks > 0 {
             machine.clock.stops_for_ticks -= 1;
@@ -328,12 +331,12 @@ impl World {
         // Only a machine that is awake can take steps.
         let pause = machine.pause.take();
         match pause {
-            Some(Pause::LongApply) if is_pulse_due => {
+            Some(Pause::LongApply) if is_keepalive_due => {
                 self.step(at, |process| process.member(SteppedMember::pulse));
             }
             Some(Pause::BlockedWrite) => {
-                self.continue_questions(at);
-                if is_pulse_due {
+                self.advance_rpcs(at);
+                if is_keepalive_due {
                     self.step(at, |process| {
                         process.member(SteppedMember::pulse_while_blocked);
                         process.poll_tasks();
@@ -348,18 +351,18 @@ impl World {
     fn run_process(&mut self, at: usize) {
         self.dial(at);
         self.deliver_to(at);
-        if self.machines[at].clock.ticks_at(self.truth.now) && self.step(at, Process::tick) == Some(false) {
+        if self.machines[at].clock.ticks_at(self.oracle.now) && self.step(at, Process::tick) == Some(false) {
             self.step(at, Process::close_member);
         }
         self.finish_disk_work(at);
-        self.continue_questions(at);
+        self.advance_rpcs(at);
         if self.process(at).has_work() {
-            self.poll_program(at);
+            self.poll_application(at);
         }
         self.check_open_calls(at);
     }
 
-    fn poll_program(&mut self, at: usize) {
+    fn poll_application(&mut self, at: usize) {
         for outcome in self.step(at, Process::poll).unwrap_or_default() {
             let Some(process) = &mut self.machines[at].process else { return };
             match outcome {
@@ -379,7 +382,7 @@ impl World {
         }
     }
 
-    /// Begins a call on the store of a machine, if that is open.
+    /// Begins a call on the store of a machine, if the store is open.
     pub(crate) fn request<F>(&mut self, at: usize, call: impl FnOnce(Store) -> F)
     where
         F: Future<Output = Outcome> + 'static,
@@ -396,18 +399,18 @@ impl World {
     fn supervise(&mut self, at: usize) {
         let machine = &self.machines[at];
         if machine.process.as_ref().is_some_and(|process| process.is_dead) {
-            self.truth.log(format!("m{at} dies"));
-            return if self.strikes(Fault::PowerLoss, 500) { self.lose_power(at) } else { self.kill(at) };
+            self.oracle.log(format!("m{at} dies"));
+            return if self.draws_fault(Fault::PowerLoss, 500) { self.lose_power(at) } else { self.kill(at) };
         }
         if machine.is_off || machine.pause.is_some() {
             return;
         }
         if let Some(process) = &machine.process {
-            // A member that has stopped still answers its peers until its program exits.
+            // A member that has stopped still responds to its peers until its application exits.
             if let (Some(kind), Some(store)) = (process.stop, &process.store)
                 && self.random.one_in(5)
             {
-                // Programs empty the directory if this is true.
+                // Applications empty the directory if this is true.
                 check_eq!(
                     status_is_accurate,
                     store.cluster().unwrap().has_lost_data(),
@@ -416,18 +419,19 @@ impl World {
                 );
                 self.exit(at, Exit::Stopped(kind));
             }
-        } else if machine.is_installed && machine.restart_at <= self.truth.now {
+        } else if machine.is_installed && machine.restart_at <= self.oracle.now {
             let facts = self.stored_facts(at);
-            let has_data = facts.history.is_some();
+            let has_data = facts.timeline.is_some();
             let mut process = Process::new(self.builder(at), machine.directory.shared_disk(), facts);
             if has_data || !machine.options.join.is_empty() {
-                process.catch_up = CatchUpChecker::new(self.truth.now, self.reference.tree.index());
+                process.catch_up = CatchUpChecker::new(self.oracle.now, self.reference.tree.index());
             }
             if has_data {
                 // An earlier process may have granted a lease just before it died.
                 process.messages.note_lease(0);
             }
-            // A process may die after it has deleted an empty log. Its boot id is then lost, as with a lost disk.
+            // A process may die after it has deleted an empty log. Its boot id is then lost, as with a lost
+            // disk.
             if !has_data && machine.directory.log().is_some_and(|log| log.hard_state().is_none()) {
                 self.machines[at].directory.promises.forget_boot();
             }
@@ -438,14 +442,14 @@ impl World {
     pub(crate) fn exit(&mut self, at: usize, exit: Exit) {
         let earlier = self.machines[at].exit.take();
         if earlier.as_ref() != Some(&exit) {
-            self.truth.log(format!("m{at} exits: {exit:?}"));
+            self.oracle.log(format!("m{at} exits: {exit:?}"));
         }
         self.kill(at);
         self.machines[at].exit = Some(exit);
-        self.machines[at].restart_at = self.truth.now + self.random.between(20, 80);
+        self.machines[at].restart_at = self.oracle.now + self.random.between(20, 80);
     }
 
-    /// Ends the process on a machine without closing its log.
+    /// Kills the process on a machine without closing its log.
     pub(crate) fn kill(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         machine.process = None;
@@ -455,6 +459,6 @@ impl World {
         machine.dies_after_messages = None;
         machine.directory.disk.restart();
         machine.directory.disk.set_capacity(machine.capacity);
-        machine.restart_at = self.truth.now + self.random.between(1, 20);
+        machine.restart_at = self.oracle.now + self.random.between(1, 20);
     }
 }

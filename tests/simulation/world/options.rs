@@ -15,11 +15,11 @@ const SMALL_SEGMENT_BYTES: u32 = 16 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct ClusterOptions {
     /// Number of initial members.
-    pub(crate) founders: usize,
+    pub(crate) initial_members: usize,
     pub(crate) voters: Option<usize>,
     pub(crate) forgets_soon: bool,
     pub(crate) waits_for_peers: bool,
-    /// Otherwise they are shorter, so that a run needs less work.
+    /// Otherwise the timeouts are shorter, so that a run needs less work.
     pub(crate) has_default_timeouts: bool,
     pub(crate) history: usize,
     pub(crate) tree_bytes: Option<usize>,
@@ -38,13 +38,13 @@ pub(crate) struct Options {
     pub(crate) has_other_token: bool,
     pub(crate) has_leases: bool,
     /// Whether its election timeouts are twice as long.
-    pub(crate) is_patient: bool,
+    pub(crate) has_long_election_timeout: bool,
 }
 
 impl Options {
     /// Returns the options with which `machine` was first set up.
-    pub(crate) fn first(machine: usize, founders: usize) -> Self {
-        if machine < founders { Self::joining_at(machine, Vec::new()) } else { Self::joining(machine) }
+    pub(crate) fn first(machine: usize, initial_members: usize) -> Self {
+        if machine < initial_members { Self::joining_at(machine, Vec::new()) } else { Self::joining(machine) }
     }
 
     /// Returns the options of a member that joins at any other machine.
@@ -57,9 +57,9 @@ impl Options {
     }
 
     /// Returns the machines that the options name.
-    pub(crate) fn machines(&self, founders: usize) -> Vec<usize> {
+    pub(crate) fn machines(&self, initial_members: usize) -> Vec<usize> {
         let is_other = |machine: &usize| self.name != format!("n{machine}");
-        if self.join.is_empty() { (0..founders).filter(is_other).collect() } else { self.join.clone() }
+        if self.join.is_empty() { (0..initial_members).filter(is_other).collect() } else { self.join.clone() }
     }
 }
 
@@ -70,9 +70,9 @@ pub(crate) enum Limits {
     Usual,
     /// Members that are behind get entries from the disk, or a snapshot in many chunks.
     ShortLog,
-    /// Besides, each entry travels alone.
+    /// A short log, and each entry is sent alone.
     TinyMessages,
-    /// Besides, few messages and requests may be under way.
+    /// A short log, and few messages and requests may be in flight.
     TinyQueues,
 }
 
@@ -162,8 +162,8 @@ impl World {
         if !own.join.is_empty() {
             return own.join.iter().fold(builder, |builder, other| builder.join(address_of(*other)));
         }
-        builder =
-            builder.peers((0..self.options.founders).map(|peer| (format!("n{peer}"), address_of(peer))));
+        builder = builder
+            .peers((0..self.options.initial_members).map(|peer| (format!("n{peer}"), address_of(peer))));
         if self.options.waits_for_peers { builder.wait_for_peers(Duration::from_secs(60)) } else { builder }
     }
 
@@ -174,7 +174,7 @@ impl World {
     /// Returns the shortest election timeout of a machine.
     pub(crate) fn election_ticks(&self, at: usize) -> u64 {
         let ticks = if self.options.has_default_timeouts { 30 } else { 10 };
-        if self.machines[at].options.is_patient { 2 * ticks } else { ticks }
+        if self.machines[at].options.has_long_election_timeout { 2 * ticks } else { ticks }
     }
 
     pub(crate) fn request_ticks(&self) -> u64 {

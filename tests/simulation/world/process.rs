@@ -1,4 +1,4 @@
-//! A program that opens a member, makes calls, and exits when the member has stopped.
+//! An application that opens a member, makes calls, and exits when the member has stopped.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,24 +16,24 @@ use spinney::internals::wal::Disk;
 use spinney::{Builder, Error, MemberId, Store};
 
 use super::disk_work::DiskWork;
-use super::questions::OpenQuestion;
+use super::oracle::MemberFacts;
+use super::rpc::PendingRpc;
 use super::sockets::Sockets;
-use super::truth::Facts;
 use crate::checks::lineage::KnownPeers;
 use crate::checks::log_time::TimeSource;
 use crate::checks::messages::MessageChecker;
 use crate::checks::raft::RaftState;
 use crate::checks::reads::{CatchUpChecker, ReadChecker};
-use crate::checks::reference_log::Ran;
+use crate::checks::reference_log::CommandResult;
 use crate::checks::shedding::SheddingChecker;
 use crate::checks::watchers::WatchChecker;
 
-/// How a call of the program has ended.
+/// How a call of the application has ended.
 pub(crate) enum Outcome {
     Opened(Result<Store, Error>),
     Closed,
     /// The write with this number has returned.
-    Written(usize, Result<Ran, Error>),
+    Written(usize, Result<CommandResult, Error>),
     Changed(Result<Option<MemberId>, Error>),
     /// The result does not matter.
     Ignored,
@@ -43,7 +43,7 @@ pub(crate) enum Outcome {
 pub(crate) struct Process {
     member: Rc<RefCell<Option<SteppedMember>>>,
     pub(crate) sockets: Sockets,
-    pub(super) questions: Vec<OpenQuestion>,
+    pub(super) rpcs: Vec<PendingRpc>,
     pub(super) disk_work: Vec<DiskWork>,
     pub(crate) last_sync_ticks: u64,
     tasks: Vec<Task<'static, ()>>,
@@ -53,21 +53,21 @@ pub(crate) struct Process {
     /// `None` while the store is being opened.
     pub(crate) store: Option<Store>,
     has_reported_wait: Arc<AtomicBool>,
-    /// Whether it was killed during its last step.
+    /// Whether the process was killed during its last step.
     pub(super) is_dead: bool,
     /// The entry that has caused the last of its repeated pauses.
     pub(super) paused_at: Option<EntryId>,
 
     /// The true state of its member after its last step.
-    pub(crate) facts: Facts,
+    pub(crate) facts: MemberFacts,
     pub(crate) raft: RaftState,
     /// Its membership after its last step as a leader.
     pub(crate) leads_with: Membership,
-    /// Where its program serves clients.
+    /// Where the application serves clients.
     pub(crate) client_urls: Vec<String>,
-    /// Whether the member has come as far as listening, and was judged for that.
+    /// Whether the member has come as far as listening, and its start was checked.
     pub(crate) has_started: bool,
-    /// Number of ticks for which it has run.
+    /// Number of ticks for which the process has run.
     pub(crate) ticks: u64,
     /// The values of `ticks` at which the open writes began, by their numbers.
     pub(crate) open_writes: BTreeMap<usize, u64>,
@@ -86,7 +86,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    pub(crate) fn new(builder: Builder, disk: Arc<dyn Disk>, facts: Facts) -> Self {
+    pub(crate) fn new(builder: Builder, disk: Arc<dyn Disk>, facts: MemberFacts) -> Self {
         let mut process = Self::default();
         process.facts = facts;
 
@@ -167,8 +167,8 @@ impl Process {
         self.member.borrow().as_ref().map(work)
     }
 
-    pub(crate) fn replica<T>(&self, look: impl FnOnce(&Replica) -> T) -> Option<T> {
-        self.member(|member| member.replica(look))
+    pub(crate) fn replica<T>(&self, inspect: impl FnOnce(&Replica) -> T) -> Option<T> {
+        self.member(|member| member.replica(inspect))
     }
 
     /// Whether the operator can see what this process waits for.
@@ -179,7 +179,7 @@ impl Process {
             || self.reports(|text| text.contains("joins it anew") && text.contains("refuses"))
     }
 
-    pub(crate) fn reports_second_cluster(&self) -> bool {
+    pub(crate) fn reports_split_brain(&self) -> bool {
         self.reports(|text| text.starts_with("two clusters serve"))
     }
 
@@ -192,7 +192,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         self.member.take();
-        // These refer to the sockets that hold them.
+        // The tasks and callbacks refer to the sockets that hold them.
         let state = std::mem::take(&mut *self.sockets.0.lock());
         drop(state);
     }

@@ -1,4 +1,5 @@
-//! The [`Host`] of one simulated process. It only collects what the member wants, and `wires` carries that out.
+//! The [`Host`] of one simulated process. It only collects what the member wants, and `network` carries that
+//! out.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::poll_fn;
@@ -20,17 +21,17 @@ use spinney::internals::net::{
 };
 use spinney::internals::raft::Envelope;
 
-use super::truth::Facts;
+use super::oracle::MemberFacts;
 
 #[derive(Clone, Default)]
 pub(crate) struct Sockets(pub(crate) Arc<Mutex<SocketState>>);
 
 #[derive(Default)]
 pub(crate) struct SocketState {
-    /// Alive while the process listens, even before it answers.
+    /// Alive while the process listens, even before it responds.
     bound: Weak<SocketAddr>,
     pub(crate) endpoint: Option<Endpoint>,
-    pub(crate) new_calls: Vec<Call>,
+    pub(crate) new_rpcs: Vec<Rpc>,
     pub(crate) new_tasks: Vec<Task<'static, ()>>,
     /// The messages of the present step.
     pub(crate) outbox: Vec<Sent>,
@@ -44,7 +45,7 @@ impl SocketState {
     }
 }
 
-/// A member that answers.
+/// A member that accepts connections.
 pub(crate) struct Endpoint {
     pub(crate) local: LocalIdentity,
     pub(crate) events: Sender<Event>,
@@ -63,8 +64,8 @@ pub(crate) struct Endpoint {
 pub(crate) struct Connection {
     pub(crate) machine: usize,
     pub(crate) session: u64,
-    /// The messages on their way to this end, in the order of their arrival.
-    pub(crate) inbox: VecDeque<Parcel>,
+    /// The messages in flight to this end, in the order of their arrival.
+    pub(crate) inbox: VecDeque<Packet>,
 }
 
 #[derive(Clone)]
@@ -75,27 +76,27 @@ pub(crate) struct Sent {
     pub(crate) bytes: Vec<u8>,
 }
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone)]
-pub(crate) struct Parcel {
+pub(crate) struct Packet {
     pub(crate) sent: Sent,
     pub(crate) arrives_at: u64,
     pub(crate) content: Content,
-    /// The step up to which its sender was entitled to answer reads.
+    /// The step up to which its sender was entitled to serve reads.
     pub(crate) confirmed_step: u64,
 }
 
 #[derive(Clone)]
 pub(crate) enum Content {
     /// With the true states of its sender, before and after the step that has sent it.
-    Greeting(Box<[Facts; 2]>),
+    Greeting(Box<[MemberFacts; 2]>),
     /// A report for the choice of voters.
     Report,
     Raft(Envelope),
 }
 
-/// A question to an address.
-pub(crate) struct Call {
+/// An RPC to an address.
+pub(crate) struct Rpc {
     pub(crate) to: SocketAddr,
     pub(crate) request: Vec<u8>,
     pub(crate) config: NetConfig,
@@ -112,17 +113,12 @@ impl Host for Sockets {
     }
 
     fn ask<'a>(&'a self, question: Question<'a>) -> Task<'a, Result<(Responder, Vec<u8>), NetError>> {
-        // A request depends on who answers only if that is an older version.
+        // A request depends on the responder only if the responder runs an older version.
         let anybody =
             Responder { cluster: Default::default(), member: MemberId::default(), version: VERSION_MAX };
         let request = (question.request_for)(anybody);
         let (result, receiver) = bounded(1);
-        self.0.lock().new_calls.push(Call {
-            to: question.candidate,
-            request,
-            config: question.config,
-            result,
-        });
+        self.0.lock().new_rpcs.push(Rpc { to: question.candidate, request, config: question.config, result });
         Box::pin(poll_fn(move |_| receiver.try_recv().map_or(Poll::Pending, Poll::Ready)))
     }
 

@@ -13,7 +13,7 @@ pub(crate) const SERVICES: &str = "/services";
 
 const KEYS: &[&str] = &["/a", "/a/x", "/a/y", "/a/x/1", "/b", "/b/_hidden/1", "/c", "/c/1", "/c/2", "/c/3"];
 
-/// Some of those, so that files move below them, and some that only v3 can name.
+/// Some of [`KEYS`], so that files move below them, and some that only v3 can name.
 const V3_KEYS: &[&str] =
     &["/a", "/a/x", "/a/x/1", "/a/", "/c", "/c/1", "/c/1/deep", "relative", "relative/1"];
 

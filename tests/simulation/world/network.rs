@@ -1,7 +1,7 @@
-//! Connections between machines. Like TCP, a connection delivers in order until it breaks. In a chaotic run, it also
-//! loses, repeats and reorders the messages of Raft.
+//! Connections between machines. Like TCP, a connection delivers in order until it breaks. In a chaotic run,
+//! it also loses, duplicates and reorders Raft messages.
 //!
-//! This takes the place of `src/consensus/net`, and has the rules of its handshake.
+//! This module replaces `src/consensus/net`, and imitates its handshake.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,13 +12,13 @@ use spinney::internals::net::{Event, Frames, LocalIdentity, Refusal, RefusedConn
 use spinney::internals::raft::Message;
 use spinney::internals::replica::wire;
 
-use super::sockets::{Connection, Content, Endpoint, Parcel};
-use super::truth::Facts;
+use super::oracle::MemberFacts;
+use super::sockets::{Connection, Content, Endpoint, Packet};
 use super::{MACHINES, World, machine_at};
 use crate::plan::Fault;
 
-/// More messages on one connection are a storm: answers that cause more answers.
-const PARCELS_MAX: usize = 10_000;
+/// More messages on one connection are a storm: responses that cause more responses.
+const PACKETS_MAX: usize = 10_000;
 
 /// The first bytes of the message in which a member describes itself.
 const GREETING: [u8; 2] = [0, 2];
@@ -42,7 +42,7 @@ impl World {
                 _ => {}
             }
         }
-        self.truth.log(format!("the cuts are {:?}", self.cuts));
+        self.oracle.log(format!("the cuts are {:?}", self.cuts));
     }
 
     /// Breaks the connection from one machine to another.
@@ -54,7 +54,7 @@ impl World {
         });
     }
 
-    /// Works with one end of a connection, if that is still open.
+    /// Works with one end of a connection, if that end is still open.
     fn end<T>(&self, at: usize, session: u64, work: impl FnOnce(&mut Connection) -> T) -> Option<T> {
         self.endpoint(at, |endpoint| {
             endpoint.connections.values_mut().find(|end| end.session == session).map(work)
@@ -65,8 +65,8 @@ impl World {
         self.machines[at].process.as_ref()?.sockets.endpoint(work)
     }
 
-    /// Returns who answers a connection from one machine to another.
-    pub(super) fn answerer(&self, from: usize, to: usize) -> Option<LocalIdentity> {
+    /// Returns who accepts a connection from one machine to another.
+    pub(super) fn acceptor(&self, from: usize, to: usize) -> Option<LocalIdentity> {
         if !self.reaches(from, to) || self.awake(to).is_none() {
             return None;
         }
@@ -104,7 +104,7 @@ impl World {
 
     /// Returns whether the handshake has succeeded.
     fn connect(&mut self, from: usize, member: MemberId, to: usize) -> bool {
-        let (Some(dialler), Some(acceptor)) = (self.answerer(from, from), self.answerer(from, to)) else {
+        let (Some(dialler), Some(acceptor)) = (self.acceptor(from, from), self.acceptor(from, to)) else {
             return false;
         };
         let is_outdated = self.knows_later_boot(to, from);
@@ -180,37 +180,38 @@ impl World {
 
     /// Returns false once the member notices that the other side has closed the connection.
     fn deliver_from(&mut self, at: usize, member: MemberId, from: usize, session: u64) -> bool {
-        // Sometimes the rest comes in the next tick. If that could repeat, a sound link would sometimes time out.
-        let is_late = self.truth.now.is_multiple_of(2) && self.random.one_in(2);
+        // Sometimes the rest comes in the next tick. If that could repeat, a healthy link would sometimes
+        // time out.
+        let is_late = self.oracle.now.is_multiple_of(2) && self.random.one_in(2);
         let mut left = if is_late { self.random.below(3) } else { u64::MAX };
         while self.awake(at).is_some() && left > 0 {
             left -= 1;
             let is_slow =
                 self.is_chaotic || self.machines[at].delay_ticks > 0 || self.is_unordered([from, at]);
-            let is_due = |parcel: &Parcel| parcel.arrives_at <= self.truth.now || !is_slow;
+            let is_due = |packet: &Packet| packet.arrives_at <= self.oracle.now || !is_slow;
             let next = self.end(at, session, |end| {
                 if end.inbox.front().is_some_and(is_due) { end.inbox.pop_front() } else { None }
             });
-            let Some(Some(parcel)) = next else { return self.end(from, session, |_| ()).is_some() };
-            self.deliver(at, member, parcel);
+            let Some(Some(packet)) = next else { return self.end(from, session, |_| ()).is_some() };
+            self.deliver(at, member, packet);
         }
         true
     }
 
-    fn deliver(&mut self, at: usize, from: MemberId, Parcel { sent, content, confirmed_step, .. }: Parcel) {
+    fn deliver(&mut self, at: usize, from: MemberId, Packet { sent, content, confirmed_step, .. }: Packet) {
         let frames = Frames::simulated(sent.priority, sent.bytes);
         let event = Event::Messages { from, session: SessionId(sent.session), frames };
         let process = self.machines[at].process.as_mut().unwrap();
         if let Content::Raft(envelope) = &content {
             process.reads.note_received(envelope, confirmed_step);
             process.messages.note_received(from, envelope, process.raft.term);
-            process.shedding.note_received(&envelope.message, self.truth.now);
+            process.shedding.note_received(&envelope.message, self.oracle.now);
         }
         match content {
-            Content::Greeting(states) => states.into_iter().for_each(|facts| self.hear(at, facts)),
+            Content::Greeting(states) => states.into_iter().for_each(|facts| self.learn_of_peer(at, facts)),
             Content::Report => {}
             Content::Raft(envelope) => match envelope.message {
-                // Some messages wait, so that one turn handles several.
+                // Some messages wait, so that one iteration of the driver handles several.
                 Message::AppendAnswer { .. } | Message::Forward { .. } if self.random.one_in(2) => {
                     process.sockets.endpoint(|endpoint| endpoint.events.send(event).unwrap());
                     return;
@@ -222,8 +223,8 @@ impl World {
         self.machines[at].process.as_mut().unwrap().messages.note_handled();
     }
 
-    /// Checks the messages of a step, and puts them on their way. `before` is the sender's state before the step.
-    pub(super) fn post_messages(&mut self, at: usize, before: &Facts) {
+    /// Checks the messages of a step, and sends them. `before` is the sender's state before the step.
+    pub(super) fn post_messages(&mut self, at: usize, before: &MemberFacts) {
         let outbox = std::mem::take(&mut self.process(at).sockets.0.lock().outbox);
         for sent in outbox {
             let machine = &mut self.machines[at];
@@ -247,41 +248,41 @@ impl World {
             };
             let delay = self.random.exponential(self.plan.latency_ticks) + self.machines[sent.to].delay_ticks;
             let confirmed_step = self.process(at).reads.confirmed_step();
-            self.post(at, Parcel { sent, content, confirmed_step, arrives_at: self.truth.now + delay });
+            self.post(at, Packet { sent, content, confirmed_step, arrives_at: self.oracle.now + delay });
         }
     }
 
-    fn post(&mut self, from: usize, mut parcel: Parcel) {
-        if !matches!(parcel.content, Content::Raft(_)) {
-            return self.enqueue(parcel, false);
+    fn post(&mut self, from: usize, mut packet: Packet) {
+        if !matches!(packet.content, Content::Raft(_)) {
+            return self.enqueue(packet, false);
         }
-        let link = [from, parcel.sent.to];
-        if self.strikes_link(link, Fault::Loss, self.plan.loss) {
+        let link = [from, packet.sent.to];
+        if self.draws_link_fault(link, Fault::Loss, self.plan.loss) {
             return;
         }
-        if self.strikes_link(link, Fault::Reordering, 100) {
-            parcel.arrives_at += self.random.exponential(5);
+        if self.draws_link_fault(link, Fault::Reordering, 100) {
+            packet.arrives_at += self.random.exponential(5);
         }
-        if self.strikes_link(link, Fault::Duplication, self.plan.duplication) {
+        if self.draws_link_fault(link, Fault::Duplication, self.plan.duplication) {
             let mean = *self.random.pick(&[3, 3, 3, 200]);
-            let arrives_at = parcel.arrives_at + self.random.exponential(mean);
-            self.enqueue(Parcel { arrives_at, ..parcel.clone() }, true);
+            let arrives_at = packet.arrives_at + self.random.exponential(mean);
+            self.enqueue(Packet { arrives_at, ..packet.clone() }, true);
         }
-        self.enqueue(parcel, self.is_unordered(link));
+        self.enqueue(packet, self.is_unordered(link));
     }
 
-    fn enqueue(&self, parcel: Parcel, is_unordered: bool) {
-        self.end(parcel.sent.to, parcel.sent.session, |end| {
-            // Greetings and reports are urgent, so they overtake messages of Raft, and nothing overtakes them.
-            let may_overtake = is_unordered || self.is_chaotic && !matches!(parcel.content, Content::Raft(_));
-            let stays_ahead = |other: &Parcel| {
+    fn enqueue(&self, packet: Packet, is_unordered: bool) {
+        self.end(packet.sent.to, packet.sent.session, |end| {
+            // Greetings and reports are urgent, so they overtake Raft messages, and nothing overtakes them.
+            let may_overtake = is_unordered || self.is_chaotic && !matches!(packet.content, Content::Raft(_));
+            let stays_ahead = |other: &Packet| {
                 !may_overtake
-                    || other.arrives_at <= parcel.arrives_at
+                    || other.arrives_at <= packet.arrives_at
                     || !matches!(other.content, Content::Raft(_))
             };
-            let place = end.inbox.iter().rposition(stays_ahead).map_or(0, |place| place + 1);
-            end.inbox.insert(place, parcel);
-            check!(traffic_is_bounded, end.inbox.len() < PARCELS_MAX, "too many messages are under way");
+            let position = end.inbox.iter().rposition(stays_ahead).map_or(0, |position| position + 1);
+            end.inbox.insert(position, packet);
+            check!(traffic_is_bounded, end.inbox.len() < PACKETS_MAX, "too many messages are in flight");
         });
     }
 }

@@ -1,11 +1,11 @@
-//! Laws about the extra time that registrations and v3 leases get after an outage. They are checked for each
-//! committed command, from its events and its time alone.
+//! Invariants of the grace periods that registrations and v3 leases get after an outage. They are checked for
+//! each committed command, from its events and its time alone.
 //!
-//! - No registration or lease expires unless the store was writing while its holder was overdue, or it has used up
-//!   its grace periods.
-//! - A grace period lasts for the TTL plus the time to reconnect. It is given only after a gap in the log, and at
-//!   most three times between two renewals.
-//! - No other key gets one, and no key outlives its deadline.
+//! - No registration or lease expires unless the store was writing while its holder was overdue, or it has
+//!   used up its grace periods.
+//! - A grace period lasts for the TTL plus the time to reconnect. It is given only after a gap in the log,
+//!   and at most three times between two renewals.
+//! - No other key gets a grace period, and no key outlives its deadline.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ const GRACE_PERIODS_MAX: u64 = 3;
 
 /// The holders of all registrations and leases, as the committed log shows them.
 #[derive(Debug, Default)]
-pub(crate) struct GraceLaws {
+pub(crate) struct GracePeriodChecker {
     is_enabled: bool,
     holders: BTreeMap<Key, Holder>,
     /// Log time of the previous command.
@@ -38,13 +38,13 @@ struct Holder {
     grace_periods: u64,
 }
 
-impl GraceLaws {
+impl GracePeriodChecker {
     pub(crate) fn enable(&mut self) {
         self.is_enabled = true;
     }
 
-    /// Checks the command at the log time `now`. `timed` are the changes that the passing of time has caused before
-    /// it, and `own` are the command's own changes.
+    /// Checks the command at the log time `now`. `timed` are the changes that the passing of time has caused
+    /// before it, and `own` are the command's own changes.
     pub(crate) fn check(&mut self, now: u64, timed: &[Effect], own: &[Effect]) {
         for effect in timed.iter().filter(|effect| effect.change.refresh) {
             self.check_grace_period(now, &effect.change);

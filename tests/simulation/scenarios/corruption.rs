@@ -1,4 +1,5 @@
-//! The faults of a chaotic run that destroy data. A cluster survives them only in a minority, so they hit one *victim*.
+//! The faults of a chaotic run that destroy data. A cluster survives them only in a minority, so they hit one
+//! *victim*.
 
 use spinney::internals::entry::EntryId;
 use spinney::internals::wal::{Disk, Recovery, WalConfig};
@@ -8,7 +9,7 @@ use crate::plan::Fault;
 use crate::world::process::Process;
 use crate::world::{Directory, MACHINES, World};
 
-pub(super) const DAMAGE: [Fault; 3] = [Fault::Rot, Fault::Misdirection, Fault::DiskLoss];
+pub(super) const CORRUPTION: [Fault; 3] = [Fault::BitRot, Fault::Misdirection, Fault::DiskLoss];
 
 const SECTOR_BYTES: usize = 512;
 
@@ -18,12 +19,13 @@ const SEGMENTS_IN_USE: usize = 3;
 impl World {
     /// Often returns a machine that the cluster can spare, provided that its voters stay the same.
     pub(super) fn choose_victim(&mut self, is_new_cluster: bool) -> Option<usize> {
-        let may_damage = self.options.voters.is_none() && DAMAGE.iter().any(|fault| self.plan.has(*fault));
-        if !may_damage || self.plan.has(Fault::Membership) && !self.random.one_in(3) {
+        let may_corrupt =
+            self.options.voters.is_none() && CORRUPTION.iter().any(|fault| self.plan.has(*fault));
+        if !may_corrupt || self.plan.has(Fault::Membership) && !self.random.one_in(3) {
             return None;
         }
         let voters: Vec<_> = if is_new_cluster {
-            (0..self.options.founders).collect()
+            (0..self.options.initial_members).collect()
         } else {
             let serving = self.settle();
             self.voters(&serving)
@@ -31,31 +33,32 @@ impl World {
         if voters.len() >= 3 { Some(*self.random.pick(&voters)) } else { None }
     }
 
-    pub(super) fn damage(&mut self, at: usize, fault: Fault) {
-        // An initial member that has received nothing yet needs the replies of all others: see docs/design/bootstrap.md.
+    pub(super) fn corrupt(&mut self, at: usize, fault: Fault) {
+        // An initial member that has received nothing yet needs the responses of all others: see
+        // docs/design/bootstrap.md.
         let is_empty =
             |at: usize| self.machines[at].durable_log().is_none_or(|log| log.last() == EntryId::default());
-        if (0..self.options.founders).any(|other| other != at && is_empty(other)) {
+        if (0..self.options.initial_members).any(|other| other != at && is_empty(other)) {
             return;
         }
 
         if fault == Fault::DiskLoss {
             self.replace_directory(at, Directory::default());
-            if self.options.founders == 1 {
+            if self.options.initial_members == 1 {
                 // Options that name nobody else would create another cluster.
                 self.install_anew(at);
             }
-            self.note_damage(at, fault);
-        } else if fault == Fault::Rot && self.random.one_in(2) {
+            self.note_corruption(at, fault);
+        } else if fault == Fault::BitRot && self.random.one_in(2) {
             self.rot_under_process(at);
         } else {
-            self.damage_between_processes(at, fault);
+            self.corrupt_between_processes(at, fault);
         }
     }
 
-    fn note_damage(&mut self, at: usize, fault: Fault) {
-        self.truth.note_action(fault, format!("m{at}"));
-        self.machines[at].directory.is_damaged = true;
+    fn note_corruption(&mut self, at: usize, fault: Fault) {
+        self.oracle.note_action(fault, format!("m{at}"));
+        self.machines[at].directory.is_corrupt = true;
     }
 
     /// Flips bits in a snapshot, or in a segment that is complete.
@@ -73,12 +76,12 @@ impl World {
         for _ in 0..if name.ends_with(".wal") { 512 } else { 1 } {
             disk.flip_bit(name, self.random.below(bits) as usize);
         }
-        self.note_damage(at, Fault::Rot);
+        self.note_corruption(at, Fault::BitRot);
     }
 
-    fn damage_between_processes(&mut self, at: usize, fault: Fault) {
+    fn corrupt_between_processes(&mut self, at: usize, fault: Fault) {
         self.kill(at);
-        // Damage in the last records can look like a torn write. Opening the log marks them as complete.
+        // Corruption in the last records can look like a torn write. Opening the log marks them as complete.
         let directory = &self.machines[at].directory;
         let config = WalConfig {
             segment_bytes: self.options.limits.segment_bytes() as u32,
@@ -104,15 +107,15 @@ impl World {
         }
 
         let hit = *self.random.pick(&written);
-        if fault == Fault::Rot {
+        if fault == Fault::BitRot {
             directory.disk.flip_bit(name, 8 * hit + self.random.below(8 * SECTOR_BYTES as u64) as usize);
         } else {
             let meant = *self.random.pick(&written);
             directory.disk.overwrite(name, meant, &[0; SECTOR_BYTES]);
             directory.disk.overwrite(name, hit, sector(meant));
         }
-        self.machines[at].directory.last_before_damage = last;
-        self.note_damage(at, fault);
+        self.machines[at].directory.last_before_corruption = last;
+        self.note_corruption(at, fault);
     }
 
     pub(super) fn files(&self, at: usize, suffix: &str) -> Vec<String> {
@@ -121,8 +124,8 @@ impl World {
     }
 
     /// Gives the member time to do harm. Then the operator replaces its disk.
-    pub(super) fn replace_if_damaged(&mut self, at: usize) {
-        if self.machines[at].directory.is_damaged {
+    pub(super) fn replace_if_corrupt(&mut self, at: usize) {
+        if self.machines[at].directory.is_corrupt {
             (0..MACHINES).for_each(|at| self.heal(at));
             self.pass(100);
             self.pass_until(

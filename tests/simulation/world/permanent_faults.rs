@@ -1,6 +1,7 @@
 //! The permanent form of each fault.
 //!
-//! In a chaotic run, every fault soon ends. That hides the bugs in which the cluster merely waits for it to end.
+//! In a chaotic run, every fault soon ends. That hides the bugs in which the cluster merely waits for a fault
+//! to end.
 
 use super::World;
 use super::actions::Action;
@@ -8,22 +9,23 @@ use super::machine::Pause;
 use crate::plan::Fault;
 
 /// Mean number of ticks between two crashes or two steps of a clock. A member can start and rejoin in between.
-const RELAPSE_TICKS: u64 = 150;
+const RECURRENCE_TICKS: u64 = 150;
 
-/// A driver that hangs repeatedly runs for the first few ticks of each period. No single hang reaches a time limit.
+/// A driver that hangs repeatedly runs for the first few ticks of each period. No single hang reaches a time
+/// limit.
 const HANG_PERIOD_TICKS: [u64; 3] = [25, 100, 300];
 const RUNNING_TICKS: u64 = 3;
 
 /// A fault of one machine that lasts until the machine is healed.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Ailment {
+pub(crate) enum PermanentFault {
     LossyLinks,
     DuplicatingLinks,
     ReorderingLinks,
     SlowLinks,
     FlappingLinks,
-    CutOff,
-    CutOffInPart,
+    Partitioned,
+    PartlyPartitioned,
     CrashLoop,
     CrashAsLeader,
     Down,
@@ -32,15 +34,15 @@ pub(crate) enum Ailment {
     JumpingClock,
     Suspended,
     StalledDisk,
-    /// Syncs take from nearly the limit of a sound disk to twice as long as a write may.
+    /// An fsync takes from nearly the limit of a healthy disk to twice as long as a write may.
     SlowDisk,
     FailingDisk,
     FullDisk,
 }
 
-use Ailment::*;
+use PermanentFault::*;
 
-impl Ailment {
+impl PermanentFault {
     pub(crate) fn all() -> Vec<Self> {
         Fault::ALL.iter().flat_map(|fault| Self::forms_of(*fault)).copied().collect()
     }
@@ -52,10 +54,10 @@ impl Ailment {
             Fault::Reordering => &[ReorderingLinks],
             Fault::Delay => &[SlowLinks],
             Fault::Reset => &[FlappingLinks],
-            Fault::Partition => &[CutOff],
-            Fault::Cut => &[CutOffInPart],
+            Fault::Partition => &[Partitioned],
+            Fault::Cut => &[PartlyPartitioned],
             Fault::Crash => &[CrashLoop],
-            Fault::Upheaval => &[CrashAsLeader],
+            Fault::LeaderDisruption => &[CrashAsLeader],
             Fault::PowerLoss | Fault::Blackout => &[Down],
             Fault::Pause => &[
                 Paused(Pause::Process),
@@ -70,7 +72,7 @@ impl Ailment {
             Fault::FailedSync => &[FailingDisk],
             Fault::FullDisk => &[FullDisk],
             // These never end by themselves.
-            Fault::Drift | Fault::Rot | Fault::Misdirection | Fault::DiskLoss => &[],
+            Fault::Drift | Fault::BitRot | Fault::Misdirection | Fault::DiskLoss => &[],
             // These are requests and options.
             Fault::Membership | Fault::Transfer | Fault::Degenerate | Fault::Compaction => &[],
         }
@@ -78,36 +80,36 @@ impl Ailment {
 }
 
 impl World {
-    pub(crate) fn afflict(&mut self, at: usize, ailment: Ailment) {
-        self.truth.note_action(ailment, format!("m{at}"));
+    pub(crate) fn inject_permanently(&mut self, at: usize, fault: PermanentFault) {
+        self.oracle.note_action(fault, format!("m{at}"));
         let machine = &mut self.machines[at];
-        machine.ailments.push(ailment);
-        match ailment {
+        machine.permanent_faults.push(fault);
+        match fault {
             SlowLinks => machine.delay_ticks = *self.random.pick(&[10, 50, 300]),
-            CutOff => machine.side = 1 + at as u64,
-            CutOffInPart => self.cut_some_links(at),
-            Down => self.carry_out(Action::SwitchOff, &[at]),
+            Partitioned => machine.side = 1 + at as u64,
+            PartlyPartitioned => self.cut_some_links(at),
+            Down => self.perform(Action::SwitchOff, &[at]),
             Paused(pause) => machine.pause = Some(pause),
             Suspended => machine.clock.stops_for_ticks = u64::MAX,
             StalledDisk => machine.sync_ticks = u64::MAX,
             SlowDisk => machine.sync_ticks = *self.random.pick(&[140, 200, 250, 300, 340, 400, 1_000]),
             FullDisk => machine.fill_disk(0),
-            // The others come with a message or a tick.
+            // The other faults are injected with a message or a tick.
             _ => {}
         }
     }
 
-    /// Lets the recurring ailments of a machine strike. Call this once per tick.
-    pub(super) fn relapse(&mut self, at: usize) {
-        for ailment in self.machines[at].ailments.clone() {
-            match ailment {
+    /// Injects the recurring faults of a machine. Call this once per tick.
+    pub(super) fn inject_recurring(&mut self, at: usize) {
+        for fault in self.machines[at].permanent_faults.clone() {
+            match fault {
                 FlappingLinks if self.random.one_in(5) => {
                     let other = self.any_machine();
                     self.reset_connection(at, other);
                 }
-                CrashLoop if self.random.one_in(RELAPSE_TICKS) => self.lose_power(at),
+                CrashLoop if self.random.one_in(RECURRENCE_TICKS) => self.lose_power(at),
                 CrashAsLeader if self.is_leader(at) => self.kill(at),
-                JumpingClock if self.random.one_in(RELAPSE_TICKS) => self.step_wall_clock(at),
+                JumpingClock if self.random.one_in(RECURRENCE_TICKS) => self.step_wall_clock(at),
                 RepeatedPauses(pause) => self.pause_again(at, pause),
                 FailingDisk => self.machines[at].fail_sync(0),
                 _ => {}
@@ -119,7 +121,7 @@ impl World {
     fn pause_again(&mut self, at: usize, pause: Pause) {
         let period = HANG_PERIOD_TICKS[self.seed as usize % HANG_PERIOD_TICKS.len()];
         let machine = &mut self.machines[at];
-        if self.truth.now % period < RUNNING_TICKS {
+        if self.oracle.now % period < RUNNING_TICKS {
             machine.pause = None;
             return;
         }
@@ -133,12 +135,13 @@ impl World {
         }
     }
 
-    /// Decides whether a fault hits a message between two machines, as an ailment of either or by the plan.
-    pub(super) fn strikes_link(&mut self, link: [usize; 2], fault: Fault, per_mille: u64) -> bool {
+    /// Decides whether a fault hits a message between two machines, as a permanent fault of either or by the
+    /// plan.
+    pub(super) fn draws_link_fault(&mut self, link: [usize; 2], fault: Fault, per_mille: u64) -> bool {
         if self.has_permanent_fault(link, fault) {
             return self.random.chance(per_mille);
         }
-        self.strikes(fault, per_mille)
+        self.draws_fault(fault, per_mille)
     }
 
     /// Whether messages between two machines can overtake each other.
@@ -149,7 +152,7 @@ impl World {
     }
 
     fn has_permanent_fault(&self, link: [usize; 2], fault: Fault) -> bool {
-        let mut ailments = link.iter().flat_map(|at| &self.machines[*at].ailments);
-        ailments.any(|ailment| Ailment::forms_of(fault).contains(ailment))
+        let mut permanent_faults = link.iter().flat_map(|at| &self.machines[*at].permanent_faults);
+        permanent_faults.any(|permanent| PermanentFault::forms_of(fault).contains(permanent))
     }
 }

@@ -1,4 +1,4 @@
-//! A server with any name asks to join, from any address. Only one that may do so gets in, and it
+//! A server with any name sends a join request, from any address. Only an eligible server is admitted, and it
 //! displaces only the members that it may displace.
 
 use spinney::MemberId;
@@ -7,11 +7,12 @@ use spinney::internals::tree::{Command, Put, Value};
 use crate::invariants::Invariant;
 use crate::world::actions::Action;
 use crate::world::options::Limits;
-use crate::world::truth::Mark;
+use crate::world::oracle::CoveragePoint;
 use crate::world::workload::put;
 use crate::world::{Directory, Exit, INITIAL_MEMBERS, Options, World};
 
-/// The machine whose member has stopped, the one for which a member was added, and one that the cluster does not know.
+/// The machine whose member has stopped, the one for which a member was added, and one that the cluster does
+/// not know.
 const STOPPED: usize = 2;
 const RESERVED: usize = 3;
 const UNKNOWN: usize = 4;
@@ -19,7 +20,8 @@ const UNKNOWN: usize = 4;
 /// Number of ticks after which a member that has joined, but has never connected, is removed.
 pub(super) const ARRIVAL_TICKS: u64 = 2_100;
 
-pub(super) const MARKS: &[Mark] = &[Mark::Joined, Mark::RefusedJoin, Mark::VanishedAfterJoin];
+pub(super) const COVERAGE_POINTS: &[CoveragePoint] =
+    &[CoveragePoint::Joined, CoveragePoint::RefusedJoin, CoveragePoint::VanishedAfterJoin];
 
 pub(super) fn play(world: &mut World) {
     world.uninstall(RESERVED);
@@ -48,7 +50,7 @@ pub(super) fn play(world: &mut World) {
     let was_added = at == RESERVED && namesake == RESERVED;
     let is_address_free = at == UNKNOWN || at == namesake || world.options.voters.is_some();
     let may_join = was_added || !authenticates && namesake >= STOPPED && is_address_free;
-    world.apply(at, namesake);
+    world.start_joining(at, namesake);
     if is_slow {
         world.machines[at].delay_ticks = 4;
     }
@@ -56,12 +58,12 @@ pub(super) fn play(world: &mut World) {
         return world.vanish_after_join(at, &ids);
     }
 
-    let joined = world.wait_for_verdict(at);
+    let joined = world.wait_for_open(at);
     check_eq!(
         joins_are_validated,
         joined.is_some(),
         may_join,
-        "m{at} has asked as n{namesake}\n{}",
+        "m{at} has tried to join as n{namesake}\n{}",
         world.describe_all()
     );
     if may_join && !was_added {
@@ -71,28 +73,33 @@ pub(super) fn play(world: &mut World) {
     }
     world.check_at_rest();
     let members: Vec<_> = world.membership(0).contacts.keys().copied().collect();
-    check_eq!(joins_are_validated, members, ids, "wrong members after m{at} has asked as n{namesake}");
+    check_eq!(
+        joins_are_validated,
+        members,
+        ids,
+        "wrong members after m{at} has tried to join as n{namesake}"
+    );
 }
 
 impl World {
-    fn apply(&mut self, at: usize, namesake: usize) {
-        let asked = self.random.below(2) as usize;
-        let mut join = vec![asked];
+    fn start_joining(&mut self, at: usize, namesake: usize) {
+        let via = self.random.below(2) as usize;
+        let mut join = vec![via];
         if self.random.one_in(3) {
             // Its list begins with a server that has another secret, and the right one is just restarting.
             let foreign = if at == UNKNOWN { RESERVED } else { UNKNOWN };
             self.machines[foreign].is_foreign = true;
             join.insert(0, foreign);
-            self.carry_out(Action::Crash, &[asked]);
+            self.perform(Action::Crash, &[via]);
         }
-        self.truth.log(format!("m{at} joins as n{namesake}, through {join:?}"));
+        self.oracle.log(format!("m{at} joins as n{namesake}, through {join:?}"));
         self.replace_directory(at, Directory::default());
         self.machines[at].options = Options::joining_at(namesake, join);
         self.machines[at].is_installed = true;
     }
 
     /// Waits for the first `open` on a machine. Returns the id that it has got.
-    fn wait_for_verdict(&mut self, at: usize) -> Option<MemberId> {
+    fn wait_for_open(&mut self, at: usize) -> Option<MemberId> {
         self.pass_until(Invariant::joins_are_validated, "`open` returns", |world| {
             world.store(at).is_some() || world.machines[at].exit.is_some()
         });
@@ -100,7 +107,7 @@ impl World {
         let is_told_why =
             matches!(exit, Exit::Failed(why) if why.contains("refuses") || why.contains("secret"));
         check!(joins_are_validated, is_told_why, "m{at} is not told why it cannot join");
-        self.truth.reach(Mark::RefusedJoin);
+        self.oracle.reach(CoveragePoint::RefusedJoin);
         self.uninstall(at);
         None
     }
@@ -129,6 +136,6 @@ impl World {
             was_reserved,
             "a member that was added in advance is gone"
         );
-        self.truth.reach(Mark::VanishedAfterJoin);
+        self.oracle.reach(CoveragePoint::VanishedAfterJoin);
     }
 }
