@@ -1,4 +1,4 @@
-//! The answers to membership changes, and to writes that are too slow.
+//! The responses to membership changes, and to writes that are too slow.
 
 use std::time::Duration;
 
@@ -8,15 +8,19 @@ use spinney::{LogIndex, MemberId};
 
 use crate::replicas::{FIRST, Replicas, contact, three_voters};
 
-fn ask_to_add(replicas: &mut Replicas, member: MemberId, name: &str, expected: Option<LogIndex>) -> u64 {
+fn request_add(replicas: &mut Replicas, member: MemberId, name: &str, expected: Option<LogIndex>) -> u64 {
     let token = replicas.token();
     let request = Request::Change { changes: vec![Change::Add(contact(name))], expected };
     replicas.step(member, ReplicaInput::Ask { token, request });
     token
 }
 
-fn answer(replicas: &Replicas, member: MemberId, token: u64) -> Option<Result<LeaderResponse, LeaderError>> {
-    match replicas.members[&member].answers.get(&token)? {
+fn response(
+    replicas: &Replicas,
+    member: MemberId,
+    token: u64,
+) -> Option<Result<LeaderResponse, LeaderError>> {
+    match replicas.members[&member].responses.get(&token)? {
         CallerAnswer::FromLeader(result) => Some(result.clone()),
         other => panic!("{other:?}"),
     }
@@ -31,20 +35,20 @@ fn deliver_without(replicas: &mut Replicas, absent: &[MemberId]) {
 fn a_change_whose_entry_is_replaced_does_not_succeed() {
     let (mut replicas, [second, _]) = three_voters();
     replicas.write(FIRST, 1);
-    let lost = ask_to_add(&mut replicas, FIRST, "left", None);
+    let lost = request_add(&mut replicas, FIRST, "left", None);
     let index = replicas.member(FIRST).replica.raft().membership_index();
     replicas.pass_without_network(100);
-    assert_eq!(answer(&replicas, FIRST, lost), None);
+    assert_eq!(response(&replicas, FIRST, lost), None);
 
     // The next leader adds another server at the same index, and so with the same id.
     replicas.step(second, ReplicaInput::Campaign);
     deliver_without(&mut replicas, &[FIRST]);
-    let made = ask_to_add(&mut replicas, second, "right", None);
+    let made = request_add(&mut replicas, second, "right", None);
     replicas.pass(100);
 
-    let Some(Ok(LeaderResponse::Change { entry, .. })) = answer(&replicas, second, made) else { panic!() };
+    let Some(Ok(LeaderResponse::Change { entry, .. })) = response(&replicas, second, made) else { panic!() };
     assert_eq!(entry.index, index);
-    assert_eq!(answer(&replicas, FIRST, lost), Some(Err(LeaderError::Unanswered)));
+    assert_eq!(response(&replicas, FIRST, lost), Some(Err(LeaderError::Unanswered)));
 }
 
 #[test]
@@ -59,13 +63,13 @@ fn a_change_is_outdated_only_if_its_sender_has_missed_another_one() {
     let snapshot = replicas.member(second).replica.raft().membership_index();
     assert!(snapshot > changed_at);
 
-    let accepted = ask_to_add(&mut replicas, second, "new", Some(snapshot));
+    let accepted = request_add(&mut replicas, second, "new", Some(snapshot));
     replicas.pass(10);
-    assert!(matches!(answer(&replicas, second, accepted), Some(Ok(_))));
+    assert!(matches!(response(&replicas, second, accepted), Some(Ok(_))));
 
-    let refused = ask_to_add(&mut replicas, second, "newer", Some(snapshot));
+    let refused = request_add(&mut replicas, second, "newer", Some(snapshot));
     replicas.pass(10);
-    assert_eq!(answer(&replicas, second, refused), Some(Err(LeaderError::Outdated)));
+    assert_eq!(response(&replicas, second, refused), Some(Err(LeaderError::Outdated)));
 }
 
 #[test]

@@ -49,7 +49,7 @@ fn members_forget_the_time_of_a_leader_that_committed_nothing() {
 
     elect(&mut replicas, second, |envelope| [FIRST, learner].contains(&envelope.to));
     replicas.pass(100);
-    // It has recorded a small lag before the restart.
+    // The new leader has recorded a small lag before the restart.
     let ahead = ahead_ms(&replicas, second);
     assert!((-100..=0).contains(&ahead), "{ahead}");
     assert_eq!([FIRST, learner].map(|member| ahead_ms(&replicas, member)), [ahead; 2]);
@@ -132,8 +132,8 @@ fn a_write_succeeds_at_a_member_that_gets_late_messages_of_a_new_leader() {
     let token = replicas.write_together(FIRST, 1)[0];
     replicas.pass(100);
     assert_eq!(ahead_ms(&replicas, FIRST), 0);
-    let answer = &replicas.member(FIRST).answers[&token];
-    assert!(matches!(answer, CallerAnswer::Written { .. }), "{answer:?}");
+    let response = &replicas.member(FIRST).responses[&token];
+    assert!(matches!(response, CallerAnswer::Written { .. }), "{response:?}");
 }
 
 /// The entry may be one of an earlier leader whose clock was ahead, and the next leader may not have it.

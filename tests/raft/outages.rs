@@ -81,7 +81,7 @@ fn freeze_all(replicas: &mut Replicas, ms: u64) {
     recover(replicas);
 }
 
-fn lose_majority(replicas: &mut Replicas, ms: u64) {
+fn lose_quorum(replicas: &mut Replicas, ms: u64) {
     replicas.pass_without_network(ms as usize / 10);
     recover(replicas);
 }
@@ -110,7 +110,7 @@ fn assert_keys(replicas: &Replicas, expected: &[&str]) {
 
 #[test]
 fn each_kind_of_outage_is_followed_by_one_grace_period() {
-    for outage in [freeze_all, lose_majority, restart_all] {
+    for outage in [freeze_all, lose_quorum, restart_all] {
         // The shorter outage ends before the deadline, but too late for a holder that has to reconnect.
         for outage_ms in [TTL_MS - 1_000, 2 * TTL_MS] {
             let replicas = &mut start(3);
@@ -141,7 +141,7 @@ fn a_write_that_a_waking_leader_handles_before_its_tick_expires_no_registration(
 }
 
 #[test]
-fn writes_to_a_leader_that_has_lost_its_majority_do_not_hide_the_outage() {
+fn writes_to_a_leader_that_has_lost_its_quorum_do_not_hide_the_outage() {
     let replicas = &mut start(3);
     let command = codec::encode(&Command::Put(refresh("/missing")));
     for _ in 0..2 * TTL_MS / 100 {

@@ -1,11 +1,11 @@
-//! Elections in networks where some connections are down for good: chains, stars, and all other graphs.
+//! Elections in networks where some connections are down permanently: chains, stars, and all other graphs.
 //!
-//! If a member hears a majority, counting itself, the cluster must elect a leader, keep it, and accept
+//! If a member reaches a quorum, counting itself, the cluster must elect a leader, keep it, and accept
 //! writes. Otherwise no member may lead.
 //!
 //! All graphs of three and of five members are tried. Member 1 leads before the connections break, so all
 //! positions of the old leader are covered. Each graph is also tried from a cold start. The logs are equal
-//! when the connections break. Otherwise the members that hear a majority might all lack committed entries,
+//! when the connections break. Otherwise the members that reach a quorum might all lack committed entries,
 //! and no protocol could elect one of them.
 
 use std::collections::BTreeSet;
@@ -15,13 +15,13 @@ use spinney::internals::raft::{Input, Proposal, RaftConfig, Role};
 use spinney::{LogIndex, MemberId, Term};
 
 /// Minimum election timeout in ticks. The maximum is twice as long.
-const ELECTION: u64 = 10;
+const ELECTION_TICKS: u64 = 10;
 
 /// Ticks within which a leader must be elected.
-const FOUND: u64 = 10 * ELECTION * 2;
+const ELECTED_WITHIN_TICKS: u64 = 10 * ELECTION_TICKS * 2;
 
 /// Ticks for which the leader must then stay.
-const WATCHED: u64 = 10 * ELECTION * 2;
+const STABLE_TICKS: u64 = 10 * ELECTION_TICKS * 2;
 
 /// Pairs of members with a connection.
 type Graph = BTreeSet<(MemberId, MemberId)>;
@@ -40,19 +40,20 @@ fn graphs(count: u64) -> impl Iterator<Item = Graph> {
     let pairs: Vec<_> = members.iter().flat_map(|&a| members.iter().map(move |&b| (a, b))).collect();
     let pairs: Vec<_> = pairs.into_iter().filter(|(a, b)| a < b).collect();
     (0..1u32 << pairs.len()).map(move |bits| {
-        let is_there = |(place, _): &(usize, &(MemberId, MemberId))| bits >> place & 1 == 1;
+        let is_there = |(position, _): &(usize, &(MemberId, MemberId))| bits >> position & 1 == 1;
         pairs.iter().enumerate().filter(is_there).map(|(_, pair)| *pair).collect()
     })
 }
 
-fn hears(graph: &Graph, one: MemberId, other: MemberId) -> bool {
+fn is_connected(graph: &Graph, one: MemberId, other: MemberId) -> bool {
     graph.contains(&(one.min(other), one.max(other)))
 }
 
-/// Returns the members that hear a majority, counting themselves.
+/// Returns the members that reach a quorum, counting themselves.
 fn well_connected(graph: &Graph, count: u64) -> Vec<MemberId> {
-    let degree =
-        |member| members(count).into_iter().filter(|&other| hears(graph, member, other)).count() as u64;
+    let degree = |member| {
+        members(count).into_iter().filter(|&other| is_connected(graph, member, other)).count() as u64
+    };
     members(count).into_iter().filter(|&member| (degree(member) + 1) * 2 > count).collect()
 }
 
@@ -60,8 +61,8 @@ fn well_connected(graph: &Graph, count: u64) -> Vec<MemberId> {
 fn broken(graph: &Graph, count: u64, is_cold: bool) -> Cluster {
     let options = RaftConfig {
         heartbeat_ticks: 2,
-        election_ticks_min: ELECTION as u32,
-        election_ticks_max: 2 * ELECTION as u32,
+        election_ticks_min: ELECTION_TICKS as u32,
+        election_ticks_max: 2 * ELECTION_TICKS as u32,
         failover_ticks_max: 1,
         ..RaftConfig::default()
     };
@@ -78,7 +79,7 @@ fn broken(graph: &Graph, count: u64, is_cold: bool) -> Cluster {
     for (one, other) in
         members(count).into_iter().flat_map(|a| members(count).into_iter().map(move |b| (a, b)))
     {
-        if one != other && !hears(graph, one, other) {
+        if one != other && !is_connected(graph, one, other) {
             cluster.cuts.insert((one, other));
         }
     }
@@ -116,26 +117,28 @@ fn writes(cluster: &mut Cluster, member: MemberId) {
 fn try_graph(graph: &Graph, count: u64, is_cold: bool) -> bool {
     let mut cluster = broken(graph, count, is_cold);
     let able = well_connected(graph, count);
-    pass(&mut cluster, FOUND);
+    pass(&mut cluster, ELECTED_WITHIN_TICKS);
     let found = leaders(&cluster);
     if able.is_empty() {
-        assert!(found.is_empty(), "{found:?} leads without a majority in {graph:?}");
+        assert!(found.is_empty(), "{found:?} leads without a quorum in {graph:?}");
         return false;
     }
     let &[(leader, term)] = &found[..] else {
         panic!("{found:?} lead in {graph:?}\n{}", cluster.status());
     };
-    assert!(able.contains(&leader), "{leader} leads without a majority in {graph:?}");
+    assert!(able.contains(&leader), "{leader} leads without a quorum in {graph:?}");
     let before = cluster.raft(leader).committed();
-    for _ in 0..WATCHED / ELECTION {
+    for _ in 0..STABLE_TICKS / ELECTION_TICKS {
         writes(&mut cluster, leader);
-        pass(&mut cluster, ELECTION);
+        pass(&mut cluster, ELECTION_TICKS);
         assert_eq!(leaders(&cluster), [(leader, term)], "the leader changes in {graph:?}");
     }
-    for member in members(count).into_iter().filter(|&member| hears(graph, leader, member)) {
+    for member in members(count).into_iter().filter(|&member| is_connected(graph, leader, member)) {
         writes(&mut cluster, member);
     }
-    assert!(cluster.raft(leader).committed() > LogIndex::new(before.get() + WATCHED / ELECTION - 1));
+    assert!(
+        cluster.raft(leader).committed() > LogIndex::new(before.get() + STABLE_TICKS / ELECTION_TICKS - 1)
+    );
     true
 }
 
@@ -156,6 +159,6 @@ fn three_members_in_every_network() {
 #[test]
 #[ignore = "long"]
 fn five_members_in_every_network() {
-    // No member hears a majority in the 26 of 1,024 graphs in which each has at most one connection.
+    // No member reaches a quorum in the 26 of 1,024 graphs in which each has at most one connection.
     assert_eq!(try_all(5), (1_996, 52));
 }

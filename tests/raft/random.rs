@@ -16,8 +16,12 @@ use spinney::{LogIndex, MemberId, Term, Timestamp};
 
 /// Proptest configuration for this number of cases. `SPINNEY_CASES` overrides it.
 fn cases(count: u32) -> ProptestConfig {
-    let asked = std::env::var("SPINNEY_CASES").ok().and_then(|cases| cases.parse().ok());
-    ProptestConfig { cases: asked.unwrap_or(count), failure_persistence: None, ..ProptestConfig::default() }
+    let requested = std::env::var("SPINNEY_CASES").ok().and_then(|cases| cases.parse().ok());
+    ProptestConfig {
+        cases: requested.unwrap_or(count),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    }
 }
 
 /// Random step: a kind, and numbers for its details.
@@ -60,8 +64,8 @@ fn random_step(cluster: &mut Cluster, (kind, a, b, number): Draw, events: &mut V
     match kind % 36 {
         0..=9 if !cluster.wire.is_empty() => {
             // Most messages are delivered in order.
-            let place = if b < 200 { 0 } else { number as usize % cluster.wire.len() };
-            cluster.deliver(place, events);
+            let position = if b < 200 { 0 } else { number as usize % cluster.wire.len() };
+            cluster.deliver(position, events);
         }
         10..=15 => {
             cluster.now += 10;
@@ -78,7 +82,7 @@ fn random_step(cluster: &mut Cluster, (kind, a, b, number): Draw, events: &mut V
         19 => {
             // All members read, because one of them may be an old leader that was replaced.
             for member in members {
-                let token = cluster.reads_asked;
+                let token = cluster.read_count;
                 cluster.step(member, Input::Read { token }, events);
             }
         }
@@ -169,12 +173,12 @@ fn agreement(cluster: &Cluster) -> Option<MemberId> {
     let leader =
         *cluster.members.keys().filter(is_leader).max_by_key(|m| cluster.raft(**m).hard_state().term)?;
     let raft = cluster.raft(leader);
-    let is_even = |member: MemberId| {
+    let is_caught_up = |member: MemberId| {
         cluster.members.contains_key(&member)
             && cluster.raft(member).leader() == Some(leader)
             && cluster.raft(member).applied() == raft.last()
     };
-    let is_complete = !raft.membership().is_joint() && raft.membership().members().all(is_even);
+    let is_complete = !raft.membership().is_joint() && raft.membership().members().all(is_caught_up);
     is_complete.then_some(leader)
 }
 

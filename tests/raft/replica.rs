@@ -12,7 +12,7 @@ use spinney::{LogIndex, MemberId, Term};
 
 const LEADER: MemberId = MemberId::new(1);
 
-/// Small log segments, and snapshots in many parts.
+/// Small log segments, and snapshots in many chunks.
 fn options() -> ReplicaConfig {
     ReplicaConfig {
         wal: WalConfig { segment_bytes: 16 << 10, ..WalConfig::default() },
@@ -31,8 +31,8 @@ fn far_behind() -> (Replicas, MemberId) {
     (replicas, learner)
 }
 
-/// The same, but the learner has received the whole snapshot and not checked it yet. A caller there waits for
-/// a linearizable read with the returned token.
+/// Like [`far_behind`], but the learner has received the whole snapshot and not checked it yet. A caller
+/// there waits for a linearizable read with the returned token.
 fn with_waiting_read() -> (Replicas, MemberId, u64) {
     let (mut replicas, learner) = far_behind();
     // This snapshot covers the whole log. So the core calls the read ready when it is installed.
@@ -43,27 +43,27 @@ fn with_waiting_read() -> (Replicas, MemberId, u64) {
     replicas.step(learner, ReplicaInput::Read { token });
     replicas.deliver(|_| false);
     assert!(
-        !replicas.member(learner).answers.contains_key(&token),
-        "the read is answered without the snapshot"
+        !replicas.member(learner).responses.contains_key(&token),
+        "the read is served without the snapshot"
     );
     (replicas, learner, token)
 }
 
-/// Delivers the next `count` parts of a snapshot, and returns their offsets. All later messages stay in
+/// Delivers the next `count` chunks of a snapshot, and returns their offsets. All later messages stay in
 /// flight.
-fn parts(replicas: &mut Replicas, count: usize) -> Vec<u64> {
-    let mut parts = Vec::new();
+fn chunks(replicas: &mut Replicas, count: usize) -> Vec<u64> {
+    let mut chunks = Vec::new();
     for _ in 0..count {
         replicas.deliver(|envelope| matches!(envelope.message, Message::SnapshotChunk { .. }));
         let Some(envelope) = replicas.wire.pop_front() else { break };
         let Message::SnapshotChunk { offset, .. } = envelope.message else { break };
-        parts.push(offset);
+        chunks.push(offset);
         replicas.step(envelope.to, ReplicaInput::Receive(envelope));
     }
-    parts
+    chunks
 }
 
-/// Number of syncs during the check of a snapshot, before it gets its final name.
+/// Number of fsyncs during the check of a snapshot, before it gets its final name.
 const SYNCS_OF_A_CHECK: u64 = 2;
 
 #[test]
@@ -81,11 +81,11 @@ fn a_snapshot_that_cannot_be_renamed_is_sent_again_and_a_read_waits_for_it() {
     replicas.step(learner, ReplicaInput::Done(checked));
     let it = replicas.member(learner);
     assert_eq!(it.replica.applied().index, LogIndex::default());
-    assert!(!it.answers.contains_key(&token), "the read is answered from an empty tree");
+    assert!(!it.responses.contains_key(&token), "the read is served from an empty tree");
     replicas.pass(400);
     assert_eq!(replicas.applied(learner), replicas.applied(LEADER));
-    let answer = replicas.member(learner).answers.get(&token);
-    assert!(matches!(answer, Some(CallerAnswer::Readable)), "{answer:?}");
+    let response = replicas.member(learner).responses.get(&token);
+    assert!(matches!(response, Some(CallerAnswer::Readable)), "{response:?}");
 }
 
 #[test]
@@ -97,10 +97,10 @@ fn a_read_that_waits_for_a_snapshot_is_refused_when_nothing_can_be_written() {
     let it = replicas.member(learner);
     assert!(it.failure.is_some(), "the disk did not fail");
     assert_eq!(it.replica.applied().index, LogIndex::default());
-    let answer = it.answers.get(&token);
+    let response = it.responses.get(&token);
     assert!(
-        matches!(answer, Some(CallerAnswer::Refused(ProposalError::Stopped))),
-        "the answer is {answer:?} from an empty tree"
+        matches!(response, Some(CallerAnswer::Refused(ProposalError::Stopped))),
+        "the response is {response:?} from an empty tree"
     );
 }
 
@@ -122,8 +122,8 @@ fn a_read_that_waits_for_an_unreadable_entry_is_refused() {
     replicas.deliver(|_| false);
     assert!(replicas.applied(learner) < replicas.applied(LEADER), "the learner knows of the commit");
     assert!(
-        !replicas.member(learner).answers.contains_key(&token),
-        "the read is answered before the entry is applied"
+        !replicas.member(learner).responses.contains_key(&token),
+        "the read is served before the entry is applied"
     );
 
     let (segment, offset) = value_on(&replicas.member(learner).disk, written);
@@ -131,10 +131,10 @@ fn a_read_that_waits_for_an_unreadable_entry_is_refused() {
     replicas.pass(20);
     let it = replicas.member(learner);
     assert!(matches!(it.failure.as_deref(), Some(WalError::Damaged { .. })), "{:?}", it.failure);
-    let answer = it.answers.get(&token);
+    let response = it.responses.get(&token);
     assert!(
-        matches!(answer, Some(CallerAnswer::Refused(ProposalError::Stopped))),
-        "the answer is {answer:?} without the entry"
+        matches!(response, Some(CallerAnswer::Refused(ProposalError::Stopped))),
+        "the response is {response:?} without the entry"
     );
 }
 
@@ -150,10 +150,10 @@ fn value_on(disk: &SimulatedDisk, token: u64) -> (String, usize) {
 #[test]
 fn a_snapshot_transfer_continues_on_another_connection() {
     let (mut replicas, learner) = far_behind();
-    let before = parts(&mut replicas, 5);
+    let before = chunks(&mut replicas, 5);
     assert_eq!(before, [0, 10_000, 20_000, 30_000, 40_000]);
 
-    // The connection breaks while a part is in flight.
+    // The connection breaks while a chunk is in flight.
     replicas.wire.clear();
     replicas.step(LEADER, ReplicaInput::Disconnected(learner));
     replicas.step(learner, ReplicaInput::Disconnected(LEADER));
@@ -162,8 +162,8 @@ fn a_snapshot_transfer_continues_on_another_connection() {
     for _ in 0..10 {
         replicas.step(LEADER, ReplicaInput::Tick);
     }
-    let after = parts(&mut replicas, 100);
-    assert_eq!(after.first(), Some(&50_000), "a part was sent twice");
+    let after = chunks(&mut replicas, 100);
+    assert_eq!(after.first(), Some(&50_000), "a chunk was sent twice");
     assert!(after.iter().all(|offset| *offset >= 50_000) && after.len() > 5, "{after:?}");
     replicas.pass(10);
     assert_eq!(replicas.applied(learner), replicas.applied(LEADER));
@@ -206,7 +206,7 @@ fn snapshot_of(replicas: &mut Replicas, member: MemberId) -> String {
 }
 
 #[test]
-fn a_damaged_snapshot_of_a_leader_is_saved_again() {
+fn a_corrupt_snapshot_of_a_leader_is_saved_again() {
     let (mut replicas, learner) = far_behind();
     let name = snapshot_of(&mut replicas, LEADER);
     let before = replicas.member(LEADER).disk.content(&name);
@@ -215,7 +215,7 @@ fn a_damaged_snapshot_of_a_leader_is_saved_again() {
     assert_eq!(
         replicas.applied(learner),
         LogIndex::default(),
-        "the learner has installed a damaged snapshot"
+        "the learner has installed a corrupt snapshot"
     );
     replicas.pass(300);
     assert_eq!(replicas.applied(learner), replicas.applied(LEADER));
@@ -241,7 +241,7 @@ fn a_missing_snapshot_is_saved_again_and_not_requested_all_the_time() {
 }
 
 #[test]
-fn a_leader_with_a_damaged_log_fails_and_sends_no_damaged_entry() {
+fn a_leader_with_a_corrupt_log_fails_and_sends_no_corrupt_entry() {
     // The cache is small, so entries for other members are read from the disk.
     let mut options = options();
     options.raft.cache_bytes = 1_000;
@@ -267,12 +267,12 @@ fn a_leader_with_a_damaged_log_fails_and_sends_no_damaged_entry() {
     replicas.pass(100);
     let failure = replicas.member(LEADER).failure.clone();
     assert!(matches!(failure.as_deref(), Some(WalError::Damaged { .. })), "{failure:?}");
-    assert!(replicas.applied(learner) > before, "entries before the damage are sent");
+    assert!(replicas.applied(learner) > before, "entries before the corruption are sent");
     assert!(replicas.applied(learner) < replicas.applied(LEADER));
 }
 
 #[test]
-fn the_only_member_that_is_left_answers_each_caller_with_its_own_write() {
+fn the_only_member_that_is_left_responds_to_each_caller_with_its_own_write() {
     let mut options = options();
     options.raft.uncommitted_bytes = 13_000;
     let mut replicas = Replicas::alone(options);
@@ -292,15 +292,15 @@ fn the_only_member_that_is_left_answers_each_caller_with_its_own_write() {
     tokens.extend(replicas.write(LEADER, 1));
     replicas.resume_syncs(LEADER);
     tokens.extend(replicas.write(LEADER, 1));
-    // Writes that found no room are forwarded again.
+    // Writes that found no space are forwarded again.
     replicas.pass(100);
 
     for token in tokens {
-        let answer = replicas.member(LEADER).answers.get(&token);
-        let Some(CallerAnswer::Written { result: Ok(changes), .. }) = answer else {
-            panic!("{token}: {answer:?}")
+        let response = replicas.member(LEADER).responses.get(&token);
+        let Some(CallerAnswer::Written { result: Ok(changes), .. }) = response else {
+            panic!("{token}: {response:?}")
         };
-        assert_eq!(changes[0].key(), &key_of(token), "the answer to {token}");
+        assert_eq!(changes[0].key(), &key_of(token), "the response to {token}");
     }
 }
 
@@ -315,10 +315,10 @@ fn a_batch_of_proposals_may_be_larger_than_a_log_record() {
         let tokens = replicas.write_together(member, 3 * options().wal.segment_bytes as usize / VALUE_BYTES);
         replicas.pass(100);
         for token in tokens {
-            let answer = replicas.member(member).answers.get(&token);
+            let response = replicas.member(member).responses.get(&token);
             assert!(
-                matches!(answer, Some(CallerAnswer::Written { result: Ok(_), .. })),
-                "{member}: {answer:?}"
+                matches!(response, Some(CallerAnswer::Written { result: Ok(_), .. })),
+                "{member}: {response:?}"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Replicas on simulated disks. The test decides when messages, syncs and jobs are done.
+//! Replicas on simulated disks. The test decides when messages, fsyncs and jobs are done.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -26,14 +26,14 @@ pub(crate) const VALUE_BYTES: usize = 4 << 10;
 pub(crate) struct Member {
     pub(crate) replica: Replica,
     pub(crate) disk: SimulatedDisk,
-    /// Answers by the token of the call.
-    pub(crate) answers: BTreeMap<u64, CallerAnswer>,
+    /// Responses by the token of the call.
+    pub(crate) responses: BTreeMap<u64, CallerAnswer>,
     /// Error after which the replica has stopped writing.
     pub(crate) failure: Option<Arc<WalError>>,
     /// Name of the jobs that wait until the test runs them.
     pub(crate) held: Option<&'static str>,
     pub(crate) jobs: VecDeque<BackgroundJob>,
-    /// Whether syncs wait until the test runs them.
+    /// Whether fsyncs wait until the test runs them.
     pub(crate) stalls: bool,
     pub(crate) syncs: VecDeque<SyncJob>,
     /// Error of the member's wall clock.
@@ -106,7 +106,7 @@ impl Replicas {
         let it = Member {
             replica,
             disk,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
             failure: None,
             held: None,
             jobs: VecDeque::new(),
@@ -187,7 +187,7 @@ impl Replicas {
         tokens
     }
 
-    /// Runs the syncs that have waited, and everything that follows.
+    /// Runs the fsyncs that have waited, and everything that follows.
     pub(crate) fn resume_syncs(&mut self, member: MemberId) {
         self.member(member).stalls = false;
         while let Some(job) = self.member(member).syncs.pop_front() {
@@ -200,7 +200,7 @@ impl Replicas {
     pub(crate) fn save(&mut self, member: MemberId) {
         let mut outputs = Vec::new();
         self.member(member).replica.snapshot_now(&mut outputs);
-        self.carry_out(member, outputs);
+        self.execute(member, outputs);
         self.run(member);
     }
 
@@ -209,7 +209,7 @@ impl Replicas {
         let reading = self.reading(member);
         let mut outputs = Vec::new();
         self.member(member).replica.step(reading, input, &mut outputs);
-        self.carry_out(member, outputs);
+        self.execute(member, outputs);
         self.run(member);
     }
 
@@ -239,10 +239,10 @@ impl Replicas {
         let mut outputs = Vec::new();
         let reading = self.reading(member);
         self.member(member).replica.flush(reading, &mut outputs);
-        self.carry_out(member, outputs);
+        self.execute(member, outputs);
     }
 
-    fn carry_out(&mut self, member: MemberId, outputs: Vec<ReplicaOutput>) {
+    fn execute(&mut self, member: MemberId, outputs: Vec<ReplicaOutput>) {
         for output in outputs {
             let it = self.members.get_mut(&member).unwrap();
             match output {
@@ -255,7 +255,7 @@ impl Replicas {
                 }
                 ReplicaOutput::Run(job) if it.held == Some(job.name()) => it.jobs.push_back(job),
                 ReplicaOutput::Run(job) => self.step(member, ReplicaInput::Done(job.run())),
-                ReplicaOutput::Answer { token, answer } => drop(it.answers.insert(token, answer)),
+                ReplicaOutput::Answer { token, answer } => drop(it.responses.insert(token, answer)),
                 ReplicaOutput::Failed(error) => it.failure = Some(error),
                 ReplicaOutput::Fault { member: peer, what } => panic!("{peer}: {what}"),
                 _ => {}

@@ -8,31 +8,31 @@
 //!                         message=BYTES cache=BYTES uncommitted=BYTES chunk=BYTES lease=PERCENT
 //!   show messages|changes|all   print messages, neither messages nor writes (the default), or everything
 //!   elect M               member M campaigns, and all messages are delivered
-//!   stand M               member M campaigns
+//!   campaign M            member M campaigns
 //!   propose M TEXT… [within=MS]   callers of M propose together, with a deadline in log time
 //!   read M TOKEN          a caller of M starts a linearizable read
 //!   add M NAME, promote M ID…, demote M ID…, remove M ID…    a caller of M requests a change; expect=INDEX
 //!   replace M NEW OLD     promote NEW and remove OLD in one change
 //!   check_voters          from now on, the heartbeats before a change of voters are messages like all others;
-//!                         by default, they are answered at once, also across cuts
+//!                         by default, all voters respond at once, also across cuts
 //!   transfer M [ID]       a caller of M requests a leadership transfer
 //!   tick M… [for=N]       N ticks for these members, or for all
 //!   run N                 N times: a tick for all members, then deliver all messages
-//!   timeout M             ticks for M until it asks for pre-votes or votes
+//!   timeout M             ticks for M until it requests pre-votes or votes
 //!   settle                deliver all messages, until there are none
 //!   deliver [to=M] [from=M] [count=N]     deliver the oldest messages, or with newest=true the newest one
 //!   drop [to=M] [from=M], duplicate       lose or duplicate messages in flight
 //!   cut A B, heal         lose all messages between A and B (one_way=true: from A to B); end all cuts
 //!   disconnect A B        close the connection between A and B
 //!   connect A B           open it again
-//!   slow M, sync M, quick M    M syncs on request only; sync now, or the oldest count=N; sync at once
+//!   slow M, sync M, quick M    M fsyncs on request only; fsync now, or the oldest count=N; fsync at once
 //!   fail M                the disk of M fails
 //!   full M…, space M…      the logs of these members have no space for data, or have it again; all members know
-//!   stuck M               all other members learn that the disk of M stalls, or that it cannot commit
-//!   crash M [kept=N], start M   M stops, and keeps N of its appends without a sync; M starts again
+//!   stalled M             all other members learn that the disk of M stalls, or that it cannot commit
+//!   crash M [kept=N], start M   M stops, and keeps N of its unsynced appends; M starts again
 //!   forget M              M stops, and its disk is replaced by a copy from before its first start
 //!   lose M                M stops, and its disk is lost; after the next start it runs the bootstrap check
-//!   testify M ID…         one round of the bootstrap check of M, which asks these members
+//!   bootstrap M ID…       one round of the bootstrap check of M, which queries these members
 //!   clock back=MS, on=MS  move the clock of all members back or forward
 //!   time M                print the log time of a new entry
 //!   join M                start a member with an empty disk that joins the cluster
@@ -96,7 +96,7 @@ impl Runner {
             return self.step(member, Input::Ask { token: self.token, request });
         }
         let mut events = Vec::new();
-        self.cluster.ask_with_instant_check(member, self.token, request, &mut events);
+        self.cluster.request_with_instant_check(member, self.token, request, &mut events);
         events
     }
 
@@ -115,17 +115,17 @@ impl Runner {
         let mut events = Vec::new();
         for _ in 0..200 {
             self.tick(&[member], 1, &mut events);
-            let asks = |message: &Message| matches!(message, Message::PreVote { .. });
+            let is_pre_vote = |message: &Message| matches!(message, Message::PreVote { .. });
             let has_campaigned = |event: &Event| match event {
                 Event::Role(..) => true,
-                Event::Sent(envelope) | Event::Lost(envelope) => asks(&envelope.message),
+                Event::Sent(envelope) | Event::Lost(envelope) => is_pre_vote(&envelope.message),
                 _ => false,
             };
             if events.iter().any(has_campaigned) {
                 return Ok(events);
             }
         }
-        Err(format!("m{member} waits on").into())
+        Err(format!("m{member} does not campaign").into())
     }
 
     fn tree(&self, member: MemberId) -> String {
@@ -136,14 +136,18 @@ impl Runner {
     }
 
     /// Returns the positions in `wire` of the messages that the arguments select.
-    fn places(&self, args: &mut ArgumentConsumer<'_>) -> Outcome<Vec<usize>> {
+    fn positions(&self, args: &mut ArgumentConsumer<'_>) -> Outcome<Vec<usize>> {
         let mut end = |name| args.take_key(name).map(parse).transpose();
         let (from, to) = (end("from")?, end("to")?);
-        let is_meant = |place: &usize| {
-            let envelope = &self.cluster.wire[*place];
+        let is_meant = |position: &usize| {
+            let envelope = &self.cluster.wire[*position];
             from.is_none_or(|from| envelope.from == from) && to.is_none_or(|to| envelope.to == to)
         };
         Ok((0..self.cluster.wire.len()).filter(is_meant).collect())
+    }
+
+    fn machine(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome<&mut crate::cores::Machine> {
+        self.cluster.find_machine(member(args)?).ok_or_else(|| "there is no such member".into())
     }
 }
 
@@ -190,7 +194,7 @@ impl goldenscript::Runner for Runner {
                 events = self.step(member(&mut args)?, Input::Campaign);
                 self.cluster.settle(&mut events);
             }
-            "stand" => events = self.step(member(&mut args)?, Input::Campaign),
+            "campaign" => events = self.step(member(&mut args)?, Input::Campaign),
             "propose" => {
                 let member = member(&mut args)?;
                 // A deadline this many milliseconds of log time from now.
@@ -207,15 +211,15 @@ impl goldenscript::Runner for Runner {
                 events = self.step(member, Input::Read { token });
             }
             "add" => {
-                let asked = member(&mut args)?;
+                let via = member(&mut args)?;
                 let mut contact = contact(MemberId::new(0));
                 contact.name = args.next_pos().ok_or("which name?")?.to_string();
                 contact.peer_addresses = vec![contact.name.clone()];
                 let expected = key(&mut args, "expect")?;
-                events = self.change(asked, vec![Change::Add(contact)], expected);
+                events = self.change(via, vec![Change::Add(contact)], expected);
             }
             "promote" | "demote" | "remove" => {
-                let asked = member(&mut args)?;
+                let via = member(&mut args)?;
                 let change = match command.name.as_str() {
                     "promote" => Change::Promote,
                     "demote" => Change::Demote,
@@ -226,19 +230,19 @@ impl goldenscript::Runner for Runner {
                     changes.push(change(parse(member)?));
                 }
                 let expected = key(&mut args, "expect")?;
-                events = self.change(asked, changes, expected);
+                events = self.change(via, changes, expected);
             }
             "check_voters" => self.checks_voters = true,
             "replace" => {
-                let (asked, new, old) = (member(&mut args)?, member(&mut args)?, member(&mut args)?);
-                events = self.change(asked, vec![Change::Promote(new), Change::Remove(old)], None);
+                let (via, new, old) = (member(&mut args)?, member(&mut args)?, member(&mut args)?);
+                events = self.change(via, vec![Change::Promote(new), Change::Remove(old)], None);
             }
             "transfer" => {
-                let asked = member(&mut args)?;
+                let via = member(&mut args)?;
                 let to = args.next_pos().map(|arg| parse(arg)).transpose()?;
                 self.token += 1;
                 let request = Request::Transfer(to);
-                events = self.step(asked, Input::Ask { token: self.token, request });
+                events = self.step(via, Input::Ask { token: self.token, request });
             }
             "tick" => {
                 let count = key(&mut args, "for")?.unwrap_or(1);
@@ -261,18 +265,18 @@ impl goldenscript::Runner for Runner {
             "timeout" => events = self.time_out(member(&mut args)?)?,
             "settle" => self.cluster.settle(&mut events),
             "deliver" => {
-                let mut places = self.places(&mut args)?;
+                let mut positions = self.positions(&mut args)?;
                 if args.take_key("newest").is_some() {
-                    places = places.split_off(places.len().saturating_sub(1));
+                    positions = positions.split_off(positions.len().saturating_sub(1));
                 }
                 let count = key(&mut args, "count")?.unwrap_or(u64::MAX) as usize;
-                for (taken, place) in places.into_iter().take(count).enumerate() {
-                    self.cluster.deliver(place - taken, &mut events);
+                for (taken, position) in positions.into_iter().take(count).enumerate() {
+                    self.cluster.deliver(position - taken, &mut events);
                 }
             }
             "drop" => {
-                for place in self.places(&mut args)?.into_iter().rev() {
-                    self.cluster.wire.remove(place);
+                for position in self.positions(&mut args)?.into_iter().rev() {
+                    self.cluster.wire.remove(position);
                 }
             }
             "duplicate" => self.cluster.wire = [&self.cluster.wire[..], &self.cluster.wire[..]].concat(),
@@ -315,7 +319,7 @@ impl goldenscript::Runner for Runner {
                     }
                 }
             }
-            "stuck" => {
+            "stalled" => {
                 let member = member(&mut args)?;
                 for other in
                     self.cluster.members.keys().copied().filter(|other| *other != member).collect::<Vec<_>>()
@@ -334,7 +338,7 @@ impl goldenscript::Runner for Runner {
                 self.cluster.find_machine(member).ok_or("there is no such member")?.disk.forget();
             }
             "lose" => self.cluster.lose_disk(member(&mut args)?),
-            "testify" => {
+            "bootstrap" => {
                 let (member, mut events) = (member(&mut args)?, Vec::new());
                 let mut peers = Vec::new();
                 while let Some(peer) = args.next_pos() {
@@ -359,7 +363,7 @@ impl goldenscript::Runner for Runner {
                 let member = member(&mut args)?;
                 let is_full = args.take_key("full").is_some();
                 let upto = self.cluster.snapshot(member, is_full, &mut events);
-                out = format!("m{member} lets go of the log up to {upto}\n");
+                out = format!("m{member} compacts the log up to {upto}\n");
             }
             "status" => out = self.cluster.status(),
             "tree" => out = self.tree(member(&mut args)?),
@@ -367,12 +371,6 @@ impl goldenscript::Runner for Runner {
         }
         args.reject_next()?;
         Ok(self.output_of(&events) + &out)
-    }
-}
-
-impl Runner {
-    fn machine(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome<&mut crate::cores::Machine> {
-        self.cluster.find_machine(member(args)?).ok_or_else(|| "there is no such member".into())
     }
 }
 

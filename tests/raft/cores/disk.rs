@@ -1,4 +1,4 @@
-//! Disk of a member: it holds only what was synced.
+//! Disk of a member: it holds only what was fsynced.
 
 use std::sync::Arc;
 

@@ -82,21 +82,23 @@ impl fmt::Display for Event {
             Self::ReadRefused(member, token, reason) => {
                 write!(f, "m{member} refuses read {token}: {reason:?}")
             }
-            Self::Answered(member, token, result) => match result {
+            Self::Responded(member, token, result) => match result {
                 Ok(LeaderResponse::Change { entry, added: None }) => {
-                    write!(f, "m{member} answers {token}: a change, {}", id(*entry))
+                    write!(f, "m{member} responds to {token}: a change, {}", id(*entry))
                 }
                 Ok(LeaderResponse::Change { entry, added: Some(added) }) => {
-                    write!(f, "m{member} answers {token}: a change, {}, adds m{added}", id(*entry))
+                    write!(f, "m{member} responds to {token}: a change, {}, adds m{added}", id(*entry))
                 }
                 Ok(LeaderResponse::Transfer { to }) => {
-                    write!(f, "m{member} answers {token}: hands over to m{to}")
+                    write!(f, "m{member} responds to {token}: transfers leadership to m{to}")
                 }
-                Err(error) => write!(f, "m{member} answers {token}: {error}"),
+                Err(error) => write!(f, "m{member} responds to {token}: {error}"),
             },
             Self::Installed(member, snapshot) => write!(f, "m{member} installs snapshot {}", id(*snapshot)),
             Self::Stopped(member, stop) => write!(f, "m{member} stops: {stop:?}"),
-            Self::Fault(member, peer, what) => write!(f, "m{member} finds fault with m{peer}: {what}"),
+            Self::Fault(member, peer, what) => {
+                write!(f, "m{member} reports a protocol violation by m{peer}: {what}")
+            }
         }
     }
 }
@@ -164,8 +166,8 @@ fn yes_or_no(granted: bool) -> &'static str {
 fn describe(message: &Message, term: Term) -> String {
     match message {
         Message::PreVote { term, last } => format!("pre-vote? term={term} last={}", id(*last)),
-        Message::PreVoteAnswer { term: asked, granted } => {
-            format!("pre-vote {} term={asked} (in term {term})", yes_or_no(*granted))
+        Message::PreVoteAnswer { term: requested, granted } => {
+            format!("pre-vote {} term={requested} (in term {term})", yes_or_no(*granted))
         }
         Message::Vote { last, is_transfer, .. } => {
             let transfer = if *is_transfer { " transfer" } else { "" };
@@ -201,11 +203,11 @@ fn describe(message: &Message, term: Term) -> String {
             let last = if *is_last { ", the last" } else { "" };
             format!("snapshot {} byte {offset}, {} bytes{last}", id(*snapshot), bytes.len())
         }
-        Message::TimeoutNow { last } => format!("stand now! last={}", id(*last)),
-        Message::Ask { token, request } => format!("ask {token} {}", describe_request(request)),
+        Message::TimeoutNow { last } => format!("timeout now! last={}", id(*last)),
+        Message::Ask { token, request } => format!("request {token} {}", describe_request(request)),
         Message::Answer { token, result } => match result {
-            Ok(_) => format!("answer {token} granted"),
-            Err(error) => format!("answer {token} {error:?}"),
+            Ok(_) => format!("response {token} granted"),
+            Err(error) => format!("response {token} {error:?}"),
         },
         Message::Committed { upto } => format!("committed {} term={term}", id(*upto)),
         Message::Removed { committed } => format!("you are removed, as of {committed}"),

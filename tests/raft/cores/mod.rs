@@ -2,13 +2,12 @@
 //! network. It is a plain value, so a search can branch from it. Scripts and random inputs use it, too.
 //!
 //! After each step it checks the safety of Raft: one leader a term, one entry at each committed position,
-//! committed entries on a majority of disks, entries applied once and in order, and linearizable reads.
+//! committed entries on a quorum of disks, entries applied once and in order, and linearizable reads.
 
 #![allow(dead_code, reason = "each test uses what it needs")]
 
 mod disk;
 mod display;
-mod voter_check;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
@@ -17,8 +16,8 @@ use std::sync::Arc;
 use spinney::internals::dedup::{AppliedProposals, DedupResult};
 use spinney::internals::entry::{Entry, EntryId, LogAppend, MemberAddresses, Membership, Payload};
 use spinney::internals::raft::{
-    Envelope, InitialMemberReply, InitialState, Input, LeaderError, LeaderResponse, Message, Output,
-    ProposalError, Raft, RaftConfig, Role, StopReason,
+    AppendOutcome, Envelope, InitialMemberReply, InitialState, Input, LeaderError, LeaderResponse, Message,
+    Output, ProposalError, Raft, RaftConfig, Request, Role, StopReason,
 };
 use spinney::{LogIndex, MemberId, Term, Timestamp};
 
@@ -36,7 +35,7 @@ pub(crate) enum Event {
     Refused(MemberId, usize, ProposalError),
     Ready(MemberId, u64, LogIndex),
     ReadRefused(MemberId, u64, ProposalError),
-    Answered(MemberId, u64, Result<LeaderResponse, LeaderError>),
+    Responded(MemberId, u64, Result<LeaderResponse, LeaderError>),
     Installed(MemberId, EntryId),
     Stopped(MemberId, StopReason),
     Fault(MemberId, MemberId, &'static str),
@@ -61,7 +60,7 @@ pub(crate) struct Cluster {
     /// Reads in progress, each with the last entry that was applied anywhere when it started.
     reads: BTreeMap<(MemberId, u64), LogIndex>,
     /// Number of reads so far.
-    pub(crate) reads_asked: u64,
+    pub(crate) read_count: u64,
 }
 
 /// Member with its disk and its applied state.
@@ -72,18 +71,18 @@ pub(crate) struct Machine {
     pub(crate) disk: Disk,
     /// Disk that the member had before, and lost.
     lost: Option<Disk>,
-    /// Log appends that are written but not synced.
+    /// Log appends that are written but not fsynced.
     pub(crate) pending: VecDeque<(u64, LogAppend)>,
-    /// Messages that wait for the sync of an append.
+    /// Messages that wait for the fsync of an append.
     held: Vec<(u64, Envelope)>,
-    /// Whether appends are synced at once.
+    /// Whether appends are fsynced at once.
     pub(crate) syncs_at_once: bool,
     /// Applied commands, each with its position.
     pub(crate) tree: Vec<(LogIndex, Arc<[u8]>)>,
     pub(crate) applied_proposals: AppliedProposals,
     pub(crate) applied: LogIndex,
-    /// Received parts of a snapshot.
-    parts: Vec<u8>,
+    /// Received chunks of a snapshot.
+    chunks: Vec<u8>,
     starts: u64,
 }
 
@@ -99,9 +98,28 @@ impl Machine {
             tree: Vec::new(),
             applied_proposals: AppliedProposals::default(),
             applied: LogIndex::default(),
-            parts: Vec::new(),
+            chunks: Vec::new(),
             starts: 0,
         })
+    }
+
+    /// Hashes everything but the core.
+    pub(crate) fn hash_rest(&self, hasher: &mut impl Hasher) {
+        let Self { raft: _, disk, lost, pending, held, .. } = self;
+        (disk, lost, pending, held).hash(hasher);
+        let Self { syncs_at_once, tree, applied_proposals, applied, chunks, .. } = self;
+        (syncs_at_once, tree, applied_proposals, applied, chunks).hash(hasher);
+    }
+
+    /// Whether the entry is on the member's disk, or was on the lost one.
+    fn has_held(&self, id: EntryId) -> bool {
+        self.disk.holds(id) || self.lost.as_ref().is_some_and(|lost| lost.holds(id))
+    }
+
+    fn load(&mut self, snapshot: &Snapshot) {
+        self.tree.clone_from(&snapshot.tree);
+        self.applied_proposals.clone_from(&snapshot.applied_proposals);
+        self.applied = snapshot.last.index;
     }
 }
 
@@ -134,7 +152,7 @@ impl Cluster {
             leaders: BTreeMap::new(),
             committed: BTreeMap::new(),
             reads: BTreeMap::new(),
-            reads_asked: 0,
+            read_count: 0,
         }
     }
 
@@ -162,7 +180,7 @@ impl Cluster {
         machine.raft = Some(Raft::new(member, options, known, seed));
     }
 
-    /// Stops a member. Of its appends without a sync, the first `kept` survive.
+    /// Stops a member. Of its unsynced appends, the first `kept` survive.
     pub(crate) fn crash(&mut self, member: MemberId, kept: usize) {
         self.reads.retain(|(reader, _), _| *reader != member);
         let machine = self.machine(member);
@@ -187,7 +205,7 @@ impl Cluster {
         self.raft(member).bootstrap_waiting_for().into_iter().filter(|other| self.is_up(*other)).collect()
     }
 
-    /// Runs one round of the bootstrap check of `member`: these peers reply, or are unreachable.
+    /// Runs one round of the bootstrap check of `member`: these peers respond, or are unreachable.
     pub(crate) fn bootstrap_round(&mut self, member: MemberId, peers: &[MemberId], events: &mut Vec<Event>) {
         let reply = |&peer: &MemberId| {
             let reply = self.is_up(peer).then(|| self.raft(peer).bootstrap_reply());
@@ -218,7 +236,7 @@ impl Cluster {
         if let Input::Read { token } = input {
             let newest = self.committed.last_key_value().map(|(index, _)| *index).unwrap_or_default();
             self.reads.insert((member, token), newest);
-            self.reads_asked += 1;
+            self.read_count += 1;
         }
         let mut inputs = VecDeque::from([input]);
         let mut is_flushed = false;
@@ -235,13 +253,52 @@ impl Cluster {
                 events.push(Event::Role(member, raft.role(), raft.hard_state().term));
             }
             for output in outputs {
-                self.carry_out(member, output, &mut inputs, events);
+                self.execute(member, output, &mut inputs, events);
             }
             self.check(member, applied);
         }
     }
 
-    fn carry_out(
+    /// Gives `member` a request. If it sends heartbeats to check the voters, all voters respond at once,
+    /// as if the
+    /// current cuts and crashes had come a moment later. This shortcut is for tests of what follows that check.
+    pub(crate) fn request_with_instant_check(
+        &mut self,
+        member: MemberId,
+        token: u64,
+        request: Request,
+        events: &mut Vec<Event>,
+    ) {
+        let in_flight = self.wire.len();
+        let mut caused = Vec::new();
+        self.step(member, Input::Ask { token, request }, &mut caused);
+        if !self.is_up(member) || !self.raft(member).is_checking_voters() {
+            return events.extend(caused);
+        }
+
+        self.wire.truncate(in_flight);
+        for event in caused {
+            match event {
+                Event::Sent(sent) | Event::Lost(sent) => self.respond_to_heartbeat(&sent, events),
+                other => events.push(other),
+            }
+        }
+    }
+
+    /// Confirms the round of a heartbeat, without acknowledging an entry or granting a lease.
+    fn respond_to_heartbeat(&mut self, heartbeat: &Envelope, events: &mut Vec<Event>) {
+        let Message::Append { round, .. } = heartbeat.message else { return };
+        let message = Message::AppendAnswer {
+            outcome: AppendOutcome::Matched(LogIndex::default()),
+            round,
+            lease_until: Timestamp::default(),
+            space: self.options.uncommitted_bytes,
+        };
+        let response = Envelope { from: heartbeat.to, to: heartbeat.from, term: heartbeat.term, message };
+        self.step(heartbeat.from, Input::Receive(response), events);
+    }
+
+    fn execute(
         &mut self,
         member: MemberId,
         output: Output,
@@ -282,7 +339,7 @@ impl Cluster {
             }
             Output::ReadReady { token } => {
                 let applied = machine.applied;
-                let newest = self.reads.remove(&(member, token)).expect("each read is answered once");
+                let newest = self.reads.remove(&(member, token)).expect("each read is served once");
                 assert!(
                     applied >= newest,
                     "m{member} reads at {applied}, but {newest} was applied before the read"
@@ -293,10 +350,10 @@ impl Cluster {
                 self.reads.remove(&(member, token));
                 events.push(Event::ReadRefused(member, token, reason));
             }
-            Output::Answer { token, result } => events.push(Event::Answered(member, token, result)),
+            Output::Answer { token, result } => events.push(Event::Responded(member, token, result)),
             Output::Load { member: reader, first, last, bytes } => {
                 let mut entries = machine.disk.entries(first, last);
-                // Entries without a sync are not on this disk yet. In a real log they could be read.
+                // Unsynced entries are not on this disk yet. In a real log they could be read.
                 entries.truncate(1.max((bytes / 100) as usize));
                 inputs.push_back(Input::Loaded { member: reader, entries });
             }
@@ -307,18 +364,18 @@ impl Cluster {
                     return inputs.push_back(Input::ChunkFailed { member: to });
                 };
                 let rest = &stored[offset as usize..];
-                let part = &rest[..rest.len().min(bytes as usize)];
-                let is_last = part.len() == rest.len();
-                let message = Message::SnapshotChunk { snapshot, offset, bytes: part.into(), is_last };
+                let chunk = &rest[..rest.len().min(bytes as usize)];
+                let is_last = chunk.len() == rest.len();
+                let message = Message::SnapshotChunk { snapshot, offset, bytes: chunk.into(), is_last };
                 self.send(Envelope { from: member, to, term, message }, events);
             }
             Output::StoreChunk { snapshot, offset, bytes, is_last } => {
-                machine.parts.truncate(offset as usize);
-                machine.parts.extend_from_slice(&bytes);
+                machine.chunks.truncate(offset as usize);
+                machine.chunks.extend_from_slice(&bytes);
                 let boot = machine.raft.as_ref().map(Raft::boot).unwrap_or_default();
-                inputs.push_back(match Snapshot::decoded(&machine.parts).filter(|_| is_last) {
+                inputs.push_back(match Snapshot::decoded(&machine.chunks).filter(|_| is_last) {
                     None if is_last => Input::ChunkStored { snapshot, offset: 0 },
-                    None => Input::ChunkStored { snapshot, offset: machine.parts.len() as u64 },
+                    None => Input::ChunkStored { snapshot, offset: machine.chunks.len() as u64 },
                     Some(Snapshot { membership, time, applied_proposals, .. }) => {
                         let applied_sequence = applied_proposals.applied(member, boot);
                         Input::SnapshotStored { snapshot, membership, time, applied_sequence }
@@ -327,7 +384,7 @@ impl Cluster {
             }
             Output::Install { snapshot } => {
                 let stored =
-                    Snapshot::decoded(&machine.parts).filter(|stored| stored.last == snapshot).unwrap();
+                    Snapshot::decoded(&machine.chunks).filter(|stored| stored.last == snapshot).unwrap();
                 machine.load(&stored);
                 machine.disk.received.push(stored);
                 events.push(Event::Installed(member, snapshot));
@@ -361,7 +418,7 @@ impl Cluster {
         Some(Input::Persisted(sequence))
     }
 
-    /// Syncs the oldest `count` appends of a member.
+    /// Fsyncs the oldest `count` appends of a member.
     pub(crate) fn sync(&mut self, member: MemberId, count: usize, events: &mut Vec<Event>) {
         if let Some(&(sequence, _)) = self.members[&member].pending.iter().take(count).next_back()
             && let Some(input) = self.synced(member, sequence, events)
@@ -381,8 +438,8 @@ impl Cluster {
     }
 
     /// Delivers the message at this position of `wire`.
-    pub(crate) fn deliver(&mut self, place: usize, events: &mut Vec<Event>) {
-        let envelope = self.wire.remove(place);
+    pub(crate) fn deliver(&mut self, position: usize, events: &mut Vec<Event>) {
+        let envelope = self.wire.remove(position);
         self.step(envelope.to, Input::Receive(envelope), events);
     }
 
@@ -458,8 +515,8 @@ impl Cluster {
     /// Checks that logs which share an entry are equal before it.
     pub(crate) fn check_logs(&self) {
         let disks: Vec<&Disk> = self.members.values().map(|machine| &machine.disk).collect();
-        for (place, one) in disks.iter().enumerate() {
-            for other in &disks[..place] {
+        for (position, one) in disks.iter().enumerate() {
+            for other in &disks[..position] {
                 assert!(
                     one.agrees_with(other),
                     "logs that share an entry differ before it: {one:?} {other:?}"
@@ -499,26 +556,5 @@ impl Cluster {
         // An old leader may lack entries that a newer one has committed.
         let newer = self.committed.range(raft.last().index.next()..).next();
         assert!(newer.is_none_or(|(_, (_, known))| *known > term), "m{member} leads without {newer:?}");
-    }
-}
-
-impl Machine {
-    /// Hashes everything but the core.
-    pub(crate) fn hash_rest(&self, hasher: &mut impl Hasher) {
-        let Self { raft: _, disk, lost, pending, held, .. } = self;
-        (disk, lost, pending, held).hash(hasher);
-        let Self { syncs_at_once, tree, applied_proposals, applied, parts, .. } = self;
-        (syncs_at_once, tree, applied_proposals, applied, parts).hash(hasher);
-    }
-
-    /// Whether the entry is on the member's disk, or was on the lost one.
-    fn has_held(&self, id: EntryId) -> bool {
-        self.disk.holds(id) || self.lost.as_ref().is_some_and(|lost| lost.holds(id))
-    }
-
-    fn load(&mut self, snapshot: &Snapshot) {
-        self.tree.clone_from(&snapshot.tree);
-        self.applied_proposals.clone_from(&snapshot.applied_proposals);
-        self.applied = snapshot.last.index;
     }
 }

@@ -1,10 +1,10 @@
 //! Exhaustive search: every order in which a few events can happen to a small cluster of cores.
 //!
 //! A budget (`exhaustive::Budget`) limits the number of elections, proposals, membership changes, crashes,
-//! and lost or duplicated messages. Messages of one connection stay in order. Syncs may end at any time, and
-//! a crash may lose any appends without a sync. `cores` and the core itself check each state. States that
-//! differ only in their timers are equal. So members campaign without pre-votes, and a member that is asked
-//! for its vote hears from no leader.
+//! and lost or duplicated messages. Messages of one connection stay in order. An fsync may end at any time, and
+//! a crash may lose any appends that were not fsynced. `cores` and the core itself check each state. States
+//! that differ only in their timers are equal. So members campaign without pre-votes, and a member that gets
+//! a vote request hears from no leader.
 //!
 //! Most searches run until no event is possible, and check that they did. The others stop after a number of
 //! steps. `SPINNEY_DEPTH=N` adds N steps, and `SPINNEY_DEPTH=all` removes the limit, which takes minutes.
@@ -14,10 +14,10 @@ mod search;
 mod steps;
 
 use crate::support::quick_and_long;
-use search::{Budget, Kind, Scope, explore};
+use search::{Budget, ChangeKind, Scope, explore};
 use spinney::LogIndex;
 
-/// Three initial members whose disks sync at once.
+/// Three initial members whose disks fsync at once.
 const THREE: Scope =
     Scope { members: 3, has_learner: false, budget: Budget::NONE, kinds: &[], slow_disks: 0, depth: None };
 
@@ -72,7 +72,7 @@ fn a_duplicated_and_a_lost_message() {
 #[ignore = "long"]
 fn a_member_is_removed() {
     let budget = Budget { elections: 2, changes: 1, losses: 1, ..Budget::NONE };
-    let found = explore(&Scope { budget, kinds: &[Kind::Remove], depth: Some(10), ..THREE });
+    let found = explore(&Scope { budget, kinds: &[ChangeKind::Remove], depth: Some(10), ..THREE });
     assert!(found.leaders > 1 && found.changes_begun > 0);
 }
 
@@ -80,7 +80,7 @@ fn a_member_is_removed() {
 #[ignore = "long"]
 fn a_member_is_removed_and_one_loses_unsynced_appends() {
     let budget = Budget { duplicates: 0, ..ALL };
-    let found = explore(&Scope { budget, kinds: &[Kind::Remove], slow_disks: 1, ..THREE });
+    let found = explore(&Scope { budget, kinds: &[ChangeKind::Remove], slow_disks: 1, ..THREE });
     assert!(found.is_complete() && found.losing_crashes > 0 && found.truncations > 0);
     assert!(found.leaders > 2 && found.with_all_events > 0);
 }
@@ -89,7 +89,7 @@ fn a_member_is_removed_and_one_loses_unsynced_appends() {
 #[ignore = "long"]
 fn a_member_is_removed_and_a_message_duplicated() {
     let budget = Budget { crashes: 0, ..ALL };
-    let found = explore(&Scope { budget, kinds: &[Kind::Remove], ..THREE });
+    let found = explore(&Scope { budget, kinds: &[ChangeKind::Remove], ..THREE });
     assert!(found.is_complete() && found.duplicated > 0 && found.truncations > 0);
     assert!(found.leaders > 2 && found.with_all_events > 0);
 }
@@ -99,9 +99,9 @@ fn a_member_is_removed_and_a_message_duplicated() {
 fn a_member_is_removed_or_demoted_with_a_crash_and_a_duplicated_message() {
     // No member campaigns by itself, but a removed leader transfers the leadership.
     let budget = Budget { elections: 0, ..ALL };
-    let found = explore(&Scope { budget, kinds: &[Kind::Remove, Kind::Demote], ..THREE });
+    let found = explore(&Scope { budget, kinds: &[ChangeKind::Remove, ChangeKind::Demote], ..THREE });
     assert!(found.is_complete() && found.restarts > 0 && found.duplicated > 0 && found.with_all_events > 0);
-    let found = explore(&Scope { budget: ALL, kinds: &[Kind::Remove], depth: Some(7), ..THREE });
+    let found = explore(&Scope { budget: ALL, kinds: &[ChangeKind::Remove], depth: Some(7), ..THREE });
     assert!(found.restarts > 0 && found.duplicated > 0 && found.changes_begun > 0);
 }
 
@@ -109,16 +109,16 @@ fn a_member_is_removed_or_demoted_with_a_crash_and_a_duplicated_message() {
 #[ignore = "long"]
 fn two_members_remove_one_or_add_one_with_all_events() {
     let two = Scope { members: 2, budget: ALL, ..THREE };
-    let found = explore(&Scope { kinds: &[Kind::Remove, Kind::Demote], ..two });
+    let found = explore(&Scope { kinds: &[ChangeKind::Remove, ChangeKind::Demote], ..two });
     assert!(found.is_complete() && found.leaders > 2 && found.with_all_events > 0);
-    let found = explore(&Scope { kinds: &[Kind::Add], ..two });
+    let found = explore(&Scope { kinds: &[ChangeKind::Add], ..two });
     assert!(found.is_complete() && found.leaders > 1 && found.with_all_events > 0);
 }
 
 #[test]
 #[ignore = "long"]
 fn a_learner_is_promoted_with_a_crash_or_a_duplicated_message() {
-    let scope = Scope { kinds: &[Kind::Promote], ..TWO_AND_A_LEARNER };
+    let scope = Scope { kinds: &[ChangeKind::Promote], ..TWO_AND_A_LEARNER };
     let found = explore(&Scope { budget: Budget { duplicates: 0, ..ALL }, ..scope });
     assert!(found.is_complete() && found.restarts > 0 && found.leaders > 1 && found.with_all_events > 0);
     let found = explore(&Scope { budget: Budget { crashes: 0, ..ALL }, ..scope });
@@ -128,7 +128,7 @@ fn a_learner_is_promoted_with_a_crash_or_a_duplicated_message() {
 #[test]
 #[ignore = "long"]
 fn a_learner_is_promoted_with_a_crash_and_a_duplicated_message() {
-    let scope = Scope { kinds: &[Kind::Promote], ..TWO_AND_A_LEARNER };
+    let scope = Scope { kinds: &[ChangeKind::Promote], ..TWO_AND_A_LEARNER };
     let found = explore(&Scope { budget: Budget { elections: 0, ..ALL }, ..scope });
     assert!(found.is_complete() && found.restarts > 0 && found.duplicated > 0 && found.with_all_events > 0);
     let found = explore(&Scope { budget: ALL, depth: Some(11), ..scope });
@@ -162,7 +162,7 @@ fn snapshots_and_elections() {
 
 /// Runs only the first steps, with one event of each kind.
 fn the_first_steps_with_all_events(steps: usize) {
-    let kinds = &[Kind::Remove, Kind::Demote];
+    let kinds = &[ChangeKind::Remove, ChangeKind::Demote];
     let found = explore(&Scope { budget: ALL, kinds, slow_disks: 1, depth: Some(steps), ..THREE });
     assert!(found.restarts > 0 && found.duplicated > 0 && found.changes_begun > 0);
 }

@@ -11,7 +11,7 @@ use spinney::internals::raft::{Input, LeaderResponse, RaftConfig};
 use spinney::{LogIndex, MemberId};
 
 use super::steps::{self, Step, apply_step, possible_steps};
-pub(crate) use super::steps::{Budget, Kind};
+pub(crate) use super::steps::{Budget, ChangeKind};
 use crate::cores::{Cluster, Event, Machine};
 
 /// Parameters of a search.
@@ -22,8 +22,8 @@ pub(crate) struct Scope {
     /// Whether there is also a learner that keeps up.
     pub(crate) has_learner: bool,
     pub(crate) budget: Budget,
-    pub(crate) kinds: &'static [Kind],
-    /// Number of members whose disks sync only when the search decides it.
+    pub(crate) kinds: &'static [ChangeKind],
+    /// Number of members whose disks fsync only when the search decides it.
     pub(crate) slow_disks: usize,
     /// Maximum number of steps. `None` searches all states.
     pub(crate) depth: Option<usize>,
@@ -31,7 +31,7 @@ pub(crate) struct Scope {
 
 /// Counts of what the search has met, so that a test can check that it met something.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Findings {
+pub(crate) struct Coverage {
     pub(crate) states: usize,
     /// States in which no event is possible.
     pub(crate) ends: usize,
@@ -42,7 +42,7 @@ pub(crate) struct Findings {
     /// Greatest number of terms with a leader in one state.
     pub(crate) leaders: usize,
     pub(crate) committed: LogIndex,
-    /// Crashes that have lost an append without a sync.
+    /// Crashes that have lost an append that was not fsynced.
     pub(crate) losing_crashes: u64,
     pub(crate) restarts: u64,
     pub(crate) lost_disks: u64,
@@ -55,14 +55,14 @@ pub(crate) struct Findings {
     pub(crate) with_all_events: u64,
 }
 
-impl Findings {
+impl Coverage {
     /// Whether the search has met all states.
     pub(crate) fn is_complete(&self) -> bool {
         !self.is_cut && self.ends > 0
     }
 }
 
-impl fmt::Display for Findings {
+impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { states, ends, is_cut, longest, leaders, committed, .. } = self;
         let extent = if *is_cut { "limited" } else { "complete" };
@@ -85,16 +85,16 @@ impl fmt::Display for Findings {
 const HASH: FixedState = FixedState::with_seed(0);
 
 struct Search {
-    kinds: &'static [Kind],
+    kinds: &'static [ChangeKind],
     /// Known states, each with the greatest number of steps that were left there.
     seen: HashMap<u64, usize>,
     /// Log position of the first membership.
     initial: LogIndex,
-    found: Findings,
+    found: Coverage,
 }
 
 /// Runs a search, and returns what it has met.
-pub(crate) fn explore(scope: &Scope) -> Findings {
+pub(crate) fn explore(scope: &Scope) -> Coverage {
     let deeper = std::env::var("SPINNEY_DEPTH").unwrap_or_default();
     let depth = scope.depth.filter(|_| deeper != "all").map(|depth| depth + deeper.parse().unwrap_or(0));
     // No member campaigns by itself: election timeouts are longer than any search.
@@ -118,9 +118,9 @@ pub(crate) fn explore(scope: &Scope) -> Findings {
         cluster.machine(member).syncs_at_once = false;
     }
     let initial = cluster.raft(leader).membership_index();
-    let mut search = Search { kinds: scope.kinds, seen: HashMap::new(), initial, found: Findings::default() };
-    let prints = prints(&cluster, None);
-    search.explore(&cluster, &prints, scope.budget, depth.unwrap_or(usize::MAX), &mut Vec::new());
+    let mut search = Search { kinds: scope.kinds, seen: HashMap::new(), initial, found: Coverage::default() };
+    let fingerprints = fingerprints(&cluster, None);
+    search.explore(&cluster, &fingerprints, scope.budget, depth.unwrap_or(usize::MAX), &mut Vec::new());
     search.found.states = search.seen.len();
     println!("{} {:?}: {}", scope.budget, scope.kinds, search.found);
     search.found
@@ -131,14 +131,14 @@ impl Search {
     fn explore(
         &mut self,
         cluster: &Cluster,
-        prints: &Prints,
+        fingerprints: &Fingerprints,
         budget: Budget,
         depth: usize,
         path: &mut Vec<Step>,
     ) {
         // Without a limit, the number of steps that are left does not matter.
         let left = if depth > usize::MAX / 2 { usize::MAX } else { depth };
-        let seen = self.seen.entry(fingerprint(cluster, prints, budget)).or_insert(0);
+        let seen = self.seen.entry(fingerprint(cluster, fingerprints, budget)).or_insert(0);
         if *seen >= left && left > 0 {
             return;
         }
@@ -167,8 +167,8 @@ impl Search {
             if let Some(Step::BootstrapReply(member, _)) = path.last() {
                 self.found.bootstraps += u64::from(!next.raft(*member).is_bootstrapping());
             }
-            let prints = self::prints(&next, Some((cluster, prints)));
-            self.explore(&next, &prints, budget, depth - 1, path);
+            let fingerprints = self::fingerprints(&next, Some((cluster, fingerprints)));
+            self.explore(&next, &fingerprints, budget, depth - 1, path);
             path.pop();
         }
     }
@@ -204,7 +204,7 @@ impl Search {
 
     fn note_event(&mut self, event: &Event) {
         match event {
-            Event::Answered(_, _, Ok(LeaderResponse::Change { .. })) => self.found.changes_begun += 1,
+            Event::Responded(_, _, Ok(LeaderResponse::Change { .. })) => self.found.changes_begun += 1,
             Event::Wrote(_, write) if write.truncate_from.is_some() => self.found.truncations += 1,
             _ => {}
         }
@@ -212,17 +212,17 @@ impl Search {
 }
 
 /// Hash of each member's state.
-type Prints = BTreeMap<MemberId, u64>;
+type Fingerprints = BTreeMap<MemberId, u64>;
 
 /// Hashes the members of `cluster`. Members that it shares with `before`, from which it branched, keep their
 /// hashes.
-fn prints(cluster: &Cluster, before: Option<(&Cluster, &Prints)>) -> Prints {
+fn fingerprints(cluster: &Cluster, before: Option<(&Cluster, &Fingerprints)>) -> Fingerprints {
     let known = |member, machine| {
-        let (cluster, prints) = before?;
+        let (cluster, fingerprints) = before?;
         cluster.members.get(member).filter(|known| Arc::ptr_eq(known, machine))?;
-        prints.get(member).copied()
+        fingerprints.get(member).copied()
     };
-    let print = |machine: &Machine| {
+    let hash = |machine: &Machine| {
         let mut hasher = HASH.build_hasher();
         machine.raft.as_ref().map(|raft| raft.without_time()).hash(&mut hasher);
         machine.hash_rest(&mut hasher);
@@ -230,13 +230,13 @@ fn prints(cluster: &Cluster, before: Option<(&Cluster, &Prints)>) -> Prints {
     };
     let members = cluster.members.iter();
     members
-        .map(|(member, machine)| (*member, known(member, machine).unwrap_or_else(|| print(machine))))
+        .map(|(member, machine)| (*member, known(member, machine).unwrap_or_else(|| hash(machine))))
         .collect()
 }
 
-fn fingerprint(cluster: &Cluster, prints: &Prints, budget: Budget) -> u64 {
+fn fingerprint(cluster: &Cluster, fingerprints: &Fingerprints, budget: Budget) -> u64 {
     let mut hasher = HASH.build_hasher();
-    (budget, prints).hash(&mut hasher);
+    (budget, fingerprints).hash(&mut hasher);
     cluster.hash_history(&mut hasher);
     // Only the order of messages on the same connection matters.
     let mut wire: Vec<_> = cluster.wire.iter().collect();

@@ -15,9 +15,9 @@ pub(crate) struct Budget {
     /// Any member campaigns. It has lost its leader before.
     pub(crate) elections: u8,
     pub(crate) proposals: u8,
-    /// A leader is asked for one of the search's membership changes.
+    /// A leader gets a request for one of the search's membership changes.
     pub(crate) changes: u8,
-    /// Any member crashes, and loses any part of its appends without a sync. It may start again at any time.
+    /// Any member crashes, and loses any part of its unsynced appends. It may start again at any time.
     pub(crate) crashes: u8,
     pub(crate) losses: u8,
     /// A message is duplicated.
@@ -57,7 +57,7 @@ impl fmt::Display for Budget {
 
 /// Kind of membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ChangeKind {
     /// Remove any member, including the leader.
     Remove,
     /// Demote a voter.
@@ -79,25 +79,28 @@ pub(crate) enum Step {
     Change(MemberId, Change),
     Crash(MemberId, usize),
     LoseDisk(MemberId),
-    /// The first member runs its bootstrap check, and the second one replies.
+    /// The first member runs its bootstrap check, and the second member responds.
     BootstrapReply(MemberId, MemberId),
     Start(MemberId),
     Snapshot(MemberId),
 }
 
 /// Returns all events that are possible now, each with the budget that is left after it.
-pub(crate) fn possible_steps(cluster: &Cluster, budget: Budget, kinds: &[Kind]) -> Vec<(Step, Budget)> {
+pub(crate) fn possible_steps(cluster: &Cluster, budget: Budget, kinds: &[ChangeKind]) -> Vec<(Step, Budget)> {
     let mut steps = Vec::new();
     let mut links = BTreeSet::new();
-    for (place, envelope) in cluster.wire.iter().enumerate() {
+    for (position, envelope) in cluster.wire.iter().enumerate() {
         // Messages of one connection are delivered in order.
         if links.insert((envelope.from, envelope.to)) {
-            steps.push((Step::Deliver(place), budget));
+            steps.push((Step::Deliver(position), budget));
             if budget.losses > 0 {
-                steps.push((Step::Lose(place), Budget { losses: budget.losses - 1, ..budget }));
+                steps.push((Step::Lose(position), Budget { losses: budget.losses - 1, ..budget }));
             }
             if budget.duplicates > 0 {
-                steps.push((Step::Duplicate(place), Budget { duplicates: budget.duplicates - 1, ..budget }));
+                steps.push((
+                    Step::Duplicate(position),
+                    Budget { duplicates: budget.duplicates - 1, ..budget },
+                ));
             }
         }
     }
@@ -141,13 +144,13 @@ pub(crate) fn possible_steps(cluster: &Cluster, budget: Budget, kinds: &[Kind]) 
     steps
 }
 
-fn changes_of(kind: Kind, cluster: &Cluster, leader: MemberId) -> Vec<Change> {
+fn changes_of(kind: ChangeKind, cluster: &Cluster, leader: MemberId) -> Vec<Change> {
     let membership = cluster.raft(leader).membership();
     match kind {
-        Kind::Remove => membership.members().map(Change::Remove).collect(),
-        Kind::Demote => membership.voters.iter().copied().map(Change::Demote).collect(),
-        Kind::Promote => membership.learners.iter().copied().map(Change::Promote).collect(),
-        Kind::Add => vec![Change::Add(contact(next_member_id(cluster, leader)))],
+        ChangeKind::Remove => membership.members().map(Change::Remove).collect(),
+        ChangeKind::Demote => membership.voters.iter().copied().map(Change::Demote).collect(),
+        ChangeKind::Promote => membership.learners.iter().copied().map(Change::Promote).collect(),
+        ChangeKind::Add => vec![Change::Add(contact(next_member_id(cluster, leader)))],
     }
 }
 
@@ -165,18 +168,18 @@ fn outlast_leases(cluster: &mut Cluster, member: MemberId, events: &mut Vec<Even
 
 pub(crate) fn apply_step(cluster: &mut Cluster, step: &Step, events: &mut Vec<Event>) {
     match step {
-        &Step::Deliver(place) => {
-            let envelope = &cluster.wire[place];
+        &Step::Deliver(position) => {
+            let envelope = &cluster.wire[position];
             let (to, is_vote) = (envelope.to, matches!(envelope.message, Message::Vote { .. }));
             if is_vote {
                 // Timers are not part of the search, so the member may have lost its leader before any vote.
                 disconnect_leader(cluster, to, events);
             }
-            cluster.deliver(place, events);
+            cluster.deliver(position, events);
         }
-        &Step::Lose(place) => drop(cluster.wire.remove(place)),
-        &Step::Duplicate(place) => {
-            let again = cluster.wire[place].clone();
+        &Step::Lose(position) => drop(cluster.wire.remove(position)),
+        &Step::Duplicate(position) => {
+            let again = cluster.wire[position].clone();
             cluster.wire.push(again);
         }
         &Step::Sync(member) => cluster.sync(member, 1, events),
@@ -193,7 +196,7 @@ pub(crate) fn apply_step(cluster: &mut Cluster, step: &Step, events: &mut Vec<Ev
                 cluster.join(next_member_id(cluster, *leader));
             }
             let request = Request::Change { changes: vec![change.clone()], expected: None };
-            cluster.ask_with_instant_check(*leader, 0, request, events);
+            cluster.request_with_instant_check(*leader, 0, request, events);
         }
         &Step::Crash(member, kept) => cluster.crash(member, kept),
         &Step::Start(member) => {

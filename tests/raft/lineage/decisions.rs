@@ -1,4 +1,5 @@
-//! `decide` for each meeting of two members: all relations, phases and options, and whichever of them asks.
+//! `decide` for each meeting of two members: all relations, phases and options, and whichever of them sends
+//! the request.
 
 use spinney::internals::BootId;
 use spinney::internals::entry::LogPosition;
@@ -11,13 +12,13 @@ use spinney::{ClusterId, Index, MemberId, RESTORE_INDEX_JUMP, Timestamp};
 
 use super::mark;
 
-/// The cluster that the setting `peers` describes.
+/// The cluster that the option `peers` describes.
 const CONFIGURED: ClusterId = ClusterId::new(7);
 
-/// Data, and the truth about where it came from.
+/// Data, and its true origin.
 #[derive(Clone, Debug)]
 struct Data {
-    /// Data of different families has no common history.
+    /// Data of different families has no common timeline.
     family: char,
     /// Within a family, the order of the restores.
     generation: u64,
@@ -44,7 +45,8 @@ fn all_data() -> Vec<Data> {
         let lineage = parent.summary.lineage.descendant(cluster, Timestamp::new(100 + generation));
         Data { generation, ..created(parent.family, cluster, lineage, 10) }
     };
-    let stamped = |stamp| Lineage::stamped(CONFIGURED, stamp, Timestamp::new(stamp));
+    let stamped =
+        |incarnation_id| Lineage::stamped(CONFIGURED, incarnation_id, Timestamp::new(incarnation_id));
     let alone = |family, id| created(family, ClusterId::new(id), Lineage::of_cluster(ClusterId::new(id)), 10);
 
     let original = created('a', CONFIGURED, stamped(1), 10);
@@ -53,7 +55,7 @@ fn all_data() -> Vec<Data> {
     let second_child = restored(&original, 2);
     let grandchild = restored(&child, 3);
     let after_wipe = created('b', CONFIGURED, stamped(2), 10);
-    let restored_stranger = restored(&after_wipe, 4);
+    let restored_foreign = restored(&after_wipe, 4);
     vec![
         original,
         diverged,
@@ -61,7 +63,7 @@ fn all_data() -> Vec<Data> {
         second_child,
         grandchild,
         after_wipe,
-        restored_stranger,
+        restored_foreign,
         alone('c', 20),
         alone('d', 21),
     ]
@@ -69,13 +71,13 @@ fn all_data() -> Vec<Data> {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Options {
-    /// It names no other member.
+    /// The options name no other member.
     None,
-    /// The setting `peers` names the members of its cluster.
+    /// The option `peers` names the members of its cluster.
     Peers,
-    /// It is alone, although it has the setting `peers`.
+    /// The member is alone, although it has the option `peers`.
     UnusedPeers,
-    /// It is alone, although it has the setting `join`.
+    /// The member is alone, although it has the option `join`.
     UnusedJoin,
 }
 
@@ -129,7 +131,7 @@ impl Member {
         [Reply { source: source.clone(), ..Reply::told(self.state.profile.clone()) }]
     }
 
-    /// Returns why this member stops for `other`, if that keeps up its claim.
+    /// Returns why this member stops for `other`, if `other` keeps up its claim.
     fn stop_for(&self, other: &Self, source: &ReplySource) -> Option<StopKind> {
         match decide(&self.state, &JoinConfig::default(), &other.reply(source)) {
             Decision::Retire(reason) => Some(reason.kind()),
@@ -141,7 +143,7 @@ impl Member {
         self.data.family == other.data.family && self.data.generation > other.data.generation
     }
 
-    /// Whether the setting `peers` of this member leads clients to `other`.
+    /// Whether the option `peers` of this member leads clients to `other`.
     fn describes(&self, other: &Self) -> bool {
         self.state.profile.configured.is_some()
             && (other.state.profile.configured.is_some() || matches!(other.data.family, 'a' | 'b'))
@@ -214,24 +216,26 @@ fn two_members_never_stop_for_each_other() {
 }
 
 #[test]
-fn two_sides_that_both_serve_report_each_other() {
+fn both_sides_of_a_split_brain_report_each_other() {
     for_all_meetings(&[Phase::Serving], &[Phase::Serving], |one, other, source| {
         let has_same_id = one.data.summary.cluster == other.data.summary.cluster;
         let is_one_store = has_same_id
             || one.data.family == other.data.family
             || one.describes(other)
             || other.describes(one);
-        // Only members of one cluster greet each other. In any other meeting, one of the two has asked.
-        let answered = match source {
+        // Only members of one cluster greet each other. In any other meeting, one of the two has sent a
+        // request.
+        let reverse_source = match source {
             ReplySource::Told if !has_same_id => ReplySource::Asked(Target::at("m1")),
             _ => ReplySource::Told,
         };
-        let do_both_serve = one.stop_for(other, source).is_none() && other.stop_for(one, &answered).is_none();
+        let do_both_serve =
+            one.stop_for(other, source).is_none() && other.stop_for(one, &reverse_source).is_none();
         let reports = |own: &Member, peer: &Member, source| {
             SecondCluster::find(&own.state.profile, &peer.reply(source)[0]).is_some()
         };
         let is_split = is_one_store && one.data.summary != other.data.summary;
-        !do_both_serve || [reports(one, other, source), reports(other, one, &answered)] == [is_split; 2]
+        !do_both_serve || [reports(one, other, source), reports(other, one, &reverse_source)] == [is_split; 2]
     });
 }
 

@@ -52,7 +52,8 @@ impl Member {
     }
 }
 
-/// Returns all logs of up to `length` entries. After each entry, two different leaders can begin each later term.
+/// Returns all logs of up to `length` entries. After each entry, two different leaders can begin each later
+/// term.
 fn all_logs(length: u64) -> Vec<Vec<EntryMark>> {
     let mut logs: Vec<Vec<EntryMark>> = vec![Vec::new()];
     let mut leaders = 0;

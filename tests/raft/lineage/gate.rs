@@ -7,7 +7,8 @@ use spinney::{LogIndex, MemberId, Term};
 
 use crate::replicas::{FIRST, Replicas, three_voters};
 
-/// Whether `voter`, which has run for long and has just met all others, considers a candidate whose log ends at `last`.
+/// Whether `voter`, which has run for long and has just met all others, considers a candidate whose log ends
+/// at `last`.
 fn considers(replicas: &Replicas, voter: MemberId, candidate: MemberId, last: EntryId) -> bool {
     let own = &replicas.members[&voter].replica;
     let mut gate = Gate::new(&RaftConfig::default());

@@ -1,4 +1,4 @@
-//! The pure functions of `src/lineage`, for all small inputs. `operators` tests them together with replicas.
+//! The pure functions of `src/lineage`, for all small inputs. `tests/simulation` tests them in whole members.
 
 mod decisions;
 mod divergence;
