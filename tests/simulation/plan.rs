@@ -4,7 +4,9 @@
 //! high rate, and others have many at once. Faults that are always on together would hide each other's
 //! effects.
 
-use super::random::Random;
+use spinney::internals::Random;
+
+use crate::random::RandomExt;
 
 macro_rules! faults {
     ($($(#[$doc:meta])* $name:ident = $text:literal in $group:literal,)*) => {

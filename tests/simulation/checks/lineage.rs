@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use spinney::internals::Random;
 use spinney::internals::lineage::{Conflict, DataSummary, StopKind, log_proves_divergence};
 use spinney::internals::member::SteppedMember;
 use spinney::internals::raft::is_initial_member;
@@ -9,7 +10,6 @@ use spinney::internals::replica::Replica;
 use spinney::{Error, MemberId};
 
 use crate::invariants::Invariant;
-use crate::random::Random;
 use crate::world::oracle::{CoveragePoint, MemberFacts, RestoreStage};
 use crate::world::{Exit, World};
 

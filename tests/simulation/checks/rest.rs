@@ -7,6 +7,7 @@ use spinney::internals::member::{SteppedMember, offer_client_urls};
 use spinney::internals::raft::Message;
 use spinney::internals::tree::{Command, Put};
 
+use crate::random::RandomExt;
 use crate::world::workload::put;
 use crate::world::{WAIT_TICKS_MAX, World, address_of};
 
@@ -37,7 +38,7 @@ impl World {
         self.pass(RECOVERY_TICKS);
         let serving = self.settle();
         for &at in &serving {
-            let ttl_ms = Some(self.random.between(1, 700));
+            let ttl_ms = Some(self.random.in_range(1..=700));
             let is_written =
                 self.submit_and_wait(at, Command::Put(Put { ttl_ms, ..put(&format!("/short/{at}"), 0) }));
             check!(

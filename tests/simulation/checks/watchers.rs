@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use spinney::internals::Random;
 use spinney::internals::replica::StateMachine;
 use spinney::internals::tree::{Effect, find};
 use spinney::{Event, Index, Key, Watch};
 
 use super::reference_log::ReferenceLog;
-use crate::random::Random;
 use crate::world::oracle::{CoveragePoint, Oracle};
 
 const WATCHERS_PER_PROCESS: usize = 3;

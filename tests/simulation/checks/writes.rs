@@ -35,7 +35,7 @@ struct Write {
     /// The tick of the call, and the length of the committed log then.
     began: u64,
     entries_before: usize,
-    /// Its number in [`MemberFacts::writes`](crate::world::truth::Facts), if it has one.
+    /// Its number in [`MemberFacts::writes`](crate::world::oracle::MemberFacts), if it has one.
     tracked_as: Option<u64>,
     has_run: bool,
     is_acknowledged: bool,

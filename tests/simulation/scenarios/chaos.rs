@@ -8,6 +8,7 @@ use spinney::internals::raft::Change;
 
 use super::corruption::CORRUPTION;
 use crate::plan::Fault;
+use crate::random::RandomExt;
 use crate::world::actions::Action;
 use crate::world::options::Limits;
 use crate::world::oracle::CoveragePoint;
@@ -44,7 +45,7 @@ pub(super) fn play(world: &mut World) {
     for round in 0..ROUNDS {
         let victim = world.choose_victim(round == 0);
         world.is_chaotic = true;
-        for _ in 0..world.random.between(200, 700) {
+        for _ in 0..world.random.in_range(200..=700) {
             if world.random.one_in(world.plan.think_ticks) {
                 world.call_at_random(&mut workload);
             }

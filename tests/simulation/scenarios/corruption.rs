@@ -85,7 +85,7 @@ impl World {
         let directory = &self.machines[at].directory;
         let config = WalConfig {
             segment_bytes: self.options.limits.segment_bytes() as u32,
-            salt_seed: self.random.next(),
+            salt_seed: self.random.next_u64(),
         };
         let log = Recovery::scan(directory.shared_disk()).ok().filter(|log| log.identity().is_some());
         let last = log.as_ref().map(Recovery::last);

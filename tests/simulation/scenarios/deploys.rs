@@ -1,5 +1,6 @@
 //! The cluster chooses its voters, while service replicas with ever new names replace each other.
 
+use crate::random::RandomExt;
 use crate::world::actions::Action;
 use crate::world::oracle::CoveragePoint;
 use crate::world::{FORGET_TICKS, MACHINES, World};

@@ -8,6 +8,7 @@ use spinney::internals::lineage::StopKind;
 
 use super::joins::ARRIVAL_TICKS;
 use crate::invariants::Invariant;
+use crate::random::RandomExt;
 use crate::world::actions::Action;
 use crate::world::oracle::CoveragePoint;
 use crate::world::{Directory, MACHINES, Options, World};
@@ -21,7 +22,7 @@ pub(super) const COVERAGE_POINTS: &[CoveragePoint] = &[
 pub(super) fn play(world: &mut World) {
     // There may be several logs, which the checks of Raft cannot tell apart.
     world.oracle.has_tampered = true;
-    world.options.initial_members = world.random.between(2, 4) as usize;
+    world.options.initial_members = world.random.in_range(2..=4) as usize;
     let servers: Vec<_> = (0..world.options.initial_members).collect();
     let singles = *world.random.pick(&[0, 1, 1, 1, 2]);
     (0..MACHINES).for_each(|at| world.uninstall(at));

@@ -15,10 +15,12 @@ mod tampering;
 
 use std::fmt::{self, Debug};
 
+use spinney::internals::Random;
+
 use super::plan::Fault;
-use super::random::Random;
 use super::world::World;
 use super::world::permanent_faults::PermanentFault;
+use crate::random::RandomExt;
 
 /// The module of the same name describes each scenario.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -4,6 +4,7 @@ use spinney::ClusterRecovery;
 use spinney::internals::member;
 
 use crate::checks::writes::AvailabilityChecker;
+use crate::random::RandomExt;
 use crate::world::actions::Action;
 use crate::world::oracle::CoveragePoint;
 use crate::world::permanent_faults::PermanentFault;
@@ -73,7 +74,7 @@ impl World {
             gap_ticks_max = SLOW_GAP_TICKS_MAX;
         }
         for at in faulty {
-            for _ in 0..self.random.between(1, 2) {
+            for _ in 0..self.random.in_range(1..=2) {
                 let choices = if self.random.one_in(2) { FREQUENT_FAULTS } else { &PermanentFault::all() };
                 let fault = *self.random.pick(choices);
                 self.inject_permanently(at, fault);

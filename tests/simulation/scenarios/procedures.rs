@@ -7,6 +7,7 @@ use spinney::internals::wal::Disk;
 use spinney::{Error, MemberId};
 
 use crate::invariants::Invariant;
+use crate::random::RandomExt;
 use crate::world::actions::Action;
 use crate::world::oracle::CoveragePoint;
 use crate::world::process::Outcome;
@@ -212,7 +213,7 @@ impl World {
 
         self.perform(Action::Partition, &[leader, unused[0]]);
         self.install(unused[1], followers[0]);
-        let ticks = self.random.between(40, 120);
+        let ticks = self.random.in_range(40..=120);
         self.pass(ticks);
     }
 

@@ -5,6 +5,7 @@ use spinney::internals::replica::Replica;
 use spinney::internals::tree::{Command, Put, Value};
 
 use crate::plan::Fault;
+use crate::random::RandomExt;
 use crate::world::World;
 use crate::world::actions::Action;
 use crate::world::options::Limits;
@@ -85,7 +86,7 @@ impl World {
         // Larger writes could use up the space for deletes, which is at least half a segment.
         let bytes = Limits::Usual.value_bytes_max() / 3;
         let kills_leader_at = self.random.below(8);
-        for nth in 0..self.random.between(1, 10) {
+        for nth in 0..self.random.in_range(1..=10) {
             if let Some(leader) = self.leader().filter(|_| nth == kills_leader_at) {
                 // Writes wait at each member while it may win the election.
                 self.perform(Action::SwitchOff, &[leader]);

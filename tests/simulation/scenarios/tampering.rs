@@ -2,6 +2,7 @@
 
 use spinney::internals::lineage::StopKind;
 
+use crate::random::RandomExt;
 use crate::world::actions::Action::{self, *};
 use crate::world::oracle::CoveragePoint;
 use crate::world::{Exit, INITIAL_MEMBERS, MACHINES, SPARE, World};
@@ -44,7 +45,7 @@ pub(super) fn play(world: &mut World) {
     }
     world.settle();
     for _ in 0..PERIODS {
-        for _ in 0..world.random.between(1, 6) {
+        for _ in 0..world.random.in_range(1..=6) {
             world.act();
         }
         world.settle();
@@ -73,7 +74,7 @@ impl World {
         }
         match *self.random.pick(choices) {
             action @ (Remove | CopyToSpare | Restore | Recover) => {
-                let at = self.random.below(SPARE as u64) as usize;
+                let at = self.random.index(SPARE);
                 self.perform(action, &[at]);
                 if self.random.one_in(3) {
                     self.interrupt_start(at);
@@ -102,7 +103,7 @@ impl World {
     /// Starts the cluster while one of its initial members is off. With `wait_for_peers`, the others have to
     /// wait.
     fn start_without_one(&mut self) {
-        let absent = self.random.below(INITIAL_MEMBERS as u64) as usize;
+        let absent = self.random.index(INITIAL_MEMBERS);
         self.perform(SwitchOff, &[absent]);
         self.pass(200);
         let has_leader = (0..MACHINES).any(|at| self.is_leader(at));

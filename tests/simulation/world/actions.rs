@@ -9,6 +9,7 @@ use spinney::{ClusterId, Error};
 use super::oracle::{CoveragePoint, RestoreStage, Timeline};
 use super::process::Outcome;
 use super::{Directory, MACHINES, Options, Pause, SEGMENT_BYTES, SPARE, World};
+use crate::random::RandomExt;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
@@ -145,7 +146,7 @@ impl World {
     }
 
     pub(crate) fn lose_power(&mut self, at: usize) {
-        let disk = self.machines[at].directory.disk.power_loss(self.random.next());
+        let disk = self.machines[at].directory.disk.power_loss(self.random.next_u64());
         self.machines[at].directory.disk = disk;
         self.kill(at);
     }
@@ -232,9 +233,9 @@ impl World {
     fn new_timeline(&mut self, at: usize, parent: Timeline) -> NewHistory {
         // The step takes a tick, so that the clocks of all machines agree on the order of two steps.
         self.oracle.now += 1;
-        let cluster = ClusterId::new(self.random.next().into());
+        let cluster = ClusterId::new(self.random.next_u64().into());
         self.oracle.note_restore(cluster, parent);
-        let wal = WalConfig { segment_bytes: SEGMENT_BYTES, salt_seed: self.random.next() };
+        let wal = WalConfig { segment_bytes: SEGMENT_BYTES, salt_seed: self.random.next_u64() };
         NewHistory { cluster, now: self.wall(at), wal }
     }
 }

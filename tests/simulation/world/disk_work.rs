@@ -6,6 +6,7 @@ use spinney::internals::replica::{BackgroundJob, SyncJob};
 use super::process::Process;
 use super::{SYNC_TICKS_MAX, World};
 use crate::plan::Fault;
+use crate::random::RandomExt;
 
 /// A member runs this many jobs at a time.
 const JOB_THREADS: usize = 2;

@@ -17,6 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use spinney::internals::Random;
 use spinney::internals::entry::{EntryId, Membership};
 use spinney::internals::lineage::StopKind;
 use spinney::internals::member::{SteppedMember, Surroundings, simulate};
@@ -32,8 +33,8 @@ use super::checks::reference_log::ReferenceLog;
 use super::checks::scope::Scope;
 use super::checks::writes::{AvailabilityChecker, WriteChecker};
 use super::plan::{Fault, Plan};
-use super::random::Random;
 use crate::invariants::Invariant;
+use crate::random::RandomExt;
 pub(crate) use machine::{Directory, Exit, Machine, Pause};
 use options::ClusterOptions;
 pub(crate) use options::Options;
@@ -170,7 +171,7 @@ impl World {
         let monotonic =
             *ORIGIN + Duration::from_millis(self.machines[at].clock.monotonic_ms(self.oracle.now));
         // Worlds with the same seed draw the same numbers only if they also began at the same time.
-        let seed = self.random.next() ^ self.oracle.now;
+        let seed = self.random.next_u64() ^ self.oracle.now;
         simulate(Some(Surroundings { monotonic, wall: self.wall(at), seed }));
         let result = work(self.machines[at].process.as_mut()?);
         self.oracle.steps += 1;
@@ -393,7 +394,7 @@ impl World {
     }
 
     pub(crate) fn any_machine(&mut self) -> usize {
-        self.random.below(MACHINES as u64) as usize
+        self.random.index(MACHINES)
     }
 
     fn supervise(&mut self, at: usize) {
@@ -446,7 +447,7 @@ impl World {
         }
         self.kill(at);
         self.machines[at].exit = Some(exit);
-        self.machines[at].restart_at = self.oracle.now + self.random.between(20, 80);
+        self.machines[at].restart_at = self.oracle.now + self.random.in_range(20..=80);
     }
 
     /// Kills the process on a machine without closing its log.
@@ -459,6 +460,6 @@ impl World {
         machine.dies_after_messages = None;
         machine.directory.disk.restart();
         machine.directory.disk.set_capacity(machine.capacity);
-        machine.restart_at = self.oracle.now + self.random.between(1, 20);
+        machine.restart_at = self.oracle.now + self.random.in_range(1..=20);
     }
 }

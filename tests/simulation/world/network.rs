@@ -16,6 +16,7 @@ use super::oracle::MemberFacts;
 use super::sockets::{Connection, Content, Endpoint, Packet};
 use super::{MACHINES, World, machine_at};
 use crate::plan::Fault;
+use crate::random::RandomExt;
 
 /// More messages on one connection are a storm: responses that cause more responses.
 const PACKETS_MAX: usize = 10_000;

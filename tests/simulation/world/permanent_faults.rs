@@ -7,6 +7,7 @@ use super::World;
 use super::actions::Action;
 use super::machine::Pause;
 use crate::plan::Fault;
+use crate::random::RandomExt;
 
 /// Mean number of ticks between two crashes or two steps of a clock. A member can start and rejoin in between.
 const RECURRENCE_TICKS: u64 = 150;

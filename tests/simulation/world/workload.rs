@@ -1,12 +1,13 @@
 //! Random commands, on so few keys that they affect each other.
 
 use spinney::Key;
+use spinney::internals::Random;
 use spinney::internals::tree::v3::{self, Action, Compare, KeyRange, Op, Relation, Target, Txn};
 use spinney::internals::tree::{
     Check, Command, Condition, CreateInOrder, Delete, Expect, Operation, Put, PutMode, Transaction, Value,
 };
 
-use crate::random::Random;
+use crate::random::RandomExt;
 
 /// The directory in which services register.
 pub(crate) const SERVICES: &str = "/services";
@@ -39,7 +40,7 @@ impl Workload {
             1 => Command::CreateInOrder(CreateInOrder {
                 directory: Key::parse("/queue").unwrap(),
                 value: value(self.count, 0),
-                ttl_ms: Some(self.random.between(1, 3_000)),
+                ttl_ms: Some(self.random.in_range(1..=3_000)),
                 dir: false,
             }),
             2 => {
@@ -72,7 +73,7 @@ impl Workload {
     /// Returns a command that registers a service, or replaces it with a plain key.
     fn registration(&mut self) -> Command {
         let key = format!("{SERVICES}/{}", self.random.below(8));
-        let put = Put { ttl_ms: Some(self.random.between(1, 3_000)), ..put(&key, self.count) };
+        let put = Put { ttl_ms: Some(self.random.in_range(1..=3_000)), ..put(&key, self.count) };
         if self.random.one_in(5) {
             return Command::Put(put);
         }
@@ -87,14 +88,14 @@ impl Workload {
     fn v3_action(&mut self) -> Action {
         let Self { random, count, .. } = self;
         let key = *random.pick(V3_KEYS);
-        let id = random.between(1, 3) as i64;
+        let id = random.in_range(1..=3) as i64;
         let only = |op| Action::Txn(Txn { success: vec![op], ..Txn::default() });
         let put = |key: &str, lease| {
             Op::Put(v3::Put { key: key.into(), value: Some(value(*count, 0)), lease: Some(lease) })
         };
         match random.below(14) {
             0 | 1 => Action::Enable,
-            2 | 3 => Action::Grant { id, ttl_s: random.between(1, 3) },
+            2 | 3 => Action::Grant { id, ttl_s: random.in_range(1..=3) },
             4 => Action::Renew { id },
             5 => Action::Revoke { id, writable: None },
             6 => Action::Compact { revision: random.below(*count as u64) as i64 },
@@ -115,14 +116,14 @@ impl Workload {
     }
 
     fn put(&mut self) -> Put {
-        let ttl_ms = if self.random.one_in(2) { Some(self.random.between(1, 4_000)) } else { None };
+        let ttl_ms = if self.random.one_in(2) { Some(self.random.in_range(1..=4_000)) } else { None };
         Put { ttl_ms, dir: self.random.one_in(8), ..put(&self.key(), self.count) }
     }
 
     fn transaction(&mut self) -> Transaction {
         let expect = if self.random.one_in(2) { Expect::Present } else { Expect::Absent };
         let checks = if self.random.one_in(2) { vec![Check { key: self.key(), expect }] } else { Vec::new() };
-        let operations = (0..self.random.between(1, 3)).map(|_| Operation::Put(self.put())).collect();
+        let operations = (0..self.random.in_range(1..=3)).map(|_| Operation::Put(self.put())).collect();
         Transaction { checks, operations }
     }
 
