@@ -34,7 +34,8 @@ const USAGE: &str = "  --seeds N        run this many seeds; default: 100
   --only FAULTS    play only the scenario chaos, with these faults or groups: net,disk,crash,…
   --twice          run each seed twice, and compare the runs
   --keep-going     go on after the third violation
-  --first          stop at the first violation, without reducing its faults";
+  --first          stop at the first violation, without reducing its faults
+  --verbose        also list how often each fault, action and coverage point has occurred";
 
 /// A line of progress is printed each time this many more seeds have run.
 const PROGRESS_SEEDS: u64 = 100;
@@ -42,9 +43,14 @@ const PROGRESS_SEEDS: u64 = 100;
 /// This many seeds have to reach all coverage points. Otherwise they prove too little.
 const THOROUGH_SEEDS: u64 = 2_000;
 
+struct Arguments {
+    sweep: Sweep,
+    is_verbose: bool,
+}
+
 fn main() -> ExitCode {
-    let sweep = match sweep_from(std::env::args().skip(1)) {
-        Ok(sweep) => sweep,
+    let Arguments { sweep, is_verbose } = match parse(std::env::args().skip(1)) {
+        Ok(arguments) => arguments,
         Err(what) => {
             let scenarios = Scenario::ALL.map(|scenario| scenario.to_string()).join(", ");
             eprintln!("{what}\n\n{USAGE}\n\nscenarios: {scenarios}\nfaults:");
@@ -64,16 +70,21 @@ fn main() -> ExitCode {
             eprintln!("{} seeds, {} violations", report.seeds, report.violations);
         }
     });
-    println!("{report}");
+
     let is_incomplete =
         report.seeds >= THOROUGH_SEEDS && sweep.faults == Fault::ALL && !report.missing.is_empty();
+    if is_verbose || is_incomplete && report.violations == 0 {
+        println!("{}", report.details());
+    }
+    println!("{report}");
     if report.violations > 0 || is_incomplete { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
-fn sweep_from(mut arguments: impl Iterator<Item = String>) -> Result<Sweep, String> {
+fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Arguments, String> {
     let mut sweep = Sweep::new(0..0);
     let mut first = 1;
     let mut count = 100;
+    let mut is_verbose = false;
     while let Some(argument) = arguments.next() {
         let mut value = || arguments.next().ok_or_else(|| format!("{argument} needs a value"));
         match &*argument {
@@ -86,6 +97,7 @@ fn sweep_from(mut arguments: impl Iterator<Item = String>) -> Result<Sweep, Stri
                     "tests/simulation/ describes the scenarios, and its plan.rs the faults.".to_owned()
                 );
             }
+            "--verbose" => is_verbose = true,
             "--twice" => sweep.twice = true,
             "--first" => {
                 sweep.violations_max = 1;
@@ -99,7 +111,7 @@ fn sweep_from(mut arguments: impl Iterator<Item = String>) -> Result<Sweep, Stri
         return Err("--only works only with the scenario chaos".to_owned());
     }
     sweep.seeds = first..first.checked_add(count).ok_or("the last seed is too large")?;
-    Ok(sweep)
+    Ok(Arguments { sweep, is_verbose })
 }
 
 fn number(text: &str) -> Result<u64, String> {

@@ -11,7 +11,7 @@ use crate::sweep::Sweep;
 fn sweep(scenario: Scenario, count: u64) {
     let sweep = Sweep { scenario: Some(scenario), violations_max: 1, ..Sweep::new(seeds(count)) };
     let report = sweep.run(|_| {});
-    println!("{report}");
+    println!("{}\n{report}", report.details());
     assert_eq!(report.violations, 0);
     assert!(
         report.missing.is_empty() || sweep.seeds != (0..count),

@@ -1,6 +1,6 @@
 //! Runs many seeds on all cores, and reports what they have covered.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::panic::{self, AssertUnwindSafe};
 use std::{fmt, thread};
@@ -14,6 +14,9 @@ use super::world::{TICK, World};
 
 /// A violation is shown with this many of the events before it.
 const TRACE_EVENTS_MAX: usize = 60;
+
+/// The summary names at most this many missing coverage points, so that they fit on a line.
+const MISSING_NAMES_MAX: usize = 2;
 
 pub(crate) struct Sweep {
     pub(crate) seeds: Range<u64>,
@@ -32,17 +35,26 @@ pub(crate) struct Sweep {
 #[derive(Default)]
 pub(crate) struct Report {
     pub(crate) seeds: u64,
-    ticks: u64,
-    steps: u64,
-    major_actions: u64,
+    totals: BTreeMap<Scenario, Totals>,
     /// How often each fault or action of the operator has happened.
     survived: BTreeMap<String, u64>,
     /// How often each coverage point was reached.
     reached: BTreeMap<String, u64>,
     longest_waits: BTreeMap<String, u64>,
-    /// What the scenarios should have done or reached, but no seed has.
+    /// Number of the faults, actions and coverage points that the scenarios should reach.
+    expected_count: usize,
+    /// Those that no seed has reached.
     pub(crate) missing: Vec<String>,
     pub(crate) violations: usize,
+}
+
+/// Sums over the seeds that have passed.
+#[derive(Default)]
+struct Totals {
+    seeds: u64,
+    ticks: u64,
+    steps: u64,
+    major_actions: u64,
 }
 
 impl Sweep {
@@ -64,9 +76,10 @@ impl Sweep {
         let work = || {
             while report.lock().violations < self.violations_max {
                 let Some(seed) = seeds.lock().next() else { return };
-                let result = self.run_and_shrink(seed);
+                let scenario = self.scenario.unwrap_or(Scenario::of(seed));
+                let result = self.run_and_shrink(scenario, seed);
                 let mut report = report.lock();
-                report.add(result);
+                report.add(scenario, result);
                 progress(&report);
             }
         };
@@ -78,16 +91,15 @@ impl Sweep {
 
         let mut report = report.into_inner();
         let scenarios = self.scenario.map_or(Scenario::ALL.to_vec(), |scenario| vec![scenario]);
-        let mut missing: Vec<_> = scenarios.into_iter().flat_map(Scenario::expected).collect();
-        missing.retain(|name| !report.survived.contains_key(name) && !report.reached.contains_key(name));
-        missing.sort();
-        missing.dedup();
-        report.missing = missing;
+        let expected: BTreeSet<_> = scenarios.into_iter().flat_map(Scenario::expected).collect();
+        let is_missing =
+            |name: &String| !report.survived.contains_key(name) && !report.reached.contains_key(name);
+        report.expected_count = expected.len();
+        report.missing = expected.into_iter().filter(is_missing).collect();
         report
     }
 
-    fn run_and_shrink(&self, seed: u64) -> Result<Oracle, String> {
-        let scenario = self.scenario.unwrap_or(Scenario::of(seed));
+    fn run_and_shrink(&self, scenario: Scenario, seed: u64) -> Result<Oracle, String> {
         let mut faults = Plan::of(seed, &self.faults).faults;
         let mut result = run(scenario, seed, &faults);
         if self.twice && result.is_ok() && result != run(scenario, seed, &faults) {
@@ -132,7 +144,7 @@ fn run(scenario: Scenario, seed: u64, faults: &[Fault]) -> Result<Oracle, String
 }
 
 impl Report {
-    fn add(&mut self, run: Result<Oracle, String>) {
+    fn add(&mut self, scenario: Scenario, run: Result<Oracle, String>) {
         self.seeds += 1;
         let oracle = match run {
             Ok(oracle) => oracle,
@@ -142,9 +154,11 @@ impl Report {
                 return;
             }
         };
-        self.ticks += oracle.now;
-        self.steps += oracle.steps;
-        self.major_actions += oracle.major_actions;
+        let totals = self.totals.entry(scenario).or_default();
+        totals.seeds += 1;
+        totals.ticks += oracle.now;
+        totals.steps += oracle.steps;
+        totals.major_actions += oracle.major_actions;
         for (action, count) in oracle.actions {
             *self.survived.entry(action).or_default() += count;
         }
@@ -156,40 +170,59 @@ impl Report {
             *self.reached.entry(format!("{point:?}")).or_default() += count;
         }
     }
+
+    /// Lists each fault, action and coverage point on a line of its own.
+    pub(crate) fn details(&self) -> String {
+        let mut text = String::new();
+        for (title, counts) in [
+            ("faults and actions", &self.survived),
+            ("coverage points", &self.reached),
+            ("longest waits in ticks", &self.longest_waits),
+        ] {
+            if !counts.is_empty() {
+                text += &format!("{title}:\n");
+                text.extend(counts.iter().map(|(name, count)| format!("{count:>10}  {name}\n")));
+            }
+        }
+        if !self.missing.is_empty() {
+            text += "not reached, so these seeds prove nothing about:\n";
+            text.extend(self.missing.iter().map(|name| format!("{:>10}  {name}\n", 0)));
+        }
+        text
+    }
 }
 
+/// The summary, which fits on a screen.
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            seeds,
-            ticks,
-            steps,
-            major_actions,
-            survived,
-            reached,
-            longest_waits,
-            missing,
-            violations,
-        } = self;
+        let Self { seeds, totals, expected_count, missing, violations, .. } = self;
         if *violations > 0 {
             return write!(f, "{violations} of {seeds} seeds have failed");
         }
-        for (title, counts) in
-            [("survived", survived), ("reached", reached), ("longest waits in ticks", longest_waits)]
-        {
-            if counts.is_empty() {
-                continue;
-            }
-            let counts: Vec<_> = counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
-            writeln!(f, "{title}: {}\n", counts.join(", "))?;
+
+        let minutes_of = |ticks: u64| TICK.as_secs_f64() * ticks as f64 / 60.0;
+        writeln!(f, "scenario     seeds  simulated minutes        steps  faults and actions")?;
+        for (scenario, Totals { seeds, ticks, steps, major_actions }) in totals {
+            let minutes = minutes_of(*ticks);
+            writeln!(f, "{scenario:<10} {seeds:>7} {minutes:>18.1} {steps:>12} {major_actions:>19}")?;
         }
-        if !missing.is_empty() {
-            writeln!(f, "never happened, so these seeds prove nothing about it: {}\n", missing.join(", "))?;
+
+        let major_actions: u64 = totals.values().map(|it| it.major_actions).sum();
+        let minor_faults = self.survived.values().sum::<u64>() - major_actions;
+        let reached = expected_count - missing.len();
+        writeln!(f, "\nfurther faults, mostly of single messages and fsyncs: {minor_faults}")?;
+        writeln!(f, "coverage: {reached} of {expected_count} kinds of faults, actions and rare situations")?;
+        if missing.len() > MISSING_NAMES_MAX {
+            let (named, others) = missing.split_at(MISSING_NAMES_MAX);
+            writeln!(f, "not reached: {} and {} more (--verbose)", named.join(", "), others.len())?;
+        } else if !missing.is_empty() {
+            writeln!(f, "not reached: {}", missing.join(", "))?;
         }
-        let hours = TICK.as_secs_f64() * *ticks as f64 / 3600.0;
+
+        let hours = minutes_of(totals.values().map(|it| it.ticks).sum()) / 60.0;
         write!(
             f,
-            "{seeds} seeds, {hours:.1} simulated hours, {steps} steps, {major_actions} faults and actions beyond single messages and fsyncs, 0 violations"
+            "\n{seeds} seeds, {hours:.1} simulated hours, {major_actions} faults and actions, 0 violations"
         )
     }
 }

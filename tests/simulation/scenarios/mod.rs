@@ -23,7 +23,7 @@ use super::world::permanent_faults::PermanentFault;
 use crate::random::RandomExt;
 
 /// The module of the same name describes each scenario.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Scenario {
     Chaos,
     Tampering,
@@ -90,6 +90,6 @@ fn names(items: &[impl Debug]) -> Vec<String> {
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&format!("{self:?}").to_lowercase())
+        f.pad(&format!("{self:?}").to_lowercase())
     }
 }
