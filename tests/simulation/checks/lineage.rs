@@ -239,7 +239,9 @@ impl World {
             self.oracle.log(format!("m{} stops: {text}", own.machine));
         }
         self.oracle.reach(CoveragePoint::Stopped(kind));
-        if kind == StopKind::DiskFailed && text.contains("damaged") {
+        let process = machine.process.as_ref().unwrap();
+        let has_found_corruption = process.replica(|it| it.failure().is_some_and(|error| error.is_damage()));
+        if kind == StopKind::DiskFailed && has_found_corruption == Some(true) {
             self.oracle.reach(CoveragePoint::FoundCorruption);
         }
         let is_final = match kind {
@@ -251,7 +253,7 @@ impl World {
             machine.directory.final_stop = Some(kind);
         }
 
-        let known_peers = &machine.process.as_ref().unwrap().known_peers;
+        let known_peers = &process.known_peers;
         let require = |holds: bool, invariant: Invariant| {
             if !holds {
                 invariant.fail(format!("{kind:?} at {own:?} after {known_peers:?}"));
