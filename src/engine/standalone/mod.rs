@@ -1,7 +1,7 @@
 //! The engine of a standalone store, which is a store without a cluster.
 //!
 //! Whichever thread holds the *writer lock* drives the replica. Start with [`StandaloneEngine::write`]. Then
-//! read [`write_queue`], which decides which thread writes, and [`write_batch`], which does the writing.
+//! read [`write_queue`], which decides which thread writes, and [`writer`], which does the writing.
 //!
 //! ```text
 //!   Store::put    ──► no concurrent write: this thread takes the writer lock ─┐
@@ -13,7 +13,7 @@
 //! | --- | --- |
 //! | a caller's | its own write, if there is no concurrent one ([`write_queue`]) |
 //! | `spinney` | batches of queued writes, expiry when a key is due, and retries while the disk is full |
-//! | `spinney-log` | two threads for new segments and snapshots ([`disk_threads`]) |
+//! | `spinney-log` | two threads for new segments and snapshots |
 //! | `spinney-sync` | delayed syncs, with `Durability::Process` |
 //! | `spinney-watch` | slow watchers, while there are any, and the callbacks of subscriptions |
 //!
@@ -27,45 +27,59 @@
 //! - Each write gets one result. If it succeeded, the write is durable, applied and published by then.
 //! - After the log has failed, no write succeeds. Reads go on.
 
-mod disk_threads;
-mod open;
-mod status;
 #[cfg(test)]
 mod tests;
-mod write_batch;
 mod write_queue;
+mod writer;
 
 use std::io::{self, Write};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::{Condvar, Mutex};
 
-use super::QUEUED_WRITE_BYTES;
 use super::admission::WriteReservations;
+use super::clock::Clock;
+use super::ids::{FIRST_MEMBER, random, random_cluster};
 use super::offline::backup::{self, BackupSummary};
+use super::offline::load::{damaged, recover, recover_committed, replica_config, wal_config};
 use super::result::latch::NextLatch;
 use super::result::pending::{self, Queued, WriteAnswer};
 #[cfg(feature = "http")]
 use super::result::pending::{Outcome, Pending};
 use super::shared::Shared;
 use super::sync_primitives;
-use crate::base::model::ids::Timestamp;
-use crate::base::model::ids::{LogIndex, Term};
+use super::{LogStats, QUEUED_WRITE_BYTES, StoreConfig};
+use crate::base::model::entry::{EntryId, Membership};
+use crate::base::model::ids::{Index, LogIndex, MemberId, Term, Timestamp};
 use crate::base::os::threads::spawn;
-use crate::error::Error;
+use crate::base::problem::{HealthProblem, ProblemKind};
+use crate::consensus::raft::{InitialState, Role};
+use crate::consensus::wal::{self, Disk, FileDisk, Identity, Recovery, Wal, WalError};
+use crate::error::{Error, explain};
+use crate::lineage::stop_file;
+use crate::state::replica::{Recovered, Replica};
 use crate::state::tree::{Command, Tree};
 use crate::state::watch::{CatchUp, Watch, WatchRequest};
-use status::PublishedStatus;
-use write_batch::{DirectWrite, QueuedWrite, Writer};
 use write_queue::{Closed, WriteQueue};
+use writer::{DirectWrite, QueuedWrite, Writer};
 
 /// Maximum size of a batch of queued writes. A larger one would delay the result of its first write.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_WRITES_MAX: usize = 1024;
+
+/// Reading the exact status requires the lock that writes hold. A status request waits for it until the
+/// current write has been running for this long, and then uses a saved copy. Apart from disk syncs, a write
+/// takes microseconds, unless it is very large or the disk stalls.
+const STEP_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// If processing one batch of writes takes longer than this, the status reports that the store has stalled.
+const STALL_MIN: Duration = Duration::from_secs(1);
+const STALLED: &str = "a write has taken more than 1 s: the disk stalls, or the write is very large";
 
 /// Runs a store without a cluster. It owns the store's replica and threads until [`StandaloneEngine::close`]
 /// is called.
@@ -96,13 +110,147 @@ pub(crate) struct StandaloneEngine {
     weak_self: Weak<Self>,
 }
 
-impl From<Closed> for Error {
-    fn from(Closed: Closed) -> Self {
-        Self::Closed
-    }
-}
-
 impl StandaloneEngine {
+    /// Opens an empty store without a directory.
+    pub(crate) fn in_memory(config: StoreConfig) -> Result<Arc<Self>, Error> {
+        config.check()?;
+        let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
+        let recovered = empty(&config);
+        Self::start_with(identity, config, recovered, None)
+    }
+
+    /// Reads the directory at `path` into memory, for reading only. Changes nothing on disk.
+    ///
+    /// If the directory belongs to a member of a cluster, its data may be incomplete. In that case the second
+    /// return value is a warning that says up to which index the data goes.
+    pub(crate) fn open_read_only(path: &Path) -> Result<(Arc<Self>, Option<String>), Error> {
+        let config = StoreConfig::default();
+        let disk: Arc<dyn Disk> = Arc::new(FileDisk::open_read_only(path)?);
+        let recovery = Recovery::scan(Arc::clone(&disk))?;
+        let Some(identity) = recovery.identity() else {
+            return Err(WalError::NoLog { path: path.to_owned() }.into());
+        };
+        let (recovered, left_out) = recover_committed(&disk, &recovery, &config)?;
+        if recovered.raft_state.last() == EntryId::default() {
+            return Err(Error::NothingToRecover { path: path.to_owned(), is_alone: false });
+        }
+
+        let membership = recovered.raft_state.membership();
+        let mut extent = None;
+        if !membership.is_alone(identity.member) {
+            extent = Some(describe_extent(identity.member, &membership, recovered.tree.index(), left_out));
+        }
+
+        // Reading needs no quorum, so run the in-memory copy as a cluster of one.
+        let engine = Self::start_with(identity, config, recovered.alone(identity.member), None)?;
+        // Advances the tree's time to the present, from which the remaining TTLs are counted.
+        engine.write(Command::Expire)?;
+        engine.queue.lock_writer().failure = Some(Arc::new(Error::ReadOnly { path: path.to_owned() }));
+        Ok((engine, extent))
+    }
+
+    /// Opens the directory on `disk`, or creates a store there.
+    pub(crate) fn open_on(disk: Arc<dyn Disk>, config: StoreConfig) -> Result<Arc<Self>, Error> {
+        config.check()?;
+        let mut recovery = Recovery::scan(Arc::clone(&disk))?;
+        if recovery.identity().is_some_and(|identity| identity.member == FIRST_MEMBER) && recovery.is_empty()
+        {
+            // An empty log does not tell whether the directory was created for a standalone store or for a
+            // larger cluster. It contains no data, so it is safe to start over in both cases.
+            recovery.discard_empty()?;
+            recovery = Recovery::scan(Arc::clone(&disk))?;
+        }
+
+        let (identity, recovered, wal) = match recovery.identity() {
+            None => {
+                if !wal::snapshots(&disk)?.is_empty() {
+                    return Err(damaged(
+                        disk.path(""),
+                        "there is a snapshot but no log: repeat the interrupted restore",
+                    ));
+                }
+                stop_file::clear(&*disk)?;
+                let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
+                let wal = Wal::create(Arc::clone(&disk), wal_config(&config), identity, None)?;
+                #[cfg(feature = "tracing")]
+                crate::engine::trace_new_store(&*disk);
+                (identity, empty(&config), wal)
+            }
+            Some(identity) => {
+                if let Some(reason) = stop_file::read(&*disk)? {
+                    return Err(Error::Stopped { why: reason.to_string() });
+                }
+                let recovered = recover(&disk, &recovery, &config)?;
+                check_alone(&recovered.raft_state, identity.member)?;
+                (identity, recovered, recovery.into_wal(wal_config(&config))?)
+            }
+        };
+
+        Self::start_with(identity, config, recovered, Some(wal))
+    }
+
+    fn start_with(
+        identity: Identity,
+        config: StoreConfig,
+        recovered: Recovered,
+        wal: Option<Wal>,
+    ) -> Result<Arc<Self>, Error> {
+        let clock = Clock::start_behind(recovered.lag(), recovered.raft_state.time());
+        let mut replica = Replica::new(identity, recovered, replica_config(&config), random());
+        replica.start_log_time(clock.base());
+        if let Some(wal) = wal {
+            replica.attach_log(wal)?;
+        }
+
+        let engine = Arc::new_cyclic(|weak_self| Self {
+            shared: Shared::new(identity, config, clock, replica.state()),
+            queue: WriteQueue::new(Writer::new(replica, clock.log_reading())),
+            next_latch: NextLatch::default(),
+            published: PublishedStatus::default(),
+            job_ended: Condvar::new(),
+            expire_after: AtomicU64::new(0),
+            retry_at: AtomicU64::new(0),
+            applied: AtomicU64::new(0),
+            term: AtomicU64::new(0),
+            is_quick: AtomicBool::new(true),
+            threads: Mutex::default(),
+            worker: Mutex::default(),
+            weak_self: weak_self.clone(),
+        });
+
+        match engine.start_threads() {
+            Ok(()) => {
+                // While a write is in progress, status requests get the most recently saved copy of the
+                // status. Call `log_status` once now, so that such a copy exists.
+                engine.log_status();
+                Ok(engine)
+            }
+            Err(error) => {
+                engine.close();
+                Err(error)
+            }
+        }
+    }
+
+    /// Starts the threads and the first term. Fails if the first writes to the log fail.
+    fn start_threads(&self) -> Result<(), Error> {
+        let no_thread = |source| Error::NoThread { source };
+        let mut writer = self.queue.lock_writer();
+        self.start_disk_threads(&mut writer).map_err(no_thread)?;
+        // Even a standalone store has to elect itself Raft leader, which writes to the log and so fails if
+        // the disk is full. The store opens anyway, and stays read-only until there is space.
+        let _ = self.begin_term(&mut writer);
+        // The first reader must not see keys whose deadline passed while the store was closed.
+        if self.shared.state.is_anything_due(self.now()) {
+            self.expire(&mut writer);
+        }
+        if let Some(cause) = writer.failure.clone() {
+            return Err(Error::Unavailable { may_have_applied: false, cause });
+        }
+        *self.worker.lock() = Some(self.spawn("spinney", |engine| engine.run_worker()).map_err(no_thread)?);
+        Ok(())
+    }
+
     /// Writes `command` and waits for the result. If no other write is pending, the calling thread performs
     /// the write itself.
     pub(crate) fn write(&self, command: Command) -> WriteAnswer {
@@ -263,6 +411,87 @@ impl StandaloneEngine {
         spawn(name, move || run(&engine))
     }
 
+    /// State of the log, if there is one, and the problems that keep writes from working.
+    pub(super) fn log_status(&self) -> LogStatus {
+        let published = &self.published;
+        let busy_for = published.busy_for(self.shared.clock.log_reading().running);
+        if !published.is_syncing.load(Ordering::Acquire)
+            && let Some(writer) = self.queue.lock_writer_within(STEP_TIMEOUT.saturating_sub(busy_for))
+        {
+            let status = self.log_status_of(&writer);
+            published.status.lock().clone_from(&status);
+            return status;
+        }
+
+        // A write holds the lock, perhaps during a slow disk sync, so return the most recently saved copy of
+        // the status.
+        let (stats, mut problems) = published.status.lock().clone();
+        if busy_for > STALL_MIN {
+            problems.push(HealthProblem::new(ProblemKind::Stalled, STALLED));
+        }
+        (stats, problems)
+    }
+
+    /// Returns the reason why the store currently refuses writes that need space, or `None` if it has no
+    /// problems.
+    pub(super) fn why_read_only(&self) -> Option<String> {
+        let (_, problems) = self.log_status();
+        problems.into_iter().map(|problem| problem.text).reduce(|all, text| format!("{all}; {text}"))
+    }
+
+    /// Publishes the current status and then runs `sync`, so that other threads can read the status without
+    /// waiting for the disk.
+    fn while_published<T>(&self, writer: &Writer, sync: impl FnOnce() -> T) -> T {
+        // Do not check here whether the data directory was removed, because that costs a system call. The
+        // sync checks it anyway, and fails if so.
+        *self.published.status.lock() = self.describe(writer, false);
+        self.published.is_syncing.store(true, Ordering::Release);
+        let result = sync();
+        self.published.is_syncing.store(false, Ordering::Release);
+        result
+    }
+
+    fn log_status_of(&self, writer: &Writer) -> LogStatus {
+        self.describe(writer, writer.replica.is_log_removed())
+    }
+
+    fn describe(&self, writer: &Writer, is_log_removed: bool) -> LogStatus {
+        let Writer { replica, failure, syncs, .. } = writer;
+        let stats = if replica.has_log() {
+            Some(LogStats {
+                bytes: replica.log_bytes(),
+                applied: replica.applied(),
+                snapshot: replica.last_snapshot(),
+                is_taking_snapshot: replica.is_taking_snapshot(),
+                syncs: *syncs,
+                // Without other members, a write is committed as soon as it is synced, so the commit
+                // latencies are the sync times.
+                commits: *syncs,
+            })
+        } else {
+            None
+        };
+
+        let mut problems = Vec::new();
+        let mut add = |kind, text| problems.push(HealthProblem::new(kind, text));
+        if let Some(why) = replica.snapshot_error() {
+            add(ProblemKind::SnapshotFailed, format!("the last snapshot failed: {why}"));
+        }
+        if let Some(failure) = failure {
+            let kind = if is_log_removed { ProblemKind::LogRemoved } else { ProblemKind::LogFailed };
+            add(kind, format!("nothing can be written: {}", explain(failure)));
+        } else if is_log_removed {
+            add(ProblemKind::LogRemoved, "nothing can be written: the data directory was removed".to_owned());
+        } else if replica.raft().role() != Role::Leader {
+            let text = "the disk is full: the store is read-only until there is free space";
+            add(ProblemKind::DiskFull, text.to_owned());
+        } else if let Some(why) = replica.why_log_full() {
+            add(ProblemKind::OnlyDeletes, format!("only deletes are accepted: {why}"));
+        }
+        problems.extend(self.shared.tree_problem());
+        (stats, problems)
+    }
+
     /// Closes the store: writes what is queued, ends all watches, joins the threads, and closes the log.
     /// Further calls do nothing.
     pub(super) fn close(&self) {
@@ -283,4 +512,80 @@ impl StandaloneEngine {
         }
         self.close_log();
     }
+}
+
+/// State of the log, if there is one, and the problems that keep writes from working.
+type LogStatus = (Option<LogStats>, Vec<HealthProblem>);
+
+/// A copy of the writer's status, which other threads can read without taking the writer lock.
+///
+/// The writer lock protects the state of the log, and is held during an fsync. The writer therefore publishes a copy
+/// before each fsync. If the lock is held for long for any other reason, callers get the most recent copy.
+#[derive(Default)]
+struct PublishedStatus {
+    status: Mutex<LogStatus>,
+    /// True while the writer waits for a disk sync. During that time, `status` is up to date.
+    is_syncing: AtomicBool,
+    /// When the thread that holds the writer lock began its current operation, in milliseconds since the
+    /// clock started. One is added, so that 0 can mean that the writer is idle.
+    busy_since: AtomicU64,
+}
+
+impl PublishedStatus {
+    fn mark_busy(&self, running: Duration) {
+        self.busy_since.store(u64::try_from(running.as_millis() + 1).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    fn mark_idle(&self) {
+        self.busy_since.store(0, Ordering::Relaxed);
+    }
+
+    /// Returns how long the current write has been running, or zero if there is none. `running` is the time
+    /// since the clock started.
+    fn busy_for(&self, running: Duration) -> Duration {
+        let since = self.busy_since.load(Ordering::Relaxed).checked_sub(1);
+        since.map_or(Duration::ZERO, |since| running.saturating_sub(Duration::from_millis(since)))
+    }
+}
+
+impl From<Closed> for Error {
+    fn from(Closed: Closed) -> Self {
+        Self::Closed
+    }
+}
+
+/// State of a new store.
+fn empty(config: &StoreConfig) -> Recovered {
+    Recovered::start(InitialState::new_cluster(Membership::alone(FIRST_MEMBER)), &replica_config(config))
+}
+
+/// Checks that a directory belongs to a cluster of one.
+fn check_alone(known: &InitialState, member: MemberId) -> Result<(), Error> {
+    let membership = known.membership();
+    let has_entries = known.last() != EntryId::default();
+    if has_entries && membership.is_alone(member) {
+        return Ok(());
+    }
+
+    let cluster = match (has_entries, membership.contacts.len()) {
+        (true, members) => format!("a cluster of {members} members"),
+        (false, _) => "a cluster that has not started yet".to_owned(),
+    };
+    let reason = format!("is missing: the directory belongs to {cluster}");
+    Err(Error::InvalidSetting { setting: "listen", reason })
+}
+
+/// Builds the warning for reading a cluster member's directory offline. It names the member, the index that
+/// the data reaches, and the number of possibly uncommitted entries that were `left_out`.
+fn describe_extent(member: MemberId, membership: &Membership, index: Index, left_out: u64) -> String {
+    let name = membership.contacts.get(&member).map(|addresses| addresses.name.as_str());
+    let name = name.filter(|name| !name.is_empty());
+    let name = name.map_or_else(|| format!("member {member}"), str::to_owned);
+    let count = membership.contacts.len();
+    let mut extent = format!("the data is that of {name}, one of {count} members, up to index {index}");
+    if left_out > 0 {
+        let entries = if left_out == 1 { "entry".to_owned() } else { format!("{left_out} entries") };
+        extent += &format!("; the last {entries} of its log may not be committed, and is left out");
+    }
+    extent
 }

@@ -1,22 +1,25 @@
-//! Writes one batch in a standalone store: passes the commands to the [`Replica`], and executes the actions
-//! that it asks for.
+//! [`Writer`], and the work that a standalone store does under the writer lock: it passes inputs to the [`Replica`],
+//! and executes the replica's outputs.
 //!
 //! ```text
 //!   Replica::step ─► append ─► Output::Sync, run on this thread ─► committed ─► tree, watchers ─► result
 //!     └── disk or log full: `Error::NoSpace`
 //! ```
-//! All of this runs on the thread that holds the writer lock: see [`write_queue`](super::write_queue).
+//! A batch runs on the thread that holds the writer lock: see [`write_queue`](super::write_queue).
+//! Slow disk work runs on the [`DiskThreads`], so that writes do not wait for it: new segments, snapshots, and the
+//! delayed fsyncs of [`Durability::Process`].
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::iter;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use std::{io, iter};
 
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded, unbounded};
 use parking_lot::MutexGuard;
 
-use super::disk_threads::DiskThreads;
 use crate::base::model::codec;
 use crate::base::model::entry::{Entry, EntryId};
 use crate::base::model::ids::Timestamp;
@@ -30,9 +33,9 @@ use crate::engine::result::oneshot::Oneshot;
 use crate::engine::result::pending::WriteAnswer;
 use crate::engine::result::responder::Responder;
 use crate::engine::{Durability, StandaloneEngine, SyncTimes};
-use crate::error::Error;
+use crate::error::{Error, explain};
 use crate::state::replica::{
-    CallerAnswer, CallerCommand, ClockReading, Outputs, Replica, ReplicaInput, ReplicaOutput,
+    BackgroundJob, CallerAnswer, CallerCommand, ClockReading, Outputs, Replica, ReplicaInput, ReplicaOutput,
 };
 use crate::state::tree::Command;
 use crate::state::watch::CatchUp;
@@ -49,6 +52,12 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// queuing it.
 const QUICK_BATCH_MAX: Duration = Duration::from_millis(2);
 
+/// Time from a write to its sync with [`Durability::Process`].
+const SYNC_DELAY: Duration = Duration::from_millis(100);
+
+/// Number of threads for background jobs. With two, a new segment does not wait for a snapshot to be written.
+const JOB_THREADS: usize = 2;
+
 /// The replica and everything else that is needed to write. The writer lock protects it.
 pub(super) struct Writer {
     pub(super) replica: Replica,
@@ -63,156 +72,12 @@ pub(super) struct Writer {
     /// directory was opened read-only.
     pub(super) failure: Option<Arc<Error>>,
     /// The background disk threads. `None` for a store in memory, and while the threads are not running.
-    pub(super) threads: Option<DiskThreads>,
+    threads: Option<DiskThreads>,
     pub(super) syncs: SyncTimes,
     /// The result of the most recent snapshot, for the caller of `take_snapshot` that is waiting for it.
-    pub(super) snapshot_result: Option<Result<(), String>>,
+    snapshot_result: Option<Result<(), String>>,
     #[cfg(feature = "tracing")]
     traced: ProblemTracker,
-}
-
-/// The outcome of a write that the caller has run on its own thread.
-pub(super) enum DirectWrite {
-    /// The write has completed with this result.
-    Done(WriteAnswer),
-    /// The write is waiting for space in the log. Its result will arrive on this channel.
-    Waiting(Arc<Oneshot<WriteAnswer>>),
-}
-
-/// A write that is waiting to be appended to the log, with the means to send its result.
-pub(super) struct QueuedWrite {
-    command: Command,
-    /// The encoded command, as the log stores it.
-    pub(super) payload: Arc<[u8]>,
-    /// Sends the result to the caller. `None` if the caller performs the write on its own thread, and so
-    /// needs no channel.
-    responder: Option<Responder<WriteAnswer>>,
-}
-
-impl QueuedWrite {
-    pub(super) fn new(command: Command) -> Self {
-        let payload = codec::encode_shared(&command);
-        Self { command, payload, responder: None }
-    }
-
-    /// Creates and returns the channel on which the caller will receive the result. If the caller will wait
-    /// at a latch shared by its whole batch, pass the `opener` that releases that latch when dropped.
-    pub(super) fn attach_responder(
-        &mut self,
-        opener: Option<Opener>,
-        reservations: WriteReservations,
-    ) -> Arc<Oneshot<WriteAnswer>> {
-        let (responder, result) = Responder::with_opener(opener);
-        self.responder = Some(responder.holding(reservations));
-        result
-    }
-}
-
-/// The callers whose writes have been passed to the replica and have not completed. Each is identified by a
-/// token, a sequence number that the replica returns with the result.
-#[derive(Default)]
-struct BatchCallers {
-    /// The token (sequence number) of the caller at the front of `callers`.
-    first: u64,
-    /// The callers of pending writes, in the order of their sequence numbers, starting at `first`. A slot
-    /// becomes `None` when its caller has received the result.
-    callers: VecDeque<Option<Caller>>,
-    /// If a caller performs its write on its own thread, its result is stored here instead of being sent.
-    own_result: Option<WriteAnswer>,
-}
-
-struct Caller {
-    /// The original command, kept so that the replica does not have to decode it from the log. `None` once it
-    /// is applied.
-    command: Option<Command>,
-    responder: Option<Responder<WriteAnswer>>,
-}
-
-impl BatchCallers {
-    /// Registers the caller of a write. Returns the token that identifies the caller, and the encoded
-    /// command.
-    fn add(&mut self, write: QueuedWrite) -> (u64, Arc<[u8]>) {
-        let QueuedWrite { command, payload, responder } = write;
-        self.callers.push_back(Some(Caller { command: Some(command), responder }));
-        (self.first + self.callers.len() as u64 - 1, payload)
-    }
-
-    fn get(&mut self, token: u64) -> Option<&mut Option<Caller>> {
-        let offset = token.checked_sub(self.first)?;
-        self.callers.get_mut(usize::try_from(offset).ok()?)
-    }
-
-    /// Sends `result` to the caller whose write has the sequence number `token`. A blocked caller wakes only
-    /// when the returned handle is dropped, so that all callers of a batch can be woken together.
-    fn answer(&mut self, token: u64, result: WriteAnswer) -> Option<Opener> {
-        let caller = self.get(token)?;
-        // Take only the responder and clear the slot in place, because moving the large `Caller` struct would
-        // cost more.
-        let responder = caller.as_mut()?.responder.take();
-        *caller = None;
-        while let Some(None) = self.callers.front() {
-            self.callers.pop_front();
-            self.first += 1;
-        }
-
-        let Some(responder) = responder else {
-            self.own_result = Some(result);
-            return None;
-        };
-        responder.send_in_batch(result)
-    }
-
-    /// Returns the result of this thread's own write. If the write waits for space in the log, returns the
-    /// channel that will have the result.
-    fn take_own_result(&mut self, reservations: WriteReservations) -> DirectWrite {
-        if let Some(answer) = self.own_result.take() {
-            return DirectWrite::Done(answer);
-        }
-
-        // Another thread will complete the write, so the caller needs a channel after all.
-        let (responder, result) = Responder::new();
-        let own = self.callers.iter_mut().flatten().find(|caller| caller.responder.is_none());
-        let own = own.expect("a write has a result, or it waits for one");
-        own.responder = Some(responder.holding(reservations));
-        DirectWrite::Waiting(result)
-    }
-}
-
-/// Collects the actions that one call to Raft and the state machine asks for, such as a disk sync. The
-/// results of writes are sent immediately, but blocked callers are woken together when this struct is
-/// dropped.
-struct StepOutputs<'a> {
-    engine: &'a StandaloneEngine,
-    callers: &'a mut BatchCallers,
-    outputs: &'a mut VecDeque<ReplicaOutput>,
-    openers: Vec<Opener>,
-}
-
-impl Outputs for StepOutputs<'_> {
-    fn push(&mut self, output: ReplicaOutput) {
-        match output {
-            ReplicaOutput::Answer { token, answer: CallerAnswer::Written { result } } => {
-                self.openers.extend(self.callers.answer(token, result.map_err(Error::from)));
-            }
-            output => self.outputs.push_back(output),
-        }
-    }
-
-    fn applied(&mut self, _: Cow<'_, [Entry]>) {}
-
-    fn take_command(&mut self, token: u64) -> Option<Command> {
-        self.callers.get(token)?.as_mut()?.command.take()
-    }
-
-    fn schedule_expiry(&mut self, time: Option<Timestamp>) {
-        if let Some(time) = time {
-            self.engine.queue.set_timer(self.engine.shared.clock.instant_of(time));
-        }
-    }
-
-    fn catch_up_watchers(&mut self, catch_up: CatchUp) {
-        self.engine.start_catch_up(catch_up);
-    }
 }
 
 impl Writer {
@@ -235,7 +100,7 @@ impl Writer {
     /// Runs `call` on the replica (Raft, the log and the tree) with the last reading of the clock. The
     /// actions that it asks for, such as disk syncs, are queued until [`StandaloneEngine::finish`] carries
     /// them out.
-    pub(super) fn call(
+    fn call(
         &mut self,
         engine: &StandaloneEngine,
         call: impl FnOnce(&mut Replica, ClockReading, &mut dyn Outputs),
@@ -382,7 +247,7 @@ impl StandaloneEngine {
 
     /// Passes `input` to the replica (Raft, the log and the tree), and carries out all resulting actions,
     /// such as syncing the log.
-    pub(super) fn step(&self, writer: &mut Writer, input: ReplicaInput) {
+    fn step(&self, writer: &mut Writer, input: ReplicaInput) {
         writer.read_clock(self);
         writer.call(self, |replica, now, outputs| replica.step(now, input, outputs));
         self.finish(writer);
@@ -466,5 +331,297 @@ impl StandaloneEngine {
         while writer.replica.is_blocked() {
             self.job_ended.wait(writer);
         }
+    }
+
+    /// Starts the background disk threads. Does nothing for a store in memory, which has no log.
+    pub(super) fn start_disk_threads(&self, writer: &mut Writer) -> io::Result<()> {
+        if !writer.replica.has_log() {
+            return Ok(());
+        }
+
+        let (jobs, receiver) = unbounded();
+        let (unsynced, written) = bounded(1);
+        let (is_open, closing) = bounded(0);
+        writer.threads = Some(DiskThreads { jobs, unsynced, _is_open: is_open });
+
+        for _ in 0..JOB_THREADS {
+            let receiver = receiver.clone();
+            self.start_thread("spinney-log", move |engine| engine.run_jobs(&receiver))?;
+        }
+        if self.shared.config.durability == Durability::Process {
+            self.start_thread("spinney-sync", move |engine| engine.sync_with_delay(&written, &closing))?;
+        }
+        Ok(())
+    }
+
+    fn run_jobs(&self, jobs: &Receiver<BackgroundJob>) {
+        // Let the opening thread finish its writes. If a snapshot's fsync failed in between, `open` would report a
+        // poisoned log instead of the disk's error.
+        drop(self.queue.lock_writer());
+
+        for job in jobs {
+            let done = job.run();
+            self.step(&mut self.queue.lock_writer(), ReplicaInput::Done(done));
+            self.job_ended.notify_all();
+        }
+    }
+
+    /// Takes a snapshot of the current content. Returns once the snapshot is on disk and has replaced the log
+    /// entries that it covers.
+    pub(in crate::engine) fn take_snapshot(&self) -> Result<(), Error> {
+        let mut writer = self.queue.lock_writer();
+        // Let a snapshot that is already running finish first. It is not enough by itself, because it may
+        // lack the newest writes.
+        self.wait_for_snapshot_job(&mut writer);
+        if !writer.replica.has_log() {
+            return Ok(());
+        }
+
+        writer.snapshot_result = None;
+        if writer.failure.is_none() {
+            writer.read_clock(self);
+            writer.call(self, |replica, _, outputs| replica.snapshot_now(outputs));
+            self.finish(&mut writer);
+        }
+
+        loop {
+            let result = match (&writer.snapshot_result, &writer.failure) {
+                (Some(result), _) => result.clone(),
+                (None, Some(failure)) => Err(explain(failure)),
+                (None, None) => {
+                    self.job_ended.wait(&mut writer);
+                    continue;
+                }
+            };
+            return result.map_err(|why| Error::NotSaved { why });
+        }
+    }
+
+    /// Lets a small store take a snapshot before it closes. A failure only makes the next start slower.
+    pub(super) fn snapshot_for_next_start(&self) {
+        let mut writer = self.queue.lock_writer();
+        if writer.replica.would_snapshot_speed_up_start() {
+            self.wait_for_snapshot_job(&mut writer);
+        }
+        // Ask again, because the snapshot that was running may be recent enough.
+        if writer.replica.would_snapshot_speed_up_start() {
+            writer.read_clock(self);
+            writer.call(self, |replica, _, outputs| replica.snapshot_if_it_fits(outputs));
+            self.finish(&mut writer);
+            self.wait_for_snapshot_job(&mut writer);
+        }
+        // The previous snapshot is removed only once the new one's mark is durable.
+        while writer.replica.has_unsynced_mark() {
+            self.job_ended.wait(&mut writer);
+        }
+    }
+
+    pub(super) fn wait_for_snapshot_job(&self, writer: &mut MutexGuard<'_, Writer>) {
+        while writer.replica.is_taking_snapshot() && writer.failure.is_none() {
+            self.job_ended.wait(writer);
+        }
+    }
+
+    /// Tells the background disk threads to stop, and cancels a snapshot in progress.
+    pub(super) fn stop_disk_threads(&self) {
+        let mut writer = self.queue.lock_writer();
+        writer.threads = None;
+        writer.replica.cancel_snapshot();
+    }
+
+    /// Closes the log. Later writes fail.
+    pub(super) fn close_log(&self) {
+        let mut writer = self.queue.lock_writer();
+        writer.failure.get_or_insert_with(|| Arc::new(Error::Closed));
+        // An idle store has not noticed if the wall clock was set since its last write.
+        writer.replica.record_lag(self.shared.clock.read());
+        // An error can be ignored. It leaves the log in the same state as a crash would, and the next start
+        // recovers from that.
+        let _ = writer.replica.close_log();
+    }
+
+    /// Runs the thread `spinney-sync`. After a write, it waits for [`SYNC_DELAY`] before it syncs the log, so
+    /// that one sync covers all writes made in the meantime.
+    fn sync_with_delay(&self, written: &Receiver<()>, closing: &Receiver<Infallible>) {
+        while written.recv().is_ok() {
+            let delay = closing.recv_timeout(SYNC_DELAY);
+            // Discard the signal from writes made during the delay, because this sync covers them too.
+            let _ = written.try_recv();
+            let job = self.queue.lock_writer().replica.begin_sync();
+            if let Some(job) = job {
+                let synced = job.run(|_| {});
+                self.step(&mut self.queue.lock_writer(), ReplicaInput::Synced(synced));
+                self.job_ended.notify_all();
+            }
+            if delay == Err(RecvTimeoutError::Disconnected) {
+                return;
+            }
+        }
+    }
+}
+
+/// The outcome of a write that the caller has run on its own thread.
+pub(super) enum DirectWrite {
+    /// The write has completed with this result.
+    Done(WriteAnswer),
+    /// The write is waiting for space in the log. Its result will arrive on this channel.
+    Waiting(Arc<Oneshot<WriteAnswer>>),
+}
+
+/// A write that is waiting to be appended to the log, with the means to send its result.
+pub(super) struct QueuedWrite {
+    command: Command,
+    /// The encoded command, as the log stores it.
+    pub(super) payload: Arc<[u8]>,
+    /// Sends the result to the caller. `None` if the caller performs the write on its own thread, and so
+    /// needs no channel.
+    responder: Option<Responder<WriteAnswer>>,
+}
+
+impl QueuedWrite {
+    pub(super) fn new(command: Command) -> Self {
+        let payload = codec::encode_shared(&command);
+        Self { command, payload, responder: None }
+    }
+
+    /// Creates and returns the channel on which the caller will receive the result. If the caller will wait
+    /// at a latch shared by its whole batch, pass the `opener` that releases that latch when dropped.
+    pub(super) fn attach_responder(
+        &mut self,
+        opener: Option<Opener>,
+        reservations: WriteReservations,
+    ) -> Arc<Oneshot<WriteAnswer>> {
+        let (responder, result) = Responder::with_opener(opener);
+        self.responder = Some(responder.holding(reservations));
+        result
+    }
+}
+
+/// The callers whose writes have been passed to the replica and have not completed. Each is identified by a
+/// token, a sequence number that the replica returns with the result.
+#[derive(Default)]
+struct BatchCallers {
+    /// The token (sequence number) of the caller at the front of `callers`.
+    first: u64,
+    /// The callers of pending writes, in the order of their sequence numbers, starting at `first`. A slot
+    /// becomes `None` when its caller has received the result.
+    callers: VecDeque<Option<Caller>>,
+    /// If a caller performs its write on its own thread, its result is stored here instead of being sent.
+    own_result: Option<WriteAnswer>,
+}
+
+struct Caller {
+    /// The original command, kept so that the replica does not have to decode it from the log. `None` once it
+    /// is applied.
+    command: Option<Command>,
+    responder: Option<Responder<WriteAnswer>>,
+}
+
+impl BatchCallers {
+    /// Registers the caller of a write. Returns the token that identifies the caller, and the encoded
+    /// command.
+    fn add(&mut self, write: QueuedWrite) -> (u64, Arc<[u8]>) {
+        let QueuedWrite { command, payload, responder } = write;
+        self.callers.push_back(Some(Caller { command: Some(command), responder }));
+        (self.first + self.callers.len() as u64 - 1, payload)
+    }
+
+    fn get(&mut self, token: u64) -> Option<&mut Option<Caller>> {
+        let offset = token.checked_sub(self.first)?;
+        self.callers.get_mut(usize::try_from(offset).ok()?)
+    }
+
+    /// Sends `result` to the caller whose write has the sequence number `token`. A blocked caller wakes only
+    /// when the returned handle is dropped, so that all callers of a batch can be woken together.
+    fn answer(&mut self, token: u64, result: WriteAnswer) -> Option<Opener> {
+        let caller = self.get(token)?;
+        // Take only the responder and clear the slot in place, because moving the large `Caller` struct would
+        // cost more.
+        let responder = caller.as_mut()?.responder.take();
+        *caller = None;
+        while let Some(None) = self.callers.front() {
+            self.callers.pop_front();
+            self.first += 1;
+        }
+
+        let Some(responder) = responder else {
+            self.own_result = Some(result);
+            return None;
+        };
+        responder.send_in_batch(result)
+    }
+
+    /// Returns the result of this thread's own write. If the write waits for space in the log, returns the
+    /// channel that will have the result.
+    fn take_own_result(&mut self, reservations: WriteReservations) -> DirectWrite {
+        if let Some(answer) = self.own_result.take() {
+            return DirectWrite::Done(answer);
+        }
+
+        // Another thread will complete the write, so the caller needs a channel after all.
+        let (responder, result) = Responder::new();
+        let own = self.callers.iter_mut().flatten().find(|caller| caller.responder.is_none());
+        let own = own.expect("a write has a result, or it waits for one");
+        own.responder = Some(responder.holding(reservations));
+        DirectWrite::Waiting(result)
+    }
+}
+
+/// Collects the actions that one call to Raft and the state machine asks for, such as a disk sync. The
+/// results of writes are sent immediately, but blocked callers are woken together when this struct is
+/// dropped.
+struct StepOutputs<'a> {
+    engine: &'a StandaloneEngine,
+    callers: &'a mut BatchCallers,
+    outputs: &'a mut VecDeque<ReplicaOutput>,
+    openers: Vec<Opener>,
+}
+
+impl Outputs for StepOutputs<'_> {
+    fn push(&mut self, output: ReplicaOutput) {
+        match output {
+            ReplicaOutput::Answer { token, answer: CallerAnswer::Written { result } } => {
+                self.openers.extend(self.callers.answer(token, result.map_err(Error::from)));
+            }
+            output => self.outputs.push_back(output),
+        }
+    }
+
+    fn applied(&mut self, _: Cow<'_, [Entry]>) {}
+
+    fn take_command(&mut self, token: u64) -> Option<Command> {
+        self.callers.get(token)?.as_mut()?.command.take()
+    }
+
+    fn schedule_expiry(&mut self, time: Option<Timestamp>) {
+        if let Some(time) = time {
+            self.engine.queue.set_timer(self.engine.shared.clock.instant_of(time));
+        }
+    }
+
+    fn catch_up_watchers(&mut self, catch_up: CatchUp) {
+        self.engine.start_catch_up(catch_up);
+    }
+}
+
+/// The channels to the background disk threads. Dropping this struct stops the threads.
+struct DiskThreads {
+    jobs: Sender<BackgroundJob>,
+    /// Tells the sync thread that the log contains unsynced writes. The capacity is one, so repeated signals
+    /// are merged.
+    unsynced: Sender<()>,
+    /// Nothing is ever sent on this channel. Dropping it when the store closes makes the sync thread skip the
+    /// rest of its delay.
+    _is_open: Sender<Infallible>,
+}
+
+impl DiskThreads {
+    fn run(&self, job: BackgroundJob) {
+        let _ = self.jobs.send(job);
+    }
+
+    /// Schedules a sync of the log, unless one is scheduled already.
+    fn request_sync(&self) {
+        let _ = self.unsynced.try_send(());
     }
 }
