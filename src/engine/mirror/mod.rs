@@ -25,7 +25,7 @@
 //!
 //! 1. In `protocol/frames.rs`, add a variant to `Ask`, and one to `Reply` if none fits. Put them last,
 //!    because the order of the variants defines the wire format.
-//! 2. In `client/calls.rs`, add a method that sends the request. Call it from `Store` if
+//! 2. In `client/mod.rs`, add a method that sends the request. Call it from `Store` if
 //!    `self.engine().mirror()` returns a mirror. That branch needs `#[cfg(feature = "connect")]`.
 //! 3. In `client/requests.rs`, list the request with its replies in `is_valid_reply`. Add a write to
 //!    `is_write` and `follows`, and a request that always needs a majority to `shows_progress`. The compiler

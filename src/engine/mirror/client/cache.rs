@@ -15,13 +15,10 @@ use std::io::{self, BufWriter, Read, Write};
 #[cfg(unix)]
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError};
 use serde::{Deserialize, Serialize};
 
-use super::{CachedSettings, MirrorEngine};
-use crate::base::model::ids::Index;
+use super::CachedSettings;
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::base::options::{TREE_BYTES, hint};
@@ -32,9 +29,6 @@ use crate::engine::mirror::protocol::{self, FRAME_BYTES_MAX, Image, ImageLoader,
 const NAME: &[u8] = b"spinney cache ";
 const MAGIC_1: &[u8] = b"spinney cache 1\n";
 const MAGIC_2: &[u8] = b"spinney cache 2\n";
-
-/// Minimum interval between two writes of the cache file.
-const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The version of the encoding of [`CachedSettings`]. It is stored as the first byte of each such frame.
 const STATE_FORMAT: u8 = 1;
@@ -151,7 +145,7 @@ impl Cache {
     }
 
     /// Atomically replaces the file at `path` with this cache. On Unix, only the file's owner can read it.
-    fn save(&self, path: &Path) -> io::Result<()> {
+    pub(super) fn save(&self, path: &Path) -> io::Result<()> {
         if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
             return Err(io::Error::other("it is not a file"));
         }
@@ -213,55 +207,4 @@ fn decode_states(mut bytes: &[u8]) -> Vec<CachedSettings> {
         bytes = &bytes[length..];
     }
     states
-}
-
-impl MirrorEngine {
-    /// Runs the cache thread. Rewrites the file when `changes` signals new data, at most once per
-    /// [`WRITE_INTERVAL`]. When the mirror closes, unsaved data is written immediately.
-    pub(super) fn run_cache(&self, path: &Path, changes: &Receiver<()>) {
-        let mut is_stale = false;
-        let mut is_closed = false;
-        let mut next_write = Duration::ZERO;
-        while !is_closed {
-            // With unsaved data, wait only until the next write is allowed.
-            let message = if is_stale {
-                changes.recv_timeout(next_write.saturating_sub(self.running()))
-            } else {
-                changes.recv().map_err(RecvTimeoutError::from)
-            };
-            is_stale |= message.is_ok();
-            is_closed = message == Err(RecvTimeoutError::Disconnected);
-
-            let now = self.running();
-            if !is_stale || (now < next_write && !is_closed) {
-                continue;
-            }
-
-            next_write = now + WRITE_INTERVAL;
-            let Some(cache) = self.capture() else { continue };
-            let saved = cache.save(path);
-            is_stale = saved.is_err();
-            self.inner.lock().cache_failure =
-                saved.err().map(|error| format!("cannot write the cache {}: {error}", path.display()));
-        }
-    }
-
-    /// Returns what the cache should contain now. Returns `None` before the mirror has any content.
-    fn capture(&self) -> Option<Cache> {
-        let _content = self.content.lock();
-        let inner = self.inner.lock();
-        let position = inner.session.position()?;
-        let states = inner.settings.clone();
-        let lineage = inner.session.lineage().cloned();
-        drop(inner);
-
-        let recorded = self.shared.state.recorded(Index::default());
-        let history = recorded.changes.into_iter().map(|effect| effect.change).collect();
-        let tree = self.shared.state.tree();
-        let image =
-            Image::new(&self.config.prefixes, tree.root(), history, recorded.first, position, tree.time());
-        let states = states.into_cached(&image);
-        let settings = states.iter().map(|state| state.directory.clone()).collect();
-        Some(Cache { header: CacheHeader { settings, ..self.config.cache_header() }, image, lineage, states })
-    }
 }

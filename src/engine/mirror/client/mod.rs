@@ -8,19 +8,15 @@
 //!                                     └─► tree, watchers ──► `spinney-cache`, if there is a cache
 //! ```
 //! Start with [`Session`], a state machine that makes all decisions and does no I/O. The threads in
-//! [`threads`] and [`dialing`] report events to it and carry out its decisions. [`lifecycle`] starts and
-//! stops them. The frames are defined in [`protocol`](super::protocol). [`calls`] contains the
-//! requests that the store and its settings send to the member, such as reading earlier edits.
+//! [`threads`] report events to it and carry out its decisions. This file starts and stops them, and has the calls that
+//! the store makes. The frames are defined in [`protocol`](super::protocol).
 //!
 //! Lock order: take `content` first, and then either `inner` or the tree's lock. Callers are never woken
 //! while `inner` is held.
 
 mod address;
 mod cache;
-mod calls;
 mod connection;
-mod dialing;
-mod lifecycle;
 mod next_batch;
 mod progress;
 mod provenance;
@@ -30,12 +26,15 @@ mod search;
 mod session;
 mod threads;
 
+use std::future::poll_fn;
+use std::hash::{BuildHasher, RandomState};
+use std::net::Shutdown;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread::JoinHandle;
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::Sender;
+use crossbeam_channel::{Sender, bounded};
 use parking_lot::{Condvar, Mutex};
 
 pub use address::Address;
@@ -45,26 +44,32 @@ pub use remembered::CachedSettings;
 pub use search::ConnectError;
 pub use session::{Attempt, Greeting, Session};
 
-use crate::base::model::ids::{ClusterId, Timestamp};
+use crate::base::model::edit::Edit;
+use crate::base::model::event::Change;
+use crate::base::model::ids::{ClusterId, Index, MemberId, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
+use crate::base::model::settings_fallback::{FallbackPlan, FallbackQuestion, SavedState};
+use crate::base::node::Node;
 use crate::base::os::calls::Process;
+use crate::base::os::threads::spawn;
 #[cfg(feature = "tracing")]
 use crate::base::problem::tracker::ProblemTracker;
 use crate::base::problem::{HealthProblem, ProblemKind};
+use crate::consensus::wal::Identity;
 use crate::engine::admission::WriteReservations;
 use crate::engine::clock::TIMEOUT_MAX;
-use crate::engine::mirror::protocol::{Ask, ConnectionId, Prefixes, Reply, ReportedSettings};
+use crate::engine::mirror::protocol::{Ask, ConnectionId, MemberState, Prefixes, Reply, ReportedSettings};
+use crate::engine::result::pending;
 use crate::engine::result::pending::{Queued, WriteAnswer};
 use crate::engine::result::responder::{Responder, ResultIfDropped};
 use crate::engine::shared::{Deadline, Shared};
-use crate::engine::{LogStats, StoreConfig};
+use crate::engine::{Clock, LogStats, StoreConfig};
 use crate::error::Error;
-use crate::state::replica::WriteResult;
-use crate::state::tree::{Command, Expect};
-use crate::state::watch::{CatchUp, Watch, WatchRequest};
+use crate::state::replica::{StateMachine, WriteResult};
+use crate::state::tree::{Command, EditLog, Expect, Tree};
+use crate::state::watch::{CatchUp, History, Watch, WatchRequest};
 use connection::{Connection, Socket};
-use dialing::Dialer;
 use next_batch::NextBatch;
 use remembered::RememberedSettings;
 
@@ -72,18 +77,9 @@ use remembered::RememberedSettings;
 /// of the mirrored keys, and waiting in `Live::applied` for all processes to apply an edit.
 const LONG_WAIT: Duration = Duration::from_secs(60);
 
-/// The options that only mirrors have. The options of all stores are in [`StoreConfig`].
-#[derive(Clone, Debug)]
-pub(crate) struct MirrorConfig {
-    /// The configured addresses of members. The list is never empty.
-    pub(crate) addresses: Vec<Address>,
-    /// The address to try first. It is ignored unless it is one of `addresses`.
-    pub(crate) preferred: Option<Address>,
-    pub(crate) prefixes: Arc<Prefixes>,
-    pub(crate) credentials: Credentials,
-    pub(crate) request_timeout: Duration,
-    pub(crate) cache: Option<PathBuf>,
-}
+/// If a mirror is closed while it is disconnected and writes are pending, it waits this long for a
+/// connection.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs a mirror: owns its copy of the tree, its connection and its threads. It is started by
 /// [`MirrorEngine::connect`] and stopped by [`MirrorEngine::close`].
@@ -111,68 +107,164 @@ pub(crate) struct MirrorEngine {
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// The mutable state that a mirror's threads and its callers share under one lock.
-struct MirrorState {
-    session: Session<ReplyTarget>,
-    /// The socket of the current connection to a member, if there is one.
-    socket: Option<Socket>,
-    /// When the writer thread will next wake up by itself, measured from the start of the mirror. `None` if
-    /// it sleeps until it is notified.
-    wake_at: Option<Duration>,
-    next_batch: NextBatch,
-    /// A newly accepted connection, which waits here until the reader thread takes it over.
-    accepted: Option<(ConnectionId, Connection)>,
-    dialers: Vec<Dialer>,
-    /// Tells the cache thread that the file is stale. Dropping the sender stops that thread.
-    to_cache: Option<Sender<()>>,
-    settings: RememberedSettings,
-    cache_failure: Option<String>,
-}
-
-impl MirrorState {
-    /// Lets the session do its work that depends on time. Returns when the writer thread has to run next,
-    /// either for the session's timers or to send bytes. `None` if it has nothing to do.
-    fn tick(&mut self, now: Duration) -> Option<Duration> {
-        let next_tick = self.session.tick(now);
-        if !self.session.needs_writer() {
-            return next_tick;
-        }
-        let send_at = self.next_batch.held_until(now).unwrap_or(now);
-        Some(next_tick.map_or(send_at, |next| next.min(send_at)))
-    }
-}
-
-/// The result of a request, and where to deliver it.
-type Delivery = (ReplyTarget, Result<Reply, Error>);
-
-/// Where the result of a request is delivered.
-enum ReplyTarget {
-    /// Delivers the member's reply as a [`WriteResult`], the list of changes that a write has made.
-    Pending(Responder<WriteAnswer>),
-    /// Delivers the member's reply without converting it. This is used for queries.
-    Ask(Responder<Result<Reply, Error>>),
-}
-
-impl ResultIfDropped for Result<Reply, Error> {
-    fn result_if_dropped() -> Self {
-        Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) })
-    }
-}
-
-impl MirrorConfig {
-    fn cache_header(&self) -> CacheHeader {
-        let user = self.credentials.user.as_ref().map(|(user, _)| user.clone());
-        CacheHeader { user, prefixes: (*self.prefixes).clone(), settings: Vec::new() }
-    }
-}
-
-/// Returns the maximum number of bytes that a mirror loads in one transfer from a member or from its cache
-/// file.
-fn content_bytes_max(store: &StoreConfig) -> usize {
-    store.tree_bytes.saturating_add(store.history.bytes)
-}
-
 impl MirrorEngine {
+    /// Starts a mirror, and waits until it has loaded its initial data from a member or from the cache file.
+    pub(crate) fn connect(store: StoreConfig, config: MirrorConfig) -> Result<Arc<Self>, Error> {
+        let engine = Arc::new(Self::new(store, config));
+        let started = engine.start_threads().and_then(|()| engine.wait_for_content());
+        if let Err(error) = started {
+            engine.close();
+            return Err(error);
+        }
+        Ok(engine)
+    }
+
+    fn new(mut store: StoreConfig, config: MirrorConfig) -> Self {
+        let loaded = config.cache.as_ref().map_or(Ok(None), |path| {
+            // Limit the size of the cache file to the mirrored data plus another `tree_bytes`, because the
+            // file also contains separate copies of the last valid settings.
+            let bytes_max = content_bytes_max(&store).saturating_add(store.tree_bytes);
+            Cache::load(path, &config.cache_header(), bytes_max)
+                .map_err(|why| format!("the cache {} was ignored: {why}", path.display()))
+        });
+
+        let clock = Clock::start(Timestamp::default());
+        // Forked processes inherit the same `RandomState`, so mix in the process id and the time.
+        let seed = RandomState::new().hash_one((std::process::id(), clock.monotonic()));
+        let name = store.name.get_or_insert_with(|| format!("process {}", std::process::id())).clone();
+        let mut session =
+            Session::new(name, (*config.prefixes).clone(), config.addresses.clone(), clock.now(), seed);
+        if let Some(address) = &config.preferred {
+            session.prefer(address);
+        }
+        let mut settings = RememberedSettings::default();
+        if let Ok(Some(cache)) = &loaded {
+            settings = RememberedSettings::restore(cache);
+            session.set_cache_position(cache.image.position, cache.lineage.clone());
+        }
+
+        // A mirror keeps no log of past edits, and asks its member for them. Its state machine still needs an
+        // `EditLog`, so create one that starts at the highest possible index, and thus never claims to cover
+        // any edit.
+        let edits = EditLog::new(store.edits, Index::new(u64::MAX));
+        let state =
+            Arc::new(StateMachine::new(Tree::new(), History::new(store.history, Index::default()), edits));
+        let identity = Identity { cluster: ClusterId::default(), member: MemberId::default() };
+
+        Self {
+            shared: Shared::new(identity, store, clock, &state),
+            config,
+            started: clock.monotonic(),
+            inner: Mutex::new(MirrorState {
+                session,
+                socket: None,
+                wake_at: None,
+                next_batch: NextBatch::default(),
+                accepted: None,
+                dialers: Vec::new(),
+                to_cache: None,
+                settings,
+                cache_failure: None,
+            }),
+            changed: Condvar::new(),
+            wake_writer: Condvar::new(),
+            content: Mutex::new(()),
+            cache_warning: loaded.as_ref().err().cloned(),
+            cached: loaded.unwrap_or_default(),
+            process: Process::current(),
+            #[cfg(feature = "tracing")]
+            traced: Mutex::default(),
+            threads: Mutex::default(),
+        }
+    }
+
+    fn start_threads(self: &Arc<Self>) -> Result<(), Error> {
+        if let Some(path) = self.config.cache.clone() {
+            let (to_cache, changes) = bounded(1);
+            self.inner.lock().to_cache = Some(to_cache);
+            self.start_thread("spinney-cache", move |engine| engine.run_cache(&path, &changes))?;
+        }
+        self.start_thread("spinney-send", Self::run_writer)?;
+        self.start_thread("spinney-mirror", Self::run_reader)
+    }
+
+    /// Waits until the mirror has received current data. If that does not happen within `request_timeout`,
+    /// settles for the possibly stale data of a member without a leader, or else for the cache file.
+    fn wait_for_content(self: &Arc<Self>) -> Result<(), Error> {
+        let mut inner = self.inner.lock();
+        let timeout = self.config.request_timeout.min(TIMEOUT_MAX);
+        while !inner.session.is_ready() {
+            let end = match inner.session.welcome() {
+                // A member has accepted the mirror, so allow extra time for the download.
+                Some(_) => timeout + LONG_WAIT,
+                None if inner.session.search().is_hopeless() => break,
+                None => timeout,
+            };
+            let Some(left) = end.checked_sub(self.running()) else { break };
+            self.changed.wait_for(&mut inner, left);
+        }
+
+        // If the member had no leader, its data may be stale. Use the remaining time to try a linearizable
+        // read.
+        if inner.session.is_ready() {
+            let is_confirmed = inner.session.welcome().is_some_and(|welcome| welcome.has_leader);
+            drop(inner);
+            if !is_confirmed
+                && let Ok(read) =
+                    self.queue(Ask::Latest, WriteReservations::default(), Some(self.started + timeout))
+            {
+                let _ = pending::wait(&read);
+            }
+            return Ok(());
+        }
+        drop(inner);
+        self.fall_back_to_cache()
+    }
+
+    /// Loads the cached data, after no member has delivered any in time. Fails if there is no usable cache,
+    /// or if a member has refused the mirror as unauthorized.
+    fn fall_back_to_cache(self: &Arc<Self>) -> Result<(), Error> {
+        let _content = self.content.lock();
+        let inner = self.inner.lock();
+        let has_content = inner.session.position().is_some();
+        let problem = inner.session.problem();
+        drop(inner);
+
+        // A member's copy of the data may have arrived just before this thread took the lock. The cache is
+        // not needed then.
+        if has_content {
+            return Ok(());
+        }
+
+        match (problem, &self.cached, &self.cache_warning) {
+            (Some(refusal @ Error::Unauthorized { .. }), ..) => Err(refusal),
+            (_, Some(cache), _) => {
+                self.install(cache.image.clone(), None);
+                Ok(())
+            }
+            (Some(Error::NotConnected { why }), _, Some(warning)) => {
+                Err(Error::NotConnected { why: format!("{why}; {warning}") })
+            }
+            (problem, ..) => Err(problem.unwrap_or(Error::TimedOut)),
+        }
+    }
+
+    /// Returns a warning if the cache file was unusable.
+    pub(crate) fn start_warning(&self) -> Option<String> {
+        self.cache_warning.clone()
+    }
+
+    fn start_thread(
+        self: &Arc<Self>,
+        name: &str,
+        run: impl FnOnce(&Arc<Self>) + Send + 'static,
+    ) -> Result<(), Error> {
+        let engine = Arc::clone(self);
+        let thread = spawn(name, move || run(&engine)).map_err(|source| Error::NoThread { source })?;
+        self.threads.lock().push(thread);
+        Ok(())
+    }
+
     /// Returns the time since the mirror started. [`Session`] expects all times in this form.
     fn running(&self) -> Duration {
         self.shared.clock.monotonic().saturating_duration_since(self.started)
@@ -406,4 +498,255 @@ impl MirrorEngine {
             self.shared.state.catch_up_not_started();
         }
     }
+
+    /// Closes the mirror. Waits for pending writes as long as it is connected, then ends all watches and
+    /// stops the threads.
+    pub(in crate::engine) fn close(&self) {
+        let mut threads = std::mem::take(&mut *self.threads.lock());
+
+        // This can run on one of the mirror's own threads, if a waker drops the last handle of the store. In
+        // that case, do not wait for writes or threads, because the thread would wait for itself.
+        let is_current = |thread: &JoinHandle<()>| thread.thread().id() == thread::current().id();
+        let mut inner = self.inner.lock();
+        let is_own_thread =
+            threads.iter().any(is_current) || inner.dialers.iter().any(|dialer| is_current(&dialer.thread));
+
+        let give_up_at = self.running() + CLOSE_TIMEOUT;
+        while !is_own_thread
+            && inner.session.requests().has_writes()
+            && (inner.session.is_ready() || self.running() < give_up_at)
+        {
+            self.changed.wait_for(&mut inner, CLOSE_TIMEOUT);
+        }
+
+        drop(inner);
+        self.step(|inner, _| {
+            inner.session.close();
+            inner.to_cache = None;
+            // Each connection attempt has its own thread. Join only those that are done, because the others
+            // may be blocked on the network. They exit by themselves when their attempts end.
+            threads.extend(inner.dialers.extract_if(.., |dialer| dialer.is_done).map(|dialer| dialer.thread));
+        });
+        self.shared.state.close();
+
+        if !is_own_thread {
+            for thread in threads {
+                let _ = thread.join();
+            }
+        }
+        self.shared.callbacks.close();
+    }
+}
+
+/// The calls that a mirror cannot serve from its own copy, and therefore sends to its member.
+///
+/// Each method sends one kind of [`Ask`] and unpacks the [`Reply`], so that callers need to know neither. The
+/// [parent module](super) lists the steps for adding a call.
+impl MirrorEngine {
+    /// Asks for the current node at `key`. The request is queued at once, before the future is polled.
+    pub(crate) fn node(&self, key: Key) -> impl Future<Output = Result<Node, Error>> + Send + use<> {
+        let reply = self.ask(Ask::Node(key));
+        async move {
+            match reply.await? {
+                Reply::Node(node) => Ok(node),
+                _ => wrong_reply(),
+            }
+        }
+    }
+
+    /// Asks for the node at `key` as it was after the change `index`. Returns `None` if it did not exist then.
+    pub(crate) async fn node_at(&self, key: Key, index: Index) -> Result<Option<Node>, Error> {
+        self.ask(Ask::NodeAt(key, index)).await.map(optional_node)
+    }
+
+    /// Asks for the edits at and below `key`, oldest first.
+    pub(crate) async fn edits(&self, key: Key) -> Result<Vec<Edit>, Error> {
+        match self.ask(Ask::Edits(key)).await? {
+            Reply::Edits(edits) => Ok(edits.into_iter().map(|sent| sent.0).collect()),
+            _ => wrong_reply(),
+        }
+    }
+
+    /// Asks the member to revert `dir` to the content that it had at `index`. Returns the resulting changes.
+    pub(crate) async fn revert(
+        &self,
+        dir: Key,
+        index: Index,
+        note: String,
+    ) -> Result<Vec<Arc<Change>>, Error> {
+        match self.ask(Ask::Revert(dir, index, note)).await? {
+            Reply::Changes(changes) => Ok(changes),
+            _ => wrong_reply(),
+        }
+    }
+
+    /// Asks which version of the settings in `dir` each member and its mirrors are using.
+    pub(crate) async fn member_states(&self, dir: Key) -> Result<Vec<MemberState>, Error> {
+        match self.ask(Ask::Members(dir)).await? {
+            Reply::Members(states) => Ok(states),
+            _ => wrong_reply(),
+        }
+    }
+
+    /// Waits until all reachable replicas of the settings in `dir` have applied the change `index`.
+    pub(crate) async fn wait_until_applied(&self, dir: Key, index: Index) -> Result<(), Error> {
+        self.ask(Ask::Applied(dir, index)).await?;
+        Ok(())
+    }
+
+    /// Asks which earlier versions of its settings this mirror may start with, if the current one is invalid.
+    pub(crate) async fn fallback_plan(&self, question: FallbackQuestion) -> Result<FallbackPlan, Error> {
+        match self.ask(Ask::Fallback(question)).await? {
+            Reply::Fallback(plan) => Ok(plan),
+            _ => wrong_reply(),
+        }
+    }
+
+    /// Asks for a saved earlier version of the settings in `dir`. Returns `None` if the directory did not
+    /// exist in that version.
+    pub(crate) async fn saved_state(&self, dir: Key, saved: SavedState) -> Result<Option<Node>, Error> {
+        self.ask(Ask::SavedState(dir, saved)).await.map(optional_node)
+    }
+
+    /// Queues a request for the member, and returns a future of its reply.
+    fn ask(&self, ask: Ask) -> impl Future<Output = Result<Reply, Error>> + Send + use<> {
+        let extra = if matches!(ask, Ask::Applied(..)) { LONG_WAIT } else { Duration::ZERO };
+        let (responder, result) = Responder::new();
+        let queued = if self.process.is_current() {
+            self.push(ask, Some(self.request_deadline() + extra), ReplyTarget::Ask(responder))
+        } else {
+            Err(Error::Forked)
+        };
+
+        async move {
+            queued?;
+            poll_fn(|context| result.poll(context)).await
+        }
+    }
+}
+
+/// The options that only mirrors have. The options of all stores are in [`StoreConfig`].
+#[derive(Clone, Debug)]
+pub(crate) struct MirrorConfig {
+    /// The configured addresses of members. The list is never empty.
+    pub(crate) addresses: Vec<Address>,
+    /// The address to try first. It is ignored unless it is one of `addresses`.
+    pub(crate) preferred: Option<Address>,
+    pub(crate) prefixes: Arc<Prefixes>,
+    pub(crate) credentials: Credentials,
+    pub(crate) request_timeout: Duration,
+    pub(crate) cache: Option<PathBuf>,
+}
+
+impl MirrorConfig {
+    fn cache_header(&self) -> CacheHeader {
+        let user = self.credentials.user.as_ref().map(|(user, _)| user.clone());
+        CacheHeader { user, prefixes: (*self.prefixes).clone(), settings: Vec::new() }
+    }
+}
+
+/// The mutable state that a mirror's threads and its callers share under one lock.
+struct MirrorState {
+    session: Session<ReplyTarget>,
+    /// The socket of the current connection to a member, if there is one.
+    socket: Option<Socket>,
+    /// When the writer thread will next wake up by itself, measured from the start of the mirror. `None` if
+    /// it sleeps until it is notified.
+    wake_at: Option<Duration>,
+    next_batch: NextBatch,
+    /// A newly accepted connection, which waits here until the reader thread takes it over.
+    accepted: Option<(ConnectionId, Connection)>,
+    dialers: Vec<Dialer>,
+    /// Tells the cache thread that the file is stale. Dropping the sender stops that thread.
+    to_cache: Option<Sender<()>>,
+    settings: RememberedSettings,
+    cache_failure: Option<String>,
+}
+
+impl MirrorState {
+    /// Lets the session do its work that depends on time. Returns when the writer thread has to run next,
+    /// either for the session's timers or to send bytes. `None` if it has nothing to do.
+    fn tick(&mut self, now: Duration) -> Option<Duration> {
+        let next_tick = self.session.tick(now);
+        if !self.session.needs_writer() {
+            return next_tick;
+        }
+        let send_at = self.next_batch.held_until(now).unwrap_or(now);
+        Some(next_tick.map_or(send_at, |next| next.min(send_at)))
+    }
+
+    /// Closes the sockets of the connection and the connection attempts that the mirror has given up, so that
+    /// their threads and members stop working on them.
+    fn close_unwanted_sockets(&mut self) {
+        if self.session.connection().is_none() {
+            self.accepted = None;
+            if let Some(socket) = self.socket.take() {
+                socket.shut_down(Shutdown::Both);
+            }
+        }
+
+        self.dialers.retain(|dialer| !dialer.thread.is_finished());
+        for dialer in &mut self.dialers {
+            if !self.session.awaits_attempt(dialer.id)
+                && let Some(socket) = dialer.socket.take()
+            {
+                socket.shut_down(Shutdown::Both);
+            }
+        }
+    }
+
+    fn dialer_mut(&mut self, id: ConnectionId) -> Option<&mut Dialer> {
+        self.dialers.iter_mut().find(|dialer| dialer.id == id)
+    }
+}
+
+/// A handle to the thread that runs one connection attempt.
+struct Dialer {
+    id: ConnectionId,
+    /// The attempt's socket, while the thread waits for the member to respond. Shutting it down cancels the
+    /// attempt.
+    socket: Option<Socket>,
+    /// True once the thread has reported the result of its attempt. It no longer blocks on the network, so it
+    /// can be joined.
+    is_done: bool,
+    thread: JoinHandle<()>,
+}
+
+/// The result of a request, and where to deliver it.
+type Delivery = (ReplyTarget, Result<Reply, Error>);
+
+/// Where the result of a request is delivered.
+enum ReplyTarget {
+    /// Delivers the member's reply as a [`WriteResult`], the list of changes that a write has made.
+    Pending(Responder<WriteAnswer>),
+    /// Delivers the member's reply without converting it. This is used for queries.
+    Ask(Responder<Result<Reply, Error>>),
+}
+
+impl ResultIfDropped for Result<Reply, Error> {
+    fn result_if_dropped() -> Self {
+        Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) })
+    }
+}
+
+/// Returns the maximum number of bytes that a mirror loads in one transfer from a member or from its cache
+/// file.
+fn content_bytes_max(store: &StoreConfig) -> usize {
+    store.tree_bytes.saturating_add(store.history.bytes)
+}
+
+/// Unpacks the reply to a request for a node that may not exist.
+fn optional_node(reply: Reply) -> Option<Node> {
+    match reply {
+        Reply::Node(node) => Some(node),
+        Reply::Done => None,
+        _ => wrong_reply(),
+    }
+}
+
+/// Panics on a reply that does not fit its request. A faulty member cannot cause this, because
+/// [`requests`] rejects such a reply before it reaches the caller.
+#[track_caller]
+fn wrong_reply() -> ! {
+    unreachable!("the session checks that each reply fits its request")
 }

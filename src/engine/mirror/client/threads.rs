@@ -1,18 +1,31 @@
-//! The two permanent threads of a mirror. The reader receives frames and applies them. The writer sends
-//! requests, enforces their deadlines, and starts the [connection attempts](super::dialing).
+//! The threads of a mirror.
+//!
+//! | thread | work |
+//! | --- | --- |
+//! | `spinney-mirror`, the reader | receives frames and applies them |
+//! | `spinney-send`, the writer | sends requests, enforces their deadlines, and starts connection attempts |
+//! | `spinney-dial` | runs one connection attempt and exits, because resolving a name and connecting are blocking calls |
+//! | `spinney-cache` | rewrites the cache file, if there is one |
 
 use std::io::{self, Write};
 use std::net::Shutdown;
 use std::ops::ControlFlow;
+use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
+use crossbeam_channel::{Receiver, RecvTimeoutError};
 use parking_lot::MutexGuard;
 
 use super::connection::Connection;
-use super::{ConnectError, Delivery, MirrorEngine, content_bytes_max};
+use super::search::URGENT_PARALLEL_MAX;
+use super::{
+    Attempt, Cache, CacheHeader, ConnectError, Delivery, Dialer, MirrorEngine, MirrorState, content_bytes_max,
+};
 use crate::base::model::event::Change;
-use crate::base::model::ids::Index;
+use crate::base::model::ids::{Index, millis};
 use crate::base::options::{HISTORY_BYTES, TREE_BYTES, hint};
+use crate::base::os::threads::spawn;
 use crate::engine::mirror::protocol::{
     Changes, ConnectionId, FRAME_BYTES_MAX, Image, ImageLoader, ImagePart, ToMirror,
 };
@@ -22,15 +35,12 @@ use crate::state::watch::History;
 /// Maximum size of one write to the socket. Deadlines are checked in between.
 const WRITE_BYTES_MAX: usize = 64 << 10;
 
-/// Parts of a batch of changes, or of a complete copy of the data (an image), that have been received, but
-/// cannot be applied until the rest arrives.
-struct Incoming {
-    changes: Vec<Arc<Change>>,
-    image: ImageLoader,
-    /// The bytes buffered so far, either for a batch of changes or for the nodes of a complete copy of the
-    /// data. The history that comes with such a copy is not counted, because it has its own limit.
-    bytes: usize,
-}
+/// Maximum number of threads for connection attempts. It is higher than the number of parallel attempts,
+/// because the thread of a cancelled attempt cannot be interrupted while it is still resolving or connecting.
+const DIAL_THREADS_MAX: usize = 4 * URGENT_PARALLEL_MAX;
+
+/// Minimum interval between two writes of the cache file.
+const CACHE_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 
 impl MirrorEngine {
     /// Runs the reader thread, which processes the frames of one connection after another until the mirror is
@@ -296,4 +306,121 @@ impl MirrorEngine {
         }
         Ok(())
     }
+
+    /// Starts a thread for each connection attempt that the session wants to make now.
+    fn start_attempts(self: &Arc<Self>, inner: &mut MirrorState, now: Duration) {
+        while let Some(attempt) = inner.session.next_attempt(now) {
+            let started = if inner.dialers.len() < DIAL_THREADS_MAX {
+                let engine = Arc::clone(self);
+                let attempt = attempt.clone();
+                spawn("spinney-dial", move || engine.dial(attempt))
+                    .map_err(|error| format!("cannot start a thread to connect: {error}"))
+            } else {
+                Err("earlier attempts to connect are still pending: check the name server".to_owned())
+            };
+            match started {
+                Ok(thread) => {
+                    let id = attempt.hello.connection;
+                    inner.dialers.push(Dialer { id, socket: None, is_done: false, thread });
+                }
+                Err(why) => _ = inner.session.finish_attempt(now, attempt, Err(ConnectError::Transient(why))),
+            }
+        }
+    }
+
+    /// Runs one connection attempt. If the mirror decides to follow the member that answers, hands the
+    /// connection to the reader thread.
+    fn dial(&self, mut attempt: Attempt) {
+        // A member without a leader responds only after `timeout_ms`. Keep that short enough for the response
+        // to arrive before `connect` gives up.
+        attempt.hello.timeout_ms = attempt.hello.timeout_ms.min(millis(self.config.request_timeout / 2));
+
+        let id = attempt.hello.connection;
+        let result = Connection::open(&attempt, &self.config.credentials, |socket| {
+            self.step(|inner, _| {
+                if let Some(dialer) = inner.dialer_mut(id) {
+                    dialer.socket = Some(socket.clone());
+                }
+            });
+        });
+
+        let has_failed = self.step(|inner, now| {
+            if let Some(dialer) = inner.dialer_mut(id) {
+                dialer.socket = None;
+                dialer.is_done = true;
+            }
+            match result {
+                Ok((connection, greeting)) => {
+                    if inner.session.finish_attempt(now, attempt, Ok(greeting)) {
+                        inner.socket = Some(connection.socket.clone());
+                        inner.accepted = Some((id, connection));
+                    }
+                }
+                Err(error) => _ = inner.session.finish_attempt(now, attempt, Err(error)),
+            }
+            inner.session.connection().is_none() && !inner.session.is_closed()
+        });
+        if has_failed {
+            self.trace_problems();
+        }
+    }
+
+    /// Runs the cache thread. Rewrites the file when `changes` signals new data, at most once per
+    /// [`CACHE_WRITE_INTERVAL`]. When the mirror closes, unsaved data is written immediately.
+    pub(super) fn run_cache(&self, path: &Path, changes: &Receiver<()>) {
+        let mut is_stale = false;
+        let mut is_closed = false;
+        let mut next_write = Duration::ZERO;
+        while !is_closed {
+            // With unsaved data, wait only until the next write is allowed.
+            let message = if is_stale {
+                changes.recv_timeout(next_write.saturating_sub(self.running()))
+            } else {
+                changes.recv().map_err(RecvTimeoutError::from)
+            };
+            is_stale |= message.is_ok();
+            is_closed = message == Err(RecvTimeoutError::Disconnected);
+
+            let now = self.running();
+            if !is_stale || (now < next_write && !is_closed) {
+                continue;
+            }
+
+            next_write = now + CACHE_WRITE_INTERVAL;
+            let Some(cache) = self.capture() else { continue };
+            let saved = cache.save(path);
+            is_stale = saved.is_err();
+            self.inner.lock().cache_failure =
+                saved.err().map(|error| format!("cannot write the cache {}: {error}", path.display()));
+        }
+    }
+
+    /// Returns what the cache should contain now. Returns `None` before the mirror has any content.
+    fn capture(&self) -> Option<Cache> {
+        let _content = self.content.lock();
+        let inner = self.inner.lock();
+        let position = inner.session.position()?;
+        let states = inner.settings.clone();
+        let lineage = inner.session.lineage().cloned();
+        drop(inner);
+
+        let recorded = self.shared.state.recorded(Index::default());
+        let history = recorded.changes.into_iter().map(|effect| effect.change).collect();
+        let tree = self.shared.state.tree();
+        let image =
+            Image::new(&self.config.prefixes, tree.root(), history, recorded.first, position, tree.time());
+        let states = states.into_cached(&image);
+        let settings = states.iter().map(|state| state.directory.clone()).collect();
+        Some(Cache { header: CacheHeader { settings, ..self.config.cache_header() }, image, lineage, states })
+    }
+}
+
+/// Parts of a batch of changes, or of a complete copy of the data (an image), that have been received, but
+/// cannot be applied until the rest arrives.
+struct Incoming {
+    changes: Vec<Arc<Change>>,
+    image: ImageLoader,
+    /// The bytes buffered so far, either for a batch of changes or for the nodes of a complete copy of the
+    /// data. The history that comes with such a copy is not counted, because it has its own limit.
+    bytes: usize,
 }
