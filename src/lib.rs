@@ -177,6 +177,12 @@
     allow(dead_code, reason = "the callers may belong to a feature that is off")
 )]
 
+// Rustdoc lists the methods of `Store` in module order, and its page should begin with `from_env` and the core API.
+mod open;
+mod store_url;
+
+mod store;
+
 mod base;
 #[cfg(feature = "client")]
 pub mod cli;
@@ -191,8 +197,10 @@ mod former_names;
 #[cfg(feature = "http")]
 pub mod http;
 mod lineage;
+pub mod locks;
 #[cfg(feature = "cli")]
 mod parsers;
+pub mod settings;
 mod state;
 #[cfg(feature = "stream")]
 mod stream;
@@ -206,21 +214,6 @@ mod test_surface;
 pub mod testing;
 #[cfg(any(feature = "client", feature = "connect-tls", feature = "tls"))]
 mod tls;
-
-// The modules below add public methods to `Store`, which rustdoc lists in this order: from the first calls that a
-// program needs to the rarest. The blank lines keep rustfmt from sorting them.
-mod open;
-
-mod keys;
-
-pub mod settings;
-
-pub mod locks;
-
-mod store;
-mod store_url;
-
-mod awaitable;
 
 pub use base::model::edit::{Author, Edit, NOTE_BYTES_MAX};
 pub use base::model::event::{Action, Change, Event, Resync};

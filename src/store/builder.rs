@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::Store;
+use super::{Store, Waiter};
 use crate::base::model::ids::Index;
 use crate::base::options::{self, OptionValue, StoreOption};
 use crate::consensus::wal::{Disk, FileDisk};
@@ -197,6 +197,14 @@ impl Builder {
         let store = self.start()?;
         store.engine().catch_up()?;
         Ok(store)
+    }
+
+    /// Like [`Builder::open`], but can be awaited.
+    ///
+    /// If you stop waiting, the store still opens in the background, and then closes. Its directory is in use
+    /// until then.
+    pub fn open_async(self) -> Waiter<Store> {
+        Waiter::on_thread("spinney-open", move || self.open())
     }
 
     /// Opens the store, but does not wait until a member of a cluster has caught up.

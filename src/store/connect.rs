@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{Store, parse};
+use super::{Store, Waiter, parse};
 use crate::base::model::key::Key;
 use crate::base::model::redact::Redacted;
 use crate::base::options::{self, OptionValue, StoreOption};
@@ -91,42 +91,9 @@ pub struct MirrorStatus {
     pub age: Option<Duration>,
 }
 
-/// # Open a mirror
-impl Store {
-    /// Opens a mirror: a store that keeps a copy of a cluster's whole tree in memory, and forwards writes to
-    /// a member. `urls` are the client URLs of members. [`Connector`] describes how a mirror behaves.
-    ///
-    /// # Errors
-    ///
-    /// The errors of [`Connector::connect`].
-    ///
-    /// ```
-    /// # #[cfg(feature = "http")] {
-    /// use spinney::Store;
-    ///
-    /// let member = Store::in_memory();
-    /// member.set("/app/port", 8080)?;
-    /// let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
-    /// let url = format!("http://{}", listener.local_addr()?);
-    /// let _server = spinney::http::Server::new(member).listen(listener).start()?;
-    ///
-    /// let store = Store::connect([url])?;
-    /// assert_eq!(store.get("/app/port")?.parse(), Some(8080));
-    /// # }
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    pub fn connect(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self, Error> {
-        Self::connector(urls).connect()
-    }
-
-    /// Returns a [`Connector`], to open a mirror with options.
-    ///
-    /// Each URL points to a member or a proxy, in the form `http://HOST:PORT`, `https://HOST:PORT` or
-    /// `unix:PATH`. The mirror tries them in random order, and then the client URLs that the members
-    /// advertise, if they have the same scheme. A host name may stand for several members, and is resolved
-    /// again for each attempt.
-    pub fn connector(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Connector {
-        Connector {
+impl Connector {
+    pub(super) fn new(urls: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        Self {
             addresses: urls.into_iter().map(|url| url.as_ref().trim().parse()).collect(),
             preferred: None,
             prefixes: None,
@@ -138,9 +105,7 @@ impl Store {
             config: StoreConfig { segment_bytes: 1 << 30, log_bytes: u64::MAX, ..StoreConfig::default() },
         }
     }
-}
 
-impl Connector {
     /// Adds a prefix: a directory or file to mirror, with everything below it. It need not exist, but the
     /// user needs the right to read it recursively. A mirror supports at most 64 prefixes. Default: the whole
     /// tree.
@@ -283,6 +248,11 @@ impl Connector {
             Some(timeout) => Store::with_election_timeout(engine, timeout),
             None => Store::new(engine),
         })
+    }
+
+    /// Like [`Connector::connect`], but can be awaited.
+    pub fn connect_async(self) -> Waiter<Store> {
+        Waiter::on_thread("spinney-open", move || self.connect())
     }
 
     /// Validates the options, and converts them to the config of the mirror's engine.

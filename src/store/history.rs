@@ -5,11 +5,10 @@
 //! further back. A mirror keeps only a watch history, and asks its member for anything that requires the edit
 //! log.
 
-mod revert;
-
 use std::pin::pin;
 use std::sync::Arc;
 
+use super::revert::Revert;
 use super::{Store, View, Waiter, block_on, parse, parts};
 use crate::base::collections::sort;
 use crate::base::model::codec;
@@ -21,7 +20,6 @@ use crate::base::node::Node;
 use crate::error::Error;
 use crate::state::tree::{Command, Operation, Signed, Transaction, undo, undo_edits};
 use crate::state::watch::{Filter, UndoableHistory};
-use revert::Revert;
 
 /// Maximum number of attempts that [`Store::revert`] makes while other writers keep changing the directory.
 const TRIES_MAX: usize = 200;

@@ -1,6 +1,5 @@
 //! [`Limits`]: checks of the size of each request, for the library and the HTTP API alike.
 
-use super::Store;
 use crate::base::model::codec;
 use crate::base::model::edit::NOTE_BYTES_MAX;
 use crate::base::model::key::Key;
@@ -16,13 +15,7 @@ pub(crate) const IN_ORDER_NAME_BYTES: usize = 21;
 /// Size limits of one store. A request that exceeds one fails with [`Error::TooLarge`], which names the
 /// option to raise.
 #[derive(Clone, Copy)]
-pub(super) struct Limits<'a>(&'a StoreConfig);
-
-impl Store {
-    pub(super) fn limits(&self) -> Limits<'_> {
-        Limits(self.engine().config())
-    }
-}
+pub(super) struct Limits<'a>(pub(super) &'a StoreConfig);
 
 impl Limits<'_> {
     /// Checks the length of a key that a write may create.

@@ -2,34 +2,12 @@
 
 use serde::Serialize;
 
-use super::Store;
 use crate::base::model::ids::{ClusterId, Index, LogIndex, MemberId};
 use crate::consensus::wal::Identity;
 use crate::engine::Engine;
 use crate::state::watch::WatchStats;
 
-/// # Status and cluster
-impl Store {
-    /// Returns statistics and problems of the store.
-    ///
-    /// Without a cluster, this waits for a write in progress, but for no longer than 0.1 s.
-    #[must_use]
-    pub fn status(&self) -> Status {
-        Status::of(self.engine())
-    }
-
-    /// Returns the name of this replica, for example to register it under `/services`.
-    ///
-    /// The name comes from the option `name` of a [URL](Store::open_url), from `Builder::member` or from
-    /// `Connector::name`. Without that option, a URL names a member after its host, and a mirror after its host
-    /// and its process id. An unnamed store that runs alone is called `default`.
-    #[must_use]
-    pub fn name(&self) -> &str {
-        self.engine().config().name.as_deref().unwrap_or("default")
-    }
-}
-
-/// Statistics and problems of a store, from [`Store::status`].
+/// Statistics and problems of a store, from [`Store::status`](super::Store::status).
 ///
 /// ```
 /// let store = spinney::Store::in_memory();

@@ -7,7 +7,6 @@ use super::value::{IntoValue, value};
 use super::{Delete, Put, Store, View, Waiter, parse, parts};
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
-use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
@@ -90,19 +89,6 @@ impl<'a> CheckBuilder<'a> {
             Ok(command)
         });
         transaction
-    }
-}
-
-impl Store {
-    /// Checks that [`Transaction::check_unchanged`] can be used for `dir`. That condition counts the nodes in
-    /// `dir`, so it fails on a mirror that lacks some of them. No mirror receives everything below the root.
-    pub(crate) fn check_countable(&self, dir: &Key) -> Result<(), Error> {
-        if dir.is_root() && self.engine().is_mirror() {
-            let reason =
-                "a mirror cannot tell whether the whole tree is unchanged: use a directory below `/`";
-            return Err(Error::InvalidRequest { reason });
-        }
-        self.engine().check_mirrored(dir)
     }
 }
 

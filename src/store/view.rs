@@ -3,7 +3,7 @@
 #[cfg(feature = "connect")]
 use std::sync::Arc;
 
-use super::{Store, Waiter, canonical};
+use super::canonical;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
@@ -11,74 +11,7 @@ use crate::base::node::Node;
 use crate::engine::mirror::protocol::Prefixes;
 use crate::error::Error;
 
-/// # Read several keys at one index
-///
-/// Other writers can change the tree between two calls of [`Store::get`]. A [`View`] never changes.
-impl Store {
-    /// Returns a consistent view of all keys at the current index. Its cost does not depend on the number of
-    /// keys, and later writes do not change it.
-    ///
-    /// ```
-    /// let store = spinney::Store::in_memory();
-    /// store.set("/a", "1")?;
-    /// let view = store.view();
-    /// store.set("/a", "2")?;
-    /// assert_eq!(view.get("/a")?.text(), Some("1"));
-    /// # Ok::<(), spinney::Error>(())
-    /// ```
-    #[must_use]
-    pub fn view(&self) -> View {
-        let tree = self.engine().tree();
-        let view = View::new(tree.root().clone(), tree.index(), tree.time());
-        #[cfg(feature = "connect")]
-        let view =
-            view.with_prefixes(self.engine().mirror().map(|mirror| Arc::clone(&mirror.config.prefixes)));
-        view
-    }
-
-    /// Returns a view of all keys by a linearizable read: the view reflects every write that any member
-    /// acknowledged before the call. Unlike [`Store::get_latest`], this lets you read several keys at the
-    /// same index.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Unavailable`] if no leader answered.
-    ///
-    /// ```
-    /// let store = spinney::Store::in_memory();
-    /// store.txn().set("/a", 1).set("/b", 2).commit()?;
-    /// let view = store.latest().wait()?;
-    /// assert_eq!((view.get("/a")?.parse(), view.get("/b")?.parse()), (Some(1), Some(2)));
-    /// # Ok::<(), spinney::Error>(())
-    /// ```
-    pub fn latest(&self) -> Waiter<View> {
-        let store = self.clone();
-        Waiter::new(async move {
-            if let Some(read) = store.engine().start_linearizable_read::<()>() {
-                read.await?;
-            }
-            Ok(store.view())
-        })
-    }
-
-    /// Returns the index of the newest change. The index is a counter that grows with each change to the
-    /// tree. etcd calls it `X-Etcd-Index`.
-    ///
-    /// To miss no change after a read, start a watch from the next index.
-    #[must_use]
-    pub fn index(&self) -> Index {
-        self.engine().tree().index()
-    }
-
-    /// Returns the current time on the store's own clock, called log time. The deadlines of TTLs refer to
-    /// this clock: see [`Node::ttl_at`].
-    #[must_use]
-    pub fn now(&self) -> Timestamp {
-        self.engine().now()
-    }
-}
-
-/// Consistent, read-only picture of all keys at one index, from [`Store::view`]. Later
+/// Consistent, read-only picture of all keys at one index, from [`Store::view`](super::Store::view). Later
 /// writes do not change a view, and cloning it is cheap.
 ///
 /// A watch that starts at `view.index().next()` receives exactly the changes that the view does not contain.

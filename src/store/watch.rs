@@ -31,7 +31,7 @@ pub struct WatchBuilder<'a> {
 }
 
 impl<'a> WatchBuilder<'a> {
-    pub(crate) fn new(store: &'a Store, key: &str) -> Self {
+    pub(super) fn new(store: &'a Store, key: &str) -> Self {
         Self { store, request: parse(key).map(WatchRequest::new) }
     }
 

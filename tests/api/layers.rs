@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 const LAYERS: &[&[&str]] = &[
     &["parsers", "former_names", "stream"],
     &["cli"],
-    &["open", "awaitable"],
+    &["open"],
     &["testing", "store_url"],
     &["http"],
     &["settings", "locks", "dial", "compat", "backup", "cluster", "traffic"],
-    &["keys"],
     &["store"],
     &["engine"],
     &["engine::mirror::protocol", "lineage"],
