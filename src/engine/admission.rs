@@ -52,13 +52,13 @@ pub(super) struct Admission {
     tree_bytes_max: usize,
     queue_bytes_max: usize,
     /// The bytes that pending submitted writes occupy in the queue, not counting TTL renewals.
-    writes: Counter,
-    renewals: Counter,
+    writes: ReservedBytes,
+    renewals: ReservedBytes,
     /// The bytes that pending writes are expected to add to the tree.
-    growth: Counter,
+    growth: ReservedBytes,
     /// The bytes that previews (dry runs of writes) add to their temporary copies of the tree. They are
     /// counted separately, so that previews take no space away from real writes.
-    previews: Counter,
+    previews: ReservedBytes,
 }
 
 /// Holds the queue memory and the tree space that are reserved for one write. Dropping it releases both.
@@ -80,10 +80,10 @@ impl Admission {
             state: Arc::clone(state),
             tree_bytes_max: config.tree_bytes,
             queue_bytes_max: config.queue_bytes,
-            writes: Counter::default(),
-            renewals: Counter::default(),
-            growth: Counter::default(),
-            previews: Counter::default(),
+            writes: ReservedBytes::default(),
+            renewals: ReservedBytes::default(),
+            growth: ReservedBytes::default(),
+            previews: ReservedBytes::default(),
         })
     }
 
@@ -143,16 +143,16 @@ impl Admission {
         root: &Node,
         transaction: &Transaction,
     ) -> Result<Reservation, Error> {
-        self.reserve_view(self.needed_bytes(root, transaction.iter())?)
+        self.reserve_preview_bytes(self.needed_bytes(root, transaction.iter())?)
     }
 
     /// Reserves the memory for a dry run of `action`, a write of etcd's v3 API, on the tree `root`. Fails if
     /// the tree has no space for it, or if other dry runs are using that space.
     pub(super) fn reserve_v3_preview(&self, root: &Node, action: &Action) -> Result<Reservation, Error> {
-        self.reserve_view(self.needed_by_v3(root, action)?)
+        self.reserve_preview_bytes(self.needed_by_v3(root, action)?)
     }
 
-    fn reserve_view(&self, bytes: usize) -> Result<Reservation, Error> {
+    fn reserve_preview_bytes(&self, bytes: usize) -> Result<Reservation, Error> {
         let fits = |reserved: usize| {
             bytes <= self.excess_bytes() || reserved.saturating_add(bytes) <= self.available_bytes()
         };
@@ -227,14 +227,14 @@ impl Admission {
 
 /// The total number of bytes that are currently reserved for one purpose.
 #[derive(Default)]
-struct Counter(Arc<AtomicUsize>);
+struct ReservedBytes(Arc<AtomicUsize>);
 
-/// A number of bytes that is reserved in a [`Counter`]. Dropping the reservation releases them.
+/// A number of bytes that is reserved in a [`ReservedBytes`]. Dropping the reservation releases them.
 #[derive(Default)]
 #[must_use = "dropping it ends the reservation"]
 pub(super) struct Reservation(Option<(Arc<AtomicUsize>, usize)>);
 
-impl Counter {
+impl ReservedBytes {
     /// Reserves `bytes` if `fits` returns true for the number of bytes that are already reserved. Otherwise
     /// returns that number as the error.
     ///

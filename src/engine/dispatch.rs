@@ -20,11 +20,11 @@ use super::MirrorEngine;
 use super::admission::{Admission, Reservation, WriteReservations};
 use super::clock::Moment;
 use super::guards::{self, GuardedDirectory, Guards};
-use super::result::alarms::Alarms;
 #[cfg(feature = "connect")]
 use super::result::pending;
 use super::result::pending::{Outcome, Pending, WriteAnswer};
 use super::shared::{Deadline, Shared, SubmitMode};
+use super::timers::TimerThread;
 use super::{BackupSummary, LogStats, StandaloneEngine, StoreConfig};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::ids::{LogIndex, Term};
@@ -35,7 +35,7 @@ use crate::base::os::calls::Process;
 use crate::base::problem::{HealthProblem, ProblemKind, ProblemSlot, notices};
 use crate::consensus::wal::{Disk, Identity};
 #[cfg(feature = "connect")]
-use crate::engine::mirror::protocol::Ask;
+use crate::engine::mirror::protocol::MirrorCall;
 use crate::error::Error;
 use crate::state::replica::StateMachine;
 use crate::state::tree::{self, Command, OperationRef, Transaction, Tree, VERSION_WITH_GRACE};
@@ -201,8 +201,8 @@ impl Engine {
     /// Returns true if a guard validates writes to `key`, to one of its ancestors, or to a directory below
     /// it.
     #[cfg(feature = "connect")]
-    pub(crate) fn has_guard_near(&self, key: &Key) -> bool {
-        self.guards.are_near(key)
+    pub(crate) fn has_overlapping_guard(&self, key: &Key) -> bool {
+        self.guards.any_overlaps(key)
     }
 
     /// Queues a read-modify-write, whose command `prepare` builds from the current content. The directory
@@ -219,7 +219,7 @@ impl Engine {
     /// Checks whether the tree and the program's validation functions (guards) would accept `command` right
     /// now, without writing anything.
     pub(crate) fn check(&self, command: &Command) -> Result<(), Error> {
-        let guards = self.guards.concerned(command, self.state());
+        let guards = self.guards.affected_by(command, self.state());
         let transaction = command.transaction().cloned().unwrap_or_default();
         self.check_all_mirrored(&transaction)?;
         guards::check(self, transaction, &guards).map(drop)
@@ -269,7 +269,7 @@ impl Engine {
         self.check_process()?;
         let Shared { admission, state, .. } = &*self.shared;
         let queued = if is_submitted { admission.reserve_queue(command)? } else { Reservation::default() };
-        let guards = self.guards.concerned(command, state);
+        let guards = self.guards.affected_by(command, state);
         let growth =
             if guards.is_empty() { admission.reserve_growth(command)? } else { Reservation::default() };
 
@@ -373,7 +373,7 @@ impl Engine {
             EngineKind::Cluster(engine) => Some(engine.start_linearizable_read(engine.request_deadline())),
             #[cfg(feature = "connect")]
             EngineKind::Mirror(engine) => Some(Pending::new(
-                engine.queue(Ask::Latest, WriteReservations::default(), None),
+                engine.queue(MirrorCall::Latest, WriteReservations::default(), None),
                 &self.shared.callbacks,
             )),
         }
@@ -393,7 +393,8 @@ impl Engine {
             (EngineKind::Cluster(engine), Some(deadline)) => engine.wait_for_linearizable_read(deadline),
             #[cfg(feature = "connect")]
             (EngineKind::Mirror(engine), _) => {
-                pending::wait(&*engine.queue(Ask::Latest, WriteReservations::default(), deadline)?).map(drop)
+                pending::wait(&*engine.queue(MirrorCall::Latest, WriteReservations::default(), deadline)?)
+                    .map(drop)
             }
             _ => Ok(()),
         }
@@ -523,8 +524,8 @@ impl Engine {
     }
 
     /// Returns the timers that the higher layers share.
-    pub(crate) fn alarms(&self) -> &Arc<Alarms> {
-        &self.shared.alarms
+    pub(crate) fn alarms(&self) -> &Arc<TimerThread> {
+        &self.shared.timers
     }
 
     /// Returns a slot through which a higher layer adds a problem to those of the store.
@@ -597,14 +598,14 @@ impl Engine {
             return std::mem::forget(self.clone());
         }
 
-        let patience = match self.kind {
+        let progress_timeout = match self.kind {
             EngineKind::Standalone(_) => Duration::MAX,
             #[cfg(feature = "cluster")]
             EngineKind::Cluster(_) => GUARDED_WRITE_CLOSE_TIMEOUT,
             #[cfg(feature = "connect")]
             EngineKind::Mirror(_) => GUARDED_WRITE_CLOSE_TIMEOUT,
         };
-        self.guards.close(patience, || dispatch!(self, engine => engine.close()));
+        self.guards.close(progress_timeout, || dispatch!(self, engine => engine.close()));
         notices::flush();
     }
 }

@@ -50,11 +50,11 @@ use crate::state::tree::{
 
 /// A write to a guarded directory is validated before it is stored. If another member changes the directory
 /// in between, it is validated and tried again. After this many tries, it fails with [`Error::Busy`].
-const TRIES_MAX: usize = 100;
+const ATTEMPTS_MAX: usize = 100;
 
 /// A read-modify-write builds its command again if another member changes the data that it has read. After
 /// this many tries, it fails with [`Error::Busy`].
-const PREPARATIONS_MAX: usize = 1_000;
+const PREPARE_ATTEMPTS_MAX: usize = 1_000;
 
 /// The first version of the member-to-member protocol that supports the condition [`Expect::Unchanged`].
 pub(crate) const VERSION_WITH_UNCHANGED: u16 = 3;
@@ -107,7 +107,7 @@ struct GuardedWriter {
     engine: Engine,
     /// Held while a write is validated and stored, so that such writes run one at a time. The mutex knows its
     /// owner, so a validation function that itself tries to write can be refused instead of deadlocking.
-    turn: ReentrantMutex<()>,
+    write_lock: ReentrantMutex<()>,
     /// Number of queued writes that are not done yet.
     queued: AtomicUsize,
 }
@@ -128,7 +128,7 @@ impl Guards {
             let (done, progress) = bounded(1);
             let writer = Arc::new(GuardedWriter {
                 engine,
-                turn: ReentrantMutex::new(()),
+                write_lock: ReentrantMutex::new(()),
                 queued: AtomicUsize::new(0),
             });
             let running = Arc::clone(&writer);
@@ -149,7 +149,7 @@ impl Guards {
 
     /// Returns the directories that `command` could change and whose writes must be validated or run one at a
     /// time. Usually there are none.
-    pub(super) fn concerned(&self, command: &Command, state: &StateMachine) -> Vec<Arc<GuardedDirectory>> {
+    pub(super) fn affected_by(&self, command: &Command, state: &StateMachine) -> Vec<Arc<GuardedDirectory>> {
         if !self.is_used.load(Ordering::Acquire) {
             return Vec::new();
         }
@@ -159,21 +159,21 @@ impl Guards {
         let has_renewal = command.operations().any(OperationRef::is_renewal);
         let root = if has_renewal { Some(state.tree().root().clone()) } else { None };
 
-        let is_concerned = |directory: &&Arc<GuardedDirectory>| match command.v3_action() {
+        let is_affected = |directory: &&Arc<GuardedDirectory>| match command.v3_action() {
             Some(Action::Txn(txn)) => txn.may_change(&directory.dir),
             _ => command.operations().any(|operation| may_change(operation, &directory.dir, root.as_ref())),
         };
-        self.directories.read().iter().filter(is_concerned).cloned().collect()
+        self.directories.read().iter().filter(is_affected).cloned().collect()
     }
 
     /// Returns true if a guard validates writes to `key`, to one of its ancestors, or to a directory below
     /// it.
     #[cfg(feature = "connect")]
-    pub(super) fn are_near(&self, key: &Key) -> bool {
+    pub(super) fn any_overlaps(&self, key: &Key) -> bool {
         self.directories
             .read()
             .iter()
-            .any(|directory| directory.check.is_some() && is_near(key, &directory.dir))
+            .any(|directory| directory.check.is_some() && overlaps(key, &directory.dir))
     }
 
     /// Writes `command` if the validation functions of `directories` approve it, and waits for the result.
@@ -189,8 +189,8 @@ impl Guards {
         // Write on this thread only if the queue is empty. Otherwise the write could overtake one that the
         // same thread has submitted earlier.
         if writer.queued.load(Ordering::Acquire) == 0
-            && !writer.turn.is_owned_by_current_thread()
-            && let Some(_turn) = writer.turn.try_lock()
+            && !writer.write_lock.is_owned_by_current_thread()
+            && let Some(_write_lock) = writer.write_lock.try_lock()
         {
             return write(&writer.engine, command, &directories, deadline);
         }
@@ -226,11 +226,11 @@ impl Guards {
         let guards = Arc::clone(self);
         let panicked = |_| Error::InvalidRequest { reason: "the edit panicked: nothing was written" };
         let write = move |engine: &Engine| {
-            for _ in 0..PREPARATIONS_MAX {
+            for _ in 0..PREPARE_ATTEMPTS_MAX {
                 let Some(command) = catch_unwind(AssertUnwindSafe(&prepare)).map_err(panicked)?? else {
                     return Ok(WriteResult::Many(Vec::new()));
                 };
-                let directories = guards.concerned(&command, engine.state());
+                let directories = guards.affected_by(&command, engine.state());
                 match write(engine, command, &directories, deadline) {
                     Err(Error::CompareFailed { .. }) => {}
                     result => return result,
@@ -248,7 +248,7 @@ impl Guards {
     ) -> Queued {
         let worker = self.worker.lock();
         let GuardThread { jobs, writer, .. } = worker.as_ref().ok_or(Error::Closed)?;
-        if writer.turn.is_owned_by_current_thread() {
+        if writer.write_lock.is_owned_by_current_thread() {
             // This call comes from inside a function that is validating another write. Such writes run one at
             // a time, so waiting for the new one would deadlock.
             return Err(Error::InvalidRequest {
@@ -264,9 +264,9 @@ impl Guards {
     }
 
     /// Waits for the writes that are queued for validation, calls `close_engine`, and stops the thread that
-    /// validates them. If no write gets a definite result for the duration `patience`, stops waiting and
+    /// validates them. If no write gets a definite result for the duration `progress_timeout`, stops waiting and
     /// closes the engine, which fails the remaining writes.
-    pub(super) fn close(&self, patience: Duration, close_engine: impl FnOnce()) {
+    pub(super) fn close(&self, progress_timeout: Duration, close_engine: impl FnOnce()) {
         // Release the lock before waiting, because a validation function that is still running may need it
         // when it tries to write.
         let worker = self.worker.lock().take();
@@ -275,8 +275,10 @@ impl Guards {
             drop(jobs);
             // If the store is being closed from inside a validation function, do not wait for the thread that
             // validates writes, because it cannot continue until that function returns.
-            if thread.thread().id() != thread::current().id() && !writer.turn.is_owned_by_current_thread() {
-                while progress.recv_timeout(patience).is_ok() {}
+            if thread.thread().id() != thread::current().id()
+                && !writer.write_lock.is_owned_by_current_thread()
+            {
+                while progress.recv_timeout(progress_timeout).is_ok() {}
                 running = Some(thread);
             }
         }
@@ -292,20 +294,20 @@ impl GuardedWriter {
     /// The main loop of the thread that validates and stores queued writes, one at a time.
     fn run(&self, jobs: &Receiver<GuardedJob>, done: &Sender<()>) {
         for GuardedJob { write, responder } in jobs {
-            let turn = self.turn.lock();
+            let write_lock = self.write_lock.lock();
             // Dropping the write's closure and waking the caller's task both run application code. Catch
             // panics there, so that they affect only this write.
-            let answer = catch_unwind(AssertUnwindSafe(|| write(&self.engine)));
-            drop(turn);
+            let result = catch_unwind(AssertUnwindSafe(|| write(&self.engine)));
+            drop(write_lock);
             self.queued.fetch_sub(1, Ordering::Release);
 
             // While the store closes, it waits for the queued writes only as long as they keep completing.
             // Signal such progress on `done`, unless the write failed because the cluster is unavailable.
-            let answer = answer.unwrap_or_else(|_| interrupted_by_panic());
-            if !matches!(answer, Err(Error::Unavailable { .. })) {
+            let result = result.unwrap_or_else(|_| interrupted_by_panic());
+            if !matches!(result, Err(Error::Unavailable { .. })) {
                 let _ = done.try_send(());
             }
-            let _ = catch_unwind(AssertUnwindSafe(|| responder.send(answer)));
+            let _ = catch_unwind(AssertUnwindSafe(|| responder.send(result)));
         }
     }
 }
@@ -341,15 +343,15 @@ fn write(
     }
 
     let Signed { transaction, advance_to, signature } = command.into();
-    let mut is_latest = false;
-    for _ in 0..TRIES_MAX {
-        let view = match check(engine, transaction.clone(), &directories) {
-            Ok(view) => view,
+    let mut has_caught_up = false;
+    for _ in 0..ATTEMPTS_MAX {
+        let validated = match check(engine, transaction.clone(), &directories) {
+            Ok(validated) => validated,
             // Validation may have failed because this member lags behind writes that the caller has seen.
             // Catch up once, and check again.
-            Err(_) if !is_latest => {
+            Err(_) if !has_caught_up => {
                 engine.wait_for_linearizable_read_until(deadline)?;
-                is_latest = true;
+                has_caught_up = true;
                 continue;
             }
             Err(error) => return Err(error),
@@ -358,7 +360,7 @@ fn write(
         // Make the write conditional on the directories still being as they were when it was validated.
         let mut conditional = transaction.clone();
         if engine.knows_version(VERSION_WITH_UNCHANGED) {
-            conditional.checks.extend(view.conditions(&directories));
+            conditional.checks.extend(validated.conditions(&directories));
         }
         let command = Signed { transaction: conditional, advance_to, signature: signature.clone() }.into();
 
@@ -367,7 +369,7 @@ fn write(
             // again. If a condition of the caller's on the same key has failed as well, the next try returns
             // that error.
             Err(Error::CompareFailed { key, .. })
-                if view.is_outdated(engine, &key, &transaction, &directories) => {}
+                if validated.is_outdated(engine, &key, &transaction, &directories) => {}
             result => return result,
         }
     }
@@ -377,14 +379,14 @@ fn write(
 /// Records the state of the directories against which a write was validated, so that the write can be made
 /// conditional on them being unchanged. It keeps no references to nodes, because the tree is copy-on-write,
 /// and the write would have to copy any node that is still shared.
-pub(super) struct CheckedView {
+pub(super) struct ValidatedState {
     index: Index,
     /// The newest index and the number of nodes of each directory at the time when the write was validated,
     /// in the order in which the directories were checked.
     contents: Vec<DirectoryFingerprint>,
 }
 
-impl CheckedView {
+impl ValidatedState {
     /// Returns one transaction condition for each of `directories`, which requires that it has not changed
     /// since the write was validated.
     fn conditions(&self, directories: &[Arc<GuardedDirectory>]) -> impl Iterator<Item = Check> {
@@ -446,7 +448,7 @@ pub(super) fn check(
     engine: &Engine,
     transaction: Transaction,
     directories: &[Arc<GuardedDirectory>],
-) -> Result<CheckedView, Error> {
+) -> Result<ValidatedState, Error> {
     let root = engine.tree().root().clone();
     let expiring = first_expiring_key(&transaction, directories, &root).cloned();
     drop(root);
@@ -474,8 +476,8 @@ fn write_v3(
     directories: &[Arc<GuardedDirectory>],
     deadline: Deadline,
 ) -> WriteAnswer {
-    let mut is_latest = false;
-    for _ in 0..TRIES_MAX {
+    let mut has_caught_up = false;
+    for _ in 0..ATTEMPTS_MAX {
         let verdict = check_v3(engine, txn, directories);
 
         // `command.checks` contains conditions that the client's permissions are unchanged. If one fails, the
@@ -492,9 +494,9 @@ fn write_v3(
             }
             // Validation may have failed because this member lags behind writes that the caller has seen.
             // Catch up once, and check again.
-            _ if !is_latest => {
+            _ if !has_caught_up => {
                 engine.wait_for_linearizable_read_until(deadline)?;
-                is_latest = true;
+                has_caught_up = true;
                 continue;
             }
             Ok(Err(refused)) => return Ok(WriteResult::V3(Box::new(Err(refused)))),
@@ -560,7 +562,7 @@ fn run_checks(
     after: &Node,
     index: Index,
     directories: &[Arc<GuardedDirectory>],
-) -> Result<CheckedView, Error> {
+) -> Result<ValidatedState, Error> {
     for GuardedDirectory { dir, check } in directories.iter().map(|directory| &**directory) {
         let Some(check) = check else { continue };
         check(before.descendant(dir), after.descendant(dir))
@@ -568,7 +570,7 @@ fn run_checks(
     }
     let contents =
         directories.iter().map(|directory| DirectoryFingerprint::of(before, &directory.dir)).collect();
-    Ok(CheckedView { index, contents })
+    Ok(ValidatedState { index, contents })
 }
 
 /// Returns the first key to which `transaction` gives a TTL whose expiry would change one of the validated
@@ -598,15 +600,15 @@ fn first_expiring_key<'a>(
 fn may_change(operation: OperationRef<'_>, dir: &Key, root: Option<&Node>) -> bool {
     let has_ttl = |key: &Key| root.and_then(|root| root.descendant(key)?.deadline()).is_some();
     match operation {
-        OperationRef::Put(put) => is_near(&put.key, dir) && !(operation.is_renewal() && has_ttl(&put.key)),
-        OperationRef::Delete(delete) => is_near(&delete.key, dir),
+        OperationRef::Put(put) => overlaps(&put.key, dir) && !(operation.is_renewal() && has_ttl(&put.key)),
+        OperationRef::Delete(delete) => overlaps(&delete.key, dir),
         OperationRef::CreateInOrder(create) => is_within(&create.directory, dir),
     }
 }
 
 /// Returns true if a write to `key` can change `dir`, because `key` is `dir` itself, a descendant or an
 /// ancestor.
-fn is_near(key: &Key, dir: &Key) -> bool {
+fn overlaps(key: &Key, dir: &Key) -> bool {
     is_within(key, dir) || dir.is_below(key)
 }
 

@@ -20,9 +20,9 @@
 //! If the queue or the tree is full, [`admission`] refuses a write before it is queued. If the disk or the
 //! log is full, the replica refuses it (`src/state/replica/admission.rs`).
 //!
-//! All kinds of engine can have two more threads, which start when they are first needed. `spinney-callback`
-//! runs the callbacks of [`Pending::on_done`], and `spinney-guard` runs the queued writes that [`guards`]
-//! have to validate.
+//! All kinds of engine can have three more threads, which start when they are first needed. `spinney-callback`
+//! runs the callbacks of [`Pending::on_done`], `spinney-guard` runs the queued writes that [`guards`] have to
+//! validate, and `spinney-timer` runs the [`timers`].
 
 mod admission;
 mod clock;
@@ -40,6 +40,7 @@ mod shared;
 mod standalone;
 mod stats;
 mod sync_primitives;
+mod timers;
 
 #[cfg(feature = "testing")]
 pub use clock::simulated::{SimulatedEnvironment, simulate};
@@ -66,13 +67,13 @@ pub(crate) use offline::backup::{BackupSummary, read_backup, restore, verify_bac
 pub use offline::new_history::{NewHistory, backup_of};
 pub(crate) use offline::recover::RecoverableDirectory;
 pub use offline::restored_index::RESTORE_INDEX_JUMP;
-pub(crate) use result::alarms::Alarm;
 pub(crate) use result::oneshot::Oneshot;
 pub(crate) use result::pending::sealed::FromWriteResult;
 pub use result::pending::{Outcome, Pending};
 pub(crate) use shared::{Deadline, SubmitMode};
 pub(crate) use standalone::StandaloneEngine;
 pub(crate) use stats::{LogStats, SyncTimes};
+pub(crate) use timers::Alarm;
 
 /// The approximate memory that a queued write uses in addition to its payload. This is more than the overhead
 /// of a log entry, so a batch whose size is estimated with it is sure to fit into a log record.

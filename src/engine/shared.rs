@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use super::admission::Admission;
 use super::clock::Clock;
 use super::config::StoreConfig;
-use super::result::alarms::Alarms;
 use super::result::callbacks::Callbacks;
+use super::timers::TimerThread;
 use crate::base::model::ids::Timestamp;
 use crate::base::options::{TREE_BYTES, hint};
 use crate::base::problem::{HealthProblem, PostedProblems, ProblemKind};
@@ -54,7 +54,7 @@ pub(super) struct Shared {
     pub(super) admission: Arc<Admission>,
     /// Runs the completion callbacks of writes. The engine closes it after it has sent its last result.
     pub(super) callbacks: Arc<Callbacks>,
-    pub(super) alarms: Arc<Alarms>,
+    pub(super) timers: Arc<TimerThread>,
     pub(super) posted_problems: Arc<PostedProblems>,
 }
 
@@ -73,7 +73,7 @@ impl Shared {
             state: Arc::clone(state),
             admission,
             callbacks: Arc::default(),
-            alarms: Alarms::new(),
+            timers: TimerThread::new(),
             posted_problems: Arc::default(),
         })
     }

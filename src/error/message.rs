@@ -190,8 +190,8 @@ mod tests {
         assert_eq!(printed(Loss::Expired), "the lease is lost: it was not renewed in time");
         assert_eq!(printed(KeyError::Empty), Error::from(KeyError::Empty).to_string());
 
-        let damage = || WalError::damaged(std::path::PathBuf::from("log"), 0_u64, "a bad checksum");
-        assert_eq!(printed(damage()), damage().to_string());
+        let corruption = || WalError::damaged(std::path::PathBuf::from("log"), 0_u64, "a bad checksum");
+        assert_eq!(printed(corruption()), corruption().to_string());
 
         let problem =
             Problem { key: Key::parse("/a").unwrap(), index: Index::new(1), reason: "bad".to_owned() };

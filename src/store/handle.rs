@@ -46,12 +46,12 @@ pub(super) struct Handle {
     background: Option<Arc<Engine>>,
     /// False in the handles of the store's own threads and of its own server, which do not keep it open.
     closes_on_drop: bool,
-    duties: ShutdownDuties,
+    shutdown: ShutdownState,
 }
 
 /// What a store has to do at its end, besides closing its engine.
 #[derive(Default)]
-struct ShutdownDuties {
+struct ShutdownState {
     /// The HTTP server that was opened together with the store. Dropping the box stops the server.
     server: Mutex<Option<Box<dyn Send>>>,
     leaves_cluster: AtomicBool,
@@ -69,7 +69,7 @@ impl Handle {
 
     /// Stops the HTTP server that the store owns, if there is one.
     fn stop_server(&self) {
-        let Some(server) = self.duties.server.lock().take() else { return };
+        let Some(server) = self.shutdown.server.lock().take() else { return };
         if self.engine.check_process().is_err() {
             // In a forked child, the server's threads do not exist, and its sockets belong to the parent.
             return std::mem::forget(server);
@@ -77,7 +77,7 @@ impl Handle {
 
         // Dropping the server joins its threads. The current thread is one of them if a guard closes the store
         // while it validates a client's write. So join them on another thread, and give up after a while.
-        let _ = run_within(SERVER_STOP_TIMEOUT, move || drop(server));
+        let _ = run_with_timeout(SERVER_STOP_TIMEOUT, move || drop(server));
     }
 }
 
@@ -103,7 +103,7 @@ impl Store {
             election_timeout,
             background,
             closes_on_drop: true,
-            duties: ShutdownDuties::default(),
+            shutdown: ShutdownState::default(),
         }))
     }
 
@@ -147,15 +147,15 @@ impl Store {
     /// Implements [`Store::shutdown`]. Blocks for at most [`SHUTDOWN_TIMEOUT`].
     pub(super) fn run_shutdown(self) -> Result<(), Error> {
         self.engine().check_process()?;
-        let outcome = run_within(SHUTDOWN_TIMEOUT, move || {
+        let outcome = run_with_timeout(SHUTDOWN_TIMEOUT, move || {
             let mut result = Ok(());
-            self.0.duties.once.get_or_init(|| result = self.take_shutdown_steps());
+            self.0.shutdown.once.get_or_init(|| result = self.run_shutdown_steps());
             result
         })?;
         outcome.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
-    fn take_shutdown_steps(&self) -> Result<(), Error> {
+    fn run_shutdown_steps(&self) -> Result<(), Error> {
         // Release first, because a member can no longer write after it has left.
         self.0.services.close_with(Service::shut_down);
         let deadline = Clock::deadline(RELEASE_TIMEOUT);
@@ -165,14 +165,14 @@ impl Store {
 
         // The requests that the server still has to answer need the cluster, too.
         self.0.stop_server();
-        let left = self.leave_if_asked();
+        let left = self.leave_if_configured();
         self.engine().close();
         left
     }
 
-    fn leave_if_asked(&self) -> Result<(), Error> {
+    fn leave_if_configured(&self) -> Result<(), Error> {
         #[cfg(feature = "cluster")]
-        if self.0.duties.leaves_cluster.load(Ordering::Relaxed)
+        if self.0.shutdown.leaves_cluster.load(Ordering::Relaxed)
             && let Some(cluster) = self.cluster()
         {
             return match cluster.leave() {
@@ -186,7 +186,7 @@ impl Store {
 
     /// Makes [`Store::shutdown`] remove this member from its cluster.
     pub(crate) fn leave_at_shutdown(&self) {
-        self.0.duties.leaves_cluster.store(true, Ordering::Relaxed);
+        self.0.shutdown.leaves_cluster.store(true, Ordering::Relaxed);
     }
 
     /// Returns a handle for the server that will be passed to [`Store::own_server`]. It works like a clone, but
@@ -198,13 +198,13 @@ impl Store {
             election_timeout: self.0.election_timeout,
             background: self.0.background.clone(),
             closes_on_drop: false,
-            duties: ShutdownDuties::default(),
+            shutdown: ShutdownState::default(),
         }))
     }
 
     /// Keeps `server` until the store closes, and then drops it before the engine stops.
     pub(crate) fn own_server(&self, server: Box<dyn Send>) {
-        *self.0.duties.server.lock() = Some(server);
+        *self.0.shutdown.server.lock() = Some(server);
     }
 }
 
@@ -256,7 +256,7 @@ impl WeakStore {
             election_timeout: Duration::ZERO,
             background: None,
             closes_on_drop: false,
-            duties: ShutdownDuties::default(),
+            shutdown: ShutdownState::default(),
         };
         Some(Store(Arc::new(handle)))
     }
@@ -331,7 +331,7 @@ impl ServiceRegistry {
 
 /// Runs `work` on a new thread, and waits for its result. After `limit`, returns an error and lets it continue.
 /// If `work` panics, the inner result contains the panic.
-fn run_within<T: Send + 'static>(
+fn run_with_timeout<T: Send + 'static>(
     limit: Duration,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<thread::Result<T>, Error> {

@@ -22,11 +22,11 @@ use crate::state::tree::{Command, Operation, Signed, Transaction, undo, undo_edi
 use crate::state::watch::{Filter, UndoableHistory};
 
 /// Maximum number of attempts that [`Store::revert`] makes while other writers keep changing the directory.
-const TRIES_MAX: usize = 200;
+const ATTEMPTS_MAX: usize = 200;
 
 /// The first attempts of a revert are strict: they fail if the directory has changed since it was read. After
 /// this many attempts, the revert drops that condition, so that it can succeed in a busy directory.
-const STRICT_TRIES: usize = 100;
+const STRICT_ATTEMPTS: usize = 100;
 
 /// A node as it was at an earlier index.
 struct EarlierNode {
@@ -186,7 +186,7 @@ impl Store {
 
     /// Implements [`Store::get_at`] for a key that is already parsed.
     pub(crate) async fn node_at(&self, key: &Key, index: Index) -> Result<Option<Node>, Error> {
-        let found = self.earlier(key, index);
+        let found = self.earlier_node(key, index);
         #[cfg(feature = "connect")]
         if let (Err(Error::HistoryGone { .. }), Some(mirror)) = (&found, self.engine().mirror())
             && self.engine().can_read_edits()
@@ -198,12 +198,12 @@ impl Store {
 
     /// Like [`Store::node_at`], but never asks a member. Returns `None` as well if the history is too short.
     pub(crate) fn local_node_at(&self, key: &Key, index: Index) -> Option<Node> {
-        self.earlier(key, index).ok()?.node
+        self.earlier_node(key, index).ok()?.node
     }
 
     /// Rebuilds the node at `key` as it was after the change `index`, by undoing all later changes on a copy
     /// of the tree. Uses only local data.
-    fn earlier(&self, key: &Key, index: Index) -> Result<EarlierNode, Error> {
+    fn earlier_node(&self, key: &Key, index: Index) -> Result<EarlierNode, Error> {
         self.engine().check_mirrored(key)?;
         let (view, recorded) = self.view_with_history(Index::new(index.get().saturating_add(1)));
         if index > view.index() {
@@ -357,13 +357,13 @@ impl Store {
             if let Some(read) = store.engine().start_linearizable_read::<()>() {
                 read.await?;
             }
-            let wanted = store.earlier(&dir, index)?;
+            let wanted = store.earlier_node(&dir, index)?;
 
             let mut changes = Vec::new();
             let mut is_strict = true;
             let mut failure = Error::Busy;
-            'attempts: for tries in 0..TRIES_MAX {
-                if tries >= STRICT_TRIES {
+            'attempts: for attempt in 0..ATTEMPTS_MAX {
+                if attempt >= STRICT_ATTEMPTS {
                     is_strict = false;
                 }
 
@@ -402,7 +402,7 @@ impl Store {
 
     /// Returns the operations that turn `dir` in `view` into what it was after the change `index`.
     pub(crate) fn plan_revert(&self, dir: &Key, index: Index, view: &View) -> Result<Vec<Operation>, Error> {
-        self.revert_operations(dir, &self.earlier(dir, index)?, view, true)
+        self.revert_operations(dir, &self.earlier_node(dir, index)?, view, true)
     }
 
     fn revert_operations(
@@ -454,14 +454,14 @@ impl Store {
     /// the expected result. Fails if a guard refuses, or if the result cannot be computed locally.
     #[cfg(feature = "connect")]
     async fn check_guards_before_revert(&self, dir: &Key, index: Index) -> Result<(), Error> {
-        if !self.engine().has_guard_near(dir) {
+        if !self.engine().has_overlapping_guard(dir) {
             return Ok(());
         }
         self.latest().await?;
 
         // Guards do not care whether files with a TTL are restored, because guarded directories contain none.
         let wanted = EarlierNode { node: self.node_at(dir, index).await?, includes_ttl_files: true };
-        for _ in 0..TRIES_MAX {
+        for _ in 0..ATTEMPTS_MAX {
             let view = self.view();
             let operations = self.revert_operations(dir, &wanted, &view, true)?;
             let command = Command::Transaction(Transaction { checks: Vec::new(), operations });

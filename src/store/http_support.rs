@@ -292,7 +292,7 @@ impl Store {
     /// Returns two latency statistics: how long disk syncs take, and how long writes take from their arrival
     /// until they are applied. `None` for an in-memory store. This can block while the log is synced to disk.
     pub(crate) fn log_times(&self) -> Option<(SyncTimes, SyncTimes)> {
-        self.engine().log_status().0.map(|facts| (facts.syncs, facts.commits))
+        self.engine().log_status().0.map(|stats| (stats.syncs, stats.commits))
     }
 
     /// Free space and size of the disk in bytes, if the system reports them.
@@ -329,7 +329,7 @@ mod tests {
         Command::Put(PutCommand { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false })
     }
 
-    fn a_direct_write_does_not_overtake_waiting_writes(rounds: usize) {
+    fn an_inline_write_does_not_overtake_queued_writes(rounds: usize) {
         let store = Store::in_memory();
         for _ in 0..rounds {
             let before = (0..20).map(|_| store.submit::<Arc<Change>>(put())).collect::<Vec<_>>();
@@ -340,7 +340,7 @@ mod tests {
         }
     }
 
-    quick_and_long!(a_direct_write_does_not_overtake_waiting_writes, 200, 1_000);
+    quick_and_long!(an_inline_write_does_not_overtake_queued_writes, 200, 1_000);
 
     #[test]
     fn a_single_write_is_complete_when_it_returns() {

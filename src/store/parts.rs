@@ -130,15 +130,15 @@ fn same_node(view: &View, key: &Key) -> Check {
 /// `bytes_max`, the result is a single condition, which a heartbeat does break.
 fn same_content(view: &View, dir: &Node, bytes_max: usize) -> Vec<Check> {
     // Collect the files that may receive heartbeats, and the directories above them.
-    let mut beating = BTreeSet::new();
+    let mut renewable = BTreeSet::new();
     for file in dir.descendants_with_hidden().filter(|node| !node.is_dir() && !is_permanent(node)) {
         for path in with_ancestors(file.key()) {
-            if !beating.insert(path) {
+            if !renewable.insert(path) {
                 break;
             }
         }
     }
-    if beating.is_empty() {
+    if renewable.is_empty() {
         return vec![unchanged(view, dir.key())];
     }
 
@@ -150,7 +150,7 @@ fn same_content(view: &View, dir: &Node, bytes_max: usize) -> Vec<Check> {
     let mut bytes = 0;
     let mut pending = vec![dir];
     while let Some(node) = pending.pop() {
-        let check = if beating.contains(node.key().as_str()) {
+        let check = if renewable.contains(node.key().as_str()) {
             pending.extend(node.entries().into_iter().flat_map(|children| children.iter()));
             Check { key: node.key().clone(), expect: Expect::Present }
         } else {
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_planned_deletion_tolerates_heartbeats_but_no_other_change_of_its_directory() {
+    fn a_planned_deletion_tolerates_renewals_but_no_other_change_of_its_directory() {
         assert!(deletion_survives(|store| store.txn().set("/other", 1)));
         assert!(deletion_survives(|store| store.txn().put("/app/web/1", |put| put.ttl(TTL).refresh())));
         assert!(deletion_survives(|store| store.txn().put("/app/web/1", |put| put.ttl(TTL).value("now"))));

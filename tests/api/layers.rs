@@ -93,7 +93,7 @@ fn imports<'a>(file: &'a str, code: &'a str) -> Vec<Vec<&'a str>> {
 
 #[test]
 fn imports_point_down() {
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     for (file, code) in sources().iter().filter(|(file, _)| !DECLARATIONS.contains(&file.as_str())) {
         let Some((own_module, own_line)) = layer(&module_path(file)) else {
             panic!("add the module of {file} to LAYERS and to ARCHITECTURE.md");
@@ -104,11 +104,11 @@ fn imports_point_down() {
                 line > own_line || module == own_module || EXCEPTIONS.contains(&(file, &module))
             });
             if !is_allowed {
-                faults.push(format!("{file} imports crate::{}", import.join("::")));
+                violations.push(format!("{file} imports crate::{}", import.join("::")));
             }
         }
     }
-    assert!(faults.is_empty(), "move the type down, or the decision up:\n{}", faults.join("\n"));
+    assert!(violations.is_empty(), "move the type down, or the decision up:\n{}", violations.join("\n"));
 }
 
 #[test]

@@ -94,9 +94,9 @@ impl Store {
         };
         let mut effects = Vec::new();
         let result = state.tree.apply(Timestamp::default(), Command::Transaction(transaction), &mut effects);
-        let answer = result.map(|_| effects.into_iter().map(|effect| effect.change).collect());
+        let changes = result.map(|_| effects.into_iter().map(|effect| effect.change).collect());
         let mut write = write.0.lock().unwrap();
-        write.0 = Some(answer.map_err(Error::from));
+        write.0 = Some(changes.map_err(Error::from));
         write.1.take().into_iter().for_each(Waker::wake);
         true
     }
@@ -235,7 +235,7 @@ fn a_release_beside_a_put_leaves_no_key(orders: usize) {
 
 quick_and_long!(a_release_beside_a_put_leaves_no_key, 60, 5_000);
 
-fn the_thread_tells_of_an_expiry_while_the_store_stalls(orders: usize) {
+fn the_thread_reports_an_expiry_while_the_store_stalls(orders: usize) {
     check(orders, TTL / 10 * 9, |renewer| {
         let lease = renewer.open(LeaseKind::Keys, TTL);
         let listening = Arc::clone(&lease);
@@ -245,7 +245,7 @@ fn the_thread_tells_of_an_expiry_while_the_store_stalls(orders: usize) {
     });
 }
 
-quick_and_long!(the_thread_tells_of_an_expiry_while_the_store_stalls, 60, 5_000);
+quick_and_long!(the_thread_reports_an_expiry_while_the_store_stalls, 60, 5_000);
 
 /// Waker of a task that owns a lease. Waking or dropping it drops the task.
 struct Task(#[expect(dead_code, reason = "its drop matters")] Lease);

@@ -21,9 +21,9 @@
 //! # Adding a call of `Store` that asks the member
 //!
 //! A call that only combines existing reads and writes needs no new request. For any other call, follow
-//! `Store::get_latest` and its request `Ask::Node`:
+//! `Store::get_latest` and its request `MirrorCall::Node`:
 //!
-//! 1. In `protocol/frames.rs`, add a variant to `Ask`, and one to `Reply` if none fits. Put them last,
+//! 1. In `protocol/frames.rs`, add a variant to `MirrorCall`, and one to `Reply` if none fits. Put them last,
 //!    because the order of the variants defines the wire format.
 //! 2. In `client/mod.rs`, add a method that sends the request. Call it from `Store` if
 //!    `self.engine().mirror()` returns a mirror. That branch needs `#[cfg(feature = "connect")]`.
@@ -40,7 +40,7 @@
 //!
 //! ## Older members
 //!
-//! A member closes the connection if it receives a request that it does not know. `Requests::send` in
+//! A member closes the connection if it receives a request that it does not know. `RequestTracker::send` in
 //! `client/requests.rs` therefore lists the requests that version 1 of the protocol lacks, and fails them
 //! with `Error::NotUpgraded` if the member speaks that version. Add yours to the list.
 //!

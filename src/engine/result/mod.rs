@@ -3,10 +3,8 @@
 //!
 //! Each request has a [`oneshot`] channel. The engine holds the sending end, a [`responder`], and the caller
 //! holds the receiving end, a [`Pending`](pending::Pending). Start reading there. [`callbacks`] runs
-//! completion callbacks, [`latch`] wakes all blocked callers of a batch at once, and [`alarms`] wakes those whose
-//! timeout has passed.
+//! completion callbacks, and [`latch`] wakes all blocked callers of a batch at once.
 
-pub(super) mod alarms;
 pub(super) mod callbacks;
 pub(super) mod latch;
 pub(super) mod oneshot;

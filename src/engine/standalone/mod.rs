@@ -66,7 +66,7 @@ use crate::state::replica::{Recovered, Replica};
 use crate::state::tree::{Command, Tree};
 use crate::state::watch::{CatchUp, Watch, WatchRequest};
 use write_queue::{Closed, WriteQueue};
-use writer::{DirectWrite, QueuedWrite, Writer};
+use writer::{InlineWrite, QueuedWrite, Writer};
 
 /// Maximum size of a batch of queued writes. A larger one would delay the result of its first write.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -91,7 +91,7 @@ pub(crate) struct StandaloneEngine {
     next_latch: NextLatch,
     published: PublishedStatus,
     /// Notified when a background disk thread has finished a job. Wait on it with the writer lock.
-    job_ended: Condvar,
+    job_finished: Condvar,
     /// If expiring keys has failed, for example because the log was full, the worker does not retry before
     /// this timestamp, in milliseconds on the store's clock.
     expire_after: AtomicU64,
@@ -102,7 +102,7 @@ pub(crate) struct StandaloneEngine {
     term: AtomicU64,
     /// True if the last batch was written so quickly that a thread of an async runtime can afford to perform
     /// the next write itself.
-    is_quick: AtomicBool,
+    was_last_batch_fast: AtomicBool,
     threads: Mutex<Vec<JoinHandle<()>>>,
     /// Thread that writes what is in the queue.
     worker: Mutex<Option<JoinHandle<()>>>,
@@ -115,7 +115,7 @@ impl StandaloneEngine {
     pub(crate) fn in_memory(config: StoreConfig) -> Result<Arc<Self>, Error> {
         config.check()?;
         let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
-        let recovered = empty(&config);
+        let recovered = empty_state(&config);
         Self::start_with(identity, config, recovered, None)
     }
 
@@ -174,14 +174,14 @@ impl StandaloneEngine {
                 let wal = Wal::create(Arc::clone(&disk), wal_config(&config), identity, None)?;
                 #[cfg(feature = "tracing")]
                 crate::engine::trace_new_store(&*disk);
-                (identity, empty(&config), wal)
+                (identity, empty_state(&config), wal)
             }
             Some(identity) => {
                 if let Some(reason) = stop_file::read(&*disk)? {
                     return Err(Error::Stopped { why: reason.to_string() });
                 }
                 let recovered = recover(&disk, &recovery, &config)?;
-                check_alone(&recovered.raft_state, identity.member)?;
+                check_single_member(&recovered.raft_state, identity.member)?;
                 (identity, recovered, recovery.into_wal(wal_config(&config))?)
             }
         };
@@ -207,12 +207,12 @@ impl StandaloneEngine {
             queue: WriteQueue::new(Writer::new(replica, clock.log_reading())),
             next_latch: NextLatch::default(),
             published: PublishedStatus::default(),
-            job_ended: Condvar::new(),
+            job_finished: Condvar::new(),
             expire_after: AtomicU64::new(0),
             retry_at: AtomicU64::new(0),
             applied: AtomicU64::new(0),
             term: AtomicU64::new(0),
-            is_quick: AtomicBool::new(true),
+            was_last_batch_fast: AtomicBool::new(true),
             threads: Mutex::default(),
             worker: Mutex::default(),
             weak_self: weak_self.clone(),
@@ -258,9 +258,9 @@ impl StandaloneEngine {
             && !writer.replica.is_blocked()
             && self.queue.is_empty(&mut writer)?
         {
-            return match self.write_here(writer, command, WriteReservations::default()) {
-                DirectWrite::Done(answer) => answer,
-                DirectWrite::Waiting(result) => pending::wait(&result),
+            return match self.write_inline(writer, command, WriteReservations::default()) {
+                InlineWrite::Done(result) => result,
+                InlineWrite::Waiting(result) => pending::wait(&result),
             };
         }
 
@@ -288,14 +288,14 @@ impl StandaloneEngine {
         command: Command,
         reservations: WriteReservations,
     ) -> Pending<T> {
-        if self.is_quick.load(Ordering::Relaxed)
+        if self.was_last_batch_fast.load(Ordering::Relaxed)
             && let Some(mut writer) = self.queue.try_lock_writer()
             && !writer.replica.is_blocked()
             && self.queue.is_empty(&mut writer) == Ok(true)
         {
-            return match self.write_here(writer, command, reservations) {
-                DirectWrite::Done(answer) => Pending::ready(answer),
-                DirectWrite::Waiting(result) => Pending::new(Ok(result), &self.shared.callbacks),
+            return match self.write_inline(writer, command, reservations) {
+                InlineWrite::Done(result) => Pending::ready(result),
+                InlineWrite::Waiting(result) => Pending::new(Ok(result), &self.shared.callbacks),
             };
         }
         Pending::new(self.submit(command, reservations), &self.shared.callbacks)
@@ -374,7 +374,7 @@ impl StandaloneEngine {
         }
 
         if self.retry_time().is_some_and(|time| time <= self.now()) {
-            self.retry(&mut writer);
+            self.retry_after_disk_full(&mut writer);
         }
     }
 
@@ -412,7 +412,7 @@ impl StandaloneEngine {
     }
 
     /// State of the log, if there is one, and the problems that keep writes from working.
-    pub(super) fn log_status(&self) -> LogStatus {
+    pub(super) fn log_status(&self) -> WriterStatus {
         let published = &self.published;
         let busy_for = published.busy_for(self.shared.clock.log_reading().running);
         if !published.is_syncing.load(Ordering::Acquire)
@@ -441,21 +441,21 @@ impl StandaloneEngine {
 
     /// Publishes the current status and then runs `sync`, so that other threads can read the status without
     /// waiting for the disk.
-    fn while_published<T>(&self, writer: &Writer, sync: impl FnOnce() -> T) -> T {
+    fn with_published_status<T>(&self, writer: &Writer, sync: impl FnOnce() -> T) -> T {
         // Do not check here whether the data directory was removed, because that costs a system call. The
         // sync checks it anyway, and fails if so.
-        *self.published.status.lock() = self.describe(writer, false);
+        *self.published.status.lock() = self.build_status(writer, false);
         self.published.is_syncing.store(true, Ordering::Release);
         let result = sync();
         self.published.is_syncing.store(false, Ordering::Release);
         result
     }
 
-    fn log_status_of(&self, writer: &Writer) -> LogStatus {
-        self.describe(writer, writer.replica.is_log_removed())
+    fn log_status_of(&self, writer: &Writer) -> WriterStatus {
+        self.build_status(writer, writer.replica.is_log_removed())
     }
 
-    fn describe(&self, writer: &Writer, is_log_removed: bool) -> LogStatus {
+    fn build_status(&self, writer: &Writer, is_log_removed: bool) -> WriterStatus {
         let Writer { replica, failure, syncs, .. } = writer;
         let stats = if replica.has_log() {
             Some(LogStats {
@@ -515,7 +515,7 @@ impl StandaloneEngine {
 }
 
 /// State of the log, if there is one, and the problems that keep writes from working.
-type LogStatus = (Option<LogStats>, Vec<HealthProblem>);
+type WriterStatus = (Option<LogStats>, Vec<HealthProblem>);
 
 /// A copy of the writer's status, which other threads can read without taking the writer lock.
 ///
@@ -523,7 +523,7 @@ type LogStatus = (Option<LogStats>, Vec<HealthProblem>);
 /// before each fsync. If the lock is held for long for any other reason, callers get the most recent copy.
 #[derive(Default)]
 struct PublishedStatus {
-    status: Mutex<LogStatus>,
+    status: Mutex<WriterStatus>,
     /// True while the writer waits for a disk sync. During that time, `status` is up to date.
     is_syncing: AtomicBool,
     /// When the thread that holds the writer lock began its current operation, in milliseconds since the
@@ -555,12 +555,12 @@ impl From<Closed> for Error {
 }
 
 /// State of a new store.
-fn empty(config: &StoreConfig) -> Recovered {
+fn empty_state(config: &StoreConfig) -> Recovered {
     Recovered::start(InitialState::new_cluster(Membership::alone(FIRST_MEMBER)), &replica_config(config))
 }
 
 /// Checks that a directory belongs to a cluster of one.
-fn check_alone(known: &InitialState, member: MemberId) -> Result<(), Error> {
+fn check_single_member(known: &InitialState, member: MemberId) -> Result<(), Error> {
     let membership = known.membership();
     let has_entries = known.last() != EntryId::default();
     if has_entries && membership.is_alone(member) {

@@ -127,7 +127,7 @@ fn the_status_during_a_sync_has_all_earlier_writes() {
     let engine = StandaloneEngine::open_on(Arc::new(SimulatedDisk::new()), StoreConfig::default()).unwrap();
     engine.write(Command::Expire).unwrap();
     let writer = engine.queue.lock_writer();
-    let (stats, problems) = engine.while_published(&writer, || engine.log_status());
+    let (stats, problems) = engine.with_published_status(&writer, || engine.log_status());
     assert_eq!(stats.unwrap().applied, writer.replica.applied());
     assert_eq!(problems, []);
     drop(writer);
@@ -145,7 +145,7 @@ fn a_step_that_stalls_becomes_a_problem() {
         stats.is_some_and(|stats| stats.bytes > 0)
             && problems == [HealthProblem::new(ProblemKind::Stalled, STALLED)]
     });
-    engine.finish(&mut writer);
+    engine.drain_outputs(&mut writer);
     drop(writer);
     assert!(is_reported && engine.log_status().1.is_empty());
     engine.close();

@@ -42,15 +42,15 @@ use crate::state::watch::CatchUp;
 
 /// Shortest and longest pause before expiry is retried after the log had no space for it. The pause starts short
 /// and then doubles, because the log often waits only a moment for its next segment, while a disk stays full for long.
-const EXPIRY_PAUSE_MIN: Duration = Duration::from_millis(5);
-const EXPIRY_PAUSE_MAX: Duration = Duration::from_millis(500);
+const EXPIRY_BACKOFF_MIN: Duration = Duration::from_millis(5);
+const EXPIRY_BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// Interval at which a store with a full disk looks for free space.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const DISK_FULL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// If the last batch took no longer than this, a server thread may perform the next write itself instead of
 /// queuing it.
-const QUICK_BATCH_MAX: Duration = Duration::from_millis(2);
+const FAST_BATCH_MAX: Duration = Duration::from_millis(2);
 
 /// Time from a write to its sync with [`Durability::Process`].
 const SYNC_DELAY: Duration = Duration::from_millis(100);
@@ -65,7 +65,7 @@ pub(super) struct Writer {
     /// after each disk sync.
     now: ClockReading,
     /// How long to wait before retrying, if the next attempt to expire keys fails.
-    expiry_pause: Duration,
+    expiry_backoff: Duration,
     callers: BatchCallers,
     outputs: VecDeque<ReplicaOutput>,
     /// Once this is set, all writes fail with it. That happens when the log fails or is closed, or if the
@@ -85,7 +85,7 @@ impl Writer {
         Self {
             replica,
             now,
-            expiry_pause: EXPIRY_PAUSE_MIN,
+            expiry_backoff: EXPIRY_BACKOFF_MIN,
             callers: BatchCallers::default(),
             outputs: VecDeque::new(),
             failure: None,
@@ -98,7 +98,7 @@ impl Writer {
     }
 
     /// Runs `call` on the replica (Raft, the log and the tree) with the last reading of the clock. The
-    /// actions that it asks for, such as disk syncs, are queued until [`StandaloneEngine::finish`] carries
+    /// actions that it asks for, such as disk syncs, are queued until [`StandaloneEngine::drain_outputs`] carries
     /// them out.
     fn call(
         &mut self,
@@ -110,7 +110,7 @@ impl Writer {
     }
 
     /// Refreshes the time that is passed to the replica, and marks the writer as busy. The caller must call
-    /// [`StandaloneEngine::finish`] afterwards, which marks it as idle again.
+    /// [`StandaloneEngine::drain_outputs`] afterwards, which marks it as idle again.
     pub(super) fn read_clock(&mut self, engine: &StandaloneEngine) {
         let clock = &engine.shared.clock;
         self.now = if self.replica.has_log() { clock.read() } else { clock.log_reading() };
@@ -126,17 +126,17 @@ impl Writer {
 
 impl StandaloneEngine {
     /// Performs a write on the calling thread, which holds the writer lock.
-    pub(super) fn write_here(
+    pub(super) fn write_inline(
         &self,
         mut writer: MutexGuard<'_, Writer>,
         command: Command,
         reservations: WriteReservations,
-    ) -> DirectWrite {
+    ) -> InlineWrite {
         // A store in memory can skip the encoding. Only the log needs it, because the tree receives the
         // original command.
         let payload = if writer.replica.has_log() { codec::encode_shared(&command) } else { Arc::default() };
         self.write_batch(&mut writer, iter::once(QueuedWrite { command, payload, responder: None }));
-        writer.callers.take_own_result(reservations)
+        writer.callers.take_inline_result(reservations)
     }
 
     /// Writes `batch` with one sync.
@@ -153,9 +153,9 @@ impl StandaloneEngine {
         if let Err(refusal) = begun {
             let refused: Vec<_> = proposals.map(|proposal| proposal.token).collect();
             for token in refused {
-                callers.answer(token, Err(refusal()));
+                callers.respond(token, Err(refusal()));
             }
-            self.finish(writer);
+            self.drain_outputs(writer);
         } else if proposals.len() == 1
             && let Some(CallerCommand { token, command, .. }) = proposals.next()
         {
@@ -171,7 +171,7 @@ impl StandaloneEngine {
         #[cfg(feature = "tracing")]
         self.trace_problems(writer);
         if let Some(began) = began {
-            self.is_quick.store(Clock::since(began) <= QUICK_BATCH_MAX, Ordering::Relaxed);
+            self.was_last_batch_fast.store(Clock::since(began) <= FAST_BATCH_MAX, Ordering::Relaxed);
         }
     }
 
@@ -184,11 +184,11 @@ impl StandaloneEngine {
     }
 
     /// Tries again what has failed for lack of space, so that the store recovers without a write.
-    pub(super) fn retry(&self, writer: &mut Writer) {
+    pub(super) fn retry_after_disk_full(&self, writer: &mut Writer) {
         self.retry_at.store(0, Ordering::Relaxed);
         writer.read_clock(self);
         let _ = self.begin_term(writer);
-        self.finish(writer);
+        self.drain_outputs(writer);
         #[cfg(feature = "tracing")]
         self.trace_problems(writer);
     }
@@ -209,10 +209,10 @@ impl StandaloneEngine {
         // was already due at `began`. Other keys may have become due during the sync, and the worker expires
         // those right away.
         if self.shared.state.is_anything_due(began) {
-            self.postpone_expiry(self.now().after(writer.expiry_pause));
-            writer.expiry_pause = (writer.expiry_pause * 2).min(EXPIRY_PAUSE_MAX);
+            self.postpone_expiry(self.now().after(writer.expiry_backoff));
+            writer.expiry_backoff = (writer.expiry_backoff * 2).min(EXPIRY_BACKOFF_MAX);
         } else {
-            writer.expiry_pause = EXPIRY_PAUSE_MIN;
+            writer.expiry_backoff = EXPIRY_BACKOFF_MIN;
         }
     }
 
@@ -250,12 +250,12 @@ impl StandaloneEngine {
     fn step(&self, writer: &mut Writer, input: ReplicaInput) {
         writer.read_clock(self);
         writer.call(self, |replica, now, outputs| replica.step(now, input, outputs));
-        self.finish(writer);
+        self.drain_outputs(writer);
     }
 
     /// Carries out the actions that Raft and the state machine ask for, such as disk syncs, until there are
     /// no more, and then marks the writer as idle.
-    pub(super) fn finish(&self, writer: &mut Writer) {
+    pub(super) fn drain_outputs(&self, writer: &mut Writer) {
         loop {
             while let Some(output) = writer.outputs.pop_front() {
                 self.execute(writer, output);
@@ -279,7 +279,7 @@ impl StandaloneEngine {
             threads.request_sync();
         }
         if writer.replica.needs_retry() && self.retry_time().is_none() {
-            let time = self.now().after(RETRY_PAUSE);
+            let time = self.now().after(DISK_FULL_RETRY_INTERVAL);
             self.retry_at.store(time.get(), Ordering::Relaxed);
             self.queue.set_timer(self.shared.clock.instant_of(time));
         }
@@ -290,7 +290,7 @@ impl StandaloneEngine {
         match output {
             ReplicaOutput::Sync(job) => {
                 let began = Clock::instant();
-                let synced = self.while_published(writer, || job.run(|_| {}));
+                let synced = self.with_published_status(writer, || job.run(|_| {}));
                 writer.syncs.add(Clock::since(began));
                 writer.read_clock(self);
                 writer.call(self, |replica, now, outputs| {
@@ -310,7 +310,7 @@ impl StandaloneEngine {
                     CallerAnswer::Refused(_) => unavailable(false, writer.record_failure()),
                     _ => unavailable(true, writer.record_failure()),
                 };
-                writer.callers.answer(token, Err(error));
+                writer.callers.respond(token, Err(error));
             }
             ReplicaOutput::SnapshotWritten(result) => writer.snapshot_result = Some(result),
             ReplicaOutput::Failed(_) => {
@@ -329,7 +329,7 @@ impl StandaloneEngine {
     /// writes.
     pub(super) fn wait_for_log_space(&self, writer: &mut MutexGuard<'_, Writer>) {
         while writer.replica.is_blocked() {
-            self.job_ended.wait(writer);
+            self.job_finished.wait(writer);
         }
     }
 
@@ -362,7 +362,7 @@ impl StandaloneEngine {
         for job in jobs {
             let done = job.run();
             self.step(&mut self.queue.lock_writer(), ReplicaInput::Done(done));
-            self.job_ended.notify_all();
+            self.job_finished.notify_all();
         }
     }
 
@@ -381,7 +381,7 @@ impl StandaloneEngine {
         if writer.failure.is_none() {
             writer.read_clock(self);
             writer.call(self, |replica, _, outputs| replica.snapshot_now(outputs));
-            self.finish(&mut writer);
+            self.drain_outputs(&mut writer);
         }
 
         loop {
@@ -389,7 +389,7 @@ impl StandaloneEngine {
                 (Some(result), _) => result.clone(),
                 (None, Some(failure)) => Err(explain(failure)),
                 (None, None) => {
-                    self.job_ended.wait(&mut writer);
+                    self.job_finished.wait(&mut writer);
                     continue;
                 }
             };
@@ -407,18 +407,18 @@ impl StandaloneEngine {
         if writer.replica.would_snapshot_speed_up_start() {
             writer.read_clock(self);
             writer.call(self, |replica, _, outputs| replica.snapshot_if_it_fits(outputs));
-            self.finish(&mut writer);
+            self.drain_outputs(&mut writer);
             self.wait_for_snapshot_job(&mut writer);
         }
         // The previous snapshot is removed only once the new one's mark is durable.
         while writer.replica.has_unsynced_mark() {
-            self.job_ended.wait(&mut writer);
+            self.job_finished.wait(&mut writer);
         }
     }
 
     pub(super) fn wait_for_snapshot_job(&self, writer: &mut MutexGuard<'_, Writer>) {
         while writer.replica.is_taking_snapshot() && writer.failure.is_none() {
-            self.job_ended.wait(writer);
+            self.job_finished.wait(writer);
         }
     }
 
@@ -451,7 +451,7 @@ impl StandaloneEngine {
             if let Some(job) = job {
                 let synced = job.run(|_| {});
                 self.step(&mut self.queue.lock_writer(), ReplicaInput::Synced(synced));
-                self.job_ended.notify_all();
+                self.job_finished.notify_all();
             }
             if delay == Err(RecvTimeoutError::Disconnected) {
                 return;
@@ -461,7 +461,7 @@ impl StandaloneEngine {
 }
 
 /// The outcome of a write that the caller has run on its own thread.
-pub(super) enum DirectWrite {
+pub(super) enum InlineWrite {
     /// The write has completed with this result.
     Done(WriteAnswer),
     /// The write is waiting for space in the log. Its result will arrive on this channel.
@@ -507,7 +507,7 @@ struct BatchCallers {
     /// becomes `None` when its caller has received the result.
     callers: VecDeque<Option<Caller>>,
     /// If a caller performs its write on its own thread, its result is stored here instead of being sent.
-    own_result: Option<WriteAnswer>,
+    inline_result: Option<WriteAnswer>,
 }
 
 struct Caller {
@@ -533,7 +533,7 @@ impl BatchCallers {
 
     /// Sends `result` to the caller whose write has the sequence number `token`. A blocked caller wakes only
     /// when the returned handle is dropped, so that all callers of a batch can be woken together.
-    fn answer(&mut self, token: u64, result: WriteAnswer) -> Option<Opener> {
+    fn respond(&mut self, token: u64, result: WriteAnswer) -> Option<Opener> {
         let caller = self.get(token)?;
         // Take only the responder and clear the slot in place, because moving the large `Caller` struct would
         // cost more.
@@ -545,7 +545,7 @@ impl BatchCallers {
         }
 
         let Some(responder) = responder else {
-            self.own_result = Some(result);
+            self.inline_result = Some(result);
             return None;
         };
         responder.send_in_batch(result)
@@ -553,9 +553,9 @@ impl BatchCallers {
 
     /// Returns the result of this thread's own write. If the write waits for space in the log, returns the
     /// channel that will have the result.
-    fn take_own_result(&mut self, reservations: WriteReservations) -> DirectWrite {
-        if let Some(answer) = self.own_result.take() {
-            return DirectWrite::Done(answer);
+    fn take_inline_result(&mut self, reservations: WriteReservations) -> InlineWrite {
+        if let Some(result) = self.inline_result.take() {
+            return InlineWrite::Done(result);
         }
 
         // Another thread will complete the write, so the caller needs a channel after all.
@@ -563,7 +563,7 @@ impl BatchCallers {
         let own = self.callers.iter_mut().flatten().find(|caller| caller.responder.is_none());
         let own = own.expect("a write has a result, or it waits for one");
         own.responder = Some(responder.holding(reservations));
-        DirectWrite::Waiting(result)
+        InlineWrite::Waiting(result)
     }
 }
 
@@ -581,7 +581,7 @@ impl Outputs for StepOutputs<'_> {
     fn push(&mut self, output: ReplicaOutput) {
         match output {
             ReplicaOutput::Answer { token, answer: CallerAnswer::Written { result } } => {
-                self.openers.extend(self.callers.answer(token, result.map_err(Error::from)));
+                self.openers.extend(self.callers.respond(token, result.map_err(Error::from)));
             }
             output => self.outputs.push_back(output),
         }

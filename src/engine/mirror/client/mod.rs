@@ -17,8 +17,8 @@
 mod address;
 mod cache;
 mod connection;
+mod failure_detector;
 mod next_batch;
-mod progress;
 mod provenance;
 mod remembered;
 mod requests;
@@ -59,7 +59,9 @@ use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::consensus::wal::Identity;
 use crate::engine::admission::WriteReservations;
 use crate::engine::clock::TIMEOUT_MAX;
-use crate::engine::mirror::protocol::{Ask, ConnectionId, MemberState, Prefixes, Reply, ReportedSettings};
+use crate::engine::mirror::protocol::{
+    ConnectionId, MemberState, MirrorCall, Prefixes, Reply, ReportedSettings,
+};
 use crate::engine::result::pending;
 use crate::engine::result::pending::{Queued, WriteAnswer};
 use crate::engine::result::responder::{Responder, ResultIfDropped};
@@ -75,7 +77,7 @@ use remembered::RememberedSettings;
 
 /// Extra time, on top of `request_timeout`, for two operations that can be slow: downloading the initial copy
 /// of the mirrored keys, and waiting in `Live::applied` for all processes to apply an edit.
-const LONG_WAIT: Duration = Duration::from_secs(60);
+const SLOW_OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// If a mirror is closed while it is disconnected and writes are pending, it waits this long for a
 /// connection.
@@ -196,11 +198,11 @@ impl MirrorEngine {
         while !inner.session.is_ready() {
             let end = match inner.session.welcome() {
                 // A member has accepted the mirror, so allow extra time for the download.
-                Some(_) => timeout + LONG_WAIT,
-                None if inner.session.search().is_hopeless() => break,
+                Some(_) => timeout + SLOW_OPERATION_TIMEOUT,
+                None if inner.session.search().has_failed_permanently() => break,
                 None => timeout,
             };
-            let Some(left) = end.checked_sub(self.running()) else { break };
+            let Some(left) = end.checked_sub(self.uptime()) else { break };
             self.changed.wait_for(&mut inner, left);
         }
 
@@ -211,7 +213,7 @@ impl MirrorEngine {
             drop(inner);
             if !is_confirmed
                 && let Ok(read) =
-                    self.queue(Ask::Latest, WriteReservations::default(), Some(self.started + timeout))
+                    self.queue(MirrorCall::Latest, WriteReservations::default(), Some(self.started + timeout))
             {
                 let _ = pending::wait(&read);
             }
@@ -266,7 +268,7 @@ impl MirrorEngine {
     }
 
     /// Returns the time since the mirror started. [`Session`] expects all times in this form.
-    fn running(&self) -> Duration {
+    fn uptime(&self) -> Duration {
         self.shared.clock.monotonic().saturating_duration_since(self.started)
     }
 
@@ -289,7 +291,7 @@ impl MirrorEngine {
         inner: &mut MirrorState,
         action: impl FnOnce(&mut MirrorState, Duration) -> R,
     ) -> R {
-        let now = self.running();
+        let now = self.uptime();
         let result = action(inner, now);
 
         // The writer thread enforces timeouts, and sleeps until the next one. Wake it if `action` has set an
@@ -308,8 +310,8 @@ impl MirrorEngine {
     fn deliver(&self, done: Vec<Delivery>) {
         for (caller, result) in done {
             match caller {
-                ReplyTarget::Ask(responder) => responder.send(result),
-                ReplyTarget::Pending(responder) => responder.send(result.map(|reply| match reply {
+                ReplyTarget::Query(responder) => responder.send(result),
+                ReplyTarget::Write(responder) => responder.send(result.map(|reply| match reply {
                     Reply::Changes(changes) => WriteResult::new(changes.into_iter()),
                     _ => WriteResult::Many(Vec::new()),
                 })),
@@ -320,13 +322,13 @@ impl MirrorEngine {
 
     /// Queues a request for the member. If any requests finish as a side effect, the writer thread delivers
     /// their results. Waking other callers here would be unsafe, because this caller may hold a lock.
-    fn push(&self, ask: Ask, deadline: Deadline, caller: ReplyTarget) -> Result<(), Error> {
+    fn push(&self, call: MirrorCall, deadline: Deadline, caller: ReplyTarget) -> Result<(), Error> {
         let deadline =
             deadline.unwrap_or_else(|| self.request_deadline()).saturating_duration_since(self.started);
         let mut inner = self.inner.lock();
         inner.next_batch.add_request();
         let queued =
-            self.step_locked(&mut inner, |inner, now| inner.session.submit(now, ask, deadline, caller));
+            self.step_locked(&mut inner, |inner, now| inner.session.submit(now, call, deadline, caller));
         if !inner.session.requests().done.is_empty() {
             self.wake_writer.notify_one();
         }
@@ -337,12 +339,12 @@ impl MirrorEngine {
     /// [`WriteResult`].
     pub(in crate::engine) fn queue(
         &self,
-        ask: Ask,
+        call: MirrorCall,
         reservations: WriteReservations,
         deadline: Deadline,
     ) -> Queued {
         let (responder, result) = Responder::new();
-        self.push(ask, deadline, ReplyTarget::Pending(responder.holding(reservations))).map(|()| result)
+        self.push(call, deadline, ReplyTarget::Write(responder.holding(reservations))).map(|()| result)
     }
 
     /// Queues a write.
@@ -362,7 +364,7 @@ impl MirrorEngine {
             }
         }
 
-        self.queue(Ask::Write(command), reservations, deadline)
+        self.queue(MirrorCall::Write(command), reservations, deadline)
     }
 
     /// Tells the member which version of the settings in `directory` this process uses. `id` identifies the
@@ -400,7 +402,7 @@ impl MirrorEngine {
     }
 
     pub(crate) fn now(&self) -> Timestamp {
-        self.inner.lock().session.log_time(self.running())
+        self.inner.lock().session.log_time(self.uptime())
     }
 
     pub(crate) fn cluster(&self) -> ClusterId {
@@ -438,13 +440,13 @@ impl MirrorEngine {
     /// be current.
     pub(crate) fn member_and_age(&self) -> (Option<String>, Option<Duration>) {
         let inner = self.inner.lock();
-        (inner.session.welcome().map(|welcome| welcome.member.clone()), inner.session.age(self.running()))
+        (inner.session.welcome().map(|welcome| welcome.member.clone()), inner.session.age(self.uptime()))
     }
 
     /// Returns true if the mirror is open, but no member with a leader has confirmed its data yet.
     pub(crate) fn awaits_first_leader(&self) -> bool {
         let inner = self.inner.lock();
-        !inner.session.is_closed() && inner.session.age(self.running()).is_none()
+        !inner.session.is_closed() && inner.session.age(self.uptime()).is_none()
     }
 
     /// Returns why the content of this mirror may be old, if it may.
@@ -481,7 +483,7 @@ impl MirrorEngine {
             // The program knows that it has closed the mirror.
             let is_closed = self.inner.lock().session.is_closed();
             if !is_closed {
-                traced.trace(problems, self.running());
+                traced.trace(problems, self.uptime());
             }
         }
     }
@@ -511,10 +513,10 @@ impl MirrorEngine {
         let is_own_thread =
             threads.iter().any(is_current) || inner.dialers.iter().any(|dialer| is_current(&dialer.thread));
 
-        let give_up_at = self.running() + CLOSE_TIMEOUT;
+        let give_up_at = self.uptime() + CLOSE_TIMEOUT;
         while !is_own_thread
             && inner.session.requests().has_writes()
-            && (inner.session.is_ready() || self.running() < give_up_at)
+            && (inner.session.is_ready() || self.uptime() < give_up_at)
         {
             self.changed.wait_for(&mut inner, CLOSE_TIMEOUT);
         }
@@ -540,12 +542,12 @@ impl MirrorEngine {
 
 /// The calls that a mirror cannot serve from its own copy, and therefore sends to its member.
 ///
-/// Each method sends one kind of [`Ask`] and unpacks the [`Reply`], so that callers need to know neither. The
+/// Each method sends one kind of [`MirrorCall`] and unpacks the [`Reply`], so that callers need to know neither. The
 /// [parent module](super) lists the steps for adding a call.
 impl MirrorEngine {
     /// Asks for the current node at `key`. The request is queued at once, before the future is polled.
     pub(crate) fn node(&self, key: Key) -> impl Future<Output = Result<Node, Error>> + Send + use<> {
-        let reply = self.ask(Ask::Node(key));
+        let reply = self.call(MirrorCall::Node(key));
         async move {
             match reply.await? {
                 Reply::Node(node) => Ok(node),
@@ -556,12 +558,12 @@ impl MirrorEngine {
 
     /// Asks for the node at `key` as it was after the change `index`. Returns `None` if it did not exist then.
     pub(crate) async fn node_at(&self, key: Key, index: Index) -> Result<Option<Node>, Error> {
-        self.ask(Ask::NodeAt(key, index)).await.map(optional_node)
+        self.call(MirrorCall::NodeAt(key, index)).await.map(optional_node)
     }
 
     /// Asks for the edits at and below `key`, oldest first.
     pub(crate) async fn edits(&self, key: Key) -> Result<Vec<Edit>, Error> {
-        match self.ask(Ask::Edits(key)).await? {
+        match self.call(MirrorCall::Edits(key)).await? {
             Reply::Edits(edits) => Ok(edits.into_iter().map(|sent| sent.0).collect()),
             _ => wrong_reply(),
         }
@@ -574,7 +576,7 @@ impl MirrorEngine {
         index: Index,
         note: String,
     ) -> Result<Vec<Arc<Change>>, Error> {
-        match self.ask(Ask::Revert(dir, index, note)).await? {
+        match self.call(MirrorCall::Revert(dir, index, note)).await? {
             Reply::Changes(changes) => Ok(changes),
             _ => wrong_reply(),
         }
@@ -582,7 +584,7 @@ impl MirrorEngine {
 
     /// Asks which version of the settings in `dir` each member and its mirrors are using.
     pub(crate) async fn member_states(&self, dir: Key) -> Result<Vec<MemberState>, Error> {
-        match self.ask(Ask::Members(dir)).await? {
+        match self.call(MirrorCall::Members(dir)).await? {
             Reply::Members(states) => Ok(states),
             _ => wrong_reply(),
         }
@@ -590,13 +592,13 @@ impl MirrorEngine {
 
     /// Waits until all reachable replicas of the settings in `dir` have applied the change `index`.
     pub(crate) async fn wait_until_applied(&self, dir: Key, index: Index) -> Result<(), Error> {
-        self.ask(Ask::Applied(dir, index)).await?;
+        self.call(MirrorCall::Applied(dir, index)).await?;
         Ok(())
     }
 
     /// Asks which earlier versions of its settings this mirror may start with, if the current one is invalid.
-    pub(crate) async fn fallback_plan(&self, question: FallbackQuestion) -> Result<FallbackPlan, Error> {
-        match self.ask(Ask::Fallback(question)).await? {
+    pub(crate) async fn fallback_plan(&self, request: FallbackQuestion) -> Result<FallbackPlan, Error> {
+        match self.call(MirrorCall::Fallback(request)).await? {
             Reply::Fallback(plan) => Ok(plan),
             _ => wrong_reply(),
         }
@@ -605,15 +607,16 @@ impl MirrorEngine {
     /// Asks for a saved earlier version of the settings in `dir`. Returns `None` if the directory did not
     /// exist in that version.
     pub(crate) async fn saved_state(&self, dir: Key, saved: SavedState) -> Result<Option<Node>, Error> {
-        self.ask(Ask::SavedState(dir, saved)).await.map(optional_node)
+        self.call(MirrorCall::SavedState(dir, saved)).await.map(optional_node)
     }
 
     /// Queues a request for the member, and returns a future of its reply.
-    fn ask(&self, ask: Ask) -> impl Future<Output = Result<Reply, Error>> + Send + use<> {
-        let extra = if matches!(ask, Ask::Applied(..)) { LONG_WAIT } else { Duration::ZERO };
+    fn call(&self, call: MirrorCall) -> impl Future<Output = Result<Reply, Error>> + Send + use<> {
+        let extra =
+            if matches!(call, MirrorCall::Applied(..)) { SLOW_OPERATION_TIMEOUT } else { Duration::ZERO };
         let (responder, result) = Responder::new();
         let queued = if self.process.is_current() {
-            self.push(ask, Some(self.request_deadline() + extra), ReplyTarget::Ask(responder))
+            self.push(call, Some(self.request_deadline() + extra), ReplyTarget::Query(responder))
         } else {
             Err(Error::Forked)
         };
@@ -718,9 +721,9 @@ type Delivery = (ReplyTarget, Result<Reply, Error>);
 /// Where the result of a request is delivered.
 enum ReplyTarget {
     /// Delivers the member's reply as a [`WriteResult`], the list of changes that a write has made.
-    Pending(Responder<WriteAnswer>),
+    Write(Responder<WriteAnswer>),
     /// Delivers the member's reply without converting it. This is used for queries.
-    Ask(Responder<Result<Reply, Error>>),
+    Query(Responder<Result<Reply, Error>>),
 }
 
 impl ResultIfDropped for Result<Reply, Error> {

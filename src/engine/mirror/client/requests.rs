@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::base::model::codec;
 use crate::base::model::ids::Timestamp;
-use crate::engine::mirror::protocol::{self, Ask, MemberAnswer, Reply, Request, ToMember};
+use crate::engine::mirror::protocol::{self, MemberAnswer, MirrorCall, Reply, Request, ToMember};
 use crate::error::Error;
 use crate::state::tree::OperationRef;
 
@@ -27,7 +27,7 @@ const SENT_BYTES_MAX: usize = 4 << 20;
 
 /// A sent request waits this long past its deadline, because the member's answer explains the failure more
 /// precisely than a local timeout could.
-const ANSWER_GRACE: Duration = Duration::from_millis(250);
+const RESPONSE_GRACE: Duration = Duration::from_millis(250);
 
 /// When a connection breaks with writes unanswered, the mirror asks its next member to make the cluster
 /// reject those writes, so that they cannot be applied after newer ones. This ban (a fence) lasts until their
@@ -40,17 +40,17 @@ pub(super) const FENCE_MARGIN: Duration = Duration::from_secs(1);
 const WRITE_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// The timeout of the linearizable read with which a mirror tests whether its member works.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Minimum interval between two searches for requests that have timed out.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// An upper bound for the bytes that a request frame needs in addition to its encoded [`Ask`].
+/// An upper bound for the bytes that a request frame needs in addition to its encoded [`MirrorCall`].
 const HEADER_BYTES_MAX: usize = 32;
 
 /// The pending requests of a mirror, and the results that have not been delivered yet. `T` identifies a
 /// caller.
-pub(super) struct Requests<T> {
+pub(super) struct RequestTracker<T> {
     unsent: VecDeque<PendingRequest<T>>,
     /// New writes that are not sent yet, because unanswered writes of a broken connection could still be
     /// applied after them and undo them. They are older than all requests in `unsent`.
@@ -61,7 +61,7 @@ pub(super) struct Requests<T> {
     sent_bytes: usize,
     /// The request number of the read that tests whether the member works, while it is unanswered. That read
     /// has no caller, and is not in `sent`.
-    check: Option<u64>,
+    health_check: Option<u64>,
     /// The latest deadline among the writes that the member has answered with "outcome unknown". Until then,
     /// they may still reach the leader and be applied.
     unknown_until: Option<Timestamp>,
@@ -72,7 +72,7 @@ pub(super) struct Requests<T> {
 }
 
 struct PendingRequest<T> {
-    ask: Ask,
+    call: MirrorCall,
     bytes: usize,
     deadline: Duration,
     /// Who receives the result. This is `None` after a sent request has timed out. The request is still
@@ -93,62 +93,70 @@ pub(super) struct SendContext<'a> {
     pub(super) old_member: Option<&'a str>,
 }
 
-/// Whether `ask` only renews TTLs.
-fn is_renewal(ask: &Ask) -> bool {
-    matches!(ask, Ask::Write(command) if command.operations().all(OperationRef::is_renewal))
+/// Whether `call` only renews TTLs.
+fn is_renewal(call: &MirrorCall) -> bool {
+    matches!(call, MirrorCall::Write(command) if command.operations().all(OperationRef::is_renewal))
 }
 
-/// Returns true if `reply` is a possible result of `ask`.
-fn is_valid_reply(ask: &Ask, reply: &Reply) -> bool {
-    match (ask, reply) {
-        (Ask::Write(command), Reply::Changes(changes)) => command.operations().count() == changes.len(),
-        (Ask::Revert(..), Reply::Changes(_))
-        | (Ask::Latest | Ask::Applied(..) | Ask::NodeAt(..) | Ask::SavedState(..), Reply::Done)
-        | (Ask::Node(_) | Ask::NodeAt(..) | Ask::SavedState(..), Reply::Node(_))
-        | (Ask::Fallback(_), Reply::Fallback(_))
-        | (Ask::Edits(_), Reply::Edits(_))
-        | (Ask::Members(_), Reply::Members(_)) => true,
+/// Returns true if `reply` is a possible result of `call`.
+fn is_valid_reply(call: &MirrorCall, reply: &Reply) -> bool {
+    match (call, reply) {
+        (MirrorCall::Write(command), Reply::Changes(changes)) => {
+            command.operations().count() == changes.len()
+        }
+        (MirrorCall::Revert(..), Reply::Changes(_))
+        | (
+            MirrorCall::Latest
+            | MirrorCall::Applied(..)
+            | MirrorCall::NodeAt(..)
+            | MirrorCall::SavedState(..),
+            Reply::Done,
+        )
+        | (MirrorCall::Node(_) | MirrorCall::NodeAt(..) | MirrorCall::SavedState(..), Reply::Node(_))
+        | (MirrorCall::Fallback(_), Reply::Fallback(_))
+        | (MirrorCall::Edits(_), Reply::Edits(_))
+        | (MirrorCall::Members(_), Reply::Members(_)) => true,
         _ => false,
     }
 }
 
 impl<T> PendingRequest<T> {
     fn is_write(&self) -> bool {
-        matches!(self.ask, Ask::Write(_) | Ask::Revert(..))
+        matches!(self.call, MirrorCall::Write(_) | MirrorCall::Revert(..))
     }
 
     /// Returns true if the cluster must be told to reject this request when the connection breaks before its
     /// answer, because it could otherwise be applied late and undo a newer write. That applies to all writes
     /// except TTL renewals.
     fn needs_fence(&self) -> bool {
-        self.is_write() && !is_renewal(&self.ask)
+        self.is_write() && !is_renewal(&self.call)
     }
 
     /// Returns true if this request must stay behind `earlier`, because it writes a key that `earlier` may
     /// change.
     fn follows(&self, earlier: &Self) -> bool {
-        let Ask::Write(command) = &self.ask else { return false };
+        let MirrorCall::Write(command) = &self.call else { return false };
         let mut keys = command.operations().map(OperationRef::key);
-        keys.any(|key| match &earlier.ask {
-            Ask::Write(earlier) => earlier.operations().any(|operation| match operation {
+        keys.any(|key| match &earlier.call {
+            MirrorCall::Write(earlier) => earlier.operations().any(|operation| match operation {
                 OperationRef::Put(put) => put.key == *key,
                 OperationRef::Delete(delete) => delete.key == *key || key.is_below(&delete.key),
                 OperationRef::CreateInOrder(_) => false,
             }),
-            Ask::Revert(dir, ..) => dir == key || key.is_below(dir),
+            MirrorCall::Revert(dir, ..) => dir == key || key.is_below(dir),
             _ => false,
         })
     }
 }
 
-impl<T> Requests<T> {
+impl<T> RequestTracker<T> {
     pub(super) fn new() -> Self {
         Self {
             unsent: VecDeque::new(),
             held: VecDeque::new(),
             sent: BTreeMap::new(),
             sent_bytes: 0,
-            check: None,
+            health_check: None,
             unknown_until: None,
             next_number: 0,
             next_expiry: None,
@@ -160,7 +168,7 @@ impl<T> Requests<T> {
         self.unsent.len() + self.held.len() + self.sent.len()
     }
 
-    pub(super) fn awaits_answer(&self) -> bool {
+    pub(super) fn awaits_response(&self) -> bool {
         !self.sent.is_empty()
     }
 
@@ -179,18 +187,18 @@ impl<T> Requests<T> {
         all.any(|entry| entry.is_write() && entry.caller.is_some())
     }
 
-    pub(super) fn push(&mut self, ask: Ask, deadline: Duration, caller: T) {
-        let bytes = codec::encoded_len(&ask) + HEADER_BYTES_MAX;
-        self.unsent.push_back(PendingRequest { ask, bytes, deadline, caller: Some(caller) });
+    pub(super) fn push(&mut self, call: MirrorCall, deadline: Duration, caller: T) {
+        let bytes = codec::encoded_len(&call) + HEADER_BYTES_MAX;
+        self.unsent.push_back(PendingRequest { call, bytes, deadline, caller: Some(caller) });
         self.next_expiry = Some(self.next_expiry.map_or(deadline, |next| next.min(deadline)));
     }
 
     /// Sends requests in order, as far as the limits allow.
-    pub(super) fn send(&mut self, now: Duration, channel: SendContext<'_>) {
-        if self.unknown_until.is_some_and(|last| channel.log_time >= last.after(FENCE_MARGIN)) {
+    pub(super) fn send(&mut self, now: Duration, context: SendContext<'_>) {
+        if self.unknown_until.is_some_and(|last| context.log_time >= last.after(FENCE_MARGIN)) {
             self.unknown_until = None;
         }
-        if !channel.holds_writes {
+        if !context.holds_writes {
             self.release_held();
         }
 
@@ -199,23 +207,23 @@ impl<T> Requests<T> {
             && let Some(entry) = self.unsent.pop_front()
         {
             let actual = entry.bytes;
-            let limit = channel.frame_bytes_max;
+            let limit = context.frame_bytes_max;
             if actual > limit {
                 let error = Error::TooLarge { what: "write", actual, limit, setting: "transaction_bytes" };
                 self.complete(entry.caller, Err(error));
-            } else if let Some(member) = channel.old_member
-                && matches!(entry.ask, Ask::Fallback(_) | Ask::SavedState(..))
+            } else if let Some(member) = context.old_member
+                && matches!(entry.call, MirrorCall::Fallback(_) | MirrorCall::SavedState(..))
             {
                 let error = Error::NotUpgraded { member: member.to_owned() };
                 self.complete(entry.caller, Err(error));
             } else if entry.deadline <= now {
                 self.fail(entry.caller, false, Error::TimedOut);
-            } else if channel.holds_writes
+            } else if context.holds_writes
                 && (entry.needs_fence() || self.held.iter().any(|held| entry.follows(held)))
             {
                 self.held.push_back(entry);
             } else {
-                self.send_one(entry, now, channel.log_time, channel.outbox);
+                self.send_one(entry, now, context.log_time, context.outbox);
             }
         }
     }
@@ -237,47 +245,50 @@ impl<T> Requests<T> {
 
         // Move the operation into the frame and out again, to avoid cloning it.
         let number = self.next_number;
-        let frame = ToMember::Request(Request { number, deadline, ask: entry.ask });
+        let frame = ToMember::Request(Request { number, deadline, ask: entry.call });
         protocol::encode(&frame, outbox).expect("the size was checked");
-        let ToMember::Request(Request { ask, .. }) = frame else { unreachable!("it was just made") };
+        let ToMember::Request(Request { ask: call, .. }) = frame else { unreachable!("it was just made") };
 
         self.sent_bytes += entry.bytes;
-        self.sent.insert(number, (PendingRequest { ask, ..entry }, deadline));
+        self.sent.insert(number, (PendingRequest { call, ..entry }, deadline));
         self.next_number += 1;
     }
 
     /// Tests whether the member still works by asking it for a linearizable read, unless it still has to
     /// answer the previous one.
-    pub(super) fn send_check(&mut self, log_time: Timestamp, outbox: &mut Vec<u8>) {
-        if self.check.is_none() {
+    pub(super) fn send_health_check(&mut self, log_time: Timestamp, outbox: &mut Vec<u8>) {
+        if self.health_check.is_none() {
             let number = self.next_number;
-            let request = Request { number, deadline: log_time.after(CHECK_TIMEOUT), ask: Ask::Latest };
+            let request =
+                Request { number, deadline: log_time.after(HEALTH_CHECK_TIMEOUT), ask: MirrorCall::Latest };
             protocol::encode(&ToMember::Request(request), outbox).expect("the frame is small");
-            self.check = Some(number);
+            self.health_check = Some(number);
             self.next_number += 1;
         }
     }
 
-    /// Returns true if `answer` proves that the member can reach a majority of its cluster. Only successful
+    /// Returns true if `response` proves that the member can reach a majority of its cluster. Only successful
     /// writes and linearizable reads do, because a member can answer other requests on its own.
-    pub(super) fn shows_progress(&self, answer: &MemberAnswer) -> bool {
-        let needs_majority = match self.sent.get(&answer.number) {
-            Some((entry, _)) => matches!(entry.ask, Ask::Write(_) | Ask::Latest | Ask::Node(_)),
-            None => self.check == Some(answer.number),
+    pub(super) fn shows_progress(&self, response: &MemberAnswer) -> bool {
+        let needs_quorum = match self.sent.get(&response.number) {
+            Some((entry, _)) => {
+                matches!(entry.call, MirrorCall::Write(_) | MirrorCall::Latest | MirrorCall::Node(_))
+            }
+            None => self.health_check == Some(response.number),
         };
-        needs_majority && answer.result.is_ok()
+        needs_quorum && response.result.is_ok()
     }
 
     /// Completes the request that an answer refers to. Returns false if there is no such request, or if the
     /// reply is of the wrong kind.
     pub(super) fn handle_answer(&mut self, MemberAnswer { number, result }: MemberAnswer) -> bool {
-        if self.check == Some(number) {
-            self.check = None;
+        if self.health_check == Some(number) {
+            self.health_check = None;
             return true;
         }
 
         let Some((entry, _)) = self.sent.get(&number) else { return false };
-        if result.as_ref().is_ok_and(|reply| !is_valid_reply(&entry.ask, reply)) {
+        if result.as_ref().is_ok_and(|reply| !is_valid_reply(&entry.call, reply)) {
             return false;
         }
 
@@ -303,7 +314,7 @@ impl<T> Requests<T> {
         can_resend_writes: bool,
         cause: impl Fn() -> Error,
     ) -> Option<Timestamp> {
-        self.check = None;
+        self.health_check = None;
         self.release_held();
         self.sent_bytes = 0;
 
@@ -336,7 +347,7 @@ impl<T> Requests<T> {
         let mut next: Option<Duration> = None;
         // Takes the caller out of a request that has timed out. Returns true if the caller is still waiting.
         let mut check = |entry: &mut PendingRequest<T>, is_sent: bool| {
-            let end = entry.deadline.saturating_add(if is_sent { ANSWER_GRACE } else { Duration::ZERO });
+            let end = entry.deadline.saturating_add(if is_sent { RESPONSE_GRACE } else { Duration::ZERO });
             if end <= now {
                 expired.push((entry.caller.take(), is_sent && entry.is_write()));
             } else {
@@ -359,7 +370,7 @@ impl<T> Requests<T> {
     }
 
     /// Fails all requests with `cause`.
-    pub(super) fn end(&mut self, cause: impl Fn() -> Error) {
+    pub(super) fn fail_all(&mut self, cause: impl Fn() -> Error) {
         self.disconnect(false, &cause);
         for entry in std::mem::take(&mut self.unsent) {
             self.complete(entry.caller, Err(cause()));
@@ -395,9 +406,9 @@ mod tests {
     #[test]
     fn a_write_follows_what_may_change_its_key_and_nothing_else() {
         let key = Key::from_canonical;
-        let entry = |ask| PendingRequest::<()> { ask, bytes: 0, deadline: Duration::ZERO, caller: None };
+        let entry = |call| PendingRequest::<()> { call, bytes: 0, deadline: Duration::ZERO, caller: None };
         let put = |path| {
-            Ask::Write(Command::Put(PutCommand {
+            MirrorCall::Write(Command::Put(PutCommand {
                 key: key(path),
                 mode: PutMode::Set,
                 value: Value::default(),
@@ -407,14 +418,14 @@ mod tests {
             }))
         };
         let delete = |path| {
-            Ask::Write(Command::Delete(Delete {
+            MirrorCall::Write(Command::Delete(Delete {
                 key: key(path),
                 dir: true,
                 recursive: true,
                 condition: None,
             }))
         };
-        let revert = |path| Ask::Revert(key(path), Index::default(), String::new());
+        let revert = |path| MirrorCall::Revert(key(path), Index::default(), String::new());
         let follows = |earlier| entry(put("/a/b")).follows(&entry(earlier));
         assert_eq!(
             [put("/a/b"), delete("/a/b"), delete("/a"), revert("/a/b"), revert("/")].map(follows),

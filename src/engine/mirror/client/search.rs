@@ -1,4 +1,4 @@
-//! [`Search`]: which addresses a mirror tries, and when.
+//! [`EndpointSearch`]: which addresses a mirror tries, and when.
 //!
 //! The configured addresses come first, in random order, and then those that members have advertised. An attempt that
 //! gets no answer does not hold up the others: after a short delay the next one starts beside it, and the first answer
@@ -15,14 +15,14 @@ use crate::base::model::random::Random;
 use crate::engine::mirror::protocol::ConnectionId;
 use crate::error::Error;
 
-/// The pause before a connection attempt is random, up to a limit. The limit starts at `PAUSE_MIN` and
-/// doubles with each failure of the address, up to `PAUSE_MAX`.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The pause before a connection attempt is random, up to a limit. The limit starts at `BACKOFF_MIN` and
+/// doubles with each failure of the address, up to `BACKOFF_MAX`.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// The longest pause before an address is retried after a transient failure, if the mirror has a pending
 /// request or a lease to renew.
-const URGENT_PAUSE_MAX: Duration = Duration::from_millis(500);
+const URGENT_BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// Maximum number of parallel connection attempts while no request is pending.
 const PARALLEL_MAX: usize = 2;
@@ -74,9 +74,9 @@ pub(super) enum Urgency {
     Idle,
     /// No request is pending, but the mirror has written a key with a TTL, and may soon need the connection
     /// to renew it.
-    LeaseRuns,
+    LeaseActive,
     /// A caller is waiting for the result of a request.
-    RequestWaits,
+    RequestPending,
 }
 
 /// The address of a member, and how the attempts to connect to it have failed since the mirror began to look
@@ -87,10 +87,10 @@ struct Endpoint {
     failures: u32,
     last_error: Option<ConnectError>,
     /// When the backoff before the next attempt to connect to this address began.
-    paused_at: Duration,
+    backoff_started_at: Duration,
     /// The length of the pause before the next attempt, as a random fraction of the longest allowed pause. It
     /// is stored as a fraction so that the pause shrinks if a request makes reconnecting urgent.
-    pause_share: f64,
+    jitter: f64,
 }
 
 impl Endpoint {
@@ -100,17 +100,17 @@ impl Endpoint {
             is_configured,
             failures: 0,
             last_error: None,
-            paused_at: Duration::ZERO,
-            pause_share: 0.0,
+            backoff_started_at: Duration::ZERO,
+            jitter: 0.0,
         }
     }
 
-    fn pause_ends_at(&self, urgency: Urgency) -> Duration {
+    fn backoff_ends_at(&self, urgency: Urgency) -> Duration {
         // Shorten the backoff for an urgent request only after a transient failure. A server that has refused
         // the mirror would just refuse it again.
         let is_transient = matches!(self.last_error, None | Some(ConnectError::Transient(_)));
-        let max = if is_transient && urgency != Urgency::Idle { URGENT_PAUSE_MAX } else { PAUSE_MAX };
-        self.paused_at + self.doubled(PAUSE_MIN, max).mul_f64(self.pause_share)
+        let max = if is_transient && urgency != Urgency::Idle { URGENT_BACKOFF_MAX } else { BACKOFF_MAX };
+        self.backoff_started_at + self.doubled(BACKOFF_MIN, max).mul_f64(self.jitter)
     }
 
     /// Returns `first`, doubled once for each failure of this address, but at most `max`.
@@ -129,24 +129,24 @@ pub(super) struct RunningAttempt {
 }
 
 /// The addresses of members, and the attempts to reach them.
-pub(super) struct Search {
+pub(super) struct EndpointSearch {
     /// All known addresses, in the order in which they will be tried.
     endpoints: Vec<Endpoint>,
     /// The connection attempts in progress, oldest first.
     running: Vec<RunningAttempt>,
     /// Whether this search has met a cluster that was restored or recovered from the mirror's own.
-    has_met_restored: bool,
+    has_seen_restored: bool,
     random: Random,
 }
 
-impl Search {
+impl EndpointSearch {
     /// Creates a search over the `configured` addresses, of which there must be at least one.
     pub(super) fn new(mut configured: Vec<Address>, seed: u64) -> Self {
         sort::by(&mut configured, Ord::cmp);
         configured.dedup();
         let endpoints = configured.into_iter().map(|address| Endpoint::new(address, true)).collect();
         let mut search =
-            Self { endpoints, running: Vec::new(), has_met_restored: false, random: Random::new(seed) };
+            Self { endpoints, running: Vec::new(), has_seen_restored: false, random: Random::new(seed) };
         search.shuffle();
         search
     }
@@ -207,8 +207,8 @@ impl Search {
     /// time at which the attempt may start.
     fn start_times(&self, urgency: Urgency) -> impl Iterator<Item = (usize, Duration)> {
         let (parallel_max, interval) = match urgency {
-            Urgency::RequestWaits => (URGENT_PARALLEL_MAX, URGENT_START_INTERVAL),
-            Urgency::Idle | Urgency::LeaseRuns => (PARALLEL_MAX, START_INTERVAL),
+            Urgency::RequestPending => (URGENT_PARALLEL_MAX, URGENT_START_INTERVAL),
+            Urgency::Idle | Urgency::LeaseActive => (PARALLEL_MAX, START_INTERVAL),
         };
         let has_free_slot = self.running.len() < parallel_max;
         let earliest = self.running.last().map_or(Duration::ZERO, |newest| newest.started_at + interval);
@@ -217,16 +217,17 @@ impl Search {
         // balancer, where a second connection can reach another member.
         let is_busy =
             |endpoint: &Endpoint| self.running.iter().any(|attempt| attempt.address == endpoint.address);
-        let may_repeat = urgency == Urgency::RequestWaits
+        let may_dial_twice = urgency == Urgency::RequestPending
             && self.endpoints.iter().filter(|endpoint| endpoint.is_configured).count() == 1
             && self.endpoints.iter().all(is_busy);
 
         self.endpoints.iter().enumerate().filter_map(move |(position, endpoint)| {
-            let may_start = has_free_slot && (!is_busy(endpoint) || (may_repeat && endpoint.is_configured));
+            let may_start =
+                has_free_slot && (!is_busy(endpoint) || (may_dial_twice && endpoint.is_configured));
             if !may_start {
                 return None;
             }
-            Some((position, endpoint.pause_ends_at(urgency).max(earliest)))
+            Some((position, endpoint.backoff_ends_at(urgency).max(earliest)))
         })
     }
 
@@ -249,12 +250,12 @@ impl Search {
         error: ConnectError,
     ) {
         self.running.retain(|attempt| attempt.id != id);
-        let pause_share = self.random_share();
+        let jitter = self.random_jitter();
         if let Some(endpoint) = self.endpoint_mut(address) {
             endpoint.failures = endpoint.failures.saturating_add(1);
             endpoint.last_error = Some(error);
-            endpoint.paused_at = now;
-            endpoint.pause_share = pause_share;
+            endpoint.backoff_started_at = now;
+            endpoint.jitter = jitter;
         }
     }
 
@@ -284,16 +285,16 @@ impl Search {
     /// The restore may be a drill or a mistake, and there is no way back from it. So all addresses must fail first.
     /// Earlier failures do not count, because the mirror itself may have been cut off then.
     pub(super) fn may_follow_restored(&mut self, now: Duration) -> bool {
-        if !self.has_met_restored {
+        if !self.has_seen_restored {
             self.restart(now);
-            self.has_met_restored = true;
+            self.has_seen_restored = true;
         }
         self.endpoints.iter().all(|endpoint| endpoint.failures >= FAILURES_BEFORE_RESTORED)
     }
 
     /// Whether a member without a leader is the best that this search can expect.
     pub(super) fn has_no_better_choice(&self) -> bool {
-        self.has_tried_all() && !self.has_met_restored
+        self.has_tried_all() && !self.has_seen_restored
     }
 
     pub(super) fn is_configured(&self, address: &Address) -> bool {
@@ -302,7 +303,7 @@ impl Search {
 
     /// Returns true if retrying is pointless: every address has failed, and either a member has refused the
     /// mirror as unauthorized, or none of the failures is transient.
-    pub(super) fn is_hopeless(&self) -> bool {
+    pub(super) fn has_failed_permanently(&self) -> bool {
         let is_refused = self.errors().any(|(_, error)| matches!(error, ConnectError::Unauthorized(_)));
         let has_transient_error = self.errors().any(|(_, error)| matches!(error, ConnectError::Transient(_)));
         self.has_tried_all() && (is_refused || !has_transient_error)
@@ -372,13 +373,13 @@ impl Search {
     fn restart(&mut self, now: Duration) {
         self.cancel();
         self.shuffle();
-        self.has_met_restored = false;
-        let pause_share = self.random_share();
+        self.has_seen_restored = false;
+        let jitter = self.random_jitter();
         for endpoint in &mut self.endpoints {
             endpoint.failures = 0;
             endpoint.last_error = None;
-            endpoint.paused_at = now;
-            endpoint.pause_share = pause_share;
+            endpoint.backoff_started_at = now;
+            endpoint.jitter = jitter;
         }
     }
 
@@ -387,7 +388,7 @@ impl Search {
     }
 
     /// Returns a random number between 0 and 1.
-    fn random_share(&mut self) -> f64 {
+    fn random_jitter(&mut self) -> f64 {
         f64::from(self.random.next_u64() as u32) / f64::from(u32::MAX)
     }
 }

@@ -10,7 +10,7 @@
 //! is ready. A member makes mirrors without requests queue for their images, and a lease could expire during
 //! that wait.
 //!
-//! [`Progress`] decides when the connected member seems to have failed, and [`Search`] decides which
+//! [`FailureDetector`] decides when the connected member seems to have failed, and [`EndpointSearch`] decides which
 //! addresses to try. While the mirror is still connected, an attempt is only a probe that tests whether
 //! another member works. After leaving the old member, the mirror connects to the new one a second time,
 //! because only then does it know which position and fence to put in its `Hello`.
@@ -28,15 +28,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Address;
-use super::progress::Progress;
+use super::failure_detector::FailureDetector;
 use super::provenance::Provenance;
-use super::requests::{FENCE_MARGIN, Requests, SendContext};
-use super::search::{ConnectError, RunningAttempt, Search, Urgency};
+use super::requests::{FENCE_MARGIN, RequestTracker, SendContext};
+use super::search::{ConnectError, EndpointSearch, RunningAttempt, Urgency};
 use crate::base::model::ids::{Timestamp, millis};
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::engine::mirror::protocol::{
-    self, Ask, Changes, ConnectionId, FRAME_BYTES_MAX, Fence, Hello, MemberAnswer, Position, Prefixes,
+    self, Changes, ConnectionId, FRAME_BYTES_MAX, Fence, Hello, MemberAnswer, MirrorCall, Position, Prefixes,
     REASON_CHARS_MAX, Reply, Report, ReportedSettings, SentError, ToMember, Welcome,
 };
 use crate::error::Error;
@@ -59,8 +59,8 @@ const FENCE_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 pub struct Session<T> {
     name: String,
     prefixes: Prefixes,
-    search: Search,
-    requests: Requests<T>,
+    search: EndpointSearch,
+    requests: RequestTracker<T>,
     link: Option<MemberLink>,
     /// The point in the cluster's history that the mirror's data has reached. `None` until the first copy of
     /// the data is loaded.
@@ -115,16 +115,16 @@ struct MemberLink {
     /// How long the mirror waits for each part of the initial copy of the data before it considers leaving
     /// the member.
     timeout: Duration,
-    progress: Progress,
-    alternative: Alternative,
+    detector: FailureDetector,
+    failover: Failover,
 }
 
 /// Whether a connected mirror is looking for a member to replace its current one, and whether it has found
 /// one.
 #[derive(PartialEq, Eq)]
-enum Alternative {
+enum Failover {
     NotNeeded,
-    Wanted,
+    Searching,
     /// The member at `address` has answered a test connection. The mirror waits until `move_at` before it
     /// moves there, in case its current member recovers.
     Found {
@@ -168,8 +168,8 @@ impl<T> Session<T> {
         Self {
             name,
             prefixes,
-            search: Search::new(addresses, seed),
-            requests: Requests::new(),
+            search: EndpointSearch::new(addresses, seed),
+            requests: RequestTracker::new(),
             link: None,
             position: None,
             lineage: None,
@@ -203,7 +203,13 @@ impl<T> Session<T> {
     /// # Errors
     ///
     /// Fails if the mirror is closed, or while the cluster appears to have lost its data.
-    pub fn submit(&mut self, now: Duration, ask: Ask, deadline: Duration, caller: T) -> Result<(), Error> {
+    pub fn submit(
+        &mut self,
+        now: Duration,
+        call: MirrorCall,
+        deadline: Duration,
+        caller: T,
+    ) -> Result<(), Error> {
         if self.is_closed {
             return Err(Error::Closed);
         }
@@ -212,7 +218,7 @@ impl<T> Session<T> {
         // a TTL renewal. Those keep service registrations alive. This error would end a registration
         // permanently, although it should continue if the right cluster returns.
         let keeps_lease =
-            matches!(&ask, Ask::Write(command) if command.operations().any(OperationRef::is_renewal));
+            matches!(&call, MirrorCall::Write(command) if command.operations().any(OperationRef::is_renewal));
         if let Some(error) = self.lost_data_error()
             && !keeps_lease
         {
@@ -220,14 +226,14 @@ impl<T> Session<T> {
         }
 
         // A key with a TTL may need renewals, which makes reconnecting urgent until it expires.
-        if let Ask::Write(command) = &ask {
+        if let MirrorCall::Write(command) = &call {
             for ttl_ms in command.operations().filter_map(OperationRef::ttl_ms) {
                 let expires_at = now.saturating_add(Duration::from_millis(ttl_ms));
                 self.leases_until = self.leases_until.max(expires_at);
             }
         }
 
-        self.requests.push(ask, deadline, caller);
+        self.requests.push(call, deadline, caller);
         self.send(now);
         Ok(())
     }
@@ -281,7 +287,7 @@ impl<T> Session<T> {
     }
 
     fn is_searching(&self) -> bool {
-        !self.is_closed && self.link.as_ref().is_none_or(|link| link.alternative == Alternative::Wanted)
+        !self.is_closed && self.link.as_ref().is_none_or(|link| link.failover == Failover::Searching)
     }
 
     fn urgency(&self, now: Duration) -> Urgency {
@@ -289,9 +295,9 @@ impl<T> Session<T> {
         // although a member is available.
         let is_about_to_use_cache = self.position.is_none() && self.cached.is_some();
         if self.requests.len() > 0 {
-            Urgency::RequestWaits
+            Urgency::RequestPending
         } else if now < self.leases_until || is_about_to_use_cache {
-            Urgency::LeaseRuns
+            Urgency::LeaseActive
         } else {
             Urgency::Idle
         }
@@ -323,10 +329,10 @@ impl<T> Session<T> {
         // If the mirror is still connected, this attempt only tested whether another member works. Remember
         // that it does, in case the current member does not recover.
         if let Some(link) = &mut self.link {
-            link.alternative = Alternative::Found { address, move_at: now + ELECTION_GRACE };
+            link.failover = Failover::Found { address, move_at: now + ELECTION_GRACE };
             // Give the current member another test read before leaving it. Its previous one may have failed
             // only because of an election that has just ended.
-            self.send_check(now);
+            self.send_health_check(now);
             return false;
         }
 
@@ -341,8 +347,8 @@ impl<T> Session<T> {
             has_leader: welcome.has_leader,
             opened_at: now,
             timeout,
-            progress: Progress::new(now, timeout),
-            alternative: Alternative::NotNeeded,
+            detector: FailureDetector::new(now, timeout),
+            failover: Failover::NotNeeded,
             welcome,
             lineage,
         });
@@ -437,10 +443,10 @@ impl<T> Session<T> {
         // A mirror without pending requests only needs to receive changes. An advancing index is therefore
         // enough proof that the member works.
         if let Some(link) = &mut self.link
-            && link.progress.is_idle()
+            && link.detector.is_idle()
             && self.position.is_some_and(|own| own.index < position.index)
         {
-            link.progress.confirm(now);
+            link.detector.confirm(now);
         }
 
         self.position = Some(position);
@@ -463,20 +469,20 @@ impl<T> Session<T> {
         let is_first_position = frame.position.is_some() && !link.is_ready;
         if is_first_position {
             link.is_ready = true;
-            link.progress.confirm(now);
+            link.detector.confirm(now);
         }
 
         // Adjust the timeout after which the mirror gives up on this member and moves to another.
-        if frame.position.is_none() && !self.requests.awaits_answer() {
+        if frame.position.is_none() && !self.requests.awaits_response() {
             // This heartbeat means that the mirror is waiting in the member's queue for a complete copy of
             // the data. Extend the timeout, because it would have to queue at any other member, too.
-            link.progress.expect_within(now, link.timeout);
+            link.detector.expect_within(now, link.timeout);
         } else if !frame.has_leader || (is_first_position && !link.welcome.has_leader) {
-            link.progress.expect(now);
+            link.detector.expect(now);
         } else if let Some(bytes) = self.requests.oldest_sent_write_bytes() {
-            link.progress.allow_for_upload(now, bytes);
+            link.detector.allow_for_upload(now, bytes);
         }
-        if frame.position.is_some() && frame.has_leader && !link.progress.is_doubted() {
+        if frame.position.is_some() && frame.has_leader && !link.detector.is_suspected() {
             self.current_at = Some(now);
         }
 
@@ -494,7 +500,7 @@ impl<T> Session<T> {
     /// timeout, because the member cannot answer any request before it has sent the whole image.
     pub fn mark_image_part(&mut self, now: Duration) {
         if let Some(link) = &mut self.link {
-            link.progress.expect_within(now, link.timeout);
+            link.detector.expect_within(now, link.timeout);
         }
     }
 
@@ -503,15 +509,15 @@ impl<T> Session<T> {
     /// # Errors
     ///
     /// Fails if the answer does not match any pending request.
-    pub fn handle_answer(&mut self, now: Duration, answer: MemberAnswer) -> Result<(), ConnectError> {
+    pub fn handle_answer(&mut self, now: Duration, response: MemberAnswer) -> Result<(), ConnectError> {
         if let Some(link) = &mut self.link
-            && self.requests.shows_progress(&answer)
+            && self.requests.shows_progress(&response)
         {
-            link.progress.confirm(now);
+            link.detector.confirm(now);
             self.current_at = Some(now);
         }
 
-        let matches_request = self.requests.handle_answer(answer);
+        let matches_request = self.requests.handle_answer(response);
         self.send(now);
         if !matches_request {
             return Err(ConnectError::Invalid("it has sent an answer that matches no request".to_owned()));
@@ -526,14 +532,14 @@ impl<T> Session<T> {
     /// changes.
     pub fn mark_received(&mut self, now: Duration, continues_transfer: bool) {
         if let Some(link) = &mut self.link {
-            link.progress.mark_received(now, continues_transfer);
+            link.detector.mark_received(now, continues_transfer);
         }
     }
 
     /// Records that all received frames are applied, and that the mirror waits for more.
     pub fn mark_listening(&mut self, now: Duration) {
         if let Some(link) = &mut self.link {
-            link.progress.mark_listening(now);
+            link.detector.mark_listening(now);
         }
     }
 
@@ -588,26 +594,26 @@ impl<T> Session<T> {
             Some(link) if link.is_ready => Error::NoLeader,
             _ => self.search.error(),
         });
-        self.judge_member(now);
+        self.detect_member_failure(now);
         self.send(now);
         self.retry_fence(now);
         self.next_tick(now)
     }
 
     /// Escalates while the connected member makes no progress: first sends it a test read, then probes the
-    /// other members, and finally disconnects. [`Progress`] decides when each step is due.
-    fn judge_member(&mut self, now: Duration) {
-        if self.link.as_mut().is_some_and(|link| link.progress.advance(now)) {
-            self.send_check(now);
+    /// other members, and finally disconnects. [`FailureDetector`] decides when each step is due.
+    fn detect_member_failure(&mut self, now: Duration) {
+        if self.link.as_mut().is_some_and(|link| link.detector.advance(now)) {
+            self.send_health_check(now);
         }
 
         // Search for another member for as long as the current one seems to have stalled.
         let Some(link) = &mut self.link else { return };
-        if !link.progress.is_doubted() {
-            link.alternative = Alternative::NotNeeded;
+        if !link.detector.is_suspected() {
+            link.failover = Failover::NotNeeded;
             self.search.cancel();
-        } else if link.alternative == Alternative::NotNeeded {
-            link.alternative = Alternative::Wanted;
+        } else if link.failover == Failover::NotNeeded {
+            link.failover = Failover::Searching;
             // Start trying the other addresses afresh. But if this connection never delivered the initial
             // data, keep the earlier failure counts, so that the connection timeouts keep growing.
             if link.is_ready {
@@ -617,14 +623,14 @@ impl<T> Session<T> {
 
         // Once the member has completed no request for too long, leave it if it does not even send
         // heartbeats, or if another member is known to work.
-        if !link.progress.is_overdue() || !link.progress.is_listening() {
+        if !link.detector.is_overdue() || !link.detector.is_listening() {
             return;
         }
-        let (found, may_move) = match &link.alternative {
-            Alternative::Found { address, move_at } => (Some(address.clone()), *move_at <= now),
-            Alternative::NotNeeded | Alternative::Wanted => (None, false),
+        let (found, may_move) = match &link.failover {
+            Failover::Found { address, move_at } => (Some(address.clone()), *move_at <= now),
+            Failover::NotNeeded | Failover::Searching => (None, false),
         };
-        let why = if link.progress.is_silent(now) {
+        let why = if link.detector.is_silent(now) {
             "it has fallen silent"
         } else if !may_move {
             return;
@@ -637,14 +643,14 @@ impl<T> Session<T> {
     }
 
     /// Asks the connected member for a linearizable read, to test whether it still works.
-    fn send_check(&mut self, now: Duration) {
+    fn send_health_check(&mut self, now: Duration) {
         let log_time = self.log_time(now);
         // Send no test read while waiting for the initial copy of the data. A member sends such copies to
         // mirrors with pending requests first, so the read would let this mirror jump the queue.
         if let Some(link) = &mut self.link
             && link.is_ready
         {
-            self.requests.send_check(log_time, &mut link.outbox);
+            self.requests.send_health_check(log_time, &mut link.outbox);
         }
     }
 
@@ -658,8 +664,8 @@ impl<T> Session<T> {
         if let Some(link) = &self.link
             && self.requests.has_held()
             && now >= link.opened_at + FENCE_RETRY_INTERVAL
-            && link.progress.is_idle()
-            && link.progress.is_listening()
+            && link.detector.is_idle()
+            && link.detector.is_listening()
         {
             let error = ConnectError::Transient(
                 "it could not cancel the writes of the previous connection".to_owned(),
@@ -683,8 +689,8 @@ impl<T> Session<T> {
             wake_at(expiry);
         }
         if let Some(link) = &self.link {
-            wake_at(link.progress.next_step_at());
-            if let Alternative::Found { move_at, .. } = link.alternative {
+            wake_at(link.detector.next_step_at());
+            if let Failover::Found { move_at, .. } = link.failover {
                 wake_at(move_at);
             }
             if let Some(fence) = self.fence {
@@ -697,7 +703,7 @@ impl<T> Session<T> {
 
     /// Fails all requests and refuses later ones.
     pub fn close(&mut self) {
-        self.requests.end(|| Error::Closed);
+        self.requests.fail_all(|| Error::Closed);
         self.search.cancel();
         self.link = None;
         self.is_closed = true;
@@ -724,8 +730,8 @@ impl<T> Session<T> {
         let old_member = if link.is_old_member { Some(link.welcome.member.as_str()) } else { None };
         let outbox = &mut link.outbox;
         self.requests.send(now, SendContext { outbox, frame_bytes_max, log_time, holds_writes, old_member });
-        if self.requests.awaits_answer() {
-            link.progress.expect(now);
+        if self.requests.awaits_response() {
+            link.detector.expect(now);
         }
     }
 
@@ -825,11 +831,11 @@ impl<T> Session<T> {
         self.version
     }
 
-    pub(super) fn requests(&self) -> &Requests<T> {
+    pub(super) fn requests(&self) -> &RequestTracker<T> {
         &self.requests
     }
 
-    pub(super) fn search(&self) -> &Search {
+    pub(super) fn search(&self) -> &EndpointSearch {
         &self.search
     }
 
@@ -843,7 +849,7 @@ impl<T> Session<T> {
         }
         match &self.link {
             Some(link) if link.is_ready && !link.has_leader => Some(Error::NoLeader),
-            Some(link) if link.progress.is_overdue() => {
+            Some(link) if link.detector.is_overdue() => {
                 Some(Error::NotConnected { why: format!("{}: it completes no requests", link.address) })
             }
             Some(link) if link.is_ready => None,

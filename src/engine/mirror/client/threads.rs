@@ -68,7 +68,7 @@ impl MirrorEngine {
     /// Reads and applies frames until the mirror has decided to leave this member, or the connection fails.
     fn follow(self: &Arc<Self>, id: ConnectionId, connection: &mut Connection) -> Result<(), ConnectError> {
         let image = ImageLoader::within(self.shared.config.history);
-        let mut incoming = Incoming { changes: Vec::new(), image, bytes: 0 };
+        let mut incoming = PartialTransfer { changes: Vec::new(), image, bytes: 0 };
         loop {
             // Deliver the results that have arrived even if a later frame ends the connection.
             let mut results = Vec::new();
@@ -87,7 +87,7 @@ impl MirrorEngine {
             if inner.session.connection() != Some(id) {
                 return Ok(());
             }
-            inner.session.mark_received(self.running(), is_in_transfer);
+            inner.session.mark_received(self.uptime(), is_in_transfer);
         }
     }
 
@@ -96,16 +96,16 @@ impl MirrorEngine {
     fn handle_frames(
         self: &Arc<Self>,
         connection: &mut Connection,
-        incoming: &mut Incoming,
+        incoming: &mut PartialTransfer,
         results: &mut Vec<Delivery>,
     ) -> Result<ControlFlow<()>, ConnectError> {
         while let Some(frame) = connection.next_frame(FRAME_BYTES_MAX)? {
             match frame {
                 ToMirror::Changes(changes) => self.handle_changes(changes, incoming)?,
                 ToMirror::Image(part) => self.handle_image_part(part, incoming)?,
-                ToMirror::Answer(answer) => {
+                ToMirror::Answer(response) => {
                     let mut inner = self.inner.lock();
-                    inner.session.handle_answer(self.running(), answer)?;
+                    inner.session.handle_answer(self.uptime(), response)?;
                     results.extend(inner.session.take_done());
                 }
                 ToMirror::Goodbye(reason) => {
@@ -126,7 +126,7 @@ impl MirrorEngine {
     /// Delivers results that have arrived together, and prepares to send their callers' next requests together.
     fn deliver_batch(&self, results: Vec<Delivery>) {
         let mut inner = self.inner.lock();
-        let now = self.running();
+        let now = self.uptime();
         // Waiting for these callers' next requests holds back everything in the outbox. So do not start to wait
         // if the writer thread is just about to send other requests.
         let is_send_due = inner.session.needs_writer() && inner.next_batch.held_until(now).is_none();
@@ -141,7 +141,7 @@ impl MirrorEngine {
     fn handle_changes(
         self: &Arc<Self>,
         mut frame: Changes,
-        incoming: &mut Incoming,
+        incoming: &mut PartialTransfer,
     ) -> Result<(), ConnectError> {
         // Changes without a position are part of a larger batch, so only buffer them. Ignore the member's
         // status in such a frame. It may be stale, because the member reuses the frame of a large change for
@@ -174,17 +174,17 @@ impl MirrorEngine {
                 had_none && inner.session.lineage().is_some()
             };
 
-            let misfit =
+            let inapplicable =
                 || ConnectError::Invalid("it has sent a change that this mirror cannot apply".to_owned());
             let are_mirrored = changes.iter().all(|change| self.config.prefixes.matches(change));
             if !are_mirrored {
-                return Err(misfit());
+                return Err(inapplicable());
             }
             let catch_up =
-                self.shared.state.follow(&changes, position.index, frame.time).ok_or_else(misfit)?;
+                self.shared.state.follow(&changes, position.index, frame.time).ok_or_else(inapplicable)?;
             self.start_catch_up(catch_up);
 
-            self.inner.lock().session.set_position(self.running(), position);
+            self.inner.lock().session.set_position(self.uptime(), position);
             if !changes.is_empty() || has_new_lineage {
                 self.cache_changed();
             }
@@ -198,9 +198,9 @@ impl MirrorEngine {
     fn handle_image_part(
         self: &Arc<Self>,
         part: ImagePart,
-        incoming: &mut Incoming,
+        incoming: &mut PartialTransfer,
     ) -> Result<(), ConnectError> {
-        self.inner.lock().session.mark_image_part(self.running());
+        self.inner.lock().session.mark_image_part(self.uptime());
 
         // An image is a complete copy of the mirrored data, so it supersedes any changes that are still
         // buffered.
@@ -261,7 +261,7 @@ impl MirrorEngine {
     pub(super) fn run_writer(self: &Arc<Self>) {
         let mut inner = self.inner.lock();
         loop {
-            let now = self.running();
+            let now = self.uptime();
             self.start_attempts(&mut inner, now);
             inner.wake_at = inner.tick(now);
             inner.close_unwanted_sockets();
@@ -374,14 +374,14 @@ impl MirrorEngine {
         while !is_closed {
             // With unsaved data, wait only until the next write is allowed.
             let message = if is_stale {
-                changes.recv_timeout(next_write.saturating_sub(self.running()))
+                changes.recv_timeout(next_write.saturating_sub(self.uptime()))
             } else {
                 changes.recv().map_err(RecvTimeoutError::from)
             };
             is_stale |= message.is_ok();
             is_closed = message == Err(RecvTimeoutError::Disconnected);
 
-            let now = self.running();
+            let now = self.uptime();
             if !is_stale || (now < next_write && !is_closed) {
                 continue;
             }
@@ -417,7 +417,7 @@ impl MirrorEngine {
 
 /// Parts of a batch of changes, or of a complete copy of the data (an image), that have been received, but
 /// cannot be applied until the rest arrives.
-struct Incoming {
+struct PartialTransfer {
     changes: Vec<Arc<Change>>,
     image: ImageLoader,
     /// The bytes buffered so far, either for a batch of changes or for the nodes of a complete copy of the

@@ -170,12 +170,12 @@ pub struct Request {
     /// The time, by the cluster's clock, after which the request must not be applied.
     pub deadline: Timestamp,
     /// The operation to run.
-    pub ask: Ask,
+    pub ask: MirrorCall,
 }
 
 /// An operation that a mirror asks its member to run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ask {
+pub enum MirrorCall {
     /// Runs the command. The reply is [`Reply::Changes`].
     Write(Command),
     /// Makes a linearizable read. The reply is [`Reply::Done`].

@@ -26,7 +26,7 @@
 //! - The member sends [`ToMirror::Goodbye`] only after it has answered every write that it ran. It runs no
 //!   further writes from that connection.
 
-mod failure;
+mod error;
 mod frames;
 mod image;
 mod prefixes;
@@ -41,9 +41,12 @@ use serde::{Deserialize, Serialize};
 pub use crate::base::model::settings_fallback::{
     Candidate, FallbackPlan, FallbackQuestion, SavedState, SettingsProgress, StateSource,
 };
-pub use failure::SentError;
+pub use error::SentError;
+/// `benches/compare` builds the benchmarks with earlier versions too, which have this name. For the same reason,
+/// [`Request::ask`] and [`ToMirror::Answer`] keep their names.
+pub use frames::MirrorCall as Ask;
 pub use frames::{
-    Ask, ChangeId, Changes, Fence, Hello, MemberAnswer, MemberState, Position, Reply, Report,
+    ChangeId, Changes, Fence, Hello, MemberAnswer, MemberState, MirrorCall, Position, Reply, Report,
     ReportedSettings, Request, SentEdit, SentNode, ToMember, ToMirror, Welcome,
 };
 pub use image::{Image, ImageLoader, ImagePart};
@@ -61,7 +64,7 @@ pub const PATH: &str = "/spinney/v1/mirror";
 pub const UPGRADE: &str = "spinney-mirror/2";
 
 /// The previous version of the protocol, which Spinney 0.3 speaks. It lacks [`ToMirror::Lineage`],
-/// [`Ask::Fallback`] and [`Ask::SavedState`]. A mirror offers both versions, and the member picks the newest
+/// [`MirrorCall::Fallback`] and [`MirrorCall::SavedState`]. A mirror offers both versions, and the member picks the newest
 /// one that it supports.
 pub const UPGRADE_1: &str = "spinney-mirror/1";
 

@@ -1,4 +1,4 @@
-//! [`Progress`]: how a mirror detects that its member has stopped working.
+//! [`FailureDetector`]: how a mirror detects that its member has stopped working.
 //!
 //! Heartbeats prove little. A member still sends them when its disk has stalled, when nothing that it sends reaches its
 //! leader, and when it receives no requests. So a mirror judges by progress: a successful write or linearizable read.
@@ -32,13 +32,13 @@ const IDLE_MAX: Duration = Duration::from_millis(13_500);
 const UPLOAD_RATE_MIN: f64 = 64_000.0;
 
 /// How far a mirror has escalated while its member completes no request. It first waits, then sends a test
-/// read (`Checking`), then tries other members (`Doubted`), and is finally ready to leave (`Overdue`).
+/// read (`Checking`), then tries other members (`Suspected`), and is finally ready to leave (`Overdue`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum ProgressStage {
+enum SuspicionStage {
     Idle,
     Waiting,
     Checking,
-    Doubted,
+    Suspected,
     Overdue,
 }
 
@@ -51,44 +51,44 @@ enum ReaderActivity {
 
 /// Tracks whether the connected member still completes requests, and decides when the mirror should leave it.
 #[derive(Debug)]
-pub(super) struct Progress {
-    stage: ProgressStage,
+pub(super) struct FailureDetector {
+    stage: SuspicionStage,
     next_step_at: Duration,
     /// When the mirror began to wait for its member to complete a request.
     waiting_since: Duration,
     reader: ReaderActivity,
 }
 
-impl Progress {
+impl FailureDetector {
     /// Starts to track a new connection. If the member sends no data within `timeout`, the mirror may move to
     /// another member.
     pub(super) fn new(now: Duration, timeout: Duration) -> Self {
         let reader = ReaderActivity::Applying(now);
-        let mut progress =
-            Self { stage: ProgressStage::Waiting, next_step_at: now, waiting_since: now, reader };
-        progress.expect_within(now, timeout);
-        progress
+        let mut detector =
+            Self { stage: SuspicionStage::Waiting, next_step_at: now, waiting_since: now, reader };
+        detector.expect_within(now, timeout);
+        detector
     }
 
     /// Records that the member has shown that it works, for example by completing a write. The mirror then
     /// stops testing it and looking for another member.
     pub(super) fn confirm(&mut self, now: Duration) {
-        self.enter(ProgressStage::Idle, now, IDLE_MAX);
+        self.enter(SuspicionStage::Idle, now, IDLE_MAX);
     }
 
     /// Starts the timer within which the member has to complete a write or a linearizable read, unless that
     /// timer is running already.
     pub(super) fn expect(&mut self, now: Duration) {
-        if self.stage == ProgressStage::Idle {
+        if self.stage == SuspicionStage::Idle {
             self.waiting_since = now;
-            self.enter(ProgressStage::Waiting, now, STEP);
+            self.enter(SuspicionStage::Waiting, now, STEP);
         }
     }
 
     /// Restarts the member's timeout. If it does not show within `timeout` from now that it works, the mirror
     /// may move to another member.
     pub(super) fn expect_within(&mut self, now: Duration, timeout: Duration) {
-        self.enter(ProgressStage::Waiting, now, timeout.saturating_sub(2 * STEP));
+        self.enter(SuspicionStage::Waiting, now, timeout.saturating_sub(2 * STEP));
     }
 
     /// Called when a heartbeat arrives while a write of size `bytes` is unanswered. Restarts the member's
@@ -129,13 +129,13 @@ impl Progress {
             return false;
         }
         let next = match self.stage {
-            ProgressStage::Idle => {
+            SuspicionStage::Idle => {
                 self.expect(now);
                 return false;
             }
-            ProgressStage::Waiting => ProgressStage::Checking,
-            ProgressStage::Checking => ProgressStage::Doubted,
-            ProgressStage::Doubted | ProgressStage::Overdue => ProgressStage::Overdue,
+            SuspicionStage::Waiting => SuspicionStage::Checking,
+            SuspicionStage::Checking => SuspicionStage::Suspected,
+            SuspicionStage::Suspected | SuspicionStage::Overdue => SuspicionStage::Overdue,
         };
         self.enter(next, now, STEP);
         true
@@ -147,17 +147,17 @@ impl Progress {
 
     /// Returns true if the mirror is not waiting for its member to answer, or to show that it still works.
     pub(super) fn is_idle(&self) -> bool {
-        self.stage == ProgressStage::Idle
+        self.stage == SuspicionStage::Idle
     }
 
     /// Returns true if the member has stalled for so long that the mirror should probe the other members.
-    pub(super) fn is_doubted(&self) -> bool {
-        self.stage >= ProgressStage::Doubted
+    pub(super) fn is_suspected(&self) -> bool {
+        self.stage >= SuspicionStage::Suspected
     }
 
     /// Returns true if the member has stalled for so long that the mirror should move to one that works.
     pub(super) fn is_overdue(&self) -> bool {
-        self.stage == ProgressStage::Overdue
+        self.stage == SuspicionStage::Overdue
     }
 
     /// Returns true if the mirror has applied all received frames. It leaves a member only in this state,
@@ -171,7 +171,7 @@ impl Progress {
         matches!(self.reader, ReaderActivity::Listening(since) if since + PROGRESS_TIMEOUT <= now)
     }
 
-    fn enter(&mut self, stage: ProgressStage, now: Duration, duration: Duration) {
+    fn enter(&mut self, stage: SuspicionStage, now: Duration, duration: Duration) {
         self.stage = stage;
         self.next_step_at = now + duration;
         if let ReaderActivity::Applying(since) = &mut self.reader {

@@ -9,44 +9,44 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::oneshot::Oneshot;
+use super::clock::Clock;
+use super::result::oneshot::Oneshot;
 use crate::base::os::calls::Process;
 use crate::base::os::threads::spawn;
-use crate::engine::clock::Clock;
 use crate::error::Error;
 
-/// When an alarm is due, and a number that tells apart alarms of the same instant.
-type AlarmId = (Instant, u64);
+/// When a timer is due, and a number that tells apart timers of the same instant.
+type TimerId = (Instant, u64);
 
 /// The timers of one store.
-pub(crate) struct Alarms {
-    state: Mutex<AlarmsState>,
-    /// Wakes the thread when the earliest alarm has changed.
+pub(crate) struct TimerThread {
+    state: Mutex<TimerQueue>,
+    /// Wakes the thread when the earliest timer has changed.
     changed: Condvar,
     /// A forked child has no such thread, and may find the mutex locked for ever.
     process: Process,
 }
 
 #[derive(Default)]
-struct AlarmsState {
-    /// An action may own a task, which may own an alarm. So actions are run and dropped without the lock.
-    actions: BTreeMap<AlarmId, Box<dyn FnOnce() + Send>>,
+struct TimerQueue {
+    /// An action may own a task, which may own a timer. So actions are run and dropped without the lock.
+    actions: BTreeMap<TimerId, Box<dyn FnOnce() + Send>>,
     last_number: u64,
     has_thread: bool,
 }
 
-/// Dropping the alarm cancels it, unless its action has begun.
+/// Dropping the timer cancels it, unless its action has begun.
 pub(crate) struct Alarm {
-    alarms: Arc<Alarms>,
-    id: AlarmId,
+    timers: Arc<TimerThread>,
+    id: TimerId,
 }
 
-impl Alarms {
-    pub(in crate::engine) fn new() -> Arc<Self> {
+impl TimerThread {
+    pub(super) fn new() -> Arc<Self> {
         Arc::new(Self { state: Mutex::default(), changed: Condvar::new(), process: Process::current() })
     }
 
-    /// Runs `action` after `delay`. It must return quickly, because it holds up the other alarms.
+    /// Runs `action` after `delay`. It must return quickly, because it holds up the other timers.
     pub(crate) fn after(
         self: &Arc<Self>,
         delay: Duration,
@@ -58,8 +58,8 @@ impl Alarms {
 
         let mut state = self.state.lock();
         if !state.has_thread {
-            let alarms = Arc::clone(self);
-            spawn("spinney-timer", move || alarms.run()).map_err(|source| Error::NoThread { source })?;
+            let timers = Arc::clone(self);
+            spawn("spinney-timer", move || timers.run()).map_err(|source| Error::NoThread { source })?;
             state.has_thread = true;
         }
 
@@ -69,14 +69,14 @@ impl Alarms {
         if state.earliest() == Some(id) {
             self.changed.notify_one();
         }
-        Ok(Alarm { alarms: Arc::clone(self), id })
+        Ok(Alarm { timers: Arc::clone(self), id })
     }
 
     /// Waits for `duration` without blocking the calling thread.
     pub(crate) async fn sleep(self: &Arc<Self>, duration: Duration) -> Result<(), Error> {
         let done = Oneshot::new();
         let sender = Arc::clone(&done);
-        let _alarm = self.after(duration, move || sender.send(()))?;
+        let _timer = self.after(duration, move || sender.send(()))?;
         poll_fn(|context| done.poll(context)).await;
         Ok(())
     }
@@ -88,7 +88,7 @@ impl Alarms {
             if !Clock::until(due).is_zero() {
                 self.changed.wait_until(&mut state, due);
             } else if let Some(action) = state.actions.remove(&id) {
-                // An action wakes a task of the program. If that panics, the other alarms still need this thread.
+                // An action wakes a task of the program. If that panics, the other timers still need this thread.
                 MutexGuard::unlocked(&mut state, || drop(catch_unwind(AssertUnwindSafe(action))));
             }
         }
@@ -96,15 +96,15 @@ impl Alarms {
     }
 }
 
-impl AlarmsState {
-    fn earliest(&self) -> Option<AlarmId> {
+impl TimerQueue {
+    fn earliest(&self) -> Option<TimerId> {
         self.actions.keys().next().copied()
     }
 }
 
 impl Drop for Alarm {
     fn drop(&mut self) {
-        let Alarms { state, changed, process } = &*self.alarms;
+        let TimerThread { state, changed, process } = &*self.timers;
         if !process.is_current() {
             return;
         }
@@ -129,32 +129,32 @@ mod tests {
     const NEVER: Duration = Duration::from_secs(3_600);
 
     #[test]
-    fn an_earlier_alarm_overtakes_a_later_one_and_survives_a_panic() {
-        let alarms = Alarms::new();
-        let (ring, rung) = unbounded();
-        let late = ring.clone();
-        let cancelled = alarms.after(NEVER, move || _ = late.send("late")).unwrap();
-        let _faulty = alarms.after(Duration::ZERO, || std::panic::resume_unwind(Box::new(()))).unwrap();
-        let _early = alarms.after(Duration::from_millis(1), move || _ = ring.send("early")).unwrap();
-        assert_eq!(rung.recv_timeout(TIMEOUT), Ok("early"));
+    fn an_earlier_timer_overtakes_a_later_one_and_survives_a_panic() {
+        let timers = TimerThread::new();
+        let (fire, fired) = unbounded();
+        let late = fire.clone();
+        let cancelled = timers.after(NEVER, move || _ = late.send("late")).unwrap();
+        let _faulty = timers.after(Duration::ZERO, || std::panic::resume_unwind(Box::new(()))).unwrap();
+        let _early = timers.after(Duration::from_millis(1), move || _ = fire.send("early")).unwrap();
+        assert_eq!(fired.recv_timeout(TIMEOUT), Ok("early"));
 
         drop(cancelled);
-        assert!(rung.recv_timeout(TIMEOUT).is_err_and(|error| error.is_disconnected()));
+        assert!(fired.recv_timeout(TIMEOUT).is_err_and(|error| error.is_disconnected()));
     }
 
     #[test]
-    fn the_thread_ends_with_the_last_alarm_and_starts_with_the_next() {
-        let alarms = Alarms::new();
+    fn the_thread_exits_with_the_last_timer_and_starts_with_the_next() {
+        let timers = TimerThread::new();
         for _ in 0..3 {
-            let (ring, rung) = unbounded();
-            let _soon = alarms.after(Duration::ZERO, move || _ = ring.send(())).unwrap();
-            let never = alarms.after(NEVER, || {}).unwrap();
-            assert_eq!(rung.recv_timeout(TIMEOUT), Ok(()));
+            let (fire, fired) = unbounded();
+            let _soon = timers.after(Duration::ZERO, move || _ = fire.send(())).unwrap();
+            let never = timers.after(NEVER, || {}).unwrap();
+            assert_eq!(fired.recv_timeout(TIMEOUT), Ok(()));
 
             drop(never);
             let deadline = Clock::deadline(TIMEOUT);
-            while alarms.state.lock().has_thread {
-                assert!(!Clock::until(deadline).is_zero(), "the thread waits for a cancelled alarm");
+            while timers.state.lock().has_thread {
+                assert!(!Clock::until(deadline).is_zero(), "the thread waits for a cancelled timer");
                 std::thread::sleep(Duration::from_millis(1));
             }
         }
