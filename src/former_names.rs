@@ -1,4 +1,4 @@
-//! Former names, kept so that programs written for earlier versions still compile.
+//! Former names, kept so that applications written for earlier versions still compile.
 //!
 //! They are hidden from the documentation, but not deprecated: they are safe to use, and a warning would break builds
 //! that deny warnings.
@@ -10,7 +10,7 @@ use std::path::Path;
 use crate::error::Error;
 use crate::store::{ClusterRecovery, Store};
 
-// Former name of `LeaderError`. It must be a re-export, because programs import its variants, as in
+// Former name of `LeaderError`. It must be a re-export, because applications import its variants, as in
 // `use spinney::Denied::NoLeader`, and a type alias does not allow that.
 pub use crate::consensus::raft::LeaderError as Denied;
 

@@ -115,7 +115,7 @@ impl Admission {
         }
 
         // `bound` is a cheap overestimate of what the write adds to the tree. While there is plenty of space,
-        // reserve that, because computing the exact size requires reading the tree.
+        // reserve the bound, because computing the exact size requires reading the tree.
         let is_ample = |reserved: usize| {
             let free = self.tree_bytes_max.saturating_sub(self.state.tree_bytes());
             reserved.saturating_add(bound) <= free / BOUNDS_DIVISOR
@@ -179,8 +179,8 @@ impl Admission {
     /// Calls `growth` to measure how many bytes a write adds to the tree, and returns that number if it fits.
     /// `growth` receives a limit at which it may stop counting.
     ///
-    /// `keeps_size` is true for writes that only delete or renew. Those are accepted even if the tree is
-    /// full.
+    /// `keeps_size` is true for writes that only delete or renew. Such writes are accepted even if the tree
+    /// is full.
     fn checked_growth(&self, keeps_size: bool, growth: impl FnOnce(usize) -> usize) -> Result<usize, Error> {
         let used = self.state.tree_bytes();
         let available = self.available_bytes();

@@ -1,8 +1,9 @@
 //! The clock of an engine. Stores and engines read the system's clocks only through this file, and a lint
 //! enforces that.
 //!
-//! Time comes from the system, or in a test from the fake clock in [`simulated`]. A member of a `testing::Cluster` runs real
-//! threads, so it keeps the system's time, and [`ClockFaults`] only adds offsets and pauses.
+//! Time comes from the system, or in a test from the fake clock in [`simulated`]. A member of a
+//! `testing::Cluster` runs real threads, so it keeps the system's time, and [`ClockFaults`] only adds offsets
+//! and pauses.
 #![allow(clippy::disallowed_methods, reason = "all other files read the clock by this one")]
 
 #[cfg(feature = "testing")]

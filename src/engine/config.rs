@@ -11,7 +11,7 @@ use crate::state::watch::HistoryLimits;
 /// The options that all kinds of store have in common.
 #[derive(Clone, Debug)]
 pub(crate) struct StoreConfig {
-    /// Name that the program has given to this store.
+    /// Name that the application has given to this store.
     pub(crate) name: Option<String>,
     pub(crate) durability: Durability,
     /// Limits on the recent changes that are kept so that watches can catch up.
@@ -42,11 +42,11 @@ pub(crate) struct StoreConfig {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Durability {
-    /// The write is on disk, and survives a loss of power. This is the default.
+    /// The write has been fsynced, and survives a power loss. This is the default.
     #[default]
     Disk,
-    /// The write has been handed to the operating system, so it survives a crash of this process. A loss of
-    /// power may undo the writes of the last tenth of a second.
+    /// The write has been handed to the operating system, so it survives a crash of this process. A power
+    /// loss may undo the writes of the last tenth of a second.
     Process,
 }
 

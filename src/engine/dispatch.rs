@@ -41,9 +41,8 @@ use crate::state::replica::StateMachine;
 use crate::state::tree::{self, Command, OperationRef, Transaction, Tree, VERSION_WITH_GRACE};
 use crate::state::watch::{Watch, WatchRequest};
 
-/// While a store closes, it waits this long for the cluster to answer each queued write to a directory whose
-/// writes are validated first (a guarded directory). That is longer than an election takes with the default
-/// timeouts.
+/// While a store closes, it waits this long for the cluster to complete each queued write to a guarded
+/// directory. That is longer than an election takes with the default timeouts.
 #[cfg(any(feature = "cluster", feature = "connect"))]
 const GUARDED_WRITE_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -60,7 +59,7 @@ pub(crate) struct Engine {
     disk: Option<Weak<dyn Disk>>,
     guards: Arc<Guards>,
     /// Each running instance of typed settings publishes which edit it has applied, under a key of its own.
-    /// This set contains the keys that this store's instances use, so that no two choose the same one.
+    /// This set contains the keys that this store's instances use, so that no two choose the same key.
     settings_records: Arc<Mutex<BTreeSet<String>>>,
 }
 
@@ -131,7 +130,7 @@ impl Engine {
         }
     }
 
-    /// Adds a warning that arose when the store was opened to its problems.
+    /// Reports a warning from opening the store as a permanent problem.
     pub(crate) fn with_warning(self, warning: Option<String>) -> Self {
         if let Some(text) = warning {
             self.shared.posted_problems.post_permanently(ProblemKind::FoundAtOpening, text);
@@ -216,8 +215,7 @@ impl Engine {
         Pending::new(self.guards.submit_prepared(prepare, deadline), &self.shared.callbacks)
     }
 
-    /// Checks whether the tree and the program's validation functions (guards) would accept `command` right
-    /// now, without writing anything.
+    /// Checks whether the tree and the guards would accept `command` right now, without writing anything.
     pub(crate) fn check(&self, command: &Command) -> Result<(), Error> {
         let guards = self.guards.affected_by(command, self.state());
         let transaction = command.transaction().cloned().unwrap_or_default();
@@ -256,8 +254,8 @@ impl Engine {
         }
     }
 
-    /// Reserves the memory for a write. Returns the guarded directories (those whose writes must be
-    /// validated) that the write affects, and its reservations.
+    /// Reserves the memory for a write. Returns the guarded directories that the write affects, and its
+    /// reservations.
     ///
     /// If the write affects a guarded directory, its space in the tree is reserved later, after the guards
     /// have approved it. `is_submitted` is false for a blocking write, which needs no queue memory.
@@ -279,8 +277,9 @@ impl Engine {
         Ok((guards, WriteReservations::new(queued, growth)))
     }
 
-    /// Queues the command that lets registrations and v3 leases outlast an outage, unless it has run already or a
-    /// member does not know it. Call this before queuing such a write, so that even the first one is covered.
+    /// Queues the command that lets registrations and v3 leases outlast an outage, unless it has run already
+    /// or a member does not support it. Call this before queuing such a write, so that even the first write
+    /// is covered.
     ///
     /// A store does not do this when it opens, because earlier versions cannot read the log afterwards.
     fn enable_grace(&self) {
@@ -420,12 +419,12 @@ impl Engine {
     }
 
     /// Returns true if past edits can be looked up now. This is false only for a disconnected mirror, because
-    /// a mirror has to ask its member for them.
+    /// a mirror fetches edits from its member.
     pub(crate) fn can_read_edits(&self) -> bool {
         dispatch!(self, _engine => true, mirror => mirror.member_and_age().0.is_some())
     }
 
-    /// Notes that a caller has waited for a leader in vain.
+    /// Records that a caller has timed out waiting for a leader.
     pub(crate) fn note_missing_leader(&self) {
         #[cfg(feature = "cluster")]
         if let EngineKind::Cluster(engine) = &self.kind {
@@ -433,7 +432,7 @@ impl Engine {
         }
     }
 
-    /// Returns true if this open store has waited for a leader in vain, and has had none since.
+    /// Returns true if this open store has timed out waiting for a leader, and has had no leader since.
     pub(crate) fn has_only_old_content(&self) -> bool {
         #[cfg(feature = "cluster")]
         if let EngineKind::Cluster(engine) = &self.kind {
@@ -472,8 +471,7 @@ impl Engine {
         self.shared.state.tree()
     }
 
-    /// Returns the current time by the clock that the store uses for log entries and TTLs. In a cluster, it
-    /// follows the leader's clock.
+    /// Returns the current log time. In a cluster, it follows the leader's clock.
     pub(crate) fn now(&self) -> Timestamp {
         dispatch!(self, engine => engine.now())
     }
@@ -528,7 +526,7 @@ impl Engine {
         &self.shared.timers
     }
 
-    /// Returns a slot through which a higher layer adds a problem to those of the store.
+    /// Returns a slot through which a higher layer reports a problem of the store.
     pub(crate) fn problem_slot(&self, kind: ProblemKind) -> ProblemSlot {
         self.shared.posted_problems.slot(kind)
     }
@@ -558,7 +556,7 @@ impl Engine {
         None
     }
 
-    /// Returns how long a sync of this member of a cluster takes at present. Zero for other stores.
+    /// Returns how long an fsync of this member of a cluster takes at present. Zero for other stores.
     #[cfg(feature = "http")]
     pub(crate) fn sync_time(&self) -> Duration {
         #[cfg(feature = "cluster")]

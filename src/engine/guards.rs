@@ -2,7 +2,7 @@
 //! a write would leave there, and can refuse the write.
 //!
 //! ```text
-//!   write ──► is a guarded directory concerned? ──no──► engine
+//!   write ──► is a guarded directory affected? ───no──► engine
 //!                      │ yes
 //!                      └─► preview ─► check ─► transaction + "the directory is unchanged" ─► engine
 //!                              ▲                                   │
@@ -19,8 +19,8 @@
 //!
 //! In a cluster, a write has a single deadline, which covers its time in the queue and all retries.
 //!
-//! Guards do not check TTL renewals, because those change no content. Nor do they check the end of a lease of
-//! etcd's v3 API.
+//! Guards do not check TTL renewals, because renewals change no content. Nor do they check the end of a lease
+//! of etcd's v3 API.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -49,11 +49,12 @@ use crate::state::tree::{
 };
 
 /// A write to a guarded directory is validated before it is stored. If another member changes the directory
-/// in between, it is validated and tried again. After this many tries, it fails with [`Error::Busy`].
+/// in between, the write is validated again and retried. After this many attempts, it fails with
+/// [`Error::Busy`].
 const ATTEMPTS_MAX: usize = 100;
 
 /// A read-modify-write builds its command again if another member changes the data that it has read. After
-/// this many tries, it fails with [`Error::Busy`].
+/// this many attempts, it fails with [`Error::Busy`].
 const PREPARE_ATTEMPTS_MAX: usize = 1_000;
 
 /// The first version of the member-to-member protocol that supports the condition [`Expect::Unchanged`].
@@ -84,7 +85,7 @@ pub(crate) struct GuardedDirectory {
 /// The guards of a store, and the thread that runs queued writes through them.
 #[derive(Default)]
 pub(super) struct Guards {
-    /// True once a guard has been added. Without one, writes skip the lock on `directories`.
+    /// True once a guard has been added. Until then, writes skip the lock on `directories`.
     is_used: AtomicBool,
     directories: RwLock<Vec<Arc<GuardedDirectory>>>,
     worker: Mutex<Option<GuardThread>>,
@@ -100,27 +101,28 @@ struct GuardThread {
     writer: Arc<GuardedWriter>,
 }
 
-/// Performs the writes that a validation function (a guard) must approve before they are stored. It runs them
-/// one at a time, so that none changes a directory between another's validation and its commit.
+/// Runs guarded writes one at a time, so that none changes a directory between another's validation and its
+/// commit.
 struct GuardedWriter {
-    /// A handle to the engine that skips validation. It is used to store the writes that have just passed it.
+    /// A handle to the engine that skips validation. It is used to store the writes that the guards have
+    /// approved.
     engine: Engine,
     /// Held while a write is validated and stored, so that such writes run one at a time. The mutex knows its
-    /// owner, so a validation function that itself tries to write can be refused instead of deadlocking.
+    /// owner, so a guard that itself tries to write can be refused instead of deadlocking.
     write_lock: ReentrantMutex<()>,
     /// Number of queued writes that are not done yet.
     queued: AtomicUsize,
 }
 
-/// A write that is queued for the thread that validates and stores it, and the sender of its result.
+/// A write that is queued for the guard thread, and the sender of its result.
 struct GuardedJob {
     write: Box<dyn FnOnce(&Engine) -> WriteAnswer + Send>,
     responder: Responder<WriteAnswer>,
 }
 
 impl Guards {
-    /// Starts validating the writes to `directory`, and starts the thread that does so if necessary. Valid
-    /// writes are stored through `engine`, which must be a handle that does not validate them again.
+    /// Starts validating the writes to `directory`, and starts the guard thread if necessary. Valid writes
+    /// are stored through `engine`, which must be a handle that does not validate them again.
     pub(super) fn add(&self, engine: Engine, directory: Arc<GuardedDirectory>) -> Result<(), Error> {
         let mut worker = self.worker.lock();
         if worker.is_none() {
@@ -176,7 +178,7 @@ impl Guards {
             .any(|directory| directory.check.is_some() && overlaps(key, &directory.dir))
     }
 
-    /// Writes `command` if the validation functions of `directories` approve it, and waits for the result.
+    /// Writes `command` if the guards of `directories` approve it, and waits for the result.
     pub(super) fn write(
         &self,
         command: Command,
@@ -186,8 +188,8 @@ impl Guards {
         let writer = self.worker.lock().as_ref().map(|worker| Arc::clone(&worker.writer));
         let writer = writer.ok_or(Error::Closed)?;
 
-        // Write on this thread only if the queue is empty. Otherwise the write could overtake one that the
-        // same thread has submitted earlier.
+        // Write on this thread only if the queue is empty. Otherwise the write could overtake a write that
+        // the same thread has submitted earlier.
         if writer.queued.load(Ordering::Acquire) == 0
             && !writer.write_lock.is_owned_by_current_thread()
             && let Some(_write_lock) = writer.write_lock.try_lock()
@@ -199,8 +201,7 @@ impl Guards {
         pending::wait(&*self.queue(write, WriteReservations::default())?)
     }
 
-    /// Queues `command` for a background thread, which stores it if the validation functions of `directories`
-    /// approve it.
+    /// Queues `command` for the guard thread, which stores it if the guards of `directories` approve it.
     pub(super) fn submit(
         &self,
         command: Command,
@@ -215,9 +216,8 @@ impl Guards {
     /// Queues a read-modify-write. `prepare` builds the command from the current content, or returns `None`
     /// if there is nothing to write. If it panics, the write fails.
     ///
-    /// No other write to a directory with a guard (a validation function) runs at this member in the
-    /// meantime. If another member changes the content first, so that a condition of the command fails,
-    /// `prepare` is called again.
+    /// No other write to a guarded directory runs at this member in the meantime. If another member changes
+    /// the content first, so that a condition of the command fails, `prepare` is called again.
     pub(super) fn submit_prepared(
         self: &Arc<Self>,
         prepare: impl Fn() -> Result<Option<Command>, Error> + Send + 'static,
@@ -250,7 +250,7 @@ impl Guards {
         let GuardThread { jobs, writer, .. } = worker.as_ref().ok_or(Error::Closed)?;
         if writer.write_lock.is_owned_by_current_thread() {
             // This call comes from inside a function that is validating another write. Such writes run one at
-            // a time, so waiting for the new one would deadlock.
+            // a time, so waiting for the new write would deadlock.
             return Err(Error::InvalidRequest {
                 reason: "the check of a guard cannot write to its directory",
             });
@@ -263,18 +263,18 @@ impl Guards {
         Ok(result)
     }
 
-    /// Waits for the writes that are queued for validation, calls `close_engine`, and stops the thread that
-    /// validates them. If no write gets a definite result for the duration `progress_timeout`, stops waiting and
-    /// closes the engine, which fails the remaining writes.
+    /// Waits for the writes that are queued for validation, calls `close_engine`, and stops the guard thread.
+    /// If no write gets a definite result within `progress_timeout`, stops waiting and closes the engine,
+    /// which fails the remaining writes.
     pub(super) fn close(&self, progress_timeout: Duration, close_engine: impl FnOnce()) {
-        // Release the lock before waiting, because a validation function that is still running may need it
-        // when it tries to write.
+        // Release the lock before waiting, because a guard that is still running may need it when it tries to
+        // write.
         let worker = self.worker.lock().take();
         let mut running = None;
         if let Some(GuardThread { jobs, thread, progress, writer }) = worker {
             drop(jobs);
-            // If the store is being closed from inside a validation function, do not wait for the thread that
-            // validates writes, because it cannot continue until that function returns.
+            // If the store is being closed from inside a guard, do not wait for the guard thread, because it
+            // cannot continue until the guard returns.
             if thread.thread().id() != thread::current().id()
                 && !writer.write_lock.is_owned_by_current_thread()
             {
@@ -291,7 +291,7 @@ impl Guards {
 }
 
 impl GuardedWriter {
-    /// The main loop of the thread that validates and stores queued writes, one at a time.
+    /// The main loop of the guard thread, which validates and stores queued writes, one at a time.
     fn run(&self, jobs: &Receiver<GuardedJob>, done: &Sender<()>) {
         for GuardedJob { write, responder } in jobs {
             let write_lock = self.write_lock.lock();
@@ -319,8 +319,8 @@ fn interrupted_by_panic() -> WriteAnswer {
     Err(Error::Unavailable { may_have_applied: true, cause })
 }
 
-/// Writes `command` if the validation functions of `directories` approve it. Retries if one of the
-/// directories changes between the check and the write.
+/// Writes `command` if the guards of `directories` approve it. Retries if one of the directories changes
+/// between the check and the write.
 fn write(
     engine: &Engine,
     command: Command,
@@ -366,8 +366,8 @@ fn write(
 
         match engine.write_until(command, deadline) {
             // If the condition failed because a directory changed after the write was validated, validate it
-            // again. If a condition of the caller's on the same key has failed as well, the next try returns
-            // that error.
+            // again. If a condition of the caller's on the same key has failed as well, the next attempt
+            // returns that error.
             Err(Error::CompareFailed { key, .. })
                 if validated.is_outdated(engine, &key, &transaction, &directories) => {}
             result => return result,
@@ -442,7 +442,7 @@ impl DirectoryFingerprint {
     }
 }
 
-/// Makes a dry run of `transaction` on the current tree, and passes the result to the validation functions of
+/// Makes a dry run of `transaction` on the current tree, and passes the result to the guards of
 /// `directories`. On success, returns a summary of the state that they saw.
 pub(super) fn check(
     engine: &Engine,
@@ -453,9 +453,9 @@ pub(super) fn check(
     let expiring = first_expiring_key(&transaction, directories, &root).cloned();
     drop(root);
 
-    // TTLs are refused in a validated directory, because an expiry cannot be validated. Make the dry run
-    // before refusing one, so that the tree's own errors take precedence. For example, renewing a missing key
-    // sets no TTL, and should fail because the key is missing.
+    // TTLs are refused in a guarded directory, because an expiry cannot be validated. Make the dry run before
+    // refusing a TTL, so that the tree's own errors take precedence. For example, renewing a missing key sets
+    // no TTL, and should fail because the key is missing.
     let Preview { before, after, index, .. } = &engine.preview(engine.mirrored_part(transaction))?;
     if let Some(key) = expiring {
         let reason = "a key in a guarded directory cannot have a TTL, because no guard can refuse its expiry";
@@ -464,7 +464,7 @@ pub(super) fn check(
     run_checks(before, after, *index, directories)
 }
 
-/// Writes `command`, whose action is `txn`, if the validation functions of `directories` approve it.
+/// Writes `command`, whose action is `txn`, if the guards of `directories` approve it.
 ///
 /// A v3 transaction chooses its branch by comparisons, which may read keys outside the guarded directories.
 /// It is therefore not enough to require that those directories are unchanged. The command also requires that
@@ -480,9 +480,9 @@ fn write_v3(
     for _ in 0..ATTEMPTS_MAX {
         let verdict = check_v3(engine, txn, directories);
 
-        // `command.checks` contains conditions that the client's permissions are unchanged. If one fails, the
-        // client may have lost its access. A retry cannot help then, and the client must not see the result
-        // of the validation.
+        // `command.checks` contains conditions that the client's permissions are unchanged. If such a
+        // condition fails, the client may have lost its access. A retry cannot help then, and the client must
+        // not see the result of the validation.
         if command.checks.iter().any(|condition| engine.tree().check(condition).is_err()) {
             return Ok(WriteResult::V3(Box::new(Err(v3::Error::Stale))));
         }
@@ -503,7 +503,7 @@ fn write_v3(
             Err(error) => return Err(error),
         };
 
-        // `Stale` means that the tree has changed since the write was validated, so try again.
+        // `Stale` means that the tree has changed since the write was validated, so retry.
         match engine.write_until(Command::V3(Box::new(checked)), deadline)? {
             WriteResult::V3(result) if matches!(*result, Err(v3::Error::Stale)) => {}
             result => return Ok(result),
@@ -512,8 +512,7 @@ fn write_v3(
     Err(Error::Busy)
 }
 
-/// Makes a dry run of `txn` on the current tree, and lets the validation functions (guards) of `directories`
-/// check the result.
+/// Makes a dry run of `txn` on the current tree, and lets the guards of `directories` check the result.
 ///
 /// Returns a conditional command, which either changes the directories exactly as in the dry run or fails.
 /// The inner error means that the tree has rejected the transaction. The outer error means that a guard has
@@ -532,8 +531,8 @@ fn check_v3(
     let action = Action::Txn(txn.clone());
     let _memory = engine.admission().reserve_v3_preview(&before, &action)?;
 
-    // During the dry run, look for keys in the validated directories that the transaction attaches to a
-    // lease. They are refused, because their deletion at the end of the lease could not be validated.
+    // During the dry run, look for keys in the guarded directories that the transaction attaches to a lease.
+    // They are refused, because their deletion at the end of the lease could not be validated.
     let mut leased = None;
     let note_lease = |Effect { change, revision, .. }| {
         let is_put = revision != 0 && !change.action.is_removal();
@@ -555,8 +554,8 @@ fn check_v3(
     Ok(Ok(v3::Command { action, author: None, checks, branches: Some(v3::branches(&before, txn)) }))
 }
 
-/// Runs the validation functions of `directories` on a write that turns the root `before`, which is at
-/// `index`, into `after`.
+/// Runs the guards of `directories` on a write that turns the root `before`, which is at `index`, into
+/// `after`.
 fn run_checks(
     before: &Node,
     after: &Node,
@@ -573,7 +572,7 @@ fn run_checks(
     Ok(ValidatedState { index, contents })
 }
 
-/// Returns the first key to which `transaction` gives a TTL whose expiry would change one of the validated
+/// Returns the first key to which `transaction` gives a TTL whose expiry would change one of the guarded
 /// `directories`. Such a TTL is refused, because an expiry cannot be validated. `root` is the current tree.
 fn first_expiring_key<'a>(
     transaction: &'a Transaction,

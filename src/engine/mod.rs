@@ -79,7 +79,8 @@ pub(crate) use timers::Alarm;
 /// of a log entry, so a batch whose size is estimated with it is sure to fit into a log record.
 const QUEUED_WRITE_BYTES: usize = 300;
 
-/// Logs that `disk` had no store yet. If the program expected its data there, the path is probably misspelt.
+/// Logs that `disk` had no store yet. If the application expected its data there, the path is probably
+/// misspelt.
 #[cfg(feature = "tracing")]
 fn trace_new_store(disk: &dyn crate::consensus::wal::Disk) {
     let path = disk.path("");

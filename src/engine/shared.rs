@@ -92,7 +92,8 @@ impl Shared {
         deadline.saturating_duration_since(self.clock.monotonic())
     }
 
-    /// Returns a warning if `log_time` is far from the `wall` clock, and any key has a TTL, as the record of a job does.
+    /// Returns a warning if `log_time` is far from the `wall` clock, and any key has a TTL, as the record of
+    /// a job does.
     pub(super) fn log_time_warning(&self, log_time: Timestamp, wall: Timestamp) -> Option<HealthProblem> {
         let difference = wall.since(log_time).max(log_time.since(wall));
         if difference < LOG_TIME_DIFFERENCE_MIN || self.state.tree().next_wake().is_none() {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use crate::base::model::entry::EntryId;
 
 /// The number of buckets in a [`SyncTimes`] histogram. As in etcd's metrics, the first bucket's upper bound
-/// is one millisecond, and each further bound is twice the previous one. Syncs beyond the last bound count
-/// only in `sum` and `count`.
+/// is one millisecond, and each further bound is twice the previous one. Durations beyond the last bound
+/// count only in `sum` and `count`.
 pub(crate) const BUCKETS: usize = 14;
 
 /// State of a store's log.
@@ -22,10 +22,10 @@ pub(crate) struct LogStats {
     pub(crate) commits: SyncTimes,
 }
 
-/// Histogram of sync times.
+/// Histogram of fsync or commit latencies.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SyncTimes {
-    /// Number of syncs in each bucket.
+    /// Number of samples in each bucket.
     pub(crate) buckets: [u64; BUCKETS],
     pub(crate) count: u64,
     pub(crate) sum: Duration,

@@ -1,5 +1,5 @@
-//! Timers that work on any async runtime, or on none. Those of a store share one thread, which exists only while a
-//! timer is set.
+//! Timers that work on any async runtime, or on none. The timers of a store share one thread, which exists
+//! only while a timer is set.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -18,12 +18,12 @@ use crate::error::Error;
 /// When a timer is due, and a number that tells apart timers of the same instant.
 type TimerId = (Instant, u64);
 
-/// The timers of one store.
+/// Runs the timers of one store.
 pub(crate) struct TimerThread {
     state: Mutex<TimerQueue>,
     /// Wakes the thread when the earliest timer has changed.
     changed: Condvar,
-    /// A forked child has no such thread, and may find the mutex locked for ever.
+    /// A forked child has no such thread, and may find the mutex locked forever.
     process: Process,
 }
 
@@ -35,7 +35,7 @@ struct TimerQueue {
     has_thread: bool,
 }
 
-/// Dropping the timer cancels it, unless its action has begun.
+/// Dropping the handle cancels the timer, unless its action has begun.
 pub(crate) struct Alarm {
     timers: Arc<TimerThread>,
     id: TimerId,
@@ -46,7 +46,7 @@ impl TimerThread {
         Arc::new(Self { state: Mutex::default(), changed: Condvar::new(), process: Process::current() })
     }
 
-    /// Runs `action` after `delay`. It must return quickly, because it holds up the other timers.
+    /// Runs `action` after `delay`. The action must return quickly, because it delays the other timers.
     pub(crate) fn after(
         self: &Arc<Self>,
         delay: Duration,
@@ -88,7 +88,8 @@ impl TimerThread {
             if !Clock::until(due).is_zero() {
                 self.changed.wait_until(&mut state, due);
             } else if let Some(action) = state.actions.remove(&id) {
-                // An action wakes a task of the program. If that panics, the other timers still need this thread.
+                // An action wakes a task of the application. If the waker panics, the other timers still need
+                // this thread.
                 MutexGuard::unlocked(&mut state, || drop(catch_unwind(AssertUnwindSafe(action))));
             }
         }

@@ -118,7 +118,8 @@ impl std::error::Error for Error {
 }
 
 /// Implements `Debug` for public error types as their message with its causes. A `main` that returns an error
-/// prints its `Debug` text, and so does `unwrap`, and a derived text would lack the explanation and the way out.
+/// prints its `Debug` text, and so does `unwrap`, and a derived text would lack the explanation and the
+/// remedy.
 macro_rules! debug_as_message {
     ($($error:ty),+) => {$(
         /// Prints the message with its causes, so that an error which `main` returns is readable.

@@ -1,12 +1,12 @@
 //! Errors, and how to handle them.
 //!
 //! The methods of a store fail with an [`Error`]. Its variants contain the details, such as the key or the
-//! current node. Most programs need not match on them, and only ask three questions:
+//! current node. Most applications need not match on them, and only ask three questions:
 //!
 //! | question | method |
 //! | --- | --- |
 //! | What kind of failure is it? | [`Error::kind`] |
-//! | Can the same call succeed later, and is it safe to repeat? | [`Error::is_retryable`] |
+//! | Can the same call succeed later, and is it safe to retry? | [`Error::is_retryable`] |
 //! | Might the write have happened nevertheless? | [`Error::may_have_applied`] |
 //!
 //! ```
@@ -190,7 +190,7 @@ pub enum Error {
     /// This store is a mirror, which copies only some prefixes of the tree, and `key` is outside them. The
     /// key may still exist in the cluster.
     NotMirrored {
-        /// Key that was asked for.
+        /// The requested key.
         key: Key,
     },
     /// The server has refused the credentials of this store (a mirror), or the user lacks a permission.
@@ -212,8 +212,7 @@ pub enum Error {
     /// changed. [`Error::root_cause`] returns the reason.
     Unavailable {
         /// True if the outcome of the write is unknown. A write that has not been applied within
-        /// `request_timeout` never will be, unless the leader and a majority of the members stopped while it
-        /// was in progress.
+        /// `request_timeout` never will be, unless the leader and a quorum stopped while it was in progress.
         may_have_applied: bool,
         /// The underlying failure, such as [`Error::NoLeader`].
         cause: Arc<Error>,
@@ -225,8 +224,8 @@ pub enum Error {
         /// Data directory.
         path: PathBuf,
     },
-    /// This process is a fork of the one that opened the store. Only the original process can write. Nothing
-    /// was changed.
+    /// This process is a fork of the process that opened the store. Only the original process can write.
+    /// Nothing was changed.
     ///
     /// Reads in a fork can block forever, on a lock that another thread held at the moment of the fork. Open
     /// the store after the fork.
@@ -234,7 +233,7 @@ pub enum Error {
     /// The cluster has no leader, or this member does not know it: too few members can reach each other.
     /// Nothing was changed.
     NoLeader,
-    /// The cluster did not answer within `request_timeout`.
+    /// The cluster did not respond within `request_timeout`.
     TimedOut,
     /// This store is a mirror, and is not connected to any member of the cluster. An open mirror keeps trying
     /// to reconnect.
@@ -242,7 +241,7 @@ pub enum Error {
         /// Why the latest attempts to connect have failed.
         why: String,
     },
-    /// This store is a mirror, and the member that it forwarded the request to has answered with an error
+    /// This store is a mirror, and the member that it forwarded the request to has responded with an error
     /// that matches no other variant.
     Remote {
         /// etcd's error code, if the error has one.
@@ -265,14 +264,14 @@ pub enum Error {
         /// Name of the member whose version is too old or unknown.
         member: String,
     },
-    /// The leader refused to change the members or to transfer leadership. Nothing was changed.
+    /// The leader refused to change the membership or to transfer leadership. Nothing was changed.
     Denied {
         /// Why the leader refused.
         reason: LeaderError,
     },
     /// This member tried to join a cluster, but no existing member has accepted it.
     NotJoined {
-        /// Answer of the last member that was asked.
+        /// Response of the last member that was contacted.
         why: String,
     },
     /// This member has joined the cluster, but no leader has sent it data within `request_timeout`. Open it
@@ -286,7 +285,7 @@ pub enum Error {
     /// voted, so it must not continue under its old identity.
     ///
     /// Empty the directory and join as a new member, with `Builder::join`. If the other members cannot be
-    /// reached at once, the member waits for their answers instead: see `Builder::peers`.
+    /// reached at once, the member waits for their responses instead: see `Builder::peers`.
     Forgotten {
         /// Name of this member.
         member: String,
@@ -321,7 +320,7 @@ pub enum Error {
     /// The data directory cannot be used.
     Log(WalError),
     /// A recovery was requested, but the data directory does not belong to a cluster that could have lost its
-    /// majority. Nothing was changed.
+    /// quorum. Nothing was changed.
     NothingToRecover {
         /// Data directory.
         path: PathBuf,
@@ -406,7 +405,7 @@ impl Error {
         }
     }
 
-    /// Whether the outcome of the write is unknown. Read the key before you repeat such a write, or give the
+    /// Whether the outcome of the write is unknown. Read the key before you retry such a write, or give the
     /// write a condition. After any other error, a put, delete or transaction has changed nothing.
     #[must_use]
     pub fn may_have_applied(&self) -> bool {
@@ -486,7 +485,7 @@ impl Error {
 
     /// Whether the same call may succeed later.
     ///
-    /// False if the write may have been applied: check the result before you repeat it.
+    /// False if the write may have been applied: check the result before you retry.
     ///
     /// ```
     /// use spinney::{Error, Store};
@@ -626,8 +625,8 @@ pub enum ErrorKind {
     /// This handle cannot write, and never will: the store is closed or read-only, or the member has stopped.
     /// The exception is a mirror whose servers lack its data, which resumes if that data is restored.
     Stopped,
-    /// The data directory, a snapshot or a backup cannot be used. Replace the member, or restore a single store
-    /// from a backup, only if [`WalError::is_damage`] is true.
+    /// The data directory, a snapshot or a backup cannot be used. Replace the member, or restore a standalone
+    /// store from a backup, only if [`WalError::is_damage`] is true.
     Storage,
     /// Any other failure, for example because the operating system could not create a thread or a socket. The
     /// message explains the cause.
@@ -638,7 +637,7 @@ pub enum ErrorKind {
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Loss {
-    /// The lease could not be renewed before its TTL ended.
+    /// The lease could not be renewed before its TTL elapsed.
     Expired,
     /// Another client has deleted or replaced the key of the lease.
     Deleted {

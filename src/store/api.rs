@@ -28,7 +28,7 @@ use crate::error::Error;
 /// tasks can share the store. Dropping the last handle completes submitted writes, ends all watches, stops
 /// the store's threads and closes its directory.
 ///
-/// If your program forks, open the store after the fork: see [`Error::Forked`].
+/// If your application forks, open the store after the fork: see [`Error::Forked`].
 ///
 /// Keys are text: `/a/b`, `a/b` and `/a/b/` are the same key. Values are bytes: see [`IntoValue`].
 ///
@@ -79,12 +79,12 @@ impl Store {
     /// Opens the data directory at `path` with default options. A missing directory is created.
     ///
     /// The store contains all acknowledged writes, even if the previous process crashed. Nodes whose TTL
-    /// ended while the store was closed expire now.
+    /// elapsed while the store was closed expire now.
     ///
     /// # Errors
     ///
     /// [`Error::Log`] if the directory cannot be used: another handle has it open, it belongs to another
-    /// program, a newer version wrote it, it is damaged, or the operating system reports an error. Nothing is
+    /// program, a newer version wrote it, it is corrupt, or the operating system reports an error. Nothing is
     /// changed then.
     ///
     /// ```
@@ -345,14 +345,14 @@ impl Store {
     }
 
     /// Returns the node at `key` by a linearizable read: the result reflects every write that any member
-    /// acknowledged before the call. This blocks for one round trip to a majority, which concurrent calls
+    /// acknowledged before the call. This blocks for one round trip to a quorum, which concurrent calls
     /// share.
     ///
     /// On a standalone store, this is the same as [`Store::get`].
     ///
     /// # Errors
     ///
-    /// The errors of [`Store::get`], and [`Error::Unavailable`] if no leader answered.
+    /// The errors of [`Store::get`], and [`Error::Unavailable`] if no leader responded.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -434,7 +434,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::Unavailable`] if no leader answered.
+    /// [`Error::Unavailable`] if no leader responded.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -480,11 +480,11 @@ impl Store {
         Status::of(self.engine())
     }
 
-    /// Returns the name of this replica, for example to register it under `/services`.
+    /// Returns the name of this service replica, for example to register it under `/services`.
     ///
     /// The name comes from the option `name` of a [URL](Store::open_url), from `Builder::member` or from
-    /// `Connector::name`. Without that option, a URL names a member after its host, and a mirror after its host
-    /// and its process id. An unnamed store that runs alone is called `default`.
+    /// `Connector::name`. Without that option, a URL names a member after its host, and a mirror after its
+    /// host and its process id. An unnamed standalone store is called `default`.
     #[must_use]
     pub fn name(&self) -> &str {
         self.engine().config().name.as_deref().unwrap_or("default")
@@ -493,24 +493,24 @@ impl Store {
 
 /// # Shut down
 ///
-/// Dropping the last handle closes the store. A thread that waits on the store usually holds a handle, though, so a
-/// service ends with [`Store::shutdown`], which makes such calls return.
+/// Dropping the last handle closes the store. A thread that waits on the store usually holds a handle,
+/// though, so a service should exit through [`Store::shutdown`], which makes such calls return.
 impl Store {
-    /// Shuts the store down cleanly, for all its handles. Call this last, when your program has finished the work
-    /// that its locks protect. It takes these steps:
+    /// Shuts the store down cleanly, for all its handles. Call this last, when your application has finished
+    /// the work that its locks protect. It takes these steps:
     ///
-    /// 1. It releases all locks, leases and registrations, so that other replicas can take over at once. If the
-    ///    cluster does not confirm that within two seconds, they are left to expire. A running
-    ///    [job](Store::job) is told to stop, and keeps its lock until its work has returned. If that takes more
-    ///    than three seconds, that lock is left to expire, too.
-    /// 2. It stops the HTTP server, if the store's [URL](Store::open_url) has asked for one.
-    /// 3. A member hands over its leadership. It stays a member, so that it can restart with its data, unless
+    /// 1. It releases all locks, leases and registrations, so that other service replicas can take over at
+    ///    once. If the cluster does not confirm the release within two seconds, they are left to expire. A
+    ///    running [job](Store::job) is told to stop, and keeps its lock until its work has returned. If the
+    ///    work takes more than three seconds, the job's lock is left to expire, too.
+    /// 2. It stops the HTTP server, if the store's [URL](Store::open_url) has started one.
+    /// 3. A member transfers its leadership. It stays a member, so that it can restart with its data, unless
     ///    its URL contains `leave_on_stop=true`. The last voter never leaves.
     /// 4. It [closes](Store::close) the store.
     ///
-    /// Once started, the shutdown continues even if you drop the waiter. A further call waits for the first one,
-    /// and succeeds. In a callback or a blocking job of this store, use [`Store::close`] instead, because a
-    /// shutdown waits for them.
+    /// Once started, the shutdown continues even if you drop the waiter. A further call waits for the first
+    /// shutdown, and succeeds. In a callback or a blocking job of this store, use [`Store::close`] instead,
+    /// because a shutdown waits for them.
     ///
     /// # Errors
     ///
@@ -533,15 +533,16 @@ impl Store {
     /// Closes the store from one of its own callbacks or blocking jobs, which [`Store::shutdown`] would wait for.
     /// Anywhere else, prefer `shutdown`.
     ///
-    /// This closes the store for all its handles, as dropping the last one does: it releases locks, leases and
-    /// registrations, completes submitted writes, ends all watches, and closes the directory. A running
-    /// [job](Store::job) gets up to three seconds to stop if it blocks another thread. Async work and the caller's
-    /// own work may need this thread, so `close` does not wait for them, which can leave their locks to expire.
+    /// This closes the store for all its handles, as dropping the last handle does: it releases locks, leases
+    /// and registrations, completes submitted writes, ends all watches, and closes the directory. A running
+    /// [job](Store::job) gets up to three seconds to stop if it blocks another thread. Async work and the
+    /// caller's own work may need this thread, so `close` does not wait for them, which can leave their locks
+    /// to expire.
     ///
-    /// Afterwards, waiting calls return, and further writes fail with [`Error::Closed`]. If a lock was just being
-    /// acquired, its key can remain until its TTL ends.
+    /// Afterwards, waiting calls return, and further writes fail with [`Error::Closed`]. If a lock was just
+    /// being acquired, its key can remain until it expires.
     ///
-    /// A member that cannot reach a majority waits at most two seconds for its writes, which then fail.
+    /// A member that cannot reach a quorum waits at most two seconds for its writes, which then fail.
     ///
     /// ```
     /// use std::time::Duration;
@@ -569,8 +570,8 @@ impl Store {
 
 /// # Async variants
 ///
-/// Each of these does the same as the blocking call without `_async`, and works on any runtime. Calls that return a
-/// [`Waiter`] or a write's builder can be awaited as they are.
+/// Each of these calls does the same as the blocking call without `_async`, and works on any runtime. Calls
+/// that return a [`Waiter`] or a write's builder can be awaited as they are.
 // A rare call runs its blocking variant on a short-lived thread, so that there is only one implementation. A call that
 // an application may make for each request must not start a thread, so it awaits the engine's own future.
 impl Store {
@@ -606,8 +607,8 @@ impl Store {
         Waiter::on_thread("spinney-call", move || store.snapshot())
     }
 
-    /// Like [`Store::backup`], but can be awaited. Returns `writer`, too, so that you can sync a file or
-    /// use the bytes of a buffer.
+    /// Like [`Store::backup`], but can be awaited. Returns `writer`, too, so that you can fsync a file or use
+    /// the bytes of a buffer.
     pub fn backup_async<W: Write + Send + 'static>(&self, mut writer: W) -> Waiter<(BackupInfo, W)> {
         let store = self.clone();
         Waiter::on_thread("spinney-call", move || {

@@ -45,7 +45,7 @@ impl Builder {
         self
     }
 
-    /// Names a store that runs alone. Unlike `Builder::member`, this does not need the feature `cluster`.
+    /// Names a standalone store. Unlike `Builder::member`, this does not need the feature `cluster`.
     pub(crate) fn standalone_name(mut self, name: Option<&str>) -> Self {
         self.config.name = name.map(str::to_owned);
         self
@@ -93,13 +93,14 @@ impl Builder {
 
     /// Maximum number of [edits](Store::edits), the writes to keys without a TTL, that the store remembers.
     /// Default: 10,000. Edits also have a memory limit of their own, which is half of
-    /// [`Builder::history_bytes`]. It covers old and new values, notes, and about 200 bytes per node.
+    /// [`Builder::history_bytes`]. That limit covers old and new values, notes, and about 200 bytes per node.
     ///
     /// A deleted directory that needs more than half of that memory is recorded without its content, so it
-    /// cannot be restored. If one transaction needs more than all of it, all edits are dropped.
+    /// cannot be restored. If one transaction exceeds the whole limit, all edits are dropped.
     ///
     /// Snapshots and backups contain the edits, but a snapshot taken on a full disk leaves them out. A member
-    /// with smaller limits keeps fewer edits, and so does any member that receives a snapshot from it.
+    /// with smaller limits keeps fewer edits, and so does any member that receives a snapshot from that
+    /// member.
     pub fn edits(self, edits: usize) -> Self {
         self.with_option(options::EDITS, &edits.into())
     }
@@ -130,7 +131,7 @@ impl Builder {
     ///
     /// The write that fills the tree may overshoot the limit by a margin: an eighth of the limit, but at
     /// least 4 KiB and at most 1 MiB. A full tree accepts only deletes and renewals of TTLs. In a cluster,
-    /// the leader's limit applies, too, so give every member the same one.
+    /// the leader's limit applies, too, so give every member the same limit.
     pub fn tree_bytes(self, bytes: usize) -> Self {
         self.with_option(options::TREE_BYTES, &bytes.into())
     }
@@ -146,8 +147,8 @@ impl Builder {
         self.with_option(options::LOG_BYTES, &OptionValue::Number(bytes))
     }
 
-    /// For a tool that opens another program's directory. A snapshot would cut that program's history down to the
-    /// limits of the tool.
+    /// Disables early snapshots, for a tool that opens another program's directory. A snapshot would cut that
+    /// program's history down to the limits of the tool.
     #[cfg(feature = "client")]
     pub(crate) fn without_early_snapshots(mut self) -> Self {
         self.config.snapshots_early = false;
@@ -178,13 +179,13 @@ impl Builder {
     /// Opens the store.
     ///
     /// A member of a cluster first applies everything that the cluster has committed so far. If it cannot
-    /// reach a majority within `Builder::request_timeout`, it opens with its local data. This data may be
+    /// reach a quorum within `Builder::request_timeout`, it opens with its local data. This data may be
     /// stale, and [`Status::problems`](super::Status::problems) says so. A member also opens with its local
-    /// data if it learns while it waits that it was removed, or that its directory is an old copy: see
+    /// data if it learns while it waits that it was removed, or that its directory is a stale copy: see
     /// `Cluster::stop_reason`.
     ///
-    /// A new member of a new cluster does not wait for the others. Writes fail until a majority of the
-    /// members runs: `Cluster::wait_for_leader` waits for that.
+    /// A new member of a new cluster does not wait for the others. Writes fail until a quorum is running: see
+    /// `Cluster::wait_for_leader`.
     ///
     /// # Errors
     ///

@@ -12,7 +12,7 @@ const CANCELLATION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// # Async variants
 ///
-/// A change of the members that has begun continues if you stop waiting for it.
+/// A membership change that has begun continues if you stop waiting for it.
 impl Cluster {
     /// Like [`Cluster::wait_for_leader`], but can be awaited.
     pub fn wait_for_leader_async(&self, timeout: Duration) -> Waiter<MemberId> {

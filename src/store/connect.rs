@@ -21,13 +21,13 @@ use crate::tls::mirror::ClientTls;
 /// A mirror is a store in a process that is not a member of the cluster. It keeps chosen prefixes of the tree
 /// in memory, receives their changes from one member, and forwards its writes to that member. It needs no
 /// disk, no port and no async runtime, and the cluster stores nothing about it. If its member fails, it
-/// reconnects to another one.
+/// reconnects to another member.
 ///
 /// | call | on a mirror |
 /// | --- | --- |
 /// | `get`, `list`, `view`, `watch` | read local memory; [`Error::NotMirrored`] outside the prefixes |
-/// | `edits` | asks the member |
-/// | `get_at` | blocks to ask the member if the local history is too short and it is connected; the key must be mirrored |
+/// | `edits` | queries the member |
+/// | `get_at` | blocks to query the member if the local history is too short and it is connected; the key must be mirrored |
 /// | writes, transactions, `revert` | go to the member, for any key that the user may write; otherwise [`Error::Unauthorized`] |
 /// | `latest` | one round trip, then a local view |
 /// | `get_latest` | the member sends the node, also outside the prefixes |
@@ -64,8 +64,8 @@ use crate::tls::mirror::ClientTls;
 #[derive(Clone, Debug)]
 #[must_use = "call `connect` to open the mirror"]
 pub struct Connector {
-    /// The parsed URLs of the members, or a message that says why one is invalid. The message never contains
-    /// a password.
+    /// The parsed URLs of the members, or a message that says why a URL is invalid. The message never
+    /// contains a password.
     addresses: Result<Vec<Address>, String>,
     /// The address to try first, instead of a random one.
     preferred: Option<Address>,
@@ -107,15 +107,15 @@ impl Connector {
     }
 
     /// Adds a prefix: a directory or file to mirror, with everything below it. It need not exist, but the
-    /// user needs the right to read it recursively. A mirror supports at most 64 prefixes. Default: the whole
-    /// tree.
+    /// user needs permission to read it recursively. A mirror supports at most 64 prefixes. Default: the
+    /// whole tree.
     pub fn mirror(mut self, prefix: impl AsRef<str>) -> Self {
         self.prefixes.get_or_insert_default().push(prefix.as_ref().to_owned());
         self
     }
 
-    /// Mirrors no keys at all, for a program that only writes and calls [`Store::get_latest`]. This discards
-    /// the prefixes from earlier calls of [`Connector::mirror`].
+    /// Mirrors no keys at all, for an application that only writes and calls [`Store::get_latest`]. This
+    /// discards the prefixes from earlier calls of [`Connector::mirror`].
     pub fn mirror_nothing(mut self) -> Self {
         self.prefixes = Some(Vec::new());
         self
@@ -131,8 +131,9 @@ impl Connector {
     /// Logs in as this user of the HTTP API. The user's roles decide what the mirror may read and write.
     /// Without TLS, the password is sent in the clear. Default: the mirror connects as a guest.
     ///
-    /// A condition in a transaction requires the right to read or to write its key. If the password or the right to
-    /// read a prefix is revoked, the member disconnects the mirror, which keeps its content and keeps trying.
+    /// A condition in a transaction requires permission to read or to write its key. If the password or the
+    /// permission to read a prefix is revoked, the member disconnects the mirror, which keeps its content and
+    /// keeps retrying.
     pub fn user(mut self, name: impl Into<String>, password: impl Into<String>) -> Self {
         self.credentials.user = Some((name.into(), Redacted(password.into())));
         self
@@ -146,16 +147,16 @@ impl Connector {
     }
 
     /// Name that identifies this mirror in reports about typed settings, for example when it refuses an edit.
-    /// At most 256 bytes. Default: `process`, followed by the id of the process.
+    /// At most 256 bytes. Default: `process`, followed by the process id.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.config.name = Some(name.into());
         self
     }
 
     /// Saves the mirrored keys and the active values of typed settings in the file at `path`, so that the
-    /// program can start while the cluster is down. Each process needs its own file. Default: no cache.
+    /// application can start while the cluster is down. Each process needs its own file. Default: no cache.
     ///
-    /// The file is rewritten at most once a second, and only its owner can read it. A cache that is damaged,
+    /// The file is rewritten at most once a second, and only its owner can read it. A cache that is corrupt,
     /// or was written for another user or other prefixes, is ignored and replaced, and
     /// [`Status::warnings`](super::Status::warnings) says so. If the file is not a cache at all, it is never
     /// overwritten, and [`Status::problems`](super::Status::problems) names it.
@@ -165,7 +166,7 @@ impl Connector {
     }
 
     /// Maximum time that [`connect`](Connector::connect), a write or a linearizable read waits for the
-    /// cluster. Default: 5 s. Content that is still arriving when this time ends gets another 60 s.
+    /// cluster. Default: 5 s. Content that is still arriving when the timeout elapses gets another 60 s.
     ///
     /// The member's own timeout applies, too, and a member never gets more than 5 minutes for a write.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
@@ -204,8 +205,8 @@ impl Connector {
 
     /// Maximum memory for the mirrored keys and values: see
     /// [`Builder::tree_bytes`](super::Builder::tree_bytes). This mirror's own writes are refused beyond the
-    /// limit, but those of other clients can exceed it. Together with `history_bytes`, it also limits the size
-    /// of a full copy that the mirror accepts from a member.
+    /// limit, but the writes of other clients can exceed it. Together with `history_bytes`, it also limits
+    /// the size of a full copy that the mirror accepts from a member.
     pub fn tree_bytes(self, bytes: usize) -> Self {
         self.with_option(options::TREE_BYTES, &bytes.into())
     }
@@ -227,7 +228,7 @@ impl Connector {
     ///
     /// If no member has a leader within `request_timeout`, the mirror starts with content that may be stale,
     /// and [`Status::problems`](super::Status::problems) says so. It takes that content from a member, or
-    /// from the [cache](Connector::cache) if the cache is newer, or if no member with the same data answers.
+    /// from the [cache](Connector::cache) if the cache is newer, or if no member with the same data responds.
     /// Once it is open, a mirror never stops trying to reach a member.
     ///
     /// # Errors

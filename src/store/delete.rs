@@ -58,7 +58,7 @@ impl<'a> Delete<'a> {
         self
     }
 
-    /// Deletes only a file whose `modified` index is this one. Otherwise the delete fails with
+    /// Deletes only a file whose `modified` index is `expected`. Otherwise the delete fails with
     /// [`Error::CompareFailed`].
     pub fn if_index(mut self, expected: impl Into<Index>) -> Self {
         self.condition.index = Some(expected.into());

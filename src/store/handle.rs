@@ -18,12 +18,12 @@ use crate::engine::{Clock, Engine};
 use crate::error::Error;
 
 /// Longest election timeout of a cluster with default options. The minimum TTL of a lock depends on it. A
-/// standalone store uses this value too, so that a TTL that is too short is refused before the program ever
-/// runs in a cluster.
+/// standalone store uses this value too, so that a TTL that is too short is refused before the application
+/// ever runs in a cluster.
 const ELECTION_TIMEOUT_DEFAULT: Duration = Duration::from_millis(600);
 
-/// How long a shutdown waits until the keys of locks, leases and registrations are deleted. That is enough for
-/// an election. In a longer outage, the keys are left to expire.
+/// How long a shutdown waits until the keys of locks, leases and registrations are deleted. The time is
+/// enough for an election. In a longer outage, the keys are left to expire.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval between checks of whether the keys of locks, leases and registrations are deleted.
@@ -49,13 +49,13 @@ pub(super) struct Handle {
     shutdown: ShutdownState,
 }
 
-/// What a store has to do at its end, besides closing its engine.
+/// What a store has to do when it shuts down, besides closing its engine.
 #[derive(Default)]
 struct ShutdownState {
     /// The HTTP server that was opened together with the store. Dropping the box stops the server.
     server: Mutex<Option<Box<dyn Send>>>,
     leaves_cluster: AtomicBool,
-    /// Lets only the first shutdown take the steps, and makes concurrent ones wait for it.
+    /// Lets only the first shutdown run the steps, and makes concurrent shutdowns wait for it.
     once: OnceLock<()>,
 }
 
@@ -134,7 +134,7 @@ impl Store {
         Ok(service)
     }
 
-    /// Returns true once the program has begun to close the store or to shut it down.
+    /// Returns true once the application has begun to close the store or to shut it down.
     pub(crate) fn is_closing(&self) -> bool {
         self.0.services.0.lock().is_closed
     }
@@ -163,7 +163,7 @@ impl Store {
             thread::sleep(RELEASE_POLL_INTERVAL);
         }
 
-        // The requests that the server still has to answer need the cluster, too.
+        // The requests that the server is still handling need the cluster, too.
         self.0.stop_server();
         let left = self.leave_if_configured();
         self.engine().close();
@@ -245,9 +245,9 @@ impl WeakStore {
 
     /// Returns a handle for one of the store's own background threads, or `None` if the store is gone.
     ///
-    /// This handle does not keep the store open. After the program has dropped its last handle, reads through
-    /// this one still work, but writes fail with [`Error::Closed`]. It cannot be used
-    /// to start a lease.
+    /// This handle does not keep the store open. After the application has dropped its last handle, reads
+    /// through this handle still work, but writes fail with [`Error::Closed`]. It cannot be used to start a
+    /// lease.
     pub(crate) fn upgrade_in_background(&self) -> Option<Store> {
         let engine = self.engine.upgrade()?.as_ref().clone();
         let handle = Handle {
@@ -261,7 +261,7 @@ impl WeakStore {
         Some(Store(Arc::new(handle)))
     }
 
-    /// Whether the program still has a handle of the store.
+    /// Whether the application still has a handle of the store.
     pub(crate) fn has_handles(&self) -> bool {
         self.handle.strong_count() > 0
     }
@@ -329,8 +329,8 @@ impl ServiceRegistry {
     }
 }
 
-/// Runs `work` on a new thread, and waits for its result. After `limit`, returns an error and lets it continue.
-/// If `work` panics, the inner result contains the panic.
+/// Runs `work` on a new thread, and waits for its result. After `limit`, returns an error and lets `work`
+/// continue. If `work` panics, the inner result contains the panic.
 fn run_with_timeout<T: Send + 'static>(
     limit: Duration,
     work: impl FnOnce() -> T + Send + 'static,

@@ -2,8 +2,8 @@
 //!
 //! Earlier content is computed by undoing changes, which come from two sources. The *watch history* contains
 //! all recent changes. The *edit log* contains only the changes of keys without a TTL, but reaches much
-//! further back. A mirror keeps only a watch history, and asks its member for anything that requires the edit
-//! log.
+//! further back. A mirror keeps only a watch history, and queries its member for anything that requires the
+//! edit log.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -45,10 +45,10 @@ impl Store {
     /// keys without a TTL. [`Builder::edits`](crate::Builder::edits) sets how many the store remembers. As in a
     /// recursive watch, deletions of directories above `key` are included, while hidden keys are not.
     ///
-    /// It also counts as an edit if a permanent key gets a TTL, if a key with a TTL becomes permanent, or if a
-    /// directory with permanent keys expires. It does not count if an empty directory is deleted with a condition
-    /// on its index and without a note, because this is how locks clean up. Nor do users, roles and the store's
-    /// own records of settings count.
+    /// It also counts as an edit if a permanent key gets a TTL, if a key with a TTL becomes permanent, or if
+    /// a directory with permanent keys expires. It does not count if an empty directory is deleted with a
+    /// condition on its index and without a note, because this is how locks clean up. Nor do users, roles and
+    /// the store's own settings records count.
     ///
     /// For the recent changes of keys with a TTL, start a watch [at an earlier index](crate::WatchBuilder::since).
     ///
@@ -158,9 +158,9 @@ impl Store {
     /// then.
     ///
     /// If `index` is older than the [recent changes](crate::Builder::history), the node is rebuilt from the
-    /// [edits](Store::edits), and lacks all files with a TTL. In that case, a mirror blocks while it asks its
-    /// member. After a restart, the recent changes lack the content of deleted directories, so only the edits
-    /// reach back before such a deletion.
+    /// [edits](Store::edits), and lacks all files with a TTL. In that case, a mirror blocks while it queries
+    /// its member. After a restart, the recent changes lack the content of deleted directories, so only the
+    /// edits reach back before such a deletion.
     ///
     /// Renewals of TTLs are not recorded, so a node that was renewed since `index` shows its current TTL. But
     /// a refresh that gave a permanent key a TTL counts as an edit, so the result shows such a key as
@@ -196,7 +196,8 @@ impl Store {
         found.map(|earlier| earlier.node)
     }
 
-    /// Like [`Store::node_at`], but never asks a member. Returns `None` as well if the history is too short.
+    /// Like [`Store::node_at`], but never queries a member. Returns `None` as well if the history is too
+    /// short.
     pub(crate) fn local_node_at(&self, key: &Key, index: Index) -> Option<Node> {
         self.earlier_node(key, index).ok()?.node
     }
@@ -214,7 +215,8 @@ impl Store {
         let oldest_in_history = if index.next() < recorded.first {
             before(recorded.first)
         } else {
-            // The watch history omits refreshes. Take those that gave a permanent key a TTL from the edit log.
+            // The watch history omits refreshes. Take the refreshes that gave a permanent key a TTL from the
+            // edit log.
             let mut changes = self.engine().state().edits().refreshes(key, index, view.index());
             changes.extend(recorded.changes);
             sort::by_key(&mut changes, |effect| effect.change.index());
@@ -263,12 +265,12 @@ impl Store {
     /// the changes that this made, which are empty if nothing differs.
     ///
     /// A key that had a TTL is restored with its original deadline, or deleted if that deadline has passed.
-    /// But if `dir` itself is a directory that has expired with permanent files in it, it returns without a TTL.
-    /// Its files then stay for good, even if the client that renewed the directory is gone.
+    /// But if `dir` itself is a directory that has expired with permanent files in it, it returns without a
+    /// TTL. Its files then stay permanently, even if the client that renewed the directory is gone.
     ///
     /// A revert that exceeds [`Builder::transaction_bytes`](crate::Builder::transaction_bytes) takes several
-    /// transactions, and readers can see the states between them. Dropping the waiter can leave it unfinished.
-    /// Guards and the limit on space check the whole revert first, and guards check each part, too.
+    /// transactions, and readers can see the states between them. Dropping the waiter can leave it
+    /// unfinished. Guards and the space limit check the whole revert first, and guards check each part, too.
     ///
     /// Some keys belong to a process that keeps them alive: the keys of locks, registrations and leases
     /// (including those of etcd's v3 API), and any other file whose TTL was renewed. A revert does not
@@ -277,17 +279,18 @@ impl Store {
     /// TTL.
     ///
     /// [Guards](Store::guard) check the result like any other edit. A mirror asks its member to run the
-    /// revert. The mirror's own guards check it first, which requires `dir` to be mirrored. If the revert outlasts
-    /// the mirror's `request_timeout`, or its changes exceed 60 MiB, it fails with `may_have_applied`.
+    /// revert. The mirror's own guards check the revert first, which requires `dir` to be mirrored. If the
+    /// revert outlasts the mirror's `request_timeout`, or its changes exceed 60 MiB, it fails with
+    /// `may_have_applied`.
     ///
     /// If another client changes the directory during the revert, the revert starts over. If that keeps
-    /// happening, it stops checking, so a concurrent write may survive.
+    /// happening, the revert stops checking for conflicts, so a concurrent write may survive.
     ///
     /// # Errors
     ///
     /// - The errors of [`Store::get_at`] and [`Transaction::commit`](crate::Transaction::commit).
     /// - [`Error::Unavailable`] with `may_have_applied` if only some of several transactions have succeeded.
-    ///   Repeat the revert to finish it.
+    ///   Retry the revert to finish it.
     /// - [`Error::Busy`] if two hundred attempts conflicted with other writers.
     /// - [`Error::NotADirectory`] if a directory with permanent keys cannot be restored, because a key with a
     ///   v3 lease has taken its place.
@@ -353,7 +356,7 @@ impl Store {
             }
 
             // Catch up first, because the caller may have learned `index` from a member that is ahead of this
-            // one.
+            // member.
             if let Some(read) = store.engine().start_linearizable_read::<()>() {
                 read.await?;
             }
@@ -382,8 +385,8 @@ impl Store {
                         Err(Error::CompareFailed { .. } | Error::KeyExists { .. }) => continue 'attempts,
                         // Another writer has created, deleted or replaced a key since it was read.
                         Err(error) if !is_strict && error.index().is_some() => continue 'attempts,
-                        // A member is too old to support `check_unchanged`. Retry without it, so the last
-                        // writer wins.
+                        // A member is too old to support `check_unchanged`. Retry without that condition, so
+                        // the last writer wins.
                         Err(Error::NotUpgraded { .. }) if is_strict => {
                             is_strict = false;
                             continue 'attempts;
@@ -438,8 +441,9 @@ impl Store {
             return Ok(vec![whole]);
         }
 
-        // Do not start a revert that a guard or a lack of space would stop halfway. An error that a concurrent
-        // write has caused is ignored here, because the conditions of the parts deal with those.
+        // Do not start a revert that a guard or a lack of space would stop halfway. An error that a
+        // concurrent write has caused is ignored here, because the conditions of the parts detect such
+        // writes.
         let operations = Signed::from(whole).transaction.operations;
         let trial = Command::Transaction(Transaction { checks: Vec::new(), operations: operations.clone() });
         if let Err(error) = self.engine().check(&trial)
@@ -450,8 +454,8 @@ impl Store {
         Ok(parts::split(&view, operations, note, bytes_max))
     }
 
-    /// Before a mirror sends a revert to its member, runs the mirror's own guards (validators of writes) on
-    /// the expected result. Fails if a guard refuses, or if the result cannot be computed locally.
+    /// Before a mirror sends a revert to its member, runs the mirror's own guards on the expected result.
+    /// Fails if a guard refuses, or if the result cannot be computed locally.
     #[cfg(feature = "connect")]
     async fn check_guards_before_revert(&self, dir: &Key, index: Index) -> Result<(), Error> {
         if !self.engine().has_overlapping_guard(dir) {

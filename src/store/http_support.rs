@@ -77,8 +77,8 @@ impl Store {
         }
     }
 
-    /// Like [`Store::submit_if`], but executes the write on the calling thread if that is faster than queueing
-    /// it. The caller must be able to block for one disk sync.
+    /// Like [`Store::submit_if`], but executes the write on the calling thread if that is faster than
+    /// queueing it. The caller must be able to block for one fsync.
     pub(crate) fn write_or_submit(&self, command: Command, conditions: Vec<Check>) -> Pending<Arc<Change>> {
         let engine = self.engine();
         match self.limits().command(&command) {
@@ -112,7 +112,7 @@ impl Store {
         let current = tree.get(operation.key()).ok();
         match operation {
             OperationRef::Delete(_) => current.is_none_or(|node| node.is_dir() || node.deadline().is_none()),
-            // The written key is permanent if it gets no TTL, or one so long that it may never end.
+            // The written key is permanent if it gets no TTL, or a TTL so long that it may never expire.
             _ if operation.ttl_ms().is_none_or(|ttl_ms| ttl_ms > u64::MAX / 2) => true,
             OperationRef::Put(_) => current.is_some_and(|node| node.deadline().is_none()),
             OperationRef::CreateInOrder(_) => false,
@@ -169,8 +169,8 @@ impl Store {
         move |timeout| limits.map(|(now, latest)| (now + timeout).min(latest))
     }
 
-    /// Returns two facts: whether this member is working and knows a leader, and the newest protocol version
-    /// that all members support.
+    /// Returns whether this member is working and knows a leader, and the newest protocol version that all
+    /// members support.
     pub(crate) fn leader_and_version(&self) -> (bool, u16) {
         #[cfg(feature = "cluster")]
         if let Some(engine) = self.engine().cluster() {
@@ -180,7 +180,8 @@ impl Store {
         (true, VERSION_WITH_SIGNATURES)
     }
 
-    /// Whether this member's disk keeps it from following a healthy cluster, so that its clients should move.
+    /// Whether this member's disk keeps it from following a healthy cluster, so that its clients should fail
+    /// over.
     pub(crate) fn is_left_behind(&self) -> bool {
         #[cfg(feature = "cluster")]
         if let Some(engine) = self.engine().cluster() {
@@ -198,7 +199,7 @@ impl Store {
         None
     }
 
-    /// Returns the lineage of this member's data: the random id that tells its history apart from that of
+    /// Returns the lineage of this member's data: the random id that tells its timeline apart from that of
     /// another or a restored cluster. `None` before the first change.
     pub(crate) fn served_lineage(&self) -> Option<Lineage> {
         Some(self.engine().state().tree().lineage()).filter(Lineage::is_known)
@@ -219,7 +220,7 @@ impl Store {
     }
 
     /// Returns why a write that adds data would fail now, or `None` if it would be accepted. This can block
-    /// while the log is synced to disk.
+    /// while the log is fsynced.
     pub(crate) fn why_read_only(&self) -> Option<String> {
         self.engine().why_read_only()
     }
@@ -289,8 +290,8 @@ impl Store {
         1
     }
 
-    /// Returns two latency statistics: how long disk syncs take, and how long writes take from their arrival
-    /// until they are applied. `None` for an in-memory store. This can block while the log is synced to disk.
+    /// Returns two latency statistics: how long fsyncs take, and how long writes take from their arrival
+    /// until they are applied. `None` for an in-memory store. This can block while the log is fsynced.
     pub(crate) fn log_times(&self) -> Option<(SyncTimes, SyncTimes)> {
         self.engine().log_status().0.map(|stats| (stats.syncs, stats.commits))
     }

@@ -12,7 +12,7 @@ use crate::state::tree::{Command, Condition};
 /// Length that a node created in order adds to the key of its directory: a slash and 20 digits.
 pub(crate) const IN_ORDER_NAME_BYTES: usize = 21;
 
-/// Size limits of one store. A request that exceeds one fails with [`Error::TooLarge`], which names the
+/// Size limits of one store. A request that exceeds a limit fails with [`Error::TooLarge`], which names the
 /// option to raise.
 #[derive(Clone, Copy)]
 pub(super) struct Limits<'a>(pub(super) &'a StoreConfig);

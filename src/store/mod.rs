@@ -1,4 +1,4 @@
-//! [`Store`], the handle through which programs read, write and watch keys.
+//! [`Store`], the handle through which applications read, write and watch keys.
 //!
 //! This folder is the public API over the engines. A read takes its result from the tree in memory. A write
 //! is checked against the size limits, turned into a command, and passed to the [`Engine`], which executes

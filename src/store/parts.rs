@@ -1,8 +1,8 @@
 //! Turns operations that were planned on a view of the tree into conditional transactions, called *parts*.
 //!
-//! A revert or a copy can be larger than one transaction, so it is split. Each operation comes with conditions
-//! that its own key is still as the plan has found it. Writes to other keys therefore do not disturb it, and
-//! neither do heartbeats: a key with a TTL may be renewed at any time.
+//! A revert or a copy can be larger than one transaction, so it is split. Each operation comes with
+//! conditions that its own key is still as the plan has found it. Writes to other keys therefore do not
+//! conflict with the operation, and neither do renewals: a key with a TTL may be renewed at any time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +25,8 @@ const FRAMING_BYTES: usize = 32;
 const COMPARED_BYTES_MAX: usize = 1 << 10;
 
 /// Splits `operations` into commands of at most `bytes_max`, which must be applied in order. An operation
-/// that is larger by itself gets a command of its own. No operation may delete what an earlier one has written.
+/// that is larger by itself gets a command of its own. No operation may delete what an earlier operation has
+/// written.
 pub(crate) fn split(view: &View, operations: Vec<Operation>, note: &str, bytes_max: usize) -> Vec<Command> {
     let bytes_max = bytes_max.saturating_sub(note.len() + FRAMING_BYTES);
     let mut parts = Vec::new();
@@ -124,12 +125,13 @@ fn same_node(view: &View, key: &Key) -> Check {
     Check { key: key.clone(), expect }
 }
 
-/// Returns the conditions that `dir` contains the same keys as in `view`, and that no permanent one has changed.
+/// Returns the conditions that `dir` contains the same keys as in `view`, and that no permanent key has
+/// changed.
 ///
-/// To tolerate heartbeats, they must name each sibling of a key with a TTL. If that takes more than
-/// `bytes_max`, the result is a single condition, which a heartbeat does break.
+/// To tolerate TTL renewals, the conditions must name each sibling of a key with a TTL. If that takes more
+/// than `bytes_max`, the result is a single condition, which a renewal does break.
 fn same_content(view: &View, dir: &Node, bytes_max: usize) -> Vec<Check> {
-    // Collect the files that may receive heartbeats, and the directories above them.
+    // Collect the files that may be renewed, and the directories above them.
     let mut renewable = BTreeSet::new();
     for file in dir.descendants_with_hidden().filter(|node| !node.is_dir() && !is_permanent(node)) {
         for path in with_ancestors(file.key()) {
@@ -142,8 +144,8 @@ fn same_content(view: &View, dir: &Node, bytes_max: usize) -> Vec<Check> {
         return vec![unchanged(view, dir.key())];
     }
 
-    // No change is newer than the greatest index, so the first condition compares only the number of nodes. If
-    // that is the same and all known nodes still exist, then no node has been added either.
+    // No change is newer than the greatest index, so the first condition compares only the number of nodes.
+    // If the number is the same and all known nodes still exist, then no node has been added either.
     let (_, nodes) = newest_and_count(dir);
     let same_count = Expect::Unchanged { since: Index::new(u64::MAX), nodes };
     let mut checks = vec![Check { key: dir.key().clone(), expect: same_count }];

@@ -118,7 +118,7 @@ impl<'a> Put<'a> {
         self
     }
 
-    /// Writes only if the file's `modified` index is this one. Otherwise the write fails with
+    /// Writes only if the file's `modified` index is `expected`. Otherwise the write fails with
     /// [`Error::CompareFailed`]. The node keeps its `created` index.
     pub fn if_index(mut self, expected: impl Into<Index>) -> Self {
         self.options.condition.index = Some(expected.into());

@@ -1,4 +1,4 @@
-//! Builds the transaction that turns the current content of a directory into an earlier one.
+//! Builds the transaction that restores the earlier content of a directory.
 //!
 //! The current tree and the wanted tree are walked side by side. *Leased* keys, which a process keeps alive
 //! for a lock, a lease or a registration, are left alone.
@@ -30,7 +30,7 @@ pub(super) struct Revert<'a> {
     /// recursive deletes, because they could remove a key that a lock or lease has created in the meantime.
     pub(super) is_strict: bool,
     /// Whether files with a TTL are restored. False if the record of the earlier content lacks such files, in
-    /// which case the current ones are kept.
+    /// which case the current files are kept.
     pub(super) restores_ttls: bool,
 }
 
@@ -59,8 +59,9 @@ impl Revert<'_> {
         self
     }
 
-    /// If `wanted` is a directory with permanent files whose deadline has passed, returns it without that deadline.
-    /// Whoever reverts this very directory wants its files back. If it exists now, it keeps its current deadline.
+    /// If `wanted` is a directory with permanent files whose deadline has passed, returns it without that
+    /// deadline. A revert of the directory itself is meant to restore its files. If the directory exists now,
+    /// it keeps its current deadline.
     fn revive(&self, current: Option<&Node>, wanted: &Node) -> Option<Node> {
         let has_expired = wanted.ttl_at(self.now) == Some(Duration::ZERO);
         if !has_expired || !wanted.descendants_with_hidden().any(|node| !node.is_dir() && is_permanent(node))
@@ -161,8 +162,8 @@ impl Revert<'_> {
         belongs_to_lease || (self.is_unrecorded(current) && wanted.is_none())
     }
 
-    /// Whether the past of `node` is unknown: it is a file with a TTL, and the record of the earlier content
-    /// lacks such files.
+    /// Whether the earlier state of `node` is unknown: it is a file with a TTL, and the record of the earlier
+    /// content lacks such files.
     fn is_unrecorded(&self, node: &Node) -> bool {
         !self.restores_ttls && !node.is_dir() && node.deadline().is_some()
     }

@@ -177,7 +177,7 @@ impl<'a> Transaction<'a> {
     /// - New keys that are created in order sort after the imported ones.
     /// - A watcher that has seen all changes of the other store can continue here. A watcher that has missed
     ///   some receives a [`Resync`](crate::Resync). If this store's index is already greater than `index`,
-    ///   all of these watchers receive one.
+    ///   all of these watchers receive a resync.
     /// - In either case, watches can no longer replay changes from before this point. The
     ///   [edits](Store::edits) are kept.
     ///

@@ -1,5 +1,5 @@
 //! The store's side of etcd's v3 API: [`Store::enable_v3`], and the writes and reads that the HTTP server
-//! uses to answer v3 requests.
+//! uses to serve v3 requests.
 //!
 //! v3 numbers its writes with a counter of its own, the *revision*, which is 0 until v3 is enabled.
 
@@ -25,7 +25,7 @@ use crate::state::tree::v3::{KeyRange, Revision};
 /// means that the request was evaluated and refused under the rules of v3.
 pub type PendingV3 = Pending<Result<v3::Reply, v3::Error>>;
 
-/// Consistent, read-only picture of all keys at one revision of etcd's v3 API.
+/// Consistent, read-only view of all keys at one revision of etcd's v3 API.
 #[cfg(feature = "v3")]
 #[derive(Clone, Debug)]
 pub(crate) struct V3View {
@@ -36,7 +36,7 @@ pub(crate) struct V3View {
 /// # Enable etcd's v3 API
 impl Store {
     /// Enables etcd's v3 API on all members of this store's cluster. An HTTP server with the feature `v3`
-    /// then answers today's `etcdctl` and client libraries, which see the same keys as this library. Further
+    /// then serves current `etcdctl` and client libraries, which see the same keys as this library. Further
     /// calls do nothing.
     ///
     /// This cannot be undone. Versions before 0.3 can then neither open the data, nor restore a backup of it,
@@ -44,8 +44,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`Error::NotUpgraded`] while a member runs an earlier version, or has not been reached since this one
-    /// started. [`Error::InvalidRequest`] on a mirror. Otherwise the errors of [`Store::set`].
+    /// [`Error::NotUpgraded`] while a member runs an earlier version, or has not been reached since this
+    /// member started. [`Error::InvalidRequest`] on a mirror. Otherwise the errors of [`Store::set`].
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -97,7 +97,7 @@ impl Store {
 #[cfg(feature = "v3")]
 impl Store {
     /// Like [`Store::submit_v3_command`], but executes the write on the calling thread if that is faster than
-    /// queueing it. The caller must be able to block for one disk sync.
+    /// queueing it. The caller must be able to block for one fsync.
     pub(crate) fn write_or_submit_v3(&self, command: v3::Command) -> PendingV3 {
         match self.limit_v3(command) {
             Ok(command) => self.engine().submit_with(command, self.engine().deadline(), SubmitMode::Inline),
@@ -133,8 +133,8 @@ impl Store {
         self.engine().state().revisions()
     }
 
-    /// Returns the revision up to which a v3 client has compacted the history. Negative if none has done so
-    /// yet.
+    /// Returns the revision up to which a v3 client has compacted the history. Negative if no client has
+    /// compacted yet.
     pub(crate) fn compacted(&self) -> Revision {
         self.engine().tree().compacted()
     }

@@ -11,7 +11,7 @@ use crate::base::node::Node;
 use crate::engine::mirror::protocol::Prefixes;
 use crate::error::Error;
 
-/// Consistent, read-only picture of all keys at one index, from [`Store::view`](super::Store::view). Later
+/// Consistent, read-only state of all keys at one index, from [`Store::view`](super::Store::view). Later
 /// writes do not change a view, and cloning it is cheap.
 ///
 /// A watch that starts at `view.index().next()` receives exactly the changes that the view does not contain.

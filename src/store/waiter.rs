@@ -17,7 +17,7 @@ use crate::error::Error;
 /// runtime.
 ///
 /// The call starts when the thread or task starts to wait. Dropping the waiter cancels the call. A write that
-/// was sent before may still be applied, and so may a change of the members: see [Waiting](crate#waiting).
+/// was sent before may still be applied, and so may a membership change: see [Waiting](crate#waiting).
 ///
 /// ```
 /// use std::time::Duration;
@@ -46,9 +46,9 @@ impl<T> Waiter<T> {
     /// Wraps the blocking function `call`, which runs on a new thread called `name` once the caller starts to
     /// wait. Starting a thread is slow, so use this only for rare calls, such as opening a store.
     ///
-    /// A thread cannot be cancelled. If the waiter is dropped, `call` still runs to its end, and its result is
-    /// dropped. If `call` panics, the panic continues in the caller, as it would after a direct call. If no
-    /// thread can be started, the waiter fails with [`Error::NoThread`].
+    /// A thread cannot be cancelled. If the waiter is dropped, `call` still runs to completion, and its
+    /// result is dropped. If `call` panics, the panic propagates to the caller, as it would after a direct
+    /// call. If no thread can be started, the waiter fails with [`Error::NoThread`].
     pub(crate) fn on_thread(
         name: &'static str,
         call: impl FnOnce() -> Result<T, Error> + Send + 'static,
@@ -71,12 +71,12 @@ impl<T> Waiter<T> {
 
     /// Makes the blocking function `call` awaitable on any runtime, by running it on a thread of its own.
     ///
-    /// The calls of an open store have [forms that can be awaited](crate#waiting). Use this for the functions
-    /// that work on files without a store, such as [`Store::restore`](crate::Store::restore), together with your
-    /// own code that opens those files.
+    /// The calls of an open store have [async variants](crate#waiting). Use this for the functions that work
+    /// on files without a store, such as [`Store::restore`](crate::Store::restore), together with your own
+    /// code that opens those files.
     ///
-    /// Once it has begun, `call` runs to its end even if you drop the waiter. A panic in it continues in the
-    /// caller. The waiter itself fails only with [`Error::NoThread`].
+    /// Once it has begun, `call` runs to completion even if you drop the waiter. A panic in `call` propagates
+    /// to the caller. The waiter itself fails only with [`Error::NoThread`].
     ///
     /// ```
     /// use spinney::{Error, Store, Waiter};

@@ -1,5 +1,5 @@
-//! The combiner of a cluster's member, in thousands of thread orders: each event is handled, although a
-//! thread that finds the lock taken returns at once. The file is the crate's own. Only its lock and its
+//! The combiner of a cluster's member, in thousands of thread interleavings: each event is handled, although
+//! a thread that finds the lock taken returns at once. The file is the crate's own. Only its lock and its
 //! atomics are those of shuttle, which decides the order in which the threads run.
 
 #[path = "../../src/engine/cluster/driver/combiner.rs"]

@@ -1,6 +1,6 @@
-//! Runs the queues of the engines and the renewer of leases in thousands of thread orders. The tests include the
-//! library's own source files, but compile them with the locks of shuttle. Shuttle then decides which thread runs next,
-//! and detects deadlocks.
+//! Runs the queues of the engines and the lease renewer in thousands of thread interleavings. The tests
+//! include the library's own source files, but compile them with the locks of shuttle. Shuttle then decides
+//! which thread runs next, and detects deadlocks.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 

@@ -1,5 +1,5 @@
-//! The renewer of leases, with its callers, its thread and a store's thread: each call ends, each loss wakes its
-//! listener, and no key is left.
+//! The lease renewer, with its callers, its thread and a store's thread: each call completes, each loss wakes
+//! its listener, and no key is left.
 
 #[path = "../../src/locks/renewer.rs"]
 #[allow(dead_code)]
@@ -164,7 +164,8 @@ impl Wake for Unpark {
 
 type Lease = Arc<Ticket<Arc<Store>>>;
 
-/// Runs `test` in many orders, beside the threads of the renewer and of the store. Time passes up to `end`.
+/// Runs `test` in many interleavings, beside the threads of the renewer and of the store. Time passes up to
+/// `end`.
 fn check(orders: usize, end: Duration, test: fn(&Arc<Renewer<Arc<Store>>>)) {
     let mut config = shuttle::Config::new();
     config.stack_size = 256 << 10;

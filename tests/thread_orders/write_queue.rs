@@ -1,6 +1,6 @@
-//! The write queue, the latch and the one-shot channel, in thousands of thread orders: each write is done
-//! once, in order, and gets its result. The files are the crate's own. Only their locks are those of shuttle,
-//! which decides the order in which the threads run, and detects deadlocks.
+//! The write queue, the latch and the one-shot channel, in thousands of thread interleavings: each write is
+//! done once, in order, and gets its result. The files are the crate's own. Only their locks are those of
+//! shuttle, which decides the order in which the threads run, and detects deadlocks.
 
 #[path = "../../src/engine/result/latch.rs"]
 mod latch;

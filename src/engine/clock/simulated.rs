@@ -1,7 +1,8 @@
 //! Thread-local fake clock and RNG, for the simulator and for unit tests.
 //!
 //! A store gets all its time from [`Clock`](super::Clock), and all its seeds from
-//! [`random`](crate::engine::ids::random). Both check this module first. Outside of tests, the check compiles to nothing.
+//! [`random`](crate::engine::ids::random). Both check this module first. Outside of tests, the check compiles
+//! to nothing.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};

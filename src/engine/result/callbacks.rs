@@ -1,8 +1,8 @@
 //! Runs the completion callbacks of writes on a dedicated thread, so that a slow callback cannot delay other
 //! writes.
 //!
-//! These callbacks run in order, and closing the store waits for them. A channel and a thread give both. The pool of the
-//! subscriptions gives neither, because it exists to run callbacks independently of each other.
+//! These callbacks run in order, and closing the store waits for them. The callback pool of the subscriptions
+//! guarantees neither, because it exists to run callbacks independently of each other.
 
 use std::panic::{self, AssertUnwindSafe};
 use std::thread::{self, JoinHandle};
@@ -15,7 +15,7 @@ use crate::base::os::threads::spawn;
 /// A callback that is ready to run, because it has already captured the result of its write.
 type Call = Box<dyn FnOnce() + Send>;
 
-/// The callback thread. It starts with the first callback, and ends when the store is closed.
+/// The callback thread. It starts with the first callback, and exits when the store is closed.
 #[derive(Default)]
 pub(in crate::engine) struct Callbacks(Mutex<CallbackThread>);
 
@@ -54,7 +54,7 @@ impl Callbacks {
         }
     }
 
-    /// Waits until the queued callbacks have run. Later ones run on the calling thread.
+    /// Waits until the queued callbacks have run. Later callbacks run on the calling thread.
     pub(in crate::engine) fn close(&self) {
         let state = std::mem::replace(&mut *self.0.lock(), CallbackThread::Closed);
         if let CallbackThread::Running(calls, runner) = state {

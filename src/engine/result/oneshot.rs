@@ -85,7 +85,7 @@ impl<T> Oneshot<T> {
         }
     }
 
-    /// Receives the value for an async task, or stores the task's waker until there is one.
+    /// Receives the value for an async task, or stores the task's waker until the value arrives.
     pub(crate) fn poll(&self, context: &Context<'_>) -> Poll<T> {
         match self.take_or_register(OneshotState::Polled(context.waker().clone())) {
             Some(value) => Poll::Ready(value),

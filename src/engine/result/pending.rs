@@ -20,7 +20,7 @@ pub(crate) type WriteAnswer = Result<WriteResult, Error>;
 /// Channel for the result of a queued request, or the reason why it was not queued.
 pub(in crate::engine) type Queued = Result<Arc<Oneshot<WriteAnswer>>, Error>;
 
-/// Number of times that [`Pending::wait_soon`] yields the processor before the thread is parked.
+/// Number of times that [`Pending::wait_soon`] yields the CPU before the thread is parked.
 #[cfg(feature = "cluster")]
 const YIELDS: usize = 4;
 
@@ -121,9 +121,9 @@ impl<T: Outcome> Pending<T> {
         wait(&self.result).map(T::from_write_result)
     }
 
-    /// Like [`Pending::wait`], but yields the processor a few times before it parks the thread. Use it for
-    /// results that need no disk sync. With many callers, such a result arrives during the yields, which cost
-    /// less than parking and waking the thread.
+    /// Like [`Pending::wait`], but yields the CPU a few times before it parks the thread. Use it for results
+    /// that need no fsync. With many callers, such a result arrives during the yields, which cost less than
+    /// parking and waking the thread.
     #[cfg(feature = "cluster")]
     pub(in crate::engine) fn wait_soon(self) -> Result<T, Error> {
         for _ in 0..YIELDS {
@@ -159,7 +159,7 @@ impl<T: Outcome> Pending<T> {
     /// was dropped, the callback runs on the calling thread.
     ///
     /// Callbacks run one after the other, in the order in which their writes complete. A callback may use the
-    /// store. A slow one delays only the callbacks after it.
+    /// store. A slow callback delays only the callbacks after it.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();

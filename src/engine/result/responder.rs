@@ -20,8 +20,8 @@ pub(in crate::engine) struct Responder<R: ResultIfDropped> {
     reservations: WriteReservations,
 }
 
-/// Provides the result that a caller receives if its request is dropped unanswered, for example when the
-/// store closes.
+/// Provides the result that a caller receives if its request is dropped without a result, for example when
+/// the store closes.
 pub(in crate::engine) trait ResultIfDropped: Send + 'static {
     fn result_if_dropped() -> Self;
 }

@@ -7,14 +7,14 @@
 //!   Store::put    ──► no concurrent write: this thread takes the writer lock ─┐
 //!   Store::submit ──► queue ──► worker thread takes the writer lock ──────────┴─► one batch:
 //!
-//!   replica: propose, append ─► sync on this thread ─► replica: committed, applied, published ─► result
+//!   replica: propose, append ─► fsync on this thread ─► replica: committed, applied, published ─► result
 //! ```
 //! | thread | runs |
 //! | --- | --- |
 //! | a caller's | its own write, if there is no concurrent one ([`write_queue`]) |
 //! | `spinney` | batches of queued writes, expiry when a key is due, and retries while the disk is full |
 //! | `spinney-log` | two threads for new segments and snapshots |
-//! | `spinney-sync` | delayed syncs, with `Durability::Process` |
+//! | `spinney-sync` | delayed fsyncs, with `Durability::Process` |
 //! | `spinney-watch` | slow watchers, while there are any, and the callbacks of subscriptions |
 //!
 //! Lock order: the writer lock, then the queue lock, then the tree lock. The lock of the watch hub is taken
@@ -25,7 +25,7 @@
 //! Invariants:
 //! - Writes enter the log in the order of the queue.
 //! - Each write gets one result. If it succeeded, the write is durable, applied and published by then.
-//! - After the log has failed, no write succeeds. Reads go on.
+//! - After the log has failed, no write succeeds. Reads continue.
 
 #[cfg(test)]
 mod tests;
@@ -68,13 +68,13 @@ use crate::state::watch::{CatchUp, Watch, WatchRequest};
 use write_queue::{Closed, WriteQueue};
 use writer::{InlineWrite, QueuedWrite, Writer};
 
-/// Maximum size of a batch of queued writes. A larger one would delay the result of its first write.
+/// Maximum size of a batch of queued writes. A larger batch would delay the result of its first write.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_WRITES_MAX: usize = 1024;
 
-/// Reading the exact status requires the lock that writes hold. A status request waits for it until the
-/// current write has been running for this long, and then uses a saved copy. Apart from disk syncs, a write
-/// takes microseconds, unless it is very large or the disk stalls.
+/// Reading the exact status requires the writer lock. A status request waits for the lock until the current
+/// write has been running for this long, and then uses a saved copy. Apart from fsyncs, a write takes
+/// microseconds, unless it is very large or the disk stalls.
 const STEP_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// If processing one batch of writes takes longer than this, the status reports that the store has stalled.
@@ -310,7 +310,7 @@ impl StandaloneEngine {
         self.shared.state.tree()
     }
 
-    /// Returns the current time by the clock that the store uses for log entries and TTLs.
+    /// Returns the current log time.
     pub(super) fn now(&self) -> Timestamp {
         self.shared.clock.now()
     }
@@ -325,7 +325,7 @@ impl StandaloneEngine {
         watch
     }
 
-    /// Writes a backup of the current content to `writer`. Concurrent writes go on.
+    /// Writes a backup of the current content to `writer`. Concurrent writes continue.
     pub(super) fn backup(&self, writer: impl Write) -> Result<BackupSummary, Error> {
         let (header, content) = self.queue.lock_writer().replica.capture();
         backup::write(header, content, self.now(), writer)
@@ -345,7 +345,7 @@ impl StandaloneEngine {
         self.wait_for_log_space(&mut self.queue.lock_writer());
     }
 
-    /// Returns when the worker has to expire keys, or to look for free space.
+    /// Returns when the worker has to expire keys, or to check for free space.
     fn next_timer(&self) -> Option<Instant> {
         let after = Timestamp::new(self.expire_after.load(Ordering::Relaxed));
         let expiry = self.tree().next_wake().map(|wake| wake.max(after));
@@ -423,8 +423,8 @@ impl StandaloneEngine {
             return status;
         }
 
-        // A write holds the lock, perhaps during a slow disk sync, so return the most recently saved copy of
-        // the status.
+        // A write holds the lock, perhaps during a slow fsync, so return the most recently saved copy of the
+        // status.
         let (stats, mut problems) = published.status.lock().clone();
         if busy_for > STALL_MIN {
             problems.push(HealthProblem::new(ProblemKind::Stalled, STALLED));
@@ -443,7 +443,7 @@ impl StandaloneEngine {
     /// waiting for the disk.
     fn with_published_status<T>(&self, writer: &Writer, sync: impl FnOnce() -> T) -> T {
         // Do not check here whether the data directory was removed, because that costs a system call. The
-        // sync checks it anyway, and fails if so.
+        // fsync job checks it anyway, and fails if so.
         *self.published.status.lock() = self.build_status(writer, false);
         self.published.is_syncing.store(true, Ordering::Release);
         let result = sync();
@@ -464,8 +464,8 @@ impl StandaloneEngine {
                 snapshot: replica.last_snapshot(),
                 is_taking_snapshot: replica.is_taking_snapshot(),
                 syncs: *syncs,
-                // Without other members, a write is committed as soon as it is synced, so the commit
-                // latencies are the sync times.
+                // Without other members, a write is committed as soon as it is fsynced, so the commit
+                // latencies are the fsync latencies.
                 commits: *syncs,
             })
         } else {
@@ -524,7 +524,7 @@ type WriterStatus = (Option<LogStats>, Vec<HealthProblem>);
 #[derive(Default)]
 struct PublishedStatus {
     status: Mutex<WriterStatus>,
-    /// True while the writer waits for a disk sync. During that time, `status` is up to date.
+    /// True while the writer waits for an fsync. During that time, `status` is up to date.
     is_syncing: AtomicBool,
     /// When the thread that holds the writer lock began its current operation, in milliseconds since the
     /// clock started. One is added, so that 0 can mean that the writer is idle.

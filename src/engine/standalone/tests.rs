@@ -73,7 +73,8 @@ fn a_store_keeps_the_lag_of_its_time_while_a_key_has_a_deadline() {
     };
     set(&open(), Some(millis(STEP)));
 
-    // With a damaged record, time continues from the last entry. That makes it lag, as a suspended machine would.
+    // With a corrupt record, time continues from the last entry. That makes it lag, as a suspended machine
+    // would.
     disk.flip_bit(LAG_FILE, 0);
     thread::sleep(2 * PAUSE);
     set(&open(), Some(millis(STEP)));
@@ -107,7 +108,7 @@ fn a_store_whose_first_sync_fails_does_not_open_and_loses_nothing() {
     engine.write(Command::Put(put)).unwrap();
     engine.close();
 
-    // Each round lets one more sync succeed, until the store opens.
+    // Each round lets one more fsync succeed, until the store opens.
     let mut failures = 0;
     let engine = loop {
         assert!(failures < 100);
@@ -258,7 +259,7 @@ mod early_snapshots {
         let engine = open(&disk);
         write(&engine, 2_100, 32);
         let before = extent(&engine);
-        // There is room for a snapshot of the key, but not of its history.
+        // There is space for a snapshot of the key, but not of its history.
         disk.set_capacity(Some(disk.bytes() + (16 << 10)));
         engine.close();
         assert_eq!(snapshot_files(&disk), 0);

@@ -4,9 +4,9 @@
 //!   caller ── writer lock free and queue empty? ── yes ──► writes on its own thread
 //!                        └── no ──► queue ──► worker thread: takes the writer lock, then a batch
 //! ```
-//! A caller that writes by itself saves the hand-over to another thread, which costs a tenth of a sync. If
-//! several callers write at the same time, their writes gather in the queue while a sync runs, and the worker
-//! writes them with one sync (group commit).
+//! A caller that writes by itself saves the handoff to another thread, which costs a tenth of an fsync. If
+//! several callers write at the same time, their writes gather in the queue while an fsync runs, and the
+//! worker writes them with one fsync (group commit).
 //!
 //! Lock order: the writer lock, then the queue lock.
 //!
@@ -15,7 +15,7 @@
 //! - A caller never overtakes a queued write. It checks that the queue is empty while it holds the writer
 //!   lock, and the worker takes the writer lock before it takes from the queue.
 //! - The worker is awake while the queue has writes: `push` wakes it under the queue lock.
-//! - A closed queue accepts no write. The worker still writes all that it has.
+//! - A closed queue accepts no write. The worker still drains the queue.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -155,7 +155,7 @@ impl<W, T> WriteQueue<W, T> {
         }
     }
 
-    /// Accepts no more items. The worker thread ends when it has written those that are queued.
+    /// Accepts no more items. The worker thread exits when it has written the queued items.
     pub(super) fn close(&self) {
         let mut queue = self.queue.lock();
         queue.is_closed = true;

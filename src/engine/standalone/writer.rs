@@ -40,19 +40,20 @@ use crate::state::replica::{
 use crate::state::tree::Command;
 use crate::state::watch::CatchUp;
 
-/// Shortest and longest pause before expiry is retried after the log had no space for it. The pause starts short
-/// and then doubles, because the log often waits only a moment for its next segment, while a disk stays full for long.
+/// Shortest and longest backoff before expiry is retried after the log had no space for it. The backoff
+/// starts short and then doubles, because the log often waits only a moment for its next segment, while a
+/// disk stays full for long.
 const EXPIRY_BACKOFF_MIN: Duration = Duration::from_millis(5);
 const EXPIRY_BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// Interval at which a store with a full disk looks for free space.
+/// Interval at which a store with a full disk checks for free space.
 const DISK_FULL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// If the last batch took no longer than this, a server thread may perform the next write itself instead of
 /// queuing it.
 const FAST_BATCH_MAX: Duration = Duration::from_millis(2);
 
-/// Time from a write to its sync with [`Durability::Process`].
+/// Time from a write to its fsync with [`Durability::Process`].
 const SYNC_DELAY: Duration = Duration::from_millis(100);
 
 /// Number of threads for background jobs. With two, a new segment does not wait for a snapshot to be written.
@@ -61,8 +62,8 @@ const JOB_THREADS: usize = 2;
 /// The replica and everything else that is needed to write. The writer lock protects it.
 pub(super) struct Writer {
     pub(super) replica: Replica,
-    /// The current time as it is passed to Raft and the state machine. It is refreshed before each input and
-    /// after each disk sync.
+    /// The current time as it is passed to the replica. It is refreshed before each input and after each
+    /// fsync.
     now: ClockReading,
     /// How long to wait before retrying, if the next attempt to expire keys fails.
     expiry_backoff: Duration,
@@ -97,9 +98,8 @@ impl Writer {
         }
     }
 
-    /// Runs `call` on the replica (Raft, the log and the tree) with the last reading of the clock. The
-    /// actions that it asks for, such as disk syncs, are queued until [`StandaloneEngine::drain_outputs`] carries
-    /// them out.
+    /// Runs `call` on the replica with the last reading of the clock. The replica's outputs, such as fsyncs,
+    /// are queued until [`StandaloneEngine::drain_outputs`] executes them.
     fn call(
         &mut self,
         engine: &StandaloneEngine,
@@ -139,7 +139,7 @@ impl StandaloneEngine {
         writer.callers.take_inline_result(reservations)
     }
 
-    /// Writes `batch` with one sync.
+    /// Writes `batch` with one fsync.
     pub(super) fn write_batch(&self, writer: &mut Writer, batch: impl ExactSizeIterator<Item = QueuedWrite>) {
         let is_synced = self.shared.config.durability == Durability::Disk && writer.replica.has_log();
         let began = if is_synced { Some(Clock::instant()) } else { None };
@@ -183,7 +183,7 @@ impl StandaloneEngine {
         writer.traced.trace(problems, writer.now.running);
     }
 
-    /// Tries again what has failed for lack of space, so that the store recovers without a write.
+    /// Retries the work that has failed for lack of space, so that the store recovers without a write.
     pub(super) fn retry_after_disk_full(&self, writer: &mut Writer) {
         self.retry_at.store(0, Ordering::Relaxed);
         writer.read_clock(self);
@@ -193,7 +193,7 @@ impl StandaloneEngine {
         self.trace_problems(writer);
     }
 
-    /// Expires the keys that are due. If the log has no space for that, tries again later.
+    /// Expires the keys that are due. If the log has no space for the expiry entry, retries later.
     pub(super) fn expire(&self, writer: &mut Writer) {
         let began = self.now();
         if self.begin_term(writer).is_ok() {
@@ -206,7 +206,7 @@ impl StandaloneEngine {
         }
 
         // Back off if expiry has failed, for example on a full log. It has failed only if a key remains that
-        // was already due at `began`. Other keys may have become due during the sync, and the worker expires
+        // was already due at `began`. Other keys may have become due during the fsync, and the worker expires
         // those right away.
         if self.shared.state.is_anything_due(began) {
             self.postpone_expiry(self.now().after(writer.expiry_backoff));
@@ -224,7 +224,7 @@ impl StandaloneEngine {
     /// once.
     ///
     /// The new term needs space in the log. If the disk is full, the store stays readable, and the next batch
-    /// tries again. If nothing can be written, the `Err` contains a function that creates the error for each
+    /// retries. If nothing can be written, the `Err` contains a function that creates the error for each
     /// refused write.
     pub(super) fn begin_term(&self, writer: &mut Writer) -> Result<(), impl Fn() -> Error + use<>> {
         let mut full = None;
@@ -245,22 +245,21 @@ impl StandaloneEngine {
         })
     }
 
-    /// Passes `input` to the replica (Raft, the log and the tree), and carries out all resulting actions,
-    /// such as syncing the log.
+    /// Passes `input` to the replica, and executes all resulting outputs, such as fsyncing the log.
     fn step(&self, writer: &mut Writer, input: ReplicaInput) {
         writer.read_clock(self);
         writer.call(self, |replica, now, outputs| replica.step(now, input, outputs));
         self.drain_outputs(writer);
     }
 
-    /// Carries out the actions that Raft and the state machine ask for, such as disk syncs, until there are
-    /// no more, and then marks the writer as idle.
+    /// Executes the replica's outputs, such as fsyncs, until there are no more, and then marks the writer as
+    /// idle.
     pub(super) fn drain_outputs(&self, writer: &mut Writer) {
         loop {
             while let Some(output) = writer.outputs.pop_front() {
                 self.execute(writer, output);
             }
-            // Without a log, there is nothing to sync or to clean up.
+            // Without a log, there is nothing to fsync or to clean up.
             if writer.replica.has_log() {
                 writer.call(self, |replica, now, outputs| replica.flush(now, outputs));
             }
@@ -403,14 +402,14 @@ impl StandaloneEngine {
         if writer.replica.would_snapshot_speed_up_start() {
             self.wait_for_snapshot_job(&mut writer);
         }
-        // Ask again, because the snapshot that was running may be recent enough.
+        // Check again, because the snapshot that was running may be recent enough.
         if writer.replica.would_snapshot_speed_up_start() {
             writer.read_clock(self);
             writer.call(self, |replica, _, outputs| replica.snapshot_if_it_fits(outputs));
             self.drain_outputs(&mut writer);
             self.wait_for_snapshot_job(&mut writer);
         }
-        // The previous snapshot is removed only once the new one's mark is durable.
+        // The previous snapshot is removed only once the new snapshot's mark is durable.
         while writer.replica.has_unsynced_mark() {
             self.job_finished.wait(&mut writer);
         }
@@ -440,12 +439,12 @@ impl StandaloneEngine {
         let _ = writer.replica.close_log();
     }
 
-    /// Runs the thread `spinney-sync`. After a write, it waits for [`SYNC_DELAY`] before it syncs the log, so
-    /// that one sync covers all writes made in the meantime.
+    /// Runs the thread `spinney-sync`. After a write, it waits for [`SYNC_DELAY`] before it fsyncs the log,
+    /// so that one fsync covers all writes made in the meantime.
     fn sync_with_delay(&self, written: &Receiver<()>, closing: &Receiver<Infallible>) {
         while written.recv().is_ok() {
             let delay = closing.recv_timeout(SYNC_DELAY);
-            // Discard the signal from writes made during the delay, because this sync covers them too.
+            // Discard the signal from writes made during the delay, because this fsync covers them too.
             let _ = written.try_recv();
             let job = self.queue.lock_writer().replica.begin_sync();
             if let Some(job) = job {
@@ -567,9 +566,8 @@ impl BatchCallers {
     }
 }
 
-/// Collects the actions that one call to Raft and the state machine asks for, such as a disk sync. The
-/// results of writes are sent immediately, but blocked callers are woken together when this struct is
-/// dropped.
+/// Collects the outputs of one call to the replica, such as an fsync. The results of writes are sent
+/// immediately, but blocked callers are woken together when this struct is dropped.
 struct StepOutputs<'a> {
     engine: &'a StandaloneEngine,
     callers: &'a mut BatchCallers,
@@ -620,7 +618,7 @@ impl DiskThreads {
         let _ = self.jobs.send(job);
     }
 
-    /// Schedules a sync of the log, unless one is scheduled already.
+    /// Schedules an fsync of the log, unless one is scheduled already.
     fn request_sync(&self) {
         let _ = self.unsynced.try_send(());
     }

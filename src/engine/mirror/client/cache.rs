@@ -1,4 +1,4 @@
-//! The cache file, in which a mirror saves its data so that the program can start while no member is
+//! The cache file, in which a mirror saves its data so that the application can start while no member is
 //! reachable.
 //!
 //! ```text
@@ -95,7 +95,7 @@ impl Cache {
         file.write_all(&checksum.finalize().to_le_bytes())
     }
 
-    /// Decodes the contents of a cache file. Returns `None` if they are damaged, or in an unknown format.
+    /// Decodes the contents of a cache file. Returns `None` if they are corrupt, or in an unknown format.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (bytes, checksum) = bytes.split_last_chunk()?;

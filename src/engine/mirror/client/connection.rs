@@ -256,7 +256,7 @@ fn has_chosen(head: &[u8], protocol: &str) -> bool {
     headers.any(|(name, value)| name.eq_ignore_ascii_case("upgrade") && value.trim() == protocol)
 }
 
-/// Builds the error for a server that has answered the upgrade request with another HTTP status than 101.
+/// Builds the error for a server that has responded to the upgrade request with another HTTP status than 101.
 fn refusal(status: u16, attempt: &Attempt, credentials: &Credentials) -> ConnectError {
     let address = &attempt.address;
     let permanent = |why: &str| ConnectError::Permanent(why.to_owned());

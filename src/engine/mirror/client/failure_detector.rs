@@ -1,38 +1,39 @@
 //! [`FailureDetector`]: how a mirror detects that its member has stopped working.
 //!
-//! Heartbeats prove little. A member still sends them when its disk has stalled, when nothing that it sends reaches its
-//! leader, and when it receives no requests. So a mirror judges by progress: a successful write or linearizable read.
-//! While the mirror waits for progress, it takes one step every [`STEP`]:
+//! Heartbeats do not prove that a member is healthy. A member still sends them when its disk has stalled,
+//! when nothing that it sends reaches its leader, and when it receives no requests. So a mirror judges by
+//! progress: a successful write or linearizable read. While the mirror waits for progress, it takes one step
+//! every [`STEP`]:
 //!
 //! ```text
-//!   Idle ──► Waiting ──► Checking ─────────────► Doubted ────────────► Overdue
-//!            0 s         0.5 s: ask the member   1 s: ask the other    1.5 s: leave if another member has
-//!                        for a linearizable read members for the same  answered, or if this one is silent
+//!   Idle ──► Waiting ──► Checking ─────────────► Suspected ──────────► Overdue
+//!            0 s         0.5 s: health check,    1 s: probe the other  1.5 s: leave if another member has
+//!                        a linearizable read     members likewise      responded, or if this one is silent
 //! ```
 //! As soon as the member makes progress, the mirror returns to `Idle`. Because all members are tested with
 //! the same read, a mirror stays with its member during an election, or when writes are slow in the whole
-//! cluster. Moving would not help in those cases, and would fail the writes in flight.
+//! cluster. A failover would not help in those cases, and would fail the writes in flight.
 
 use std::time::Duration;
 
 use crate::engine::mirror::protocol::{HEARTBEAT_BUSY, PROGRESS_TIMEOUT};
 
 /// While its member completes no request, a mirror takes one further step after each such interval: it sends
-/// a test read, then tries other members, and finally moves to one of them.
+/// a health check, then probes other members, and finally fails over to one of them.
 const STEP: Duration = HEARTBEAT_BUSY;
 
 const _: () = assert!(3 * STEP.as_millis() == PROGRESS_TIMEOUT.as_millis());
 
 /// A mirror that has no requests pending checks that its member still works after this long without new
-/// changes or answers. The interval is long, because each check costs the cluster a linearizable read.
+/// changes or responses. The interval is long, because each check costs the cluster a linearizable read.
 const IDLE_MAX: Duration = Duration::from_millis(13_500);
 
 /// The slowest upload speed that a mirror allows for, in bytes per second. A large write gets enough extra
 /// time to reach the member at this speed.
 const UPLOAD_RATE_MIN: f64 = 64_000.0;
 
-/// How far a mirror has escalated while its member completes no request. It first waits, then sends a test
-/// read (`Checking`), then tries other members (`Suspected`), and is finally ready to leave (`Overdue`).
+/// How far a mirror has escalated while its member completes no request. It first waits, then sends a health
+/// check (`Checking`), then probes other members (`Suspected`), and is finally ready to leave (`Overdue`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum SuspicionStage {
     Idle,
@@ -60,8 +61,8 @@ pub(super) struct FailureDetector {
 }
 
 impl FailureDetector {
-    /// Starts to track a new connection. If the member sends no data within `timeout`, the mirror may move to
-    /// another member.
+    /// Starts to track a new connection. If the member sends no data within `timeout`, the mirror may fail
+    /// over to another member.
     pub(super) fn new(now: Duration, timeout: Duration) -> Self {
         let reader = ReaderActivity::Applying(now);
         let mut detector =
@@ -85,8 +86,8 @@ impl FailureDetector {
         }
     }
 
-    /// Restarts the member's timeout. If it does not show within `timeout` from now that it works, the mirror
-    /// may move to another member.
+    /// Restarts the member's timeout. If the member does not show within `timeout` from now that it works,
+    /// the mirror may fail over to another member.
     pub(super) fn expect_within(&mut self, now: Duration, timeout: Duration) {
         self.enter(SuspicionStage::Waiting, now, timeout.saturating_sub(2 * STEP));
     }
@@ -101,8 +102,8 @@ impl FailureDetector {
     }
 
     /// Records that bytes have arrived. If they continue a large frame or batch of changes, the member's
-    /// timeout is extended by the time since the previous bytes, because the answer that we wait for may be
-    /// queued behind that data.
+    /// timeout is extended by the time since the previous bytes, because the awaited response may be queued
+    /// behind that data.
     pub(super) fn mark_received(&mut self, now: Duration, continues_transfer: bool) {
         if continues_transfer && let ReaderActivity::Listening(since) = self.reader {
             self.next_step_at += now.saturating_sub(since);
@@ -145,7 +146,7 @@ impl FailureDetector {
         self.next_step_at
     }
 
-    /// Returns true if the mirror is not waiting for its member to answer, or to show that it still works.
+    /// Returns true if the mirror is not waiting for its member to respond, or to show that it still works.
     pub(super) fn is_idle(&self) -> bool {
         self.stage == SuspicionStage::Idle
     }
@@ -155,13 +156,14 @@ impl FailureDetector {
         self.stage >= SuspicionStage::Suspected
     }
 
-    /// Returns true if the member has stalled for so long that the mirror should move to one that works.
+    /// Returns true if the member has stalled for so long that the mirror should fail over to a healthy
+    /// member.
     pub(super) fn is_overdue(&self) -> bool {
         self.stage == SuspicionStage::Overdue
     }
 
     /// Returns true if the mirror has applied all received frames. It leaves a member only in this state,
-    /// because unprocessed frames may contain answers.
+    /// because unprocessed frames may contain responses.
     pub(super) fn is_listening(&self) -> bool {
         matches!(self.reader, ReaderActivity::Listening(_))
     }

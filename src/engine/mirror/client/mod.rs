@@ -75,8 +75,8 @@ use connection::{Connection, Socket};
 use next_batch::NextBatch;
 use remembered::RememberedSettings;
 
-/// Extra time, on top of `request_timeout`, for two operations that can be slow: downloading the initial copy
-/// of the mirrored keys, and waiting in `Live::applied` for all processes to apply an edit.
+/// Extra time, on top of `request_timeout`, for two operations that can be slow: downloading the initial
+/// image, and waiting in `Live::applied` for all processes to apply an edit.
 const SLOW_OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// If a mirror is closed while it is disconnected and writes are pending, it waits this long for a
@@ -145,9 +145,9 @@ impl MirrorEngine {
             session.set_cache_position(cache.image.position, cache.lineage.clone());
         }
 
-        // A mirror keeps no log of past edits, and asks its member for them. Its state machine still needs an
-        // `EditLog`, so create one that starts at the highest possible index, and thus never claims to cover
-        // any edit.
+        // A mirror keeps no log of past edits, and fetches them from its member. Its state machine still
+        // needs an `EditLog`, so create one that starts at the highest possible index, and thus never claims
+        // to cover any edit.
         let edits = EditLog::new(store.edits, Index::new(u64::MAX));
         let state =
             Arc::new(StateMachine::new(Tree::new(), History::new(store.history, Index::default()), edits));
@@ -232,8 +232,7 @@ impl MirrorEngine {
         let problem = inner.session.problem();
         drop(inner);
 
-        // A member's copy of the data may have arrived just before this thread took the lock. The cache is
-        // not needed then.
+        // An image may have arrived just before this thread took the lock. The cache is not needed then.
         if has_content {
             return Ok(());
         }
@@ -294,8 +293,8 @@ impl MirrorEngine {
         let now = self.uptime();
         let result = action(inner, now);
 
-        // The writer thread enforces timeouts, and sleeps until the next one. Wake it if `action` has set an
-        // earlier deadline, or has queued bytes to send.
+        // The writer thread enforces timeouts, and sleeps until the next timeout. Wake it if `action` has set
+        // an earlier deadline, or has queued bytes to send.
         let next_tick = inner.tick(now);
         let would_oversleep = next_tick.is_some_and(|next| inner.wake_at.is_none_or(|wake| next < wake));
         let is_due = next_tick.is_some_and(|next| next <= now);
@@ -368,7 +367,7 @@ impl MirrorEngine {
     }
 
     /// Tells the member which version of the settings in `directory` this process uses. `id` identifies the
-    /// instance of the settings. A `state` of `None` means that the program has stopped using them.
+    /// instance of the settings. A `state` of `None` means that the application has stopped using them.
     pub(crate) fn report(&self, id: &str, directory: &Key, state: Option<ReportedSettings>) {
         if self.process.is_current() {
             self.step_locked(&mut self.inner.lock(), |inner, _| inner.session.report(id, directory, state));
@@ -449,7 +448,7 @@ impl MirrorEngine {
         !inner.session.is_closed() && inner.session.age(self.uptime()).is_none()
     }
 
-    /// Returns why the content of this mirror may be old, if it may.
+    /// Returns why the content of this mirror may be stale, or `None` if it is current.
     #[cfg(feature = "client")]
     pub(crate) fn why_behind(&self) -> Option<Error> {
         self.inner.lock().session.problem()
@@ -480,7 +479,7 @@ impl MirrorEngine {
         {
             let mut traced = self.traced.lock();
             let (_, problems) = self.log_status();
-            // The program knows that it has closed the mirror.
+            // The application knows that it has closed the mirror.
             let is_closed = self.inner.lock().session.is_closed();
             if !is_closed {
                 traced.trace(problems, self.uptime());
@@ -525,8 +524,8 @@ impl MirrorEngine {
         self.step(|inner, _| {
             inner.session.close();
             inner.to_cache = None;
-            // Each connection attempt has its own thread. Join only those that are done, because the others
-            // may be blocked on the network. They exit by themselves when their attempts end.
+            // Each connection attempt has its own thread. Join only the threads that are done, because the
+            // others may be blocked on the network. They exit by themselves when their attempts end.
             threads.extend(inner.dialers.extract_if(.., |dialer| dialer.is_done).map(|dialer| dialer.thread));
         });
         self.shared.state.close();
@@ -545,7 +544,7 @@ impl MirrorEngine {
 /// Each method sends one kind of [`MirrorCall`] and unpacks the [`Reply`], so that callers need to know neither. The
 /// [parent module](super) lists the steps for adding a call.
 impl MirrorEngine {
-    /// Asks for the current node at `key`. The request is queued at once, before the future is polled.
+    /// Requests the current node at `key`. The request is queued at once, before the future is polled.
     pub(crate) fn node(&self, key: Key) -> impl Future<Output = Result<Node, Error>> + Send + use<> {
         let reply = self.call(MirrorCall::Node(key));
         async move {
@@ -556,12 +555,13 @@ impl MirrorEngine {
         }
     }
 
-    /// Asks for the node at `key` as it was after the change `index`. Returns `None` if it did not exist then.
+    /// Requests the node at `key` as it was after the change `index`. Returns `None` if it did not exist
+    /// then.
     pub(crate) async fn node_at(&self, key: Key, index: Index) -> Result<Option<Node>, Error> {
         self.call(MirrorCall::NodeAt(key, index)).await.map(optional_node)
     }
 
-    /// Asks for the edits at and below `key`, oldest first.
+    /// Requests the edits at and below `key`, oldest first.
     pub(crate) async fn edits(&self, key: Key) -> Result<Vec<Edit>, Error> {
         match self.call(MirrorCall::Edits(key)).await? {
             Reply::Edits(edits) => Ok(edits.into_iter().map(|sent| sent.0).collect()),
@@ -582,7 +582,7 @@ impl MirrorEngine {
         }
     }
 
-    /// Asks which version of the settings in `dir` each member and its mirrors are using.
+    /// Queries which version of the settings in `dir` each member and its mirrors are using.
     pub(crate) async fn member_states(&self, dir: Key) -> Result<Vec<MemberState>, Error> {
         match self.call(MirrorCall::Members(dir)).await? {
             Reply::Members(states) => Ok(states),
@@ -596,7 +596,8 @@ impl MirrorEngine {
         Ok(())
     }
 
-    /// Asks which earlier versions of its settings this mirror may start with, if the current one is invalid.
+    /// Queries which earlier versions of its settings this mirror may start with, if the current one is
+    /// invalid.
     pub(crate) async fn fallback_plan(&self, request: FallbackQuestion) -> Result<FallbackPlan, Error> {
         match self.call(MirrorCall::Fallback(request)).await? {
             Reply::Fallback(plan) => Ok(plan),
@@ -604,7 +605,7 @@ impl MirrorEngine {
         }
     }
 
-    /// Asks for a saved earlier version of the settings in `dir`. Returns `None` if the directory did not
+    /// Requests a saved earlier version of the settings in `dir`. Returns `None` if the directory did not
     /// exist in that version.
     pub(crate) async fn saved_state(&self, dir: Key, saved: SavedState) -> Result<Option<Node>, Error> {
         self.call(MirrorCall::SavedState(dir, saved)).await.map(optional_node)
@@ -747,8 +748,8 @@ fn optional_node(reply: Reply) -> Option<Node> {
     }
 }
 
-/// Panics on a reply that does not fit its request. A faulty member cannot cause this, because
-/// [`requests`] rejects such a reply before it reaches the caller.
+/// Panics on a reply that does not match its request. A faulty member cannot cause this, because [`requests`]
+/// rejects such a reply before it reaches the caller.
 #[track_caller]
 fn wrong_reply() -> ! {
     unreachable!("the session checks that each reply fits its request")

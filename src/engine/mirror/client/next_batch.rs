@@ -1,9 +1,9 @@
-//! Keeps the requests of concurrent callers together, so that their writes share one sync.
+//! Keeps the requests of concurrent callers together, so that their writes share one fsync.
 //!
 //! Callers that receive their results at the same time tend to make their next requests at the same time too,
 //! but their threads wake one by one. If the first request were sent at once, the cluster would replicate it
-//! alone, and all others would have to wait for that. So the mirror gives the other callers a moment to return.
-//! A caller that makes one request at a time, and is the only one, never waits.
+//! alone, and all other requests would have to wait for that round. So the mirror gives the other callers a
+//! moment to return. A sole caller that makes one request at a time never waits.
 
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ pub(super) struct NextBatch {
 impl NextBatch {
     /// Records that `count` callers are about to receive their results.
     pub(super) fn expect(&mut self, now: Duration, count: usize) {
-        // Further results do not extend a wait. Otherwise a stream of them could delay a request without end.
+        // Further results do not extend a wait. Otherwise a stream of results could delay a request
+        // indefinitely.
         if self.held_until(now).is_none() {
             let callers = u32::try_from(count).unwrap_or(u32::MAX);
             self.deadline = now + WAIT_PER_CALLER.saturating_mul(callers).min(WAIT_MAX);

@@ -7,7 +7,7 @@ use super::{ConnectError, Greeting};
 use crate::base::model::lineage::Lineage;
 use crate::engine::mirror::protocol::{ForeignData, Position, check_succession};
 
-/// Identifies the store that a mirror's data came from, and the point in that store's history.
+/// Identifies the store that a mirror's data came from, and the point in that store's timeline.
 #[derive(Clone, Debug)]
 pub(super) struct Provenance {
     /// Identifies the store. `None` if the data came from a member that runs version 0.3, or from a store
@@ -49,9 +49,8 @@ impl Provenance {
         Ok(())
     }
 
-    /// Checks that a complete copy of the data (an image) from a member may replace the mirror's data.
-    /// `lineage` identifies the store that the copy comes from, and `position` the point in that store's
-    /// history.
+    /// Checks that an image from a member may replace the mirror's data. `lineage` identifies the store that
+    /// the copy comes from, and `position` the point in that store's timeline.
     pub(super) fn check_image(
         &self,
         lineage: Option<&Lineage>,

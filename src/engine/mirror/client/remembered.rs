@@ -1,7 +1,7 @@
 //! [`RememberedSettings`]: the active values of a mirror's settings, which it keeps for their next start.
 //!
 //! A mirror's tree always contains the newest data, even if an edit has made the settings invalid. The
-//! program then keeps running with older values, so the cache file stores those values separately.
+//! application then keeps running with older values, so the cache file stores those values separately.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ use crate::engine::mirror::protocol::{CACHED_STATES_MAX, Image, Position, SentNo
 pub struct CachedSettings {
     /// Directory of the settings.
     pub directory: Key,
-    /// 0 for the first settings that a program starts on this directory, 1 for the second, and so on.
+    /// 0 for the first settings that an application starts on this directory, 1 for the second, and so on.
     pub number: u32,
     /// The index of the values in use, and the reason why newer values were rejected, if they were.
     pub standing: SettingsProgress,
@@ -45,8 +45,8 @@ impl RememberedSettings {
         let image = &cache.image;
         let mut states = cache.states.clone();
         // A cache file of version 0.3 contains no separate copies of the settings in use. That version wrote
-        // the file only while the program ran with the values in the cached tree (`image`), so take them from
-        // there.
+        // the file only while the application ran with the values in the cached tree (`image`), so take them
+        // from there.
         if states.is_empty() {
             for directory in &cache.header.settings {
                 let standing = SettingsProgress { active: image.position.index, problem: None };
@@ -67,9 +67,9 @@ impl RememberedSettings {
         self.states.push(state);
     }
 
-    /// Called when a complete copy from a member, taken at `position`, replaces the mirror's data. Forgets
-    /// the remembered settings that cannot be earlier versions of the new data, because they come from
-    /// another cluster, from before a restore, or from a later index.
+    /// Called when an image from a member, taken at `position`, replaces the mirror's data. Forgets the
+    /// remembered settings that cannot be earlier versions of the new data, because they come from another
+    /// cluster, from before a restore, or from a later index.
     pub(super) fn forget_foreign(&mut self, position: Position, lineage: Option<&Lineage>) {
         let is_other_lineage = match (&self.lineage, lineage) {
             (Some(own), Some(other)) => own.relation_to(other) != Relation::Same,
@@ -91,9 +91,9 @@ impl RememberedSettings {
     /// `image`.
     pub(super) fn into_cached(mut self, image: &Image) -> Vec<CachedSettings> {
         // If the settings in use equal the mirror's current data, save them with the current index. A process
-        // must not start with settings older than another has applied, and another may report a later index
-        // for these same values. Once the edit log can no longer show that they are the same, the cached ones
-        // would seem too old.
+        // must not start with settings older than another process has applied, and that process may report a
+        // later index for these same values. Once the edit log can no longer show that they are the same, the
+        // cached values would seem stale.
         for state in &mut self.states {
             if let (Some(SentNode(active)), Some(current)) =
                 (&state.content, image.root.descendant(&state.directory))

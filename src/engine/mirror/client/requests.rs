@@ -25,24 +25,23 @@ use crate::state::tree::OperationRef;
 const SENT_MAX: usize = 1_000;
 const SENT_BYTES_MAX: usize = 4 << 20;
 
-/// A sent request waits this long past its deadline, because the member's answer explains the failure more
+/// A sent request waits this long past its deadline, because the member's response explains the failure more
 /// precisely than a local timeout could.
 const RESPONSE_GRACE: Duration = Duration::from_millis(250);
 
-/// When a connection breaks with writes unanswered, the mirror asks its next member to make the cluster
-/// reject those writes, so that they cannot be applied after newer ones. This ban (a fence) lasts until their
-/// latest deadline plus this margin, which covers the differences between the members' clocks.
+/// A [fence](protocol::Fence) lasts until the latest deadline of the writes that it blocks, plus this margin
+/// for clock skew between the members.
 pub(super) const FENCE_MARGIN: Duration = Duration::from_secs(1);
 
 /// The longest timeout that is sent with a write, even if `request_timeout` is longer. If the connection
-/// breaks, the mirror asks the cluster to reject the unanswered write until its deadline, and members accept
-/// such a ban (a fence) for at most ten minutes.
+/// breaks, the mirror fences the unanswered write until its deadline, and members accept a fence for at most
+/// ten minutes.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// The timeout of the linearizable read with which a mirror tests whether its member works.
 const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Minimum interval between two searches for requests that have timed out.
+/// Minimum interval between two scans for requests that have timed out.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// An upper bound for the bytes that a request frame needs in addition to its encoded [`MirrorCall`].
@@ -59,14 +58,13 @@ pub(super) struct RequestTracker<T> {
     /// deadline that was sent to the member.
     sent: BTreeMap<u64, (PendingRequest<T>, Timestamp)>,
     sent_bytes: usize,
-    /// The request number of the read that tests whether the member works, while it is unanswered. That read
-    /// has no caller, and is not in `sent`.
+    /// The request number of the health check in flight. A health check has no caller, and is not in `sent`.
     health_check: Option<u64>,
-    /// The latest deadline among the writes that the member has answered with "outcome unknown". Until then,
+    /// The latest deadline among the writes for which the member has reported "outcome unknown". Until then,
     /// they may still reach the leader and be applied.
     unknown_until: Option<Timestamp>,
     next_number: u64,
-    /// When to look for timed-out requests next. `None` if no request can time out.
+    /// When to scan for timed-out requests next. `None` if no request can time out.
     pub(super) next_expiry: Option<Duration>,
     pub(super) done: Vec<(T, Result<Reply, Error>)>,
 }
@@ -76,8 +74,7 @@ struct PendingRequest<T> {
     bytes: usize,
     deadline: Duration,
     /// Who receives the result. This is `None` after a sent request has timed out. The request is still
-    /// tracked, because if the connection breaks, the mirror must ask the cluster to reject its unanswered
-    /// writes.
+    /// tracked, because if the connection breaks, the mirror must fence its unanswered writes.
     caller: Option<T>,
 }
 
@@ -125,9 +122,9 @@ impl<T> PendingRequest<T> {
         matches!(self.call, MirrorCall::Write(_) | MirrorCall::Revert(..))
     }
 
-    /// Returns true if the cluster must be told to reject this request when the connection breaks before its
-    /// answer, because it could otherwise be applied late and undo a newer write. That applies to all writes
-    /// except TTL renewals.
+    /// Returns true if this request must be fenced when the connection breaks before its response, because it
+    /// could otherwise be applied late and undo a newer write. That applies to all writes except TTL
+    /// renewals.
     fn needs_fence(&self) -> bool {
         self.is_write() && !is_renewal(&self.call)
     }
@@ -172,7 +169,7 @@ impl<T> RequestTracker<T> {
         !self.sent.is_empty()
     }
 
-    /// Size of the oldest write that was sent and is not answered yet.
+    /// Size of the oldest write in flight.
     pub(super) fn oldest_sent_write_bytes(&self) -> Option<usize> {
         self.sent.values().find(|(entry, _)| entry.is_write()).map(|(entry, _)| entry.bytes)
     }
@@ -254,8 +251,7 @@ impl<T> RequestTracker<T> {
         self.next_number += 1;
     }
 
-    /// Tests whether the member still works by asking it for a linearizable read, unless it still has to
-    /// answer the previous one.
+    /// Sends a health check, which is a linearizable read, unless the previous check is still in flight.
     pub(super) fn send_health_check(&mut self, log_time: Timestamp, outbox: &mut Vec<u8>) {
         if self.health_check.is_none() {
             let number = self.next_number;
@@ -267,8 +263,8 @@ impl<T> RequestTracker<T> {
         }
     }
 
-    /// Returns true if `response` proves that the member can reach a majority of its cluster. Only successful
-    /// writes and linearizable reads do, because a member can answer other requests on its own.
+    /// Returns true if `response` proves that the member can reach a quorum. Only successful writes and
+    /// linearizable reads do, because a member can serve other requests on its own.
     pub(super) fn shows_progress(&self, response: &MemberAnswer) -> bool {
         let needs_quorum = match self.sent.get(&response.number) {
             Some((entry, _)) => {
@@ -279,7 +275,7 @@ impl<T> RequestTracker<T> {
         needs_quorum && response.result.is_ok()
     }
 
-    /// Completes the request that an answer refers to. Returns false if there is no such request, or if the
+    /// Completes the request that a response refers to. Returns false if there is no such request, or if the
     /// reply is of the wrong kind.
     pub(super) fn handle_answer(&mut self, MemberAnswer { number, result }: MemberAnswer) -> bool {
         if self.health_check == Some(number) {
@@ -304,11 +300,11 @@ impl<T> RequestTracker<T> {
         true
     }
 
-    /// Handles the end of the connection. Unanswered reads are queued again. Unanswered writes fail with
-    /// `cause`, unless `can_resend_writes` says that the member has not run them.
+    /// Handles a closed connection. Unanswered reads are queued again. Unanswered writes fail with `cause`,
+    /// unless `can_resend_writes` says that the member has not run them.
     ///
-    /// If some writes could still be applied, returns the latest of their deadlines. The caller must have the
-    /// cluster reject them until then, so that they cannot undo newer writes.
+    /// If some writes could still be applied, returns the latest of their deadlines. The caller must fence
+    /// those writes until then, so that they cannot undo newer writes.
     pub(super) fn disconnect(
         &mut self,
         can_resend_writes: bool,
@@ -356,7 +352,7 @@ impl<T> RequestTracker<T> {
             entry.caller.is_some()
         };
 
-        // Sent requests stay in the map after they time out, because their answers may still arrive.
+        // Sent requests stay in the map after they time out, because their responses may still arrive.
         for (entry, _) in self.sent.values_mut() {
             check(entry, true);
         }

@@ -1,11 +1,12 @@
 //! [`EndpointSearch`]: which addresses a mirror tries, and when.
 //!
-//! The configured addresses come first, in random order, and then those that members have advertised. An attempt that
-//! gets no answer does not hold up the others: after a short delay the next one starts beside it, and the first answer
-//! wins. So a healthy cluster sees one connection, and a frozen member costs that delay instead of a timeout.
+//! The configured addresses come first, in random order, and then those that members have advertised. An
+//! attempt that gets no response does not block the others: after a short delay the next attempt starts in
+//! parallel, and the first response wins. So a healthy cluster sees one connection, and a frozen member costs
+//! that delay instead of a timeout.
 //!
-//! The search is bounded, because thousands of mirrors may search at once. Few attempts run at a time, and an address
-//! that has failed is tried again only after a random pause, whose limit doubles with each failure.
+//! The search is bounded, because thousands of mirrors may search at once. Few attempts run at a time, and an
+//! address that has failed is retried with exponential backoff and full jitter.
 
 use std::time::Duration;
 
@@ -15,12 +16,12 @@ use crate::base::model::random::Random;
 use crate::engine::mirror::protocol::ConnectionId;
 use crate::error::Error;
 
-/// The pause before a connection attempt is random, up to a limit. The limit starts at `BACKOFF_MIN` and
+/// The backoff before a connection attempt is random, up to a limit. The limit starts at `BACKOFF_MIN` and
 /// doubles with each failure of the address, up to `BACKOFF_MAX`.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// The longest pause before an address is retried after a transient failure, if the mirror has a pending
+/// The longest backoff before an address is retried after a transient failure, if the mirror has a pending
 /// request or a lease to renew.
 const URGENT_BACKOFF_MAX: Duration = Duration::from_millis(500);
 
@@ -30,7 +31,7 @@ const PARALLEL_MAX: usize = 2;
 const START_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of parallel connection attempts while a request is pending. With four, a mirror whose
-/// member has stalled finds a working one in time, even if the first three addresses do not respond.
+/// member has stalled finds a healthy member in time, even if the first three addresses do not respond.
 pub(super) const URGENT_PARALLEL_MAX: usize = 4;
 /// The time between the starts of parallel connection attempts while a request is pending.
 const URGENT_START_INTERVAL: Duration = Duration::from_millis(100);
@@ -50,7 +51,7 @@ const LEARNED_MAX: usize = 64;
 /// Maximum number of addresses that an error message lists.
 const NAMED_MAX: usize = 5;
 
-/// Reason why an attempt has failed, or a connection has ended.
+/// Reason why an attempt has failed, or a connection has closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConnectError {
     /// The member refuses the credentials or a prefix.
@@ -88,8 +89,9 @@ struct Endpoint {
     last_error: Option<ConnectError>,
     /// When the backoff before the next attempt to connect to this address began.
     backoff_started_at: Duration,
-    /// The length of the pause before the next attempt, as a random fraction of the longest allowed pause. It
-    /// is stored as a fraction so that the pause shrinks if a request makes reconnecting urgent.
+    /// The length of the backoff before the next attempt, as a random fraction of the longest allowed
+    /// backoff. It is stored as a fraction so that the backoff shrinks if a request makes reconnecting
+    /// urgent.
     jitter: f64,
 }
 
@@ -134,7 +136,7 @@ pub(super) struct EndpointSearch {
     endpoints: Vec<Endpoint>,
     /// The connection attempts in progress, oldest first.
     running: Vec<RunningAttempt>,
-    /// Whether this search has met a cluster that was restored or recovered from the mirror's own.
+    /// Whether this search has seen a cluster that was restored or recovered from the mirror's own.
     has_seen_restored: bool,
     random: Random,
 }
@@ -165,7 +167,8 @@ impl EndpointSearch {
         sort::by_key(&mut self.endpoints, |endpoint| (!endpoint.is_configured, endpoint.address == *current));
     }
 
-    /// Begins a search after a working connection to `lost` has ended. It tries `preferred` first, and `lost` last.
+    /// Begins a search after a working connection to `lost` has closed. It tries `preferred` first, and
+    /// `lost` last.
     pub(super) fn restart_after(
         &mut self,
         now: Duration,
@@ -182,7 +185,8 @@ impl EndpointSearch {
         }
     }
 
-    /// Returns when the next connection attempt may start, or `None` if a running one has to end first.
+    /// Returns when the next connection attempt may start, or `None` if a running attempt has to finish
+    /// first.
     pub(super) fn next_start_at(&self, urgency: Urgency) -> Option<Duration> {
         self.start_times(urgency).map(|(_, time)| time).min()
     }
@@ -282,8 +286,9 @@ impl EndpointSearch {
 
     /// Records that a server offers a restored or recovered cluster, and returns whether the mirror may follow it.
     ///
-    /// The restore may be a drill or a mistake, and there is no way back from it. So all addresses must fail first.
-    /// Earlier failures do not count, because the mirror itself may have been cut off then.
+    /// The restore may be a drill or a mistake, and the mirror cannot return to its former cluster. So all
+    /// addresses must fail first. Earlier failures do not count, because the mirror itself may have been
+    /// partitioned then.
     pub(super) fn may_follow_restored(&mut self, now: Duration) -> bool {
         if !self.has_seen_restored {
             self.restart(now);
@@ -329,8 +334,8 @@ impl EndpointSearch {
 
     /// Returns the reason why there is no connection.
     pub(super) fn error(&self) -> Error {
-        // Sort by address, so that the text does not depend on the order of the attempts. Programs print the
-        // error again whenever its text changes.
+        // Sort by address, so that the text does not depend on the order of the attempts. Applications print
+        // the error again whenever its text changes.
         let mut errors: Vec<_> = self.errors().collect();
         sort::by_key(&mut errors, |(address, _)| *address);
 
@@ -368,7 +373,7 @@ impl EndpointSearch {
         self.endpoints.iter_mut().find(|endpoint| endpoint.address == *address)
     }
 
-    /// Starts a new search and forgets all failures. The search begins with a random pause, so that the
+    /// Starts a new search and forgets all failures. The search begins with a random delay, so that the
     /// mirrors of a failed member do not all reconnect at once.
     fn restart(&mut self, now: Duration) {
         self.cancel();

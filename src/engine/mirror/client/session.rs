@@ -4,15 +4,15 @@
 //! ```text
 //!   attempt ─► Hello ─► Welcome ─► accepted ─► first position ─► ready
 //!      ▲                   │           │                           │
-//!      └── pause ◄─────────┴───────────┴── refusal, break, no progress, Goodbye
+//!      └── backoff ◄───────┴───────────┴── refusal, break, no progress, Goodbye
 //! ```
 //! A mirror that reconnects sends its requests as soon as the first heartbeat arrives, before the connection
 //! is ready. A member makes mirrors without requests queue for their images, and a lease could expire during
 //! that wait.
 //!
-//! [`FailureDetector`] decides when the connected member seems to have failed, and [`EndpointSearch`] decides which
-//! addresses to try. While the mirror is still connected, an attempt is only a probe that tests whether
-//! another member works. After leaving the old member, the mirror connects to the new one a second time,
+//! [`FailureDetector`] decides when the connected member seems to have failed, and [`EndpointSearch`] decides
+//! which addresses to try. While the mirror is still connected, an attempt is only a probe that tests whether
+//! another member works. After leaving the old member, the mirror connects to the new member a second time,
 //! because only then does it know which position and fence to put in its `Hello`.
 //!
 //! Points in time are given as the `Duration` since the mirror started, measured by its monotonic clock.
@@ -42,14 +42,13 @@ use crate::engine::mirror::protocol::{
 use crate::error::Error;
 use crate::state::tree::OperationRef;
 
-/// When its member has stalled and another one has answered a test connection, the mirror gives its current
+/// When its member has stalled and another member has responded to a probe, the mirror gives its current
 /// member this much longer to recover. If an election caused the delay, all members recover at about the same
-/// time, and there is no need to move.
+/// time, and there is no need to fail over.
 const ELECTION_GRACE: Duration = Duration::from_millis(200);
 
-/// After a connection breaks, the mirror asks its next member to make the cluster reject the unanswered
-/// writes (a fence). If that fails, the mirror reconnects to ask again, but only once the current
-/// connection is this old.
+/// If a member fails to create the requested [`Fence`], the mirror reconnects to retry, but only once the
+/// current connection is this old.
 const FENCE_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The state machine of a mirror. It decides where to connect, when to send requests, and when to leave a
@@ -62,23 +61,20 @@ pub struct Session<T> {
     search: EndpointSearch,
     requests: RequestTracker<T>,
     link: Option<MemberLink>,
-    /// The point in the cluster's history that the mirror's data has reached. `None` until the first copy of
-    /// the data is loaded.
+    /// The position that the mirror's data has reached. `None` until the first image is loaded.
     position: Option<Position>,
-    /// Identifies the store that the mirror's data came from. Until the first copy of the data is loaded, it
-    /// describes the data in the cache file.
+    /// Identifies the store that the mirror's data came from. Until the first image is loaded, it describes
+    /// the data in the cache file.
     lineage: Option<Lineage>,
-    /// The point in the cluster's history that the cache file's data had reached at startup. `None` without a
-    /// usable cache.
+    /// The position that the cache file's data had reached at startup. `None` without a usable cache.
     cached: Option<Position>,
-    /// True after a member has sent invalid data. The next connection then asks for a complete copy of the
-    /// mirrored keys instead of only the missed changes.
+    /// True after a member has sent invalid data. The next connection then requests an image instead of only
+    /// the missed changes.
     needs_image: bool,
     /// Set while writes that were sent on a broken connection could still be applied. New writes wait until
     /// it is cleared.
     fence: Option<Fence>,
-    /// The cluster's time according to the latest `Changes` frame, and the local time at which that frame
-    /// arrived.
+    /// The log time according to the latest `Changes` frame, and the local time at which that frame arrived.
     log_time: (Timestamp, Duration),
     /// The last time at which a member with a leader confirmed that the mirror's data was current.
     current_at: Option<Duration>,
@@ -104,29 +100,27 @@ struct MemberLink {
     is_old_member: bool,
     /// Encoded frames that are waiting to be written to the socket.
     outbox: Vec<u8>,
-    /// True once the member has sent the cluster's time. Requests cannot be sent earlier, because their
-    /// deadlines are expressed in that time.
+    /// True once the member has sent the log time. Requests cannot be sent earlier, because their deadlines
+    /// are expressed in log time.
     has_time: bool,
     /// True once the mirror has caught up with the member, which is when the first `Changes` frame with a
     /// position arrives.
     is_ready: bool,
     has_leader: bool,
     opened_at: Duration,
-    /// How long the mirror waits for each part of the initial copy of the data before it considers leaving
-    /// the member.
+    /// How long the mirror waits for each part of the initial image before it considers leaving the member.
     timeout: Duration,
     detector: FailureDetector,
     failover: Failover,
 }
 
-/// Whether a connected mirror is looking for a member to replace its current one, and whether it has found
-/// one.
+/// Whether a connected mirror is looking for a member to fail over to, and whether it has found one.
 #[derive(PartialEq, Eq)]
 enum Failover {
     NotNeeded,
     Searching,
-    /// The member at `address` has answered a test connection. The mirror waits until `move_at` before it
-    /// moves there, in case its current member recovers.
+    /// The member at `address` has responded to a probe. The mirror waits until `move_at` before it fails
+    /// over, in case its current member recovers.
     Found {
         address: Address,
         move_at: Duration,
@@ -215,7 +209,7 @@ impl<T> Session<T> {
         }
 
         // While the cluster appears to have lost its data, fail requests at once, except writes that contain
-        // a TTL renewal. Those keep service registrations alive. This error would end a registration
+        // a TTL renewal. Renewals keep service registrations alive. This error would end a registration
         // permanently, although it should continue if the right cluster returns.
         let keeps_lease =
             matches!(&call, MirrorCall::Write(command) if command.operations().any(OperationRef::is_renewal));
@@ -239,7 +233,7 @@ impl<T> Session<T> {
     }
 
     /// Records the state of the settings instance `id`, which reads `directory`, and tells the member if the
-    /// state has changed. `None` means that the program has stopped using the instance.
+    /// state has changed. `None` means that the application has stopped using the instance.
     pub fn report(&mut self, id: &str, directory: &Key, state: Option<ReportedSettings>) {
         let new = state.map(|state| (directory.clone(), state));
         let old = self.reports.get(id);
@@ -277,8 +271,7 @@ impl<T> Session<T> {
         }
 
         // If the mirror is still connected, this attempt only tests whether another member works. Only a real
-        // connection asks for data, and for the rejection of an earlier connection's unanswered writes (the
-        // fence).
+        // connection requests data and a fence.
         if self.link.is_none() {
             hello.prefixes = self.prefixes.clone();
             hello.fence = self.fence;
@@ -330,8 +323,8 @@ impl<T> Session<T> {
         // that it does, in case the current member does not recover.
         if let Some(link) = &mut self.link {
             link.failover = Failover::Found { address, move_at: now + ELECTION_GRACE };
-            // Give the current member another test read before leaving it. Its previous one may have failed
-            // only because of an election that has just ended.
+            // Give the current member another health check before leaving it. The previous check may have
+            // failed only because of an election that has just ended.
             self.send_health_check(now);
             return false;
         }
@@ -404,9 +397,8 @@ impl<T> Session<T> {
         }
     }
 
-    /// Checks that the mirror may advance to `position`, before it applies the member's changes, or a
-    /// complete copy of the data if `is_image` is true. On success, records which store the mirror's data now
-    /// comes from.
+    /// Checks that the mirror may advance to `position`, before it applies the member's changes, or an image
+    /// if `is_image` is true. On success, records which store the mirror's data now comes from.
     ///
     /// # Errors
     ///
@@ -414,8 +406,7 @@ impl<T> Session<T> {
     /// data.
     pub fn accept_position(&mut self, position: Position, is_image: bool) -> Result<(), ConnectError> {
         let Some(link) = &self.link else { return Err(ConnectError::from(None)) };
-        // Individual changes can only continue data from the same cluster. Anything else requires a complete
-        // copy of the data (an image).
+        // Individual changes can only continue data from the same cluster. Anything else requires an image.
         let is_same_cluster = self.position.is_some_and(|own| own.cluster == position.cluster);
         let goes_back = self.position.is_some_and(|own| position.index < own.index);
         if link.welcome.cluster != position.cluster || goes_back || !(is_image || is_same_cluster) {
@@ -426,8 +417,8 @@ impl<T> Session<T> {
             self.provenance_at(own).check_image(link.lineage.as_ref(), position)?;
         }
 
-        // Adopt the member's lineage, which identifies the store that its data comes from. Members before
-        // version 0.4 send none, so keep the known lineage if such a member belongs to the same cluster.
+        // Adopt the member's lineage. Members before version 0.4 send none, so keep the known lineage if such
+        // a member belongs to the same cluster.
         if self.lineage != link.lineage && (link.lineage.is_some() || !is_same_cluster) {
             self.lineage.clone_from(&link.lineage);
         }
@@ -472,10 +463,10 @@ impl<T> Session<T> {
             link.detector.confirm(now);
         }
 
-        // Adjust the timeout after which the mirror gives up on this member and moves to another.
+        // Adjust the timeout after which the mirror gives up on this member and fails over.
         if frame.position.is_none() && !self.requests.awaits_response() {
-            // This heartbeat means that the mirror is waiting in the member's queue for a complete copy of
-            // the data. Extend the timeout, because it would have to queue at any other member, too.
+            // This heartbeat means that the mirror is waiting in the member's queue for an image. Extend the
+            // timeout, because it would have to queue at any other member, too.
             link.detector.expect_within(now, link.timeout);
         } else if !frame.has_leader || (is_first_position && !link.welcome.has_leader) {
             link.detector.expect(now);
@@ -496,19 +487,19 @@ impl<T> Session<T> {
         self.send(now);
     }
 
-    /// Records that a part of a complete copy of the data (an image) has arrived. This restarts the member's
-    /// timeout, because the member cannot answer any request before it has sent the whole image.
+    /// Records that a part of an image has arrived. This restarts the member's timeout, because the member
+    /// cannot respond to any request before it has sent the whole image.
     pub fn mark_image_part(&mut self, now: Duration) {
         if let Some(link) = &mut self.link {
             link.detector.expect_within(now, link.timeout);
         }
     }
 
-    /// Handles the member's answer to a request.
+    /// Handles the member's response to a request.
     ///
     /// # Errors
     ///
-    /// Fails if the answer does not match any pending request.
+    /// Fails if the response does not match any pending request.
     pub fn handle_answer(&mut self, now: Duration, response: MemberAnswer) -> Result<(), ConnectError> {
         if let Some(link) = &mut self.link
             && self.requests.shows_progress(&response)
@@ -543,17 +534,17 @@ impl<T> Session<T> {
         }
     }
 
-    /// Ends the connection after the member's `Goodbye`.
+    /// Closes the connection after the member's `Goodbye`.
     pub fn handle_goodbye(&mut self, now: Duration, reason: Option<SentError>) {
         self.disconnect(now, reason.into(), true, None);
     }
 
-    /// Ends the connection after a failure.
+    /// Closes the connection after a failure.
     pub fn handle_disconnect(&mut self, now: Duration, error: ConnectError) {
         self.disconnect(now, error, false, None);
     }
 
-    /// Ends the current connection and starts to search for a new one, trying `preferred` first.
+    /// Closes the current connection and starts to search for a new one, trying `preferred` first.
     ///
     /// `can_resend_writes` is true if the member has confirmed that it ran none of the unanswered writes.
     fn disconnect(
@@ -576,8 +567,8 @@ impl<T> Session<T> {
             self.search.record_failure(now, link.id, &link.address, error);
         }
 
-        // If some writes were unanswered, they could still be applied after newer ones. Remember to ask the
-        // next member to make the cluster reject them.
+        // If some writes were unanswered, they could still be applied after newer ones. Request a fence for
+        // them from the next member.
         if let Some(last) = self.requests.disconnect(can_resend_writes, || self.search.error()) {
             self.fence = Some(Fence { connection: link.id, until: last.after(FENCE_MARGIN) });
         }
@@ -600,7 +591,7 @@ impl<T> Session<T> {
         self.next_tick(now)
     }
 
-    /// Escalates while the connected member makes no progress: first sends it a test read, then probes the
+    /// Escalates while the connected member makes no progress: first sends it a health check, then probes the
     /// other members, and finally disconnects. [`FailureDetector`] decides when each step is due.
     fn detect_member_failure(&mut self, now: Duration) {
         if self.link.as_mut().is_some_and(|link| link.detector.advance(now)) {
@@ -642,11 +633,11 @@ impl<T> Session<T> {
         self.disconnect(now, ConnectError::Transient(why.to_owned()), false, found.as_ref());
     }
 
-    /// Asks the connected member for a linearizable read, to test whether it still works.
+    /// Requests a linearizable read from the connected member, to test whether it still works.
     fn send_health_check(&mut self, now: Duration) {
         let log_time = self.log_time(now);
-        // Send no test read while waiting for the initial copy of the data. A member sends such copies to
-        // mirrors with pending requests first, so the read would let this mirror jump the queue.
+        // Send no health check while waiting for the initial image. A member sends images to mirrors with
+        // pending requests first, so the read would let this mirror jump the queue.
         if let Some(link) = &mut self.link
             && link.is_ready
         {
@@ -656,9 +647,9 @@ impl<T> Session<T> {
 
     /// New writes are held back while unanswered writes of the previous connection could still be applied.
     /// The member normally ends that wait by making the cluster reject the old writes (a [`Fence`]). If it
-    /// could not, for example during an election, this reconnects to ask again.
+    /// could not, for example during an election, this reconnects to retry.
     ///
-    /// Reconnecting is necessary because a fence can only be requested in `Hello`. Without one, the new
+    /// Reconnecting is necessary because a fence can only be requested in `Hello`. Without a fence, the new
     /// writes would have to wait for a whole `request_timeout`.
     fn retry_fence(&mut self, now: Duration) {
         if let Some(link) = &self.link
@@ -720,7 +711,8 @@ impl<T> Session<T> {
         }
 
         // New writes are held back while unanswered writes of a broken connection could still be applied.
-        // Once the deadlines of those have passed, they cannot be, so stop holding writes back.
+        // Once their deadlines have passed, the old writes can no longer be applied, so release the new
+        // writes.
         if self.fence.is_some_and(|fence| log_time >= fence.until) {
             self.fence = None;
         }
@@ -794,8 +786,7 @@ impl<T> Session<T> {
         self.is_closed
     }
 
-    /// Returns the point in the cluster's history that the mirror's data has reached, or `None` if it has no
-    /// data yet.
+    /// Returns the position that the mirror's data has reached, or `None` if it has no data yet.
     pub fn position(&self) -> Option<Position> {
         self.position
     }
@@ -805,7 +796,7 @@ impl<T> Session<T> {
         self.lineage.as_ref()
     }
 
-    /// Estimates the cluster's current time as the time in the latest frame, plus the time since that frame
+    /// Estimates the current log time as the time in the latest frame, plus the time since that frame
     /// arrived. The estimate can move backwards when a new frame arrives.
     pub fn log_time(&self, now: Duration) -> Timestamp {
         self.log_time.0.after(now.saturating_sub(self.log_time.1))
@@ -874,9 +865,9 @@ impl<T> Session<T> {
         Some(Error::Stopped { why })
     }
 
-    /// Returns the state to report for each directory of settings. If the program has several instances of
-    /// the same settings, their states are merged, so that an edit counts as active only when all instances
-    /// use it.
+    /// Returns the state to report for each directory of settings. If the application has several instances
+    /// of the same settings, their states are merged, so that an edit counts as active only when all
+    /// instances use it.
     fn merged_reports(&self) -> BTreeMap<Key, ReportedSettings> {
         let mut merged = BTreeMap::new();
         for (directory, state) in self.reports.values() {

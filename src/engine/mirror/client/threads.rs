@@ -82,7 +82,7 @@ impl MirrorEngine {
             self.step(|inner, now| inner.session.mark_listening(now));
             connection.receive()?;
 
-            // Another thread may have given up this connection while this one was waiting for bytes.
+            // Another thread may have given up this connection while this thread was waiting for bytes.
             let mut inner = self.inner.lock();
             if inner.session.connection() != Some(id) {
                 return Ok(());
@@ -92,7 +92,7 @@ impl MirrorEngine {
     }
 
     /// Handles all complete frames that have arrived, and adds the results of requests to `results`. Returns
-    /// `Break` if the member has said goodbye.
+    /// `Break` if the member has sent `Goodbye`.
     fn handle_frames(
         self: &Arc<Self>,
         connection: &mut Connection,
@@ -148,8 +148,8 @@ impl MirrorEngine {
         // several connections.
         if frame.position.is_none() && !frame.changes.is_empty() {
             if incoming.bytes > content_bytes_max(&self.shared.config) {
-                // The batch of changes is too large to buffer. After this error, the next connection asks for
-                // a complete copy of the current data instead, which may be far smaller.
+                // The batch of changes is too large to buffer. After this error, the next connection requests
+                // an image instead, which may be far smaller.
                 return Err(ConnectError::Invalid(format!(
                     "its changes do not fit{}",
                     hint(&[HISTORY_BYTES])
@@ -218,7 +218,7 @@ impl MirrorEngine {
         let invalid = |error| ConnectError::Invalid(format!("its image is invalid: {error}"));
         let Some(image) = incoming.image.add(part).map_err(invalid)? else { return Ok(()) };
 
-        // That was the last part, so the complete copy (the image) can now replace the mirror's data.
+        // That was the last part, so the image can now replace the mirror's data.
         incoming.bytes = 0;
         let _content = self.content.lock();
         let own = self.step(|inner, _| {
@@ -234,9 +234,9 @@ impl MirrorEngine {
     pub(super) fn install(self: &Arc<Self>, image: Image, own: Option<Index>) {
         let Image { root, history: changes, history_from, position, time } = image;
 
-        // The member sent a complete copy because it could not send just the changes since the mirror's old
-        // index. So the history in that copy may not continue what watchers have seen. Leave a gap in the
-        // history after the old index, which forces existing watchers to resync.
+        // The member sent an image because it could not send just the changes since the mirror's old index.
+        // So the image's history may not continue what watchers have seen. Leave a gap in the history after
+        // the old index, which forces existing watchers to resync.
         let before = own.map_or(0, |own| own.get() + 1).max(history_from.get().saturating_sub(1));
         let mut history = History::new(self.shared.config.history, Index::new(before).min(position.index));
         for change in changes.into_iter().filter(|change| change.index().get() > before) {
@@ -328,11 +328,11 @@ impl MirrorEngine {
         }
     }
 
-    /// Runs one connection attempt. If the mirror decides to follow the member that answers, hands the
+    /// Runs one connection attempt. If the mirror decides to follow the member that responds, hands the
     /// connection to the reader thread.
     fn dial(&self, mut attempt: Attempt) {
-        // A member without a leader responds only after `timeout_ms`. Keep that short enough for the response
-        // to arrive before `connect` gives up.
+        // A member without a leader responds only after `timeout_ms`. Keep the timeout short enough for the
+        // response to arrive before `connect` gives up.
         attempt.hello.timeout_ms = attempt.hello.timeout_ms.min(millis(self.config.request_timeout / 2));
 
         let id = attempt.hello.connection;
@@ -415,12 +415,12 @@ impl MirrorEngine {
     }
 }
 
-/// Parts of a batch of changes, or of a complete copy of the data (an image), that have been received, but
-/// cannot be applied until the rest arrives.
+/// Parts of a batch of changes, or of an image, that have been received, but cannot be applied until the rest
+/// arrives.
 struct PartialTransfer {
     changes: Vec<Arc<Change>>,
     image: ImageLoader,
-    /// The bytes buffered so far, either for a batch of changes or for the nodes of a complete copy of the
-    /// data. The history that comes with such a copy is not counted, because it has its own limit.
+    /// The bytes buffered so far, either for a batch of changes or for the nodes of an image. The image's
+    /// history is not counted, because it has its own limit.
     bytes: usize,
 }

@@ -33,8 +33,7 @@ pub enum ToMember {
 pub enum ToMirror {
     /// The response to `Hello`, if the member accepts the mirror.
     Welcome(Welcome),
-    /// One part of a complete copy of the mirrored keys. After the last part, the copy replaces the mirror's
-    /// content.
+    /// One part of an image. After the last part, the image replaces the mirror's content.
     Image(ImagePart),
     /// New changes to the mirrored keys. A frame without any changes is a heartbeat.
     Changes(Changes),
@@ -61,18 +60,18 @@ pub struct Hello {
     /// Keys to mirror.
     pub prefixes: Prefixes,
     /// The point that the mirror's copy has reached, so that the member can resume from there. If this is
-    /// `None`, the member sends a complete copy of the mirrored keys.
+    /// `None`, the member sends an image.
     pub position: Option<Position>,
     /// If an earlier connection broke while writes were unanswered, this asks the member to make the cluster
     /// reject those writes, so that they cannot be applied after newer ones.
     pub fence: Option<Fence>,
     /// How long the member may wait before it responds: for a linearizable read, and for the cluster to
     /// accept `fence`. The member also keeps the connection while its log time lags by no more than this,
-    /// which shortens each request. So it must be at most half of the mirror's `request_timeout`.
+    /// which shortens each request. So the value must be at most half of the mirror's `request_timeout`.
     pub timeout_ms: u64,
 }
 
-/// The point in a cluster's history up to which a mirror has received the data.
+/// The point in a cluster's timeline up to which a mirror has received the data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// Id of the cluster.
@@ -91,7 +90,7 @@ pub struct Position {
 pub struct ChangeId {
     /// Index of the change.
     pub index: Index,
-    /// When the change was made, by the cluster's clock.
+    /// When the change was made, in log time.
     pub time: Timestamp,
 }
 
@@ -110,8 +109,8 @@ impl From<&Change> for ChangeId {
 pub struct Fence {
     /// The broken connection whose unanswered writes the cluster must reject.
     pub connection: ConnectionId,
-    /// The cluster must reject the broken connection's writes until this time on its clock. By then, all
-    /// their deadlines have passed.
+    /// The cluster must reject the broken connection's writes until this log time. By then, all their
+    /// deadlines have passed.
     pub until: Timestamp,
 }
 
@@ -129,7 +128,7 @@ pub struct Welcome {
     /// is current.
     pub has_leader: bool,
     /// True if the cluster now rejects the unanswered writes of the mirror's previous connection, as
-    /// [`Hello`] asked (see [`Fence`]). The first data that the member sends then includes any of those
+    /// [`Hello`] requested (see [`Fence`]). The first data that the member sends then includes any of those
     /// writes that were applied.
     pub is_fenced: bool,
     /// Client URLs of all members.
@@ -150,10 +149,9 @@ pub struct Changes {
     /// The position that the mirror reaches by applying the changes.
     ///
     /// If this is `None`, the mirror must buffer the changes until a later frame contains a position, or
-    /// until a complete copy of the data (an image) replaces them. It is also `None` in heartbeats while the
-    /// mirror waits for an image.
+    /// until an image replaces them. It is also `None` in heartbeats while the mirror waits for an image.
     pub position: Option<Position>,
-    /// The current time by the cluster's clock. The mirror uses it to compute the deadlines of its requests.
+    /// The current log time. The mirror uses it to compute the deadlines of its requests.
     pub time: Timestamp,
     /// Whether the member knows a leader.
     pub has_leader: bool,
@@ -164,10 +162,10 @@ pub struct Changes {
 /// A write or a query that a mirror sends to its member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// The member repeats this number in its [`MemberAnswer`]. A mirror numbers its requests in increasing
+    /// The member echoes this number in its [`MemberAnswer`]. A mirror numbers its requests in increasing
     /// order.
     pub number: u64,
-    /// The time, by the cluster's clock, after which the request must not be applied.
+    /// The log time after which the request must not be applied.
     pub deadline: Timestamp,
     /// The operation to run.
     pub ask: MirrorCall,
@@ -185,7 +183,7 @@ pub enum MirrorCall {
     /// Restores the directory to its content at this index, and records the string as a note on that edit.
     /// The reply is [`Reply::Changes`].
     Revert(Key, Index, String),
-    /// Asks which version of the settings in this directory each member and its mirrors use, like
+    /// Queries which version of the settings in this directory each member and its mirrors use, like
     /// `Live::members`. The reply is [`Reply::Members`].
     Members(Key),
     /// Waits until all processes that use the settings in this directory have applied the change with this
@@ -196,7 +194,7 @@ pub enum MirrorCall {
     /// Reads the node as it was at this earlier index, like `Store::get_at`. The reply is [`Reply::Node`], or
     /// [`Reply::Done`] if the key did not exist at that index.
     NodeAt(Key, Index),
-    /// Asks which earlier versions of its settings the mirror may start with, if it cannot use the current
+    /// Queries which earlier versions of its settings the mirror may start with, if it cannot use the current
     /// version. The reply is [`Reply::Fallback`].
     Fallback(FallbackQuestion),
     /// Fetches an earlier, saved version of the settings in this directory. The reply is [`Reply::Node`], or
@@ -285,6 +283,6 @@ pub struct MemberState {
     /// Which version of the settings this member or its mirrors use, and why they reject a newer one, if they
     /// do.
     pub state: ReportedSettings,
-    /// True if the member that answered the request is connected to the member that this row describes.
+    /// True if the member that served the request is connected to the member that this row describes.
     pub is_reachable: bool,
 }

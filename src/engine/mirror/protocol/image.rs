@@ -19,8 +19,8 @@ use crate::base::node::Node;
 use crate::state::tree::{ImageError, Loader, NodeImages, decode_changes, encode_change};
 use crate::state::watch::HistoryLimits;
 
-/// The recent changes that accompany a complete copy of the mirrored keys are sent in parts. Once a part has
-/// reached this size, further changes go into the next one.
+/// The history of an image is sent in parts. Once a part has reached this size, further changes go into the
+/// next part.
 const PART_BYTES: usize = 64 << 10;
 
 /// The tag byte that starts each chunk of encoded nodes. Snapshots use the same tag.
@@ -36,13 +36,13 @@ pub struct Image {
     pub history: Vec<Arc<Change>>,
     /// `history` is complete from this index on. The value is at most `position.index + 1`.
     pub history_from: Index,
-    /// The point in the cluster's history that `root` reflects.
+    /// The point in the cluster's timeline that `root` reflects.
     pub position: Position,
-    /// When this copy was taken, by the cluster's clock.
+    /// When this copy was taken, in log time.
     pub time: Timestamp,
 }
 
-/// A piece of an [`Image`] that is small enough to be sent in one frame.
+/// A part of an [`Image`] that is small enough to be sent in one frame.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields are those of `Image`")]
 pub enum ImagePart {
@@ -50,8 +50,8 @@ pub enum ImagePart {
     History(#[serde(with = "codec::bytes")] Vec<u8>),
     /// The next batch of encoded nodes from the image's tree.
     Nodes(#[serde(with = "codec::bytes")] Vec<u8>),
-    /// The last part, which completes the copy of the mirrored keys. The member then sends a
-    /// [`Changes`](super::Changes) frame to report its own state.
+    /// The last part, which completes the image. The member then sends a [`Changes`](super::Changes) frame to
+    /// report its own state.
     End { history_from: Index, position: Position, time: Timestamp },
 }
 
@@ -104,7 +104,7 @@ impl Image {
     }
 }
 
-/// Reassembles a complete copy of the mirrored keys (an image) from the parts in which it was sent.
+/// Reassembles an image from the parts in which it was sent.
 #[derive(Default)]
 pub struct ImageLoader {
     nodes: Loader,

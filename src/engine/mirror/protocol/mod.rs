@@ -19,12 +19,12 @@
 //! Invariants:
 //! - A position in a [`Changes`] frame always lies between two commands, so a mirror never shows half a
 //!   transaction.
-//! - Keys below `/_spinney` are never sent. Neither are TTL renewals, except in the answer to the renewal
+//! - Keys below `/_spinney` are never sent. Neither are TTL renewals, except in the response to the renewal
 //!   itself.
-//! - The member sends an [`MemberAnswer`] only after the changes that the request has made or seen, so a
+//! - The member sends a [`MemberAnswer`] only after the changes that the request has made or seen, so a
 //!   mirror can read its own writes.
-//! - The member sends [`ToMirror::Goodbye`] only after it has answered every write that it ran. It runs no
-//!   further writes from that connection.
+//! - The member sends [`ToMirror::Goodbye`] only after it has responded to every write that it ran. It runs
+//!   no further writes from that connection.
 
 mod error;
 mod frames;
@@ -64,8 +64,8 @@ pub const PATH: &str = "/spinney/v1/mirror";
 pub const UPGRADE: &str = "spinney-mirror/2";
 
 /// The previous version of the protocol, which Spinney 0.3 speaks. It lacks [`ToMirror::Lineage`],
-/// [`MirrorCall::Fallback`] and [`MirrorCall::SavedState`]. A mirror offers both versions, and the member picks the newest
-/// one that it supports.
+/// [`MirrorCall::Fallback`] and [`MirrorCall::SavedState`]. A mirror offers both versions, and the member
+/// picks the newest one that it supports.
 pub const UPGRADE_1: &str = "spinney-mirror/1";
 
 /// When a mirror reports a problem with its settings, it truncates the explanation to this many characters.
@@ -80,18 +80,18 @@ pub const CACHED_STATES_MAX: usize = 256;
 /// A member sends a heartbeat to an idle mirror if it has sent nothing else for this long.
 pub const HEARTBEAT_IDLE: Duration = Duration::from_secs(5);
 
-/// The shorter heartbeat interval that a member uses while the mirror is waiting for an answer or for its
-/// copy of the data.
+/// The shorter heartbeat interval that a member uses while the mirror is waiting for a response or an image.
 pub const HEARTBEAT_BUSY: Duration = Duration::from_millis(500);
 
-/// If a mirror has waited this long for its member to complete a write or a linearizable read, it moves to a
-/// member that works.
+/// If a mirror has waited this long for its member to complete a write or a linearizable read, it fails over
+/// to a healthy member.
 pub const PROGRESS_TIMEOUT: Duration = HEARTBEAT_BUSY.saturating_mul(3);
 
-/// The time that a request takes if the mirror's member has failed, and another member has to answer it.
+/// The time that a request takes if the mirror's member has failed, and another member has to serve the
+/// request.
 ///
 /// The mirror finds the other member while it waits for [`PROGRESS_TIMEOUT`]. After that, it only needs to
-/// reconnect and to repeat the request.
+/// reconnect and to retry the request.
 pub const FAILOVER_TIME: Duration = PROGRESS_TIMEOUT.saturating_add(Duration::from_millis(200));
 
 /// Maximum length of the name of a mirror.
@@ -117,7 +117,7 @@ pub struct FrameError(String);
 ///
 /// Fails if the encoded frame is longer than [`FRAME_BYTES_MAX`]. In that case `bytes` is left unchanged.
 pub fn encode(frame: &impl Serialize, bytes: &mut Vec<u8>) -> Result<(), FrameError> {
-    // Leave room for the length, which is known only after the frame is encoded.
+    // Leave space for the length, which is known only after the frame is encoded.
     let start = bytes.len();
     bytes.extend([0; LENGTH_BYTES]);
     codec::encode_into(frame, bytes);

@@ -11,7 +11,7 @@ use crate::state::tree::{self, Operation, Transaction};
 /// Maximum number of prefixes that one mirror can copy. The member has to run a watch for each prefix.
 pub const PREFIXES_MAX: usize = 64;
 
-/// Directory of the store's own data, such as the hashes of passwords. It is never mirrored.
+/// Directory of the store's own data, such as password hashes. It is never mirrored.
 const OWN_DIRECTORY: &str = "/_spinney";
 
 /// The keys that a mirror copies, each with everything below it. They are sorted, and none is below another.

@@ -7,14 +7,13 @@ use crate::base::model::lineage::{Lineage, Relation};
 /// Reason why the data of a server must not replace what a process has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForeignData {
-    /// The server's data shares no history with the data that the process has seen.
+    /// The server's data shares no timeline with the data that the process has seen.
     Stranger,
     /// The server's data predates a restore or recovery whose result the process has already seen.
     Superseded,
 }
 
-/// Checks that a server's data may replace the data that this process has seen, by comparing their lineages
-/// (the records of which store the data comes from).
+/// Checks that a server's data may replace the data that this process has seen, by comparing their lineages.
 ///
 /// The check passes if either lineage is unknown, because servers of earlier versions send none. The caller
 /// still has to compare the indexes.
