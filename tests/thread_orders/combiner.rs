@@ -60,22 +60,22 @@ mod sync_primitives {
 /// State behind the combiner's lock.
 struct State {
     queue: Arc<Queue>,
-    /// Maximum number of events that a turn handles.
-    events_per_turn: usize,
+    /// Maximum number of events that an iteration handles.
+    events_per_iteration: usize,
     handled: Vec<usize>,
 }
 
 #[derive(Default)]
 struct Queue {
     events: shuttle::sync::Mutex<Vec<usize>>,
-    /// Number of turns that run at present.
+    /// Number of iterations that run at present.
     running: AtomicUsize,
 }
 
 impl State {
-    fn turn(&mut self) -> bool {
-        assert_eq!(self.queue.running.fetch_add(1, Ordering::SeqCst), 0, "two turns run at a time");
-        for _ in 0..self.events_per_turn {
+    fn iteration(&mut self) -> bool {
+        assert_eq!(self.queue.running.fetch_add(1, Ordering::SeqCst), 0, "two iterations run at a time");
+        for _ in 0..self.events_per_iteration {
             self.handled.extend(self.queue.events.lock().unwrap().pop());
             shuttle::thread::yield_now();
         }
@@ -86,10 +86,10 @@ impl State {
 
 /// Has `threads` threads push `events` events each, and checks that all are handled. If a thread reports that
 /// events are left, the tick thread continues.
-fn push_events(threads: usize, events: usize, events_per_turn: usize) {
+fn push_events(threads: usize, events: usize, events_per_iteration: usize) {
     let queue = Arc::new(Queue::default());
     let combiner = Arc::new(Combiner::new());
-    combiner.start(Box::new(State { queue: Arc::clone(&queue), events_per_turn, handled: Vec::new() }));
+    combiner.start(Box::new(State { queue: Arc::clone(&queue), events_per_iteration, handled: Vec::new() }));
     let wake_ups = Arc::new(AtomicUsize::new(0));
     let pushing: Vec<_> = (0..threads)
         .map(|thread| {
@@ -98,7 +98,7 @@ fn push_events(threads: usize, events: usize, events_per_turn: usize) {
             shuttle::thread::spawn(move || {
                 for n in 0..events {
                     queue.events.lock().unwrap().push(thread * events + n);
-                    if combiner.run(State::turn) == TurnResult::MoreEvents {
+                    if combiner.run(State::iteration) == TurnResult::MoreEvents {
                         wake_ups.fetch_add(1, Ordering::SeqCst);
                     }
                 }
@@ -111,8 +111,8 @@ fn push_events(threads: usize, events: usize, events_per_turn: usize) {
     // This part belongs to the tick thread. Without a wake-up it does nothing, because no tick comes in this
     // test.
     while wake_ups.swap(0, Ordering::SeqCst) > 0 {
-        combiner.wait_and_run(State::turn).unwrap();
-        if combiner.run(State::turn) == TurnResult::MoreEvents {
+        combiner.wait_and_run(State::iteration).unwrap();
+        if combiner.run(State::iteration) == TurnResult::MoreEvents {
             wake_ups.fetch_add(1, Ordering::SeqCst);
         }
     }
@@ -127,14 +127,14 @@ fn each_event_is_handled(orders: usize) {
 
 quick_and_long!(each_event_is_handled, 60, 3_000);
 
-fn a_turn_that_leaves_events_is_followed_by_another(orders: usize) {
+fn an_iteration_that_leaves_events_is_followed_by_another(orders: usize) {
     shuttle::check_random(|| push_events(3, 4, 1), orders);
 }
 
-quick_and_long!(a_turn_that_leaves_events_is_followed_by_another, 200, 3_000);
+quick_and_long!(an_iteration_that_leaves_events_is_followed_by_another, 200, 3_000);
 
 #[test]
-fn no_turn_runs_after_a_panic() {
+fn no_iteration_runs_after_a_panic() {
     shuttle::check_random(
         || {
             let combiner = Combiner::new();
