@@ -21,6 +21,8 @@ impl Store {
     /// no default, because a replica must not run on an empty store of its own by mistake. Otherwise the
     /// errors of [`Store::open_url`].
     ///
+    /// [`Error::InvalidSetting`]: crate::Error::InvalidSetting
+    ///
     /// ```
     /// async fn run() -> Result<(), spinney::Error> {
     ///     let store = spinney::Store::from_env().await?;

@@ -1,7 +1,7 @@
 //! [`Store`], the handle through which applications read, write and watch keys.
 //!
 //! This folder is the public API over the engines. A read takes its result from the tree in memory. A write
-//! is checked against the size limits, turned into a command, and passed to the [`Engine`], which executes
+//! is checked against the size limits, turned into a command, and passed to the `Engine`, which executes
 //! it. There is one engine for a standalone store, one for a *member* of a cluster, and one for a *mirror*: a
 //! store that keeps a copy of a member's keys in memory, and forwards its writes to that member.
 //!
