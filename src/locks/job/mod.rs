@@ -1,12 +1,11 @@
 //! [`Job`]: work that one replica of a service completes in each period.
 //!
 //! A job is a lock, plus a hidden key in the lock's directory that records the last completed period.
-//! `planner.rs` makes all decisions, and `driver.rs` carries them out. `problems.rs` tells the store what goes wrong.
+//! `planner.rs` makes all decisions, and `driver.rs` carries them out and reports problems to the store.
 //! This file contains the public API.
 
 pub(crate) mod driver;
 pub(crate) mod planner;
-mod problems;
 mod schedule;
 
 use std::fmt;

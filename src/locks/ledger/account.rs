@@ -10,18 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::operations::{self, OVERHEAD_BYTES};
-use super::presence::Presence;
-use super::release::Release;
 use super::time::Timer;
-use super::write::{LeasePut, SentWrite, WriteFailure};
-use super::{CallId, LeaseKind, LeaseStatus, Now, Output, Target, Time, is_same_file};
+use super::{CallId, LeaseKind, LeaseStatus, Now, Output, Release, Target, Time, WriteFailure, is_same_file};
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
 use crate::locks::Loss;
-use crate::state::tree::Transaction;
+use crate::state::tree::{Check, Expect, Transaction, Value};
 
 /// In a lease with up to this many keys, a put also renews all other keys, so that they share one deadline.
 ///
@@ -738,6 +735,103 @@ impl Account {
         self.keys.insert(key, node);
         self.presence = Presence::Present;
         self.announced = None;
+    }
+}
+
+/// A request to write one key of a lease.
+#[derive(Debug)]
+struct LeasePut {
+    /// The call that receives the result, or `None` if no caller is waiting.
+    call: Option<CallId>,
+    target: Target,
+    value: Vec<u8>,
+}
+
+impl LeasePut {
+    /// Returns the key to write, or `None` for a sequential key, whose name is chosen by the store.
+    fn key(&self) -> Option<&Key> {
+        match &self.target {
+            Target::Key(key) => Some(key),
+            Target::InOrder(_) => None,
+        }
+    }
+}
+
+/// A put or renewal that was sent to the store, and whose outcome is not known yet.
+#[derive(Debug)]
+struct SentWrite {
+    /// The key and value being written, or `None` if this write only renews existing keys.
+    put: Option<LeasePut>,
+    /// The keys in this write last for at least the lease's TTL, counted from this time.
+    start: Time,
+    /// The index of the latest change that this process had seen when the write was sent.
+    index: Index,
+    /// True if the write resets every key of the lease to the full TTL.
+    renews_all: bool,
+    /// True if a key of the lease was seen to change after the write was sent. If the store then refuses the
+    /// write, its conditions were probably stale, so it is worth retrying.
+    is_outdated: bool,
+    /// The newest put that was already queued when this write was sent. If the write times out, the queued
+    /// puts up to this one fail with it.
+    last_waiting: Option<CallId>,
+}
+
+impl SentWrite {
+    /// Looks below `root` for the file that this write has created. Returns `None` if the file is not there,
+    /// or if the write was only a renewal.
+    fn find<'a>(&self, root: &'a Node) -> Option<&'a Node> {
+        let put = self.put.as_ref()?;
+        let is_written = |node: &&Node| {
+            node.created() > self.index
+                && !node.is_dir()
+                && node.deadline().is_some()
+                && node.value() == put.value
+        };
+
+        let node = root.descendant(put.target.key())?;
+        match put.target {
+            Target::Key(_) => Some(node).filter(is_written),
+            Target::InOrder(_) => node.children().find(is_written),
+        }
+    }
+}
+
+/// What is at the key of a registration. None of these states is final, so a registration outlasts whatever
+/// happens to its key. Other leases give up a key that has changed, so theirs are always `Present`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Presence {
+    /// The node that the registration has written.
+    Present,
+    /// Nothing, so the registration writes its key again.
+    Missing,
+    /// An earlier file with this value, which a restore has brought back. The registration replaces it again.
+    RolledBack(Vec<u8>),
+    /// A node that another client has written. The registration waits until it is gone.
+    Taken,
+}
+
+impl Presence {
+    /// Compares the node that a registration has `written` with the one that is `found` at its key later.
+    fn of(written: &Node, found: Option<&Node>) -> Self {
+        match found {
+            None => Self::Missing,
+            Some(node) if is_same_file(node, written) => Self::Present,
+            Some(node) if !node.is_dir() && node.created() < written.created() => {
+                Self::RolledBack(node.value().to_vec())
+            }
+            Some(_) => Self::Taken,
+        }
+    }
+
+    /// Returns the check that keeps a new put of the key of `written` from overwriting another client's write.
+    fn check(&self, written: &Node) -> Check {
+        let expect = match self {
+            Self::Present => return operations::unchanged(written),
+            Self::Missing | Self::Taken => Expect::Absent,
+            // The index is of no use here, because a mirror would not see a renewal that changes it.
+            Self::RolledBack(value) => Expect::Value(Value::new(value.as_slice())),
+        };
+        Check { key: written.key().clone(), expect }
     }
 }
 

@@ -40,15 +40,12 @@
 //! - No write is larger than `transaction_bytes`. A put fails if it would make the lease too large to renew.
 
 mod account;
-mod directories;
 mod interface;
 mod operations;
-mod presence;
-mod release;
 mod time;
-mod write;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::iter::successors;
 use std::mem;
 use std::time::Duration;
 
@@ -58,20 +55,27 @@ pub use interface::{
 pub use time::Time;
 
 use super::Loss;
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::{ClusterId, Index};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
 use crate::state::tree::Transaction;
 use account::Account;
-use directories::LockDirectories;
 use operations::OVERHEAD_BYTES;
-use release::Release;
 use time::Timer;
 
 /// Maximum size of a transaction that renews several leases together. A larger transaction would delay the
 /// writes that are queued behind it.
 const SHARED_RENEWAL_BYTES_MAX: usize = 128 << 10;
+
+/// How long to wait before retrying a failed deletion. This is long enough for a full write queue to drain.
+/// It is kept short because the next waiter for a lock is blocked until the key is deleted.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Maximum number of lock directories that are remembered for later deletion. Directories beyond this
+/// limit are forgotten, and may be left behind empty.
+const DIRECTORIES_MAX: usize = 1_024;
 
 /// The state machine that tracks all leases which this process holds in one store.
 #[derive(Debug)]
@@ -501,6 +505,157 @@ impl Ledger {
 
     fn account(&mut self, lease: LeaseId) -> &mut Account {
         self.accounts.get_mut(&lease).expect("the lease is open")
+    }
+}
+
+/// Tracks the deletion of a released lease's keys. It is retried for as long as the store is unavailable,
+/// because keys can outlast their TTL in an outage.
+#[derive(Debug, Default)]
+struct Release {
+    /// The nodes to delete, in order. The key of a lock is followed by the directories created for that lock.
+    nodes: Vec<Node>,
+    /// The keys and values that puts with an unknown outcome may have written.
+    unconfirmed: BTreeSet<(Key, Vec<u8>)>,
+    /// The number of deletions that were sent to the store and have not been answered yet.
+    deletions: usize,
+    /// The first error from deleting a key. It is returned to the caller without waiting for retries.
+    error: Option<Error>,
+    /// The calls that wait for the release to finish.
+    calls: Vec<CallId>,
+    /// True once nothing refers to the lease any more, so its state can be discarded after the release.
+    is_forgotten: bool,
+    retry: Option<Timer>,
+}
+
+impl Release {
+    /// Records the result of one deletion, and schedules a retry if that could help. `error` is `None` on
+    /// success.
+    fn record_answer(&mut self, now: &Now, error: Option<&Error>) {
+        self.deletions -= 1;
+
+        let pause = match error {
+            // The deletion may have used a stale index, because a mirror does not see renewals. If the file
+            // is still ours, retry immediately with the index that the error reports.
+            Some(Error::CompareFailed { current: Some(current), .. }) if !current.is_dir() => {
+                let Some(known) = self.nodes.iter_mut().find(|known| is_same_file(known, current)) else {
+                    return;
+                };
+                *known = current.clone();
+                Duration::ZERO
+            }
+            Some(error)
+                if matches!(WriteFailure::of(error), WriteFailure::Unavailable | WriteFailure::Unknown) =>
+            {
+                RETRY_INTERVAL
+            }
+            Some(Error::Stopped { .. }) if now.is_mirror => RETRY_INTERVAL,
+            _ => return,
+        };
+
+        self.retry = Some(Timer::new(now.time, pause));
+    }
+
+    fn will_retry(&self) -> bool {
+        self.retry.is_some()
+    }
+
+    /// Returns the time until the deletions are retried. Returns `None` if no retry is needed, or if some
+    /// deletions of the previous attempt are still unanswered.
+    fn time_left(&self, now: Time) -> Option<Duration> {
+        if self.deletions > 0 {
+            return None;
+        }
+        self.retry.map(|retry| retry.left(now))
+    }
+
+    /// If a retry is due, clears its timer and returns the nodes that still exist and must be deleted again.
+    fn take_due(&mut self, now: &Now) -> Option<Vec<Node>> {
+        if self.time_left(now.time) != Some(Duration::ZERO) {
+            return None;
+        }
+        self.retry = None;
+
+        let newest = |known: &Node| {
+            let found = now.root.descendant(known.key()).filter(|found| is_same_file(found, known))?;
+            Some(std::cmp::max_by_key(known, found, |node| node.modified()).without_children())
+        };
+        Some(self.nodes.iter().filter_map(newest).collect())
+    }
+}
+
+/// The lock directories that have not been deleted yet, each with its creation index.
+///
+/// Without this cleanup, an application that takes one lock per user or per file would leave many empty
+/// directories behind.
+///
+/// A directory cannot be deleted while it contains another lock. It is remembered here so that releasing that
+/// other lock deletes it.
+#[derive(Debug, Default)]
+struct LockDirectories(SmallMap<Key, Index>);
+
+impl LockDirectories {
+    /// Returns the directories to delete when the key `contender` leaves a lock's queue, innermost first, and
+    /// remembers them. These are the lock's own directory, and its ancestors that were created only for a
+    /// lock.
+    ///
+    /// Every contender attempts the deletion, because the last few may leave at the same time, with none of
+    /// them knowing that it is the last.
+    fn above<'a>(&mut self, contender: &Node, root: &'a Node) -> Vec<&'a Node> {
+        let mut found: Vec<&Node> = Vec::new();
+        for key in successors(contender.key().parent(), Key::parent).filter(|key| !key.is_root()) {
+            let Some(node) = root.descendant(&key) else { break };
+            let is_for_locks = match found.last() {
+                // This is the lock's own directory, unless it was replaced after the contender joined.
+                None => node.is_dir() && node.created() <= contender.created(),
+                // An ancestor counts if the same write created it, or if it is remembered from another lock.
+                Some(below) => node.created() == below.created() || self.0.get(&key) == Some(&node.created()),
+            };
+            if !is_for_locks {
+                break;
+            }
+            found.push(node);
+            self.0.insert(key, node.created());
+        }
+
+        self.0.truncate(DIRECTORIES_MAX);
+        found
+    }
+
+    /// Forgets a directory that is gone.
+    fn remove(&mut self, key: &Key, created: Index) {
+        if self.0.get(key) == Some(&created) {
+            self.0.remove(key);
+        }
+    }
+}
+
+/// Classifies the error of a failed write by how the lease must react to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WriteFailure {
+    /// A condition of this write has failed.
+    Conflict,
+    /// The store refused this write for a reason other than a failed condition. Other writes may succeed.
+    Refused,
+    /// The store temporarily accepts no writes. This write was definitely not applied.
+    Unavailable,
+    /// The outcome is unknown: the write may have been applied, or may still be. However, it will never be
+    /// applied after a write that was submitted later.
+    Unknown,
+    /// The store will never accept writes again, for example because it was closed.
+    Final,
+}
+
+impl WriteFailure {
+    fn of(error: &Error) -> Self {
+        match (error, error.root_cause()) {
+            (_, Error::Closed | Error::Stopped { .. } | Error::ReadOnly { .. } | Error::Forked) => {
+                Self::Final
+            }
+            (Error::Unavailable { may_have_applied: true, .. }, _) => Self::Unknown,
+            (Error::Unavailable { .. } | Error::Busy | Error::NotConnected { .. }, _) => Self::Unavailable,
+            (Error::CompareFailed { .. }, _) => Self::Conflict,
+            _ => Self::Refused,
+        }
     }
 }
 

@@ -20,7 +20,7 @@ pub struct Time {
 impl Time {
     /// Returns the time elapsed since `earlier`, according to whichever of the two clocks has advanced
     /// further.
-    pub(super) fn since(self, earlier: Self) -> Duration {
+    fn since(self, earlier: Self) -> Duration {
         self.running.saturating_sub(earlier.running).max(self.wall.since(earlier.wall))
     }
 }
