@@ -6,7 +6,9 @@
 //! ```
 //! This reader verifies nothing: rustls decides whether a certificate is valid.
 
-use super::pem::field;
+use rustls::pki_types::CertificateDer;
+
+use super::pem::{field, utf16};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::rfc3339;
 
@@ -24,6 +26,12 @@ const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 0x11];
 /// DER tags of the two kinds of `subjectAltName` entries that identify a host.
 const DNS_NAME: u8 = 0x82;
 const IP_ADDRESS: u8 = 0x87;
+
+/// The object identifier of the attribute `commonName` (2.5.4.3), in DER without tag and length.
+const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
+
+/// The DER tag of a `BMPString`, which consists of big-endian 16-bit characters.
+const BMP_STRING: u8 = 0x1e;
 
 /// Selected fields of an X.509 certificate. Unlike rustls, this parser accepts every X.509 version.
 #[derive(Clone, Copy, Debug)]
@@ -63,8 +71,27 @@ impl<'a> Certificate<'a> {
     }
 }
 
+/// Returns the common name in the subject of a certificate. As in Go, the last one counts if there are several.
+pub(crate) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
+    common_name_in(Certificate::parse(certificate)?.subject)
+}
+
+/// Returns the common name in [`Certificate::subject`].
+pub(super) fn common_name_in(subject: &[u8]) -> Option<String> {
+    // The subject is a sequence of sets of attributes. Each attribute has an identifier and a value.
+    let attributes = fields(subject).flat_map(|(_, set)| fields(set));
+    let names = attributes.filter_map(|(_, attribute)| match field(attribute)? {
+        (_, COMMON_NAME, value) => field(value),
+        _ => None,
+    });
+    match names.last()? {
+        (BMP_STRING, name, _) => Some(utf16(name, u16::from_be_bytes)),
+        (_, name, _) => String::from_utf8(name.to_vec()).ok(),
+    }
+}
+
 /// Returns the tags and contents of the fields in `der`.
-pub(super) fn fields(mut der: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
+fn fields(mut der: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
     std::iter::from_fn(move || {
         let (tag, content, rest) = field(der)?;
         der = rest;
@@ -110,7 +137,7 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     use proptest::prelude::*;
-    use rcgen::{CertificateParams, KeyPair, SanType};
+    use rcgen::{CertificateParams, DnType, DnValue, KeyPair, SanType};
 
     use super::*;
 
@@ -159,5 +186,30 @@ mod tests {
                 Certificate::parse(&damaged);
             }
         }
+    }
+
+    fn read_common_name(names: &[(DnType, DnValue)]) -> Option<String> {
+        let mut params = CertificateParams::default();
+        params.distinguished_name = rcgen::DistinguishedName::new();
+        for (kind, name) in names {
+            params.distinguished_name.push(kind.clone(), name.clone());
+        }
+        common_name(params.self_signed(&KeyPair::generate().unwrap()).unwrap().der())
+    }
+
+    #[test]
+    fn the_common_name_is_read_in_each_encoding() {
+        let organization = (DnType::OrganizationName, DnValue::Utf8String("company".to_owned()));
+        let printable = DnValue::PrintableString("reader".try_into().unwrap());
+        for (name, text) in [
+            (printable, "reader"),
+            (DnValue::Utf8String("Jürgen".to_owned()), "Jürgen"),
+            (DnValue::BmpString("Jürgen".try_into().unwrap()), "Jürgen"),
+        ] {
+            let names = [organization.clone(), (DnType::CommonName, name)];
+            assert_eq!(read_common_name(&names).as_deref(), Some(text));
+        }
+        assert_eq!(read_common_name(&[organization]), None);
+        assert_eq!(common_name(&CertificateDer::from_slice(b"no certificate")), None);
     }
 }

@@ -4,18 +4,17 @@
 //!
 //! | connection | file |
 //! | --- | --- |
-//! | between members (*peers*) | `peers.rs`, with `peer_verifier.rs` and `peer_certificate.rs` |
+//! | between members (*peers*) | `peers.rs` |
 //! | from a client to a server | `client.rs`, on which the next two build |
 //! | from a mirror to a member | `mirror.rs` |
-//! | from the proxy to a member | `member_tls.rs` |
+//! | from the proxy to a member | `proxy.rs` |
 //! | accepted by the HTTP server | `src/http/transport/tls.rs` |
 //!
 //! They share these parts:
 //!
-//! - `pem.rs` reads the files, and `reloading.rs` reloads them after they have been replaced.
-//! - `renewal.rs` checks a renewed certificate before it is used.
+//! - `pem.rs` reads the files, and `reloading.rs` checks and reloads them after they have been replaced.
 //! - `verifier.rs` checks a certificate against the trusted certificate authorities (CAs).
-//! - `certificate.rs` and `subject.rs` parse a certificate's dates and names. `validity.rs` uses them to warn
+//! - `certificate.rs` parses a certificate's dates and names. `validity.rs` uses them to warn
 //!   before a certificate expires.
 //! - `session.rs` runs TLS over a blocking socket that a reading and a writing thread share.
 
@@ -23,25 +22,17 @@
 pub(crate) mod certificate;
 #[cfg(any(feature = "client", feature = "connect-tls"))]
 pub(crate) mod client;
-#[cfg(feature = "cli")]
-pub(crate) mod member_tls;
 #[cfg(feature = "connect-tls")]
 pub(crate) mod mirror;
 #[cfg(all(feature = "cluster", feature = "tls"))]
-pub(crate) mod peer_certificate;
-#[cfg(all(feature = "cluster", feature = "tls"))]
-mod peer_verifier;
-#[cfg(all(feature = "cluster", feature = "tls"))]
 pub(crate) mod peers;
 pub(crate) mod pem;
+#[cfg(feature = "cli")]
+pub(crate) mod proxy;
 #[cfg(feature = "tls")]
 pub(crate) mod reloading;
-#[cfg(feature = "tls")]
-mod renewal;
 #[cfg(any(all(feature = "cluster", feature = "tls"), feature = "connect-tls"))]
 pub(crate) mod session;
-#[cfg(feature = "tls")]
-pub(crate) mod subject;
 #[cfg(feature = "tls")]
 pub(crate) mod validity;
 pub(crate) mod verifier;

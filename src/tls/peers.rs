@@ -1,5 +1,5 @@
-//! The TLS configuration for connections between members. Each member both opens and accepts connections, so
-//! it needs a client and a server configuration.
+//! The TLS configuration and certificate verifiers for connections between members. Each member both opens and
+//! accepts connections, so it needs a client and a server configuration.
 
 use std::fmt;
 use std::io;
@@ -8,23 +8,25 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::client::Resumption;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::sign::any_eddsa_type;
-use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime};
+use rustls::crypto::{CryptoProvider, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::AlwaysResolvesServerRawPublicKeys;
-use rustls::server::danger::ClientCertVerifier as _;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{
-    AlertDescription, CertificateError, ClientConfig, ClientConnection, Error, PeerIncompatible,
-    ServerConfig, ServerConnection,
+    AlertDescription, CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct,
+    DistinguishedName, Error, PeerIncompatible, ServerConfig, ServerConnection, SignatureScheme,
 };
 
-use super::peer_certificate::host_of;
-use super::peer_verifier::{AnyKey, MemberVerifier, why_unsuitable_for_member};
+use super::certificate::Certificate;
 use super::pem::{certificates, mismatched, private_key, shown, unusable};
 use super::reloading::{CONNECTION_INTERVAL, LoadedTls, Reloading, UsedFor};
 use super::session::TlsSession;
 use super::validity::Expiry;
+use super::verifier::{forward_signature_checks, names_host, verify_for_any_host};
 use super::{provider, server_name, system_cas, verifier};
 use crate::base::problem::{HealthProblem, ProblemKind};
 
@@ -244,6 +246,103 @@ impl PeerConfigs {
     }
 }
 
+/// Certificate that the other end of a connection presented. The TLS handshake has verified its chain.
+pub(crate) struct PeerCertificate(pub(super) CertificateDer<'static>);
+
+impl PeerCertificate {
+    /// Whether the certificate is valid for the host of `address`.
+    pub(crate) fn names_host_of(&self, address: &str) -> bool {
+        names_host(&self.0, host_of(address))
+    }
+}
+
+/// Verifies the certificate of an incoming connection, which must belong to another member.
+///
+/// One CA often signs the certificates of both members and ordinary clients. To keep such clients out, the
+/// certificate must be valid for server as well as client authentication, and must name a host. Every member
+/// that accepts connections already has such a certificate.
+///
+/// The host is not compared with the connection's source address, because the two differ behind NAT and on
+/// machines with several addresses.
+#[derive(Debug)]
+struct MemberVerifier {
+    as_client: Arc<dyn ClientCertVerifier>,
+    as_server: Arc<dyn ServerCertVerifier>,
+}
+
+impl ClientCertVerifier for MemberVerifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.as_client.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verified = self.as_client.verify_client_cert(end_entity, intermediates, now)?;
+        verify_for_any_host(&*self.as_server, end_entity, intermediates, now)?;
+
+        if !Certificate::parse(end_entity).is_some_and(|certificate| certificate.names_host) {
+            return Err(CertificateError::NotValidForName.into());
+        }
+        Ok(verified)
+    }
+
+    forward_signature_checks!(as_client);
+}
+
+/// A verifier that accepts any raw public key, for members that use TLS without certificates. It only checks
+/// that the server owns the matching private key, so it does not establish who the server is.
+#[derive(Debug)]
+struct AnyKey(Arc<CryptoProvider>);
+
+impl ServerCertVerifier for AnyKey {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Err(PeerIncompatible::Tls12NotOffered.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        key: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let algorithms = &self.0.signature_verification_algorithms;
+        verify_tls13_signature_with_raw_key(
+            message,
+            &SubjectPublicKeyInfoDer::from(&**key),
+            signature,
+            algorithms,
+        )
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.signature_verification_algorithms.supported_schemes()
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        true
+    }
+}
+
 /// Reads a member's certificate, private key and CAs, and builds the rustls configurations from them.
 fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<LoadedTls<PeerConfigs>> {
     let trusted = ca_file.map(certificates).transpose()?.unwrap_or_default();
@@ -268,7 +367,7 @@ fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<Lo
     let (own, intermediates) = chain.split_first().expect("a file without certificates is an error");
     let error = match &members {
         Some(members) => members.verify_client_cert(own, intermediates, UnixTime::now()).err(),
-        None => verifier::verify_for_any_host(&*servers, own, intermediates, UnixTime::now()).err(),
+        None => verify_for_any_host(&*servers, own, intermediates, UnixTime::now()).err(),
     };
     let why_rejected = error.as_ref().and_then(why_unsuitable_for_member);
     let why_unverified = error.map(|error| explain_own_certificate(&error, ca_file));
@@ -296,6 +395,27 @@ fn explain_own_certificate(error: &Error, ca_file: Option<&Path>) -> String {
         return format!("no CA in {place} has signed it, or an intermediate certificate is missing");
     }
     why_unsuitable_for_member(error).map_or_else(|| verifier::explain(error), str::to_owned)
+}
+
+/// Returns an explanation if `error` means that a certificate is unsuitable for a member, because it lacks an
+/// extended key usage or names no host. Returns `None` for all other errors.
+fn why_unsuitable_for_member(error: &Error) -> Option<&'static str> {
+    match error {
+        Error::InvalidCertificate(
+            CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
+        ) => Some(
+            "it is not valid for both client and server authentication; a member needs extendedKeyUsage=serverAuth,clientAuth",
+        ),
+        Error::InvalidCertificate(CertificateError::NotValidForName) => {
+            Some("it names no host; a member needs subjectAltName=DNS:HOST or subjectAltName=IP:ADDRESS")
+        }
+        _ => None,
+    }
+}
+
+/// Returns the host of a member's address, such as `db-1:2380` or `[::1]:2380`.
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
 fn client_builder() -> io::Result<ConfigBuilder<ClientConfig>> {

@@ -7,6 +7,14 @@
 //! before a new connection or a status report.
 //!
 //! A mirror does not use this module, because it reads its files for every connection and reports nothing.
+//!
+//! # Checking a renewed certificate
+//!
+//! Open connections outlive a renewal. So a certificate that the other end refuses would go unnoticed until
+//! the next reconnect, and could then cut off all members at once.
+//!
+//! This process can only guess what the other end checks: that end may trust other CAs, or dial another name.
+//! So except for its dates, a renewed certificate has to pass only the checks that the previous one passed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,12 +22,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustls::pki_types::PrivateKeyDer;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio::time::Instant;
 
+use super::certificate::Certificate;
 use super::pem::{shown, unusable};
-use super::renewal::OwnCertificate;
 use super::validity::{CertificateFile, Validity};
+use super::verifier::{names_host, timestamp};
 use crate::base::problem::{HealthProblem, ProblemKind};
 
 /// A new connection causes the certificate files to be reread, unless they were checked within this interval.
@@ -27,78 +36,6 @@ pub(crate) const CONNECTION_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A status report causes the certificate files to be reread, unless they were checked within this interval.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(60);
-
-/// The result of reading the certificate files once.
-pub(crate) struct LoadedTls<C> {
-    pub(crate) config: C,
-    pub(crate) validity: Validity,
-    certificate: Option<OwnCertificate>,
-    /// A hash of the certificates and the key, which is used to detect changes.
-    digest: blake3::Hash,
-}
-
-impl<C> LoadedTls<C> {
-    /// Combines `config` with what it was built from: this process's certificate `chain`, its private `key`,
-    /// and the `trusted` CAs.
-    pub(crate) fn new(
-        config: C,
-        chain: Option<CertificateFile<'_>>,
-        key: Option<&PrivateKeyDer<'_>>,
-        trusted: Option<CertificateFile<'_>>,
-    ) -> Self {
-        let mut digest = blake3::Hasher::new();
-        for (_, certificates) in [trusted, chain].into_iter().flatten() {
-            for certificate in certificates {
-                digest.update(certificate);
-            }
-        }
-        if let Some(key) = key {
-            digest.update(key.secret_der());
-        }
-
-        let own = chain.and_then(|(_, certificates)| certificates.first());
-        let certificate = own.map(|der| OwnCertificate { der: der.clone(), why_unverified: None });
-        Self { config, validity: Validity::new(chain, trusted), certificate, digest: digest.finalize() }
-    }
-
-    /// Records why the other end is expected to refuse this process's certificate, if there is a reason.
-    pub(crate) fn with_verification(mut self, why_unverified: Option<String>) -> Self {
-        if let Some(certificate) = &mut self.certificate {
-            certificate.why_unverified = why_unverified;
-        }
-        self
-    }
-
-    fn why_unfit_to_replace(&self, previous: &Self, hosts: &[String]) -> Option<String> {
-        if self.digest == previous.digest {
-            return None;
-        }
-        self.certificate.as_ref()?.why_unfit_to_replace(previous.certificate.as_ref()?, hosts)
-    }
-
-    fn is_out_of_date(&self) -> bool {
-        self.certificate.as_ref().and_then(OwnCertificate::why_out_of_date).is_some()
-    }
-}
-
-/// The other end of the connections that a configuration is for. A process may use the same files for both,
-/// so the messages about reloading differ.
-#[derive(Clone, Copy)]
-pub(crate) enum UsedFor {
-    Clients,
-    #[cfg(feature = "cluster")]
-    Members,
-}
-
-impl UsedFor {
-    fn in_use(self) -> &'static str {
-        match self {
-            Self::Clients => "in use",
-            #[cfg(feature = "cluster")]
-            Self::Members => "in use for members",
-        }
-    }
-}
 
 type ReadFiles<C> = Box<dyn Fn() -> io::Result<LoadedTls<C>> + Send + Sync>;
 
@@ -288,6 +225,114 @@ impl<C> Reloading<C> {
         let callback = self.on_report.lock().clone();
         if let Some(callback) = callback {
             callback(message);
+        }
+    }
+}
+
+/// The result of reading the certificate files once.
+pub(crate) struct LoadedTls<C> {
+    pub(crate) config: C,
+    pub(crate) validity: Validity,
+    certificate: Option<OwnCertificate>,
+    /// A hash of the certificates and the key, which is used to detect changes.
+    digest: blake3::Hash,
+}
+
+impl<C> LoadedTls<C> {
+    /// Combines `config` with what it was built from: this process's certificate `chain`, its private `key`,
+    /// and the `trusted` CAs.
+    pub(crate) fn new(
+        config: C,
+        chain: Option<CertificateFile<'_>>,
+        key: Option<&PrivateKeyDer<'_>>,
+        trusted: Option<CertificateFile<'_>>,
+    ) -> Self {
+        let mut digest = blake3::Hasher::new();
+        for (_, certificates) in [trusted, chain].into_iter().flatten() {
+            for certificate in certificates {
+                digest.update(certificate);
+            }
+        }
+        if let Some(key) = key {
+            digest.update(key.secret_der());
+        }
+
+        let own = chain.and_then(|(_, certificates)| certificates.first());
+        let certificate = own.map(|der| OwnCertificate { der: der.clone(), why_unverified: None });
+        Self { config, validity: Validity::new(chain, trusted), certificate, digest: digest.finalize() }
+    }
+
+    /// Records why the other end is expected to refuse this process's certificate, if there is a reason.
+    pub(crate) fn with_verification(mut self, why_unverified: Option<String>) -> Self {
+        if let Some(certificate) = &mut self.certificate {
+            certificate.why_unverified = why_unverified;
+        }
+        self
+    }
+
+    fn why_unfit_to_replace(&self, previous: &Self, hosts: &[String]) -> Option<String> {
+        if self.digest == previous.digest {
+            return None;
+        }
+        self.certificate.as_ref()?.why_unfit_to_replace(previous.certificate.as_ref()?, hosts)
+    }
+
+    fn is_out_of_date(&self) -> bool {
+        self.certificate.as_ref().and_then(OwnCertificate::why_out_of_date).is_some()
+    }
+}
+
+/// The certificate that this process presents.
+struct OwnCertificate {
+    der: CertificateDer<'static>,
+    /// Why the verification of the certificate's issuer and key usage failed when the files were read.
+    why_unverified: Option<String>,
+}
+
+impl OwnCertificate {
+    /// Returns why this certificate must not replace `previous`. The other end dials this process at `hosts`.
+    fn why_unfit_to_replace(&self, previous: &Self, hosts: &[String]) -> Option<String> {
+        if let Some(why) = self.why_out_of_date() {
+            return Some(why);
+        }
+        if self.why_unverified.is_some() && previous.why_unverified.is_none() {
+            return self.why_unverified.clone();
+        }
+
+        let lost =
+            hosts.iter().find(|host| names_host(&previous.der, host) && !names_host(&self.der, host))?;
+        Some(format!("its subjectAltName lacks the advertised host {lost}"))
+    }
+
+    /// Returns an explanation if the certificate has expired, or is not valid yet.
+    fn why_out_of_date(&self) -> Option<String> {
+        let Certificate { begin, end, .. } = Certificate::parse(&self.der)?;
+        let now = timestamp(UnixTime::now());
+        if now < begin {
+            return Some(format!("it is not valid before {begin}"));
+        }
+        if now > end {
+            return Some(format!("it has expired at {end}"));
+        }
+        None
+    }
+}
+
+/// The other end of the connections that a configuration is for. A process may use the same files for both,
+/// so the messages about reloading differ.
+#[derive(Clone, Copy)]
+pub(crate) enum UsedFor {
+    Clients,
+    #[cfg(feature = "cluster")]
+    Members,
+}
+
+impl UsedFor {
+    fn in_use(self) -> &'static str {
+        match self {
+            Self::Clients => "in use",
+            #[cfg(feature = "cluster")]
+            Self::Members => "in use for members",
         }
     }
 }

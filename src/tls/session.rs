@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use rustls::Connection;
 
 #[cfg(all(feature = "cluster", feature = "tls"))]
-use super::peer_certificate::PeerCertificate;
+use super::peers::PeerCertificate;
 
 /// TLS state of a connection over a blocking socket.
 pub(crate) struct TlsSession(Mutex<Connection>);

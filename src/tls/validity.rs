@@ -14,9 +14,8 @@ use std::time::Duration;
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::certificate::Certificate;
+use super::certificate::{Certificate, common_name_in};
 use super::pem::shown;
-use super::subject::common_name_in;
 use super::verifier::timestamp;
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::{HealthProblem, ProblemKind};

@@ -69,6 +69,13 @@ pub(crate) fn why_unsuitable_for_server(certificate: &CertificateDer<'static>) -
     }
 }
 
+/// Whether `certificate` is valid for `host`. The rules are those of a handshake, so wildcards count.
+#[cfg(feature = "tls")]
+pub(super) fn names_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
+    let Ok(name) = super::server_name(host) else { return false };
+    ParsedCertificate::try_from(certificate).and_then(|parsed| verify_server_name(&parsed, &name)).is_ok()
+}
+
 fn roots(trusted: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted.iter().cloned());
