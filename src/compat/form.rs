@@ -42,19 +42,19 @@ impl<'a> Parameters<'a> {
 }
 
 fn parse_pairs<'a>(text: &'a [u8], pairs: &mut Vec<Parameter<'a>>) -> Result<(), Vec<u8>> {
-    for piece in text.split(|&byte| byte == b'&').filter(|piece| !piece.is_empty()) {
-        if piece.contains(&b';') {
+    for pair in text.split(|&byte| byte == b'&').filter(|pair| !pair.is_empty()) {
+        if pair.contains(&b';') {
             return Err(b"invalid semicolon separator in query".to_vec());
         }
         if pairs.len() == PARAMETERS_MAX {
             return Err(format!("a request may have at most {PARAMETERS_MAX} parameters").into_bytes());
         }
 
-        let end = piece.iter().position(|&byte| byte == b'=').unwrap_or(piece.len());
-        let value = piece.get(end + 1..).unwrap_or_default();
+        let end = pair.iter().position(|&byte| byte == b'=').unwrap_or(pair.len());
+        let value = pair.get(end + 1..).unwrap_or_default();
         let invalid_escape = |escape| format!("invalid URL escape {}", quote(escape)).into_bytes();
         let unescape = |text| url::unescape(text, true).map_err(invalid_escape);
-        pairs.push((unescape(&piece[..end])?, unescape(value)?));
+        pairs.push((unescape(&pair[..end])?, unescape(value)?));
     }
     Ok(())
 }

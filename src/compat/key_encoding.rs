@@ -146,14 +146,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_encoding_is_reversible(paths in proptest::collection::vec(piece(), 1..6)) {
+        fn the_encoding_is_reversible(paths in proptest::collection::vec(path_part(), 1..6)) {
             round_trip(&[b"/".to_vec(), paths.concat()].concat());
             round_trip(&paths.concat());
         }
     }
 
     /// Generates parts of paths, many of them near the limits of the encoding.
-    fn piece() -> impl Strategy<Value = Vec<u8>> {
+    fn path_part() -> impl Strategy<Value = Vec<u8>> {
         prop_oneof![
             Just(b"_spinney".to_vec()),
             Just(b"/".to_vec()),

@@ -27,7 +27,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time after which the system closes a connection whose server acknowledges nothing, such as after a power
 /// failure.
 #[cfg(target_os = "linux")]
-const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(25);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Maximum size of a connection's buffer, which also limits the head of a response. It must be this large
 /// because a redirect repeats the request's path and query, which can be 64 KiB before percent-encoding.
@@ -36,9 +36,9 @@ const BUFFER_BYTES_MAX: usize = 256 << 10;
 /// Resolves `host`, and tries its addresses in order until one accepts a connection. `limit` is the maximum
 /// time for the lookup and all attempts together.
 pub(crate) async fn connect(host: &str, port: u16, limit: Duration) -> io::Result<TcpStream> {
-    let end = Instant::now() + limit;
+    let deadline = Instant::now() + limit;
     let addresses = timeout(limit, look_up(host.to_owned(), port)).await??;
-    connect_to(&addresses, end).await
+    connect_to(&addresses, deadline).await
 }
 
 /// Resolves a host name on a new thread, or on the current thread if no thread can be started. tokio's
@@ -58,24 +58,24 @@ pub(super) async fn look_up(host: String, port: u16) -> io::Result<Vec<SocketAdd
     found.map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))
 }
 
-/// Tries `addresses` in order until one accepts a connection, within the deadline `end`. If all fail, returns
+/// Tries `addresses` in order until one accepts a connection, within the deadline `deadline`. If all fail, returns
 /// the last error.
-pub(super) async fn connect_to(addresses: &[SocketAddr], end: Instant) -> io::Result<TcpStream> {
-    let mut last = io::Error::from(io::ErrorKind::NotFound);
+pub(super) async fn connect_to(addresses: &[SocketAddr], deadline: Instant) -> io::Result<TcpStream> {
+    let mut last_error = io::Error::from(io::ErrorKind::NotFound);
     for (tried, address) in addresses.iter().enumerate() {
         // Each attempt gets an equal share of the remaining time.
         let attempts_left = (addresses.len() - tried) as u32;
-        let share = end.saturating_duration_since(Instant::now()) / attempts_left;
+        let share = deadline.saturating_duration_since(Instant::now()) / attempts_left;
         match timeout(share, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => {
                 set_options(&stream);
                 return Ok(stream);
             }
-            Ok(Err(error)) => last = error,
-            Err(_) => last = io::ErrorKind::TimedOut.into(),
+            Ok(Err(error)) => last_error = error,
+            Err(_) => last_error = io::ErrorKind::TimedOut.into(),
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 fn set_options(stream: &TcpStream) {
@@ -85,7 +85,7 @@ fn set_options(stream: &TcpStream) {
     // server is noticed later.
     let _ = socket.set_tcp_keepalive(&keepalive);
     #[cfg(target_os = "linux")]
-    let _ = socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX));
+    let _ = socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT));
     let _ = stream.set_nodelay(true);
 }
 

@@ -9,9 +9,9 @@ use std::thread::ThreadId;
 use std::time::Duration;
 
 use super::Loss;
-use super::leases::{self, StoreBackend};
 use super::ledger::{self, LeaseKind, LeaseStatus, Target};
-use super::renewer::{Listener, Ticket};
+use super::renewer::{LeaseListener, Ticket};
+use super::service::{self, StoreBackend};
 use crate::base::model::event::Change;
 use crate::base::model::key::Key;
 use crate::error::Error;
@@ -57,8 +57,8 @@ impl Lease {
         kind: LeaseKind,
         key: Option<&Key>,
     ) -> Result<Self, Error> {
-        leases::check_ttl(store, ttl, key)?;
-        let ticket = leases::renewer(store)?.open(kind, ttl);
+        service::check_ttl(store, ttl, key)?;
+        let ticket = service::renewer(store)?.open(kind, ttl);
         Ok(Self(Arc::new(LeaseOwner { ticket, store: store.clone() })))
     }
 
@@ -219,7 +219,7 @@ impl fmt::Debug for Lease {
 
 /// Waits for the loss of a lease by watching its keys. It keeps neither the lease nor the store open.
 pub(super) struct LossListener {
-    listener: Listener<StoreBackend>,
+    listener: LeaseListener<StoreBackend>,
     watches: BTreeMap<Key, Watch>,
 }
 

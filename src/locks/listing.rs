@@ -127,7 +127,7 @@ fn is_v3_contender(file: &Node) -> bool {
 fn joined_at(value: &[u8]) -> Option<Timestamp> {
     let id = value.split(|byte| b" \n".contains(byte)).nth(1)?;
     let id = u128::from_str_radix(str::from_utf8(id).ok()?, 16).ok()?;
-    if id >> 108 != queue::ID_MARK {
+    if id >> 108 != queue::ID_MARKER {
         return None;
     }
     Some(Timestamp::new((id >> 64) as u64 & queue::ID_TIME_MASK))

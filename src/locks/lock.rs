@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::lease::Lease;
 use super::ledger::{LeaseKind, Target};
 use super::queue::{self, Contender};
-use super::{Loss, TTL_DEFAULT, leases};
+use super::{Loss, TTL_DEFAULT, service};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::node::leased::{self, LockMode};
@@ -90,7 +90,7 @@ impl LockBuilder {
                 check(&self.store.latest().await?)?;
             }
 
-            let contender = self.enter(&lock, mode).await?;
+            let contender = self.enqueue(&lock, mode).await?;
             loop {
                 let view = self.store.view();
                 let blockers = contender.blockers(&view, &lock, mode)?;
@@ -117,7 +117,7 @@ impl LockBuilder {
             let (lock, mode) = self.check()?;
 
             // Ignore keys that this process has already released, even if their deletion is still in flight.
-            let released = leases::released(&self.store, &lock);
+            let released = service::released(&self.store, &lock);
             let view = self.store.latest().await?;
             queue::check(&view, &lock)?;
             let ahead = queue::ahead(&view, &lock, None).filter(|other| !released.contains(other.key));
@@ -129,7 +129,7 @@ impl LockBuilder {
 
             // The lock looks free. Join the queue and check again, because someone else may have joined
             // first.
-            let contender = self.enter(&lock, mode).await?;
+            let contender = self.enqueue(&lock, mode).await?;
             let is_free = contender.blockers(&self.store.view(), &lock, mode)?.is_empty();
             if is_free { contender.into_holder().map(Some) } else { Ok(None) }
         })
@@ -153,7 +153,7 @@ impl LockBuilder {
     }
 
     /// Joins the queue of `lock` by creating a leased, sequentially named key in its directory.
-    async fn enter(&self, lock: &Key, mode: LockMode) -> Result<QueuePlace, Error> {
+    async fn enqueue(&self, lock: &Key, mode: LockMode) -> Result<QueueEntry, Error> {
         let lease = Lease::start(&self.store, self.ttl, LeaseKind::Contender, Some(lock))?;
         let value = leased::encode_contender(mode, new_id(self.store.now()), &self.value);
         let key = match lease.write(Target::InOrder(lock.clone()), value.clone()).await {
@@ -170,7 +170,7 @@ impl LockBuilder {
         };
 
         let (token, ..) = leased::decode_contender(key.name(), &value).expect("the key is a contender");
-        Ok(QueuePlace { lease, key, token, value })
+        Ok(QueueEntry { lease, key, token, value })
     }
 }
 
@@ -178,11 +178,11 @@ impl LockBuilder {
 /// random bits. These come from [`RandomState`], which the operating system seeds.
 fn new_id(now: Timestamp) -> u128 {
     let random = RandomState::new().hash_one(0);
-    queue::ID_MARK << 108 | u128::from(now.get() & queue::ID_TIME_MASK) << 64 | u128::from(random)
+    queue::ID_MARKER << 108 | u128::from(now.get() & queue::ID_TIME_MASK) << 64 | u128::from(random)
 }
 
 /// This caller's entry in the queue of a lock. Dropping it leaves the queue.
-struct QueuePlace {
+struct QueueEntry {
     lease: Lease,
     key: Key,
     token: Index,
@@ -190,7 +190,7 @@ struct QueuePlace {
     value: Vec<u8>,
 }
 
-impl QueuePlace {
+impl QueueEntry {
     /// Returns the keys ahead in the queue that this entry must wait for. An empty list means that it holds
     /// the lock.
     fn blockers(&self, view: &View, lock: &Key, mode: LockMode) -> Result<Vec<Key>, Error> {
@@ -254,7 +254,7 @@ impl QueuePlace {
 /// # Ok::<(), spinney::Error>(())
 /// ```
 #[must_use = "dropping it releases the lock"]
-pub struct Lock(QueuePlace);
+pub struct Lock(QueueEntry);
 
 impl Lock {
     /// Fencing token. It is greater than the token of each earlier holder.
@@ -375,7 +375,7 @@ mod tests {
         store.set("/data/a", "old").unwrap();
         let _holder = store.lock("/leader").acquire().wait().unwrap();
         let mut standby = pin!(store.lock("/leader").acquire());
-        let renewer = leases::renewer(&store).unwrap();
+        let renewer = service::renewer(&store).unwrap();
 
         // Poll until the standby has seen the answer to its write, after which it waits for the holder.
         let waiting = block_for(Duration::from_secs(60), |context| {

@@ -48,7 +48,7 @@
 //     └──────────┬───────────────┘
 //              Lease           keys that this process keeps alive
 //                │
-//             Renewer          submits writes and collects their results, on one thread per store (`leases`)
+//             Renewer          submits writes and collects their results, on one thread per store (`service`)
 //                │
 //              Ledger          decides what to write and when a lease is lost, without doing any I/O
 //
@@ -61,7 +61,6 @@
 mod election;
 pub(crate) mod job;
 mod lease;
-mod leases;
 pub(crate) mod ledger;
 #[cfg(any(feature = "client", feature = "ui"))]
 pub(crate) mod listing;
@@ -69,6 +68,7 @@ mod lock;
 mod queue;
 mod registration;
 mod renewer;
+mod service;
 mod sync_primitives;
 
 use std::time::Duration;

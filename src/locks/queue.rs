@@ -25,7 +25,7 @@ use crate::store::View;
 ///
 /// The next 44 bits are the time at which the contender joined the queue, in milliseconds, and the last 64
 /// bits are random. Older clients generate entirely random ids.
-pub(super) const ID_MARK: u128 = 0x5c9f0;
+pub(super) const ID_MARKER: u128 = 0x5c9f0;
 pub(super) const ID_TIME_MASK: u64 = (1 << 44) - 1;
 
 /// The name of the key in which a periodic job records its last completed period. The key is hidden, so that
@@ -123,7 +123,7 @@ pub(super) fn blockers<'a>(
 
     let mut conflicting = Vec::new();
     for other in ahead {
-        if !other.mode.fits(mode) {
+        if !other.mode.is_compatible_with(mode) {
             let reason = format!("it is {}, not {}", other.mode.describe(), mode.describe());
             return Err(Error::InvalidLock { key: Some(lock.clone()), reason });
         }
@@ -139,7 +139,7 @@ pub(super) fn blockers<'a>(
 
 impl LockMode {
     /// Whether contenders with both modes can be in one queue.
-    fn fits(self, other: Self) -> bool {
+    fn is_compatible_with(self, other: Self) -> bool {
         match (self, other) {
             (Self::Permit(mine), Self::Permit(others)) => mine == others,
             (Self::Permit(_), _) | (_, Self::Permit(_)) => false,

@@ -55,7 +55,7 @@ struct RenewerState<W> {
     writes: Vec<(WriteId, W)>,
     calls: HashMap<CallId, CallState>,
     /// The tasks that wait for a loss or a new key, indexed by the lease and the number of their
-    /// [`Listener`].
+    /// [`LeaseListener`].
     listeners: BTreeMap<(LeaseId, u64), Waker>,
     /// The threads that run blocking work under a lock, except those that have closed the store.
     work_threads: HashMap<LeaseId, ThreadId>,
@@ -98,7 +98,7 @@ impl<B: Backend> Renewer<B> {
                 if state.is_stopped {
                     return ControlFlow::Break(());
                 }
-                ControlFlow::Continue(state.turn(&self.backend))
+                ControlFlow::Continue(state.poll_writes_and_tick(&self.backend))
             });
             match next {
                 ControlFlow::Continue(Some(time_left)) => park_timeout(time_left),
@@ -174,17 +174,17 @@ impl<B: Backend> Renewer<B> {
 impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
     /// Passes the results of finished writes to the ledger, followed by a tick if one is due. Returns the
     /// time until the next tick, or `None` if none is scheduled.
-    fn turn(&mut self, backend: &impl Backend<Write = W>) -> Option<Duration> {
-        let mut answers = Vec::new();
+    fn poll_writes_and_tick(&mut self, backend: &impl Backend<Write = W>) -> Option<Duration> {
+        let mut responses = Vec::new();
         self.writes.retain_mut(|(id, write)| match poll(write, &self.thread) {
-            Poll::Ready(answer) => {
-                answers.push(Input::Answer(*id, answer));
+            Poll::Ready(response) => {
+                responses.push(Input::Answer(*id, response));
                 false
             }
             Poll::Pending => true,
         });
-        for answer in answers {
-            self.step(backend, answer);
+        for response in responses {
+            self.step(backend, response);
         }
 
         if self.ledger.time_left(backend.now().time) == Some(Duration::ZERO) {
@@ -196,7 +196,7 @@ impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
     /// Feeds `input` to the ledger and executes the outputs. If a write completes immediately, its result is
     /// fed back in as a further step. Returns the clock reading that was used for the last step.
     fn step(&mut self, backend: &impl Backend<Write = W>, mut input: Input) -> Time {
-        let mut answers = VecDeque::new();
+        let mut responses = VecDeque::new();
         let mut outputs = Vec::new();
         loop {
             let now = backend.now();
@@ -213,12 +213,12 @@ impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
             }
 
             for output in outputs.drain(..) {
-                if let Some(answer) = self.execute(backend, output) {
-                    answers.push_back(answer);
+                if let Some(response) = self.execute(backend, output) {
+                    responses.push_back(response);
                 }
             }
-            let Some(answer) = answers.pop_front() else { return time };
-            input = answer;
+            let Some(response) = responses.pop_front() else { return time };
+            input = response;
         }
     }
 
@@ -229,7 +229,7 @@ impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
             Output::Write(id, transaction) => {
                 let mut write = backend.submit(transaction);
                 match poll(&mut write, &self.thread) {
-                    Poll::Ready(answer) => return Some(Input::Answer(id, answer)),
+                    Poll::Ready(response) => return Some(Input::Answer(id, response)),
                     Poll::Pending => self.writes.push((id, write)),
                 }
             }
@@ -269,7 +269,7 @@ pub(super) struct Ticket<B: Backend> {
 
 impl<B: Backend> Ticket<B> {
     /// Writes a key of the lease, once the lease's earlier puts are done.
-    pub(super) fn put(self: &Arc<Self>, target: Target, value: Vec<u8>) -> Call<B> {
+    pub(super) fn put(self: &Arc<Self>, target: Target, value: Vec<u8>) -> CallFuture<B> {
         self.call(|call| Input::Put(self.lease, call, target, value))
     }
 
@@ -306,7 +306,7 @@ impl<B: Backend> Ticket<B> {
     }
 
     /// Like [`Ticket::release`], but returns a future that completes when the keys are deleted.
-    pub(super) fn revoke(self: &Arc<Self>) -> Call<B> {
+    pub(super) fn revoke(self: &Arc<Self>) -> CallFuture<B> {
         self.call(|call| Input::Release(self.lease, Some(call)))
     }
 
@@ -328,16 +328,16 @@ impl<B: Backend> Ticket<B> {
         self.renewer.with_state(|state| state.ledger.keys(self.lease).cloned().collect())
     }
 
-    pub(super) fn listen(self: &Arc<Self>) -> Listener<B> {
-        Listener { ticket: Arc::clone(self), number: self.renewer.with_state(RenewerState::next_id) }
+    pub(super) fn listen(self: &Arc<Self>) -> LeaseListener<B> {
+        LeaseListener { ticket: Arc::clone(self), number: self.renewer.with_state(RenewerState::next_id) }
     }
 
-    fn call(self: &Arc<Self>, input: impl FnOnce(CallId) -> Input) -> Call<B> {
+    fn call(self: &Arc<Self>, input: impl FnOnce(CallId) -> Input) -> CallFuture<B> {
         self.renewer.with_state(|state| {
             let id = CallId(state.next_id());
             state.calls.insert(id, CallState::Waiting(None));
             state.step(&self.renewer.backend, input(id));
-            Call { ticket: Arc::clone(self), id }
+            CallFuture { ticket: Arc::clone(self), id }
         })
     }
 }
@@ -349,12 +349,12 @@ impl<B: Backend> Drop for Ticket<B> {
 }
 
 /// A future for the result of a put or release. Dropping it cancels a put that was not sent yet.
-pub(super) struct Call<B: Backend> {
+pub(super) struct CallFuture<B: Backend> {
     ticket: Arc<Ticket<B>>,
     id: CallId,
 }
 
-impl<B: Backend> Future for Call<B> {
+impl<B: Backend> Future for CallFuture<B> {
     type Output = CallResult;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<CallResult> {
@@ -366,7 +366,7 @@ impl<B: Backend> Future for Call<B> {
     }
 }
 
-impl<B: Backend> Drop for Call<B> {
+impl<B: Backend> Drop for CallFuture<B> {
     fn drop(&mut self) {
         let Ticket { renewer, lease } = &*self.ticket;
 
@@ -379,12 +379,12 @@ impl<B: Backend> Drop for Call<B> {
 }
 
 /// A subscription that wakes a task when a lease is lost, or loses or gains a key.
-pub(super) struct Listener<B: Backend> {
+pub(super) struct LeaseListener<B: Backend> {
     pub(super) ticket: Arc<Ticket<B>>,
     number: u64,
 }
 
-impl<B: Backend> Listener<B> {
+impl<B: Backend> LeaseListener<B> {
     /// Arranges for `waker` to be woken once, at the next loss or new key. Read the lease's status after
     /// this call, because earlier changes do not cause a wakeup.
     pub(super) fn register(&self, waker: &Waker) {
@@ -394,7 +394,7 @@ impl<B: Backend> Listener<B> {
     }
 }
 
-impl<B: Backend> Drop for Listener<B> {
+impl<B: Backend> Drop for LeaseListener<B> {
     fn drop(&mut self) {
         let listener = (self.ticket.lease, self.number);
         drop(self.ticket.renewer.with_state(|state| state.listeners.remove(&listener)));

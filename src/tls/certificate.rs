@@ -41,9 +41,9 @@ pub(crate) struct Certificate<'a> {
     /// The subject's distinguished name, in DER without the outer tag and length.
     pub(crate) subject: &'a [u8],
     /// The start of the validity period (`notBefore`). A time before 1970 is clamped to the start of 1970.
-    pub(crate) begin: Timestamp,
+    pub(crate) not_before: Timestamp,
     /// The end of the validity period (`notAfter`).
-    pub(crate) end: Timestamp,
+    pub(crate) not_after: Timestamp,
     /// True if `subjectAltName` contains a DNS name or an IP address.
     pub(crate) names_host: bool,
 }
@@ -51,8 +51,8 @@ pub(crate) struct Certificate<'a> {
 impl<'a> Certificate<'a> {
     /// Parses a DER-encoded certificate. Returns `None` if it is malformed.
     pub(crate) fn parse(der: &'a [u8]) -> Option<Self> {
-        let signed_part = content(content(der)?)?;
-        let mut parts = fields(signed_part).peekable();
+        let tbs_certificate = content(content(der)?)?;
+        let mut parts = fields(tbs_certificate).peekable();
         parts.next_if(|(tag, _)| *tag == VERSION);
         let _serial = parts.next()?;
         let _algorithm = parts.next()?;
@@ -61,13 +61,13 @@ impl<'a> Certificate<'a> {
         let (_, subject) = parts.next()?;
 
         let mut times = fields(validity).map(|(tag, text)| time(tag, text));
-        let begin = times.next()??;
-        let end = times.next()??;
+        let not_before = times.next()??;
+        let not_after = times.next()??;
 
         let extensions = parts.find(|(tag, _)| *tag == EXTENSIONS).and_then(|(_, list)| content(list));
         let names = extensions.and_then(alternative_names).unwrap_or_default();
         let names_host = fields(names).any(|(tag, _)| tag == DNS_NAME || tag == IP_ADDRESS);
-        Some(Self { issuer, subject, begin, end, names_host })
+        Some(Self { issuer, subject, not_before, not_after, names_host })
     }
 }
 
@@ -149,14 +149,14 @@ mod tests {
     proptest! {
         /// The ranges cover both DER time formats, and the special leap year rules for 2000 and 2100.
         #[test]
-        fn dates_are_those_that_were_signed(begin in 0..5_000_000_000_u64, end in 0..250_000_000_000_u64) {
+        fn dates_are_those_that_were_signed(not_before in 0..5_000_000_000_u64, not_after in 0..250_000_000_000_u64) {
             let mut params = CertificateParams::default();
             let time = |seconds| (UNIX_EPOCH + Duration::from_secs(seconds)).into();
-            params.not_before = time(begin);
-            params.not_after = time(end);
+            params.not_before = time(not_before);
+            params.not_after = time(not_after);
             let der = signed(&params);
             let certificate = Certificate::parse(&der).unwrap();
-            prop_assert_eq!((certificate.begin.get(), certificate.end.get()), (begin * 1000, end * 1000));
+            prop_assert_eq!((certificate.not_before.get(), certificate.not_after.get()), (not_before * 1000, not_after * 1000));
             prop_assert_eq!(certificate.issuer, certificate.subject);
         }
     }
@@ -176,14 +176,14 @@ mod tests {
     }
 
     #[test]
-    fn damaged_certificates_cause_no_panic() {
+    fn corrupt_certificates_cause_no_panic() {
         let der = signed(&CertificateParams::new(["localhost".to_owned()]).unwrap());
         for position in 0..der.len() {
             assert!(Certificate::parse(&der[..position]).is_none());
             for byte in [0, b'0', b'9', 0x7f, 0x88, 0xff] {
-                let mut damaged = der.clone();
-                damaged[position] = byte;
-                Certificate::parse(&damaged);
+                let mut corrupt = der.clone();
+                corrupt[position] = byte;
+                Certificate::parse(&corrupt);
             }
         }
     }

@@ -36,7 +36,7 @@ const ED25519_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65
 
 /// The error message for a handshake between a member that uses certificate files and one that uses TLS
 /// without them.
-const ONE_CERTIFICATE: &str = "only one of the members has a certificate";
+const CERTIFICATE_TYPE_MISMATCH: &str = "only one of the members has a certificate";
 
 /// TLS options for the connections between members, for [`Builder::peer_tls`](crate::Builder::peer_tls).
 ///
@@ -124,8 +124,9 @@ impl PeerTls {
         let public = CertificateDer::from(public.to_vec());
         let resolver = AlwaysResolvesServerRawPublicKeys::new(Arc::new(CertifiedKey::new(vec![public], key)));
         let server = server_builder()?.with_no_client_auth().with_cert_resolver(Arc::new(resolver));
-        let client =
-            client_builder()?.dangerous().with_custom_certificate_verifier(Arc::new(AnyKey(provider())));
+        let client = client_builder()?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(AnyKeyVerifier(provider())));
         let configs = PeerConfigs::new(client.with_no_client_auth(), server);
 
         let load = move || Ok(LoadedTls::new(configs.clone(), None, None, None));
@@ -296,9 +297,9 @@ impl ClientCertVerifier for MemberVerifier {
 /// A verifier that accepts any raw public key, for members that use TLS without certificates. It only checks
 /// that the server owns the matching private key, so it does not establish who the server is.
 #[derive(Debug)]
-struct AnyKey(Arc<CryptoProvider>);
+struct AnyKeyVerifier(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for AnyKey {
+impl ServerCertVerifier for AnyKeyVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -370,7 +371,7 @@ fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<Lo
         None => verify_for_any_host(&*servers, own, intermediates, UnixTime::now()).err(),
     };
     let why_rejected = error.as_ref().and_then(why_unsuitable_for_member);
-    let why_unverified = error.map(|error| explain_own_certificate(&error, ca_file));
+    let verification_error = error.map(|error| explain_own_certificate(&error, ca_file));
 
     let server = match members {
         Some(members) => server_builder()?.with_client_cert_verifier(members),
@@ -384,7 +385,7 @@ fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<Lo
     let configs = PeerConfigs { why_rejected, ..PeerConfigs::new(client, server) };
     let trusted = ca_file.map(|path| (path, &trusted[..]));
     let loaded = LoadedTls::new(configs, Some((certificate, &chain)), Some(&private), trusted);
-    Ok(loaded.with_verification(why_unverified))
+    Ok(loaded.with_verification(verification_error))
 }
 
 /// Explains why this member's own certificate has failed the verification against `ca_file`.
@@ -447,7 +448,7 @@ pub(crate) fn failure(error: &io::Error) -> Option<String> {
             AlertDescription::CertificateRequired => "the member requires a certificate".to_owned(),
             // All members support the same TLS versions and ciphers. So this alert means that one member uses
             // a certificate, and the other a raw public key.
-            AlertDescription::HandshakeFailure => ONE_CERTIFICATE.to_owned(),
+            AlertDescription::HandshakeFailure => CERTIFICATE_TYPE_MISMATCH.to_owned(),
             AlertDescription::UnknownCA
             | AlertDescription::BadCertificate
             | AlertDescription::CertificateExpired
@@ -466,7 +467,7 @@ pub(crate) fn failure(error: &io::Error) -> Option<String> {
         Error::PeerIncompatible(
             PeerIncompatible::IncorrectCertificateTypeExtension
             | PeerIncompatible::UnsolicitedCertificateTypeExtension,
-        ) => ONE_CERTIFICATE.to_owned(),
+        ) => CERTIFICATE_TYPE_MISMATCH.to_owned(),
         error => error.to_string(),
     })
 }

@@ -116,8 +116,8 @@ impl Section {
         // and `n`.
         let body = self.body.replace("\\r", "").replace("\\n", "");
         let digits: String = body.chars().filter(|digit| !digit.is_whitespace()).collect();
-        let damaged = |_| unusable(path, format_args!("its {} is damaged", self.label.to_lowercase()));
-        STANDARD.decode(digits).map_err(damaged)
+        let corrupt = |_| unusable(path, format_args!("its {} is damaged", self.label.to_lowercase()));
+        STANDARD.decode(digits).map_err(corrupt)
     }
 }
 

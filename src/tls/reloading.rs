@@ -54,7 +54,7 @@ struct ReloadState<C> {
     current: Arc<LoadedTls<C>>,
     /// The configuration with which renewed files are compared. It differs from `current` only while an unfit
     /// certificate stands in for an expired one.
-    last_fit: Arc<LoadedTls<C>>,
+    last_accepted: Arc<LoadedTls<C>>,
     /// The hosts at which the other end dials this process.
     hosts: Vec<String>,
     checked: Instant,
@@ -76,7 +76,7 @@ impl<C> Reloading<C> {
     ) -> io::Result<Self> {
         let current = Arc::new(read()?);
         let state = ReloadState {
-            last_fit: Arc::clone(&current),
+            last_accepted: Arc::clone(&current),
             current,
             hosts: Vec::new(),
             checked: Instant::now(),
@@ -161,17 +161,17 @@ impl<C> Reloading<C> {
         let is_in_use = format!("the renewed certificate in {} is {}", shown(file), self.used_for.in_use());
 
         let mut state = self.state.lock();
-        match loaded.why_unfit_to_replace(&state.last_fit, &state.hosts) {
+        match loaded.why_cannot_replace(&state.last_accepted, &state.hosts) {
             // The other end certainly refuses the previous certificate, but might accept the renewed one.
-            Some(why) if state.last_fit.is_out_of_date() => {
+            Some(why) if state.last_accepted.is_outside_validity() => {
                 state.renewal_problem = Some(format!("{is_in_use}, although {why}"));
             }
             Some(why) => return Err(unusable(file, why)),
             None => {
                 state.renewal_problem = None;
                 // Unchanged files keep their first verification, because a later one fails once they have expired.
-                if state.last_fit.digest != loaded.digest {
-                    state.last_fit = Arc::clone(&loaded);
+                if state.last_accepted.digest != loaded.digest {
+                    state.last_accepted = Arc::clone(&loaded);
                 }
             }
         }
@@ -258,27 +258,27 @@ impl<C> LoadedTls<C> {
         }
 
         let own = chain.and_then(|(_, certificates)| certificates.first());
-        let certificate = own.map(|der| OwnCertificate { der: der.clone(), why_unverified: None });
+        let certificate = own.map(|der| OwnCertificate { der: der.clone(), verification_error: None });
         Self { config, validity: Validity::new(chain, trusted), certificate, digest: digest.finalize() }
     }
 
     /// Records why the other end is expected to refuse this process's certificate, if there is a reason.
-    pub(crate) fn with_verification(mut self, why_unverified: Option<String>) -> Self {
+    pub(crate) fn with_verification(mut self, verification_error: Option<String>) -> Self {
         if let Some(certificate) = &mut self.certificate {
-            certificate.why_unverified = why_unverified;
+            certificate.verification_error = verification_error;
         }
         self
     }
 
-    fn why_unfit_to_replace(&self, previous: &Self, hosts: &[String]) -> Option<String> {
+    fn why_cannot_replace(&self, previous: &Self, hosts: &[String]) -> Option<String> {
         if self.digest == previous.digest {
             return None;
         }
-        self.certificate.as_ref()?.why_unfit_to_replace(previous.certificate.as_ref()?, hosts)
+        self.certificate.as_ref()?.why_cannot_replace(previous.certificate.as_ref()?, hosts)
     }
 
-    fn is_out_of_date(&self) -> bool {
-        self.certificate.as_ref().and_then(OwnCertificate::why_out_of_date).is_some()
+    fn is_outside_validity(&self) -> bool {
+        self.certificate.as_ref().and_then(OwnCertificate::why_outside_validity).is_some()
     }
 }
 
@@ -286,17 +286,17 @@ impl<C> LoadedTls<C> {
 struct OwnCertificate {
     der: CertificateDer<'static>,
     /// Why the verification of the certificate's issuer and key usage failed when the files were read.
-    why_unverified: Option<String>,
+    verification_error: Option<String>,
 }
 
 impl OwnCertificate {
     /// Returns why this certificate must not replace `previous`. The other end dials this process at `hosts`.
-    fn why_unfit_to_replace(&self, previous: &Self, hosts: &[String]) -> Option<String> {
-        if let Some(why) = self.why_out_of_date() {
+    fn why_cannot_replace(&self, previous: &Self, hosts: &[String]) -> Option<String> {
+        if let Some(why) = self.why_outside_validity() {
             return Some(why);
         }
-        if self.why_unverified.is_some() && previous.why_unverified.is_none() {
-            return self.why_unverified.clone();
+        if self.verification_error.is_some() && previous.verification_error.is_none() {
+            return self.verification_error.clone();
         }
 
         let lost =
@@ -305,14 +305,14 @@ impl OwnCertificate {
     }
 
     /// Returns an explanation if the certificate has expired, or is not valid yet.
-    fn why_out_of_date(&self) -> Option<String> {
-        let Certificate { begin, end, .. } = Certificate::parse(&self.der)?;
+    fn why_outside_validity(&self) -> Option<String> {
+        let Certificate { not_before, not_after, .. } = Certificate::parse(&self.der)?;
         let now = timestamp(UnixTime::now());
-        if now < begin {
-            return Some(format!("it is not valid before {begin}"));
+        if now < not_before {
+            return Some(format!("it is not valid before {not_before}"));
         }
-        if now > end {
-            return Some(format!("it has expired at {end}"));
+        if now > not_after {
+            return Some(format!("it has expired at {not_after}"));
         }
         None
     }

@@ -83,12 +83,12 @@ impl TlsSession {
         }
     }
 
-    /// Encrypts `bytes[begins..]`, and replaces that part of the buffer with the resulting TLS records. Any
+    /// Encrypts `bytes[start..]`, and replaces that part of the buffer with the resulting TLS records. Any
     /// pending handshake records are placed before them.
-    pub(crate) fn seal(&self, bytes: &mut Vec<u8>, begins: usize) -> io::Result<()> {
+    pub(crate) fn seal(&self, bytes: &mut Vec<u8>, start: usize) -> io::Result<()> {
         let mut connection = self.0.lock();
-        io::Write::write_all(&mut connection.writer(), &bytes[begins..])?;
-        bytes.truncate(begins);
+        io::Write::write_all(&mut connection.writer(), &bytes[start..])?;
+        bytes.truncate(start);
         while connection.wants_write() {
             connection.write_tls(bytes)?;
         }

@@ -21,12 +21,12 @@ use crate::base::model::ids::Timestamp;
 use crate::base::problem::{HealthProblem, ProblemKind};
 
 /// How long before a certificate expires the warning starts. Short-lived certificates get a shorter warning
-/// period: see [`RENEWAL_PART`].
-const RENEWAL_TIME: Duration = Duration::from_secs(21 * 24 * 3600);
+/// period: see [`WARNING_LIFETIME_DIVISOR`].
+const WARNING_PERIOD_MAX: Duration = Duration::from_secs(21 * 24 * 3600);
 
-/// The expiry warning covers at most the last `1 / RENEWAL_PART` of a certificate's lifetime. Tools that
+/// The expiry warning covers at most the last `1 / WARNING_LIFETIME_DIVISOR` of a certificate's lifetime. Tools that
 /// renew certificates automatically do so when a third is left, so they act before the warning starts.
-const RENEWAL_PART: u32 = 5;
+const WARNING_LIFETIME_DIVISOR: u32 = 5;
 
 /// A file with more CAs than this is assumed to be a bundle of public CAs, not an operator's own selection.
 /// Some public CAs expire every year, so in a bundle only the issuer of this process's chain causes warnings.
@@ -53,13 +53,13 @@ struct CertificateDates {
     role: CertificateRole,
     /// The common name of the certificate's subject. Empty if there is none.
     name: String,
-    begin: Timestamp,
-    end: Timestamp,
+    not_before: Timestamp,
+    not_after: Timestamp,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CertificateRole {
-    Own,
+    Leaf,
     Intermediate,
     /// A trusted CA that has signed a certificate in this process's own chain.
     Issuer,
@@ -76,7 +76,7 @@ impl Validity {
 
         let mut dates = Vec::new();
         for (position, certificate) in chain.iter().enumerate() {
-            let role = if position == 0 { CertificateRole::Own } else { CertificateRole::Intermediate };
+            let role = if position == 0 { CertificateRole::Leaf } else { CertificateRole::Intermediate };
             dates.push(CertificateDates::new(&chain_file, role, certificate));
         }
 
@@ -86,7 +86,8 @@ impl Validity {
             if is_bundle && !is_issuer {
                 continue;
             }
-            let is_renewed = cas.iter().any(|other| other.subject == ca.subject && other.end > ca.end);
+            let is_renewed =
+                cas.iter().any(|other| other.subject == ca.subject && other.not_after > ca.not_after);
             if !is_renewed {
                 let role = if is_issuer { CertificateRole::Issuer } else { CertificateRole::OtherCa };
                 dates.push(CertificateDates::new(&ca_file, role, ca));
@@ -108,12 +109,12 @@ impl Validity {
 
     fn problem_at(&self, now: Timestamp) -> Option<HealthProblem> {
         let due = self.in_use(now).filter(|dates| now > dates.warning());
-        due.min_by_key(|dates| dates.end).map(|dates| dates.describe(now))
+        due.min_by_key(|dates| dates.not_after).map(|dates| dates.describe(now))
     }
 
     fn expiries_at(&self, now: Timestamp) -> Vec<Expiry> {
         self.in_use(now)
-            .map(|dates| Expiry { file: dates.file.clone(), warning: dates.warning(), end: dates.end })
+            .map(|dates| Expiry { file: dates.file.clone(), warning: dates.warning(), end: dates.not_after })
             .collect()
     }
 
@@ -123,10 +124,10 @@ impl Validity {
         let is_ca = |dates: &&CertificateDates| {
             matches!(dates.role, CertificateRole::Issuer | CertificateRole::OtherCa)
         };
-        let has_valid_ca = self.0.iter().filter(is_ca).any(|ca| ca.end >= now);
-        self.0
-            .iter()
-            .filter(move |dates| dates.role != CertificateRole::OtherCa || dates.end >= now || !has_valid_ca)
+        let has_valid_ca = self.0.iter().filter(is_ca).any(|ca| ca.not_after >= now);
+        self.0.iter().filter(move |dates| {
+            dates.role != CertificateRole::OtherCa || dates.not_after >= now || !has_valid_ca
+        })
     }
 }
 
@@ -138,30 +139,36 @@ fn parse(file: Option<CertificateFile<'_>>) -> (String, Vec<Certificate<'_>>) {
 impl CertificateDates {
     fn new(file: &str, role: CertificateRole, certificate: &Certificate<'_>) -> Self {
         let name = common_name_in(certificate.subject).unwrap_or_default();
-        Self { file: file.to_owned(), role, name, begin: certificate.begin, end: certificate.end }
+        Self {
+            file: file.to_owned(),
+            role,
+            name,
+            not_before: certificate.not_before,
+            not_after: certificate.not_after,
+        }
     }
 
     /// Returns the time at which the warning about the certificate's expiry starts.
     fn warning(&self) -> Timestamp {
-        let lifetime = self.end.since(self.begin);
-        let warning_period = RENEWAL_TIME.min(lifetime / RENEWAL_PART);
-        self.begin.after(lifetime.saturating_sub(warning_period)).min(self.end)
+        let lifetime = self.not_after.since(self.not_before);
+        let warning_period = WARNING_PERIOD_MAX.min(lifetime / WARNING_LIFETIME_DIVISOR);
+        self.not_before.after(lifetime.saturating_sub(warning_period)).min(self.not_after)
     }
 
     fn describe(&self, now: Timestamp) -> HealthProblem {
-        let Self { file, role, name, end, .. } = self;
+        let Self { file, role, name, not_after, .. } = self;
         let owner = match role {
-            CertificateRole::Own => String::new(),
+            CertificateRole::Leaf => String::new(),
             CertificateRole::Intermediate => format!(" of the intermediate CA {name:?}"),
             CertificateRole::Issuer | CertificateRole::OtherCa => format!(" of the CA {name:?}"),
         };
-        let (kind, expires) = if now > *end {
+        let (kind, expires) = if now > *not_after {
             (ProblemKind::CertificateExpired, "has expired")
         } else {
             (ProblemKind::CertificateExpires, "expires")
         };
         let text = format!(
-            "the certificate in {file}{owner} {expires} at {end}: replace the file; no restart is needed"
+            "the certificate in {file}{owner} {expires} at {not_after}: replace the file; no restart is needed"
         );
         HealthProblem::new(kind, text).about(format_args!("{file}{owner}"))
     }
@@ -200,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_a_problem_three_weeks_before_its_end_or_in_the_last_fifth_of_its_lifetime() {
+    fn a_certificate_is_a_problem_three_weeks_before_expiry_or_in_the_last_fifth_of_its_lifetime() {
         let problem = |first_year, days| {
             validity(&[certificate("n1", "ca", [first_year, 2027])], &[])
                 .problem_at(days_before_end(days))
@@ -215,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_an_intermediate_certificate_or_a_ca_is_a_problem() {
+    fn the_expiry_of_an_intermediate_certificate_or_a_ca_is_a_problem() {
         let long = [2020, 2040];
         let short = [2020, 2027];
         let now = days_before_end(20);

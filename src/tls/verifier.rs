@@ -26,7 +26,7 @@ pub(crate) fn of_servers(
     trusted: Vec<CertificateDer<'static>>,
 ) -> Result<Arc<dyn ServerCertVerifier>, VerifierBuilderError> {
     let verifier = WebPkiServerVerifier::builder_with_provider(roots(&trusted), provider()).build()?;
-    Ok(Arc::new(DirectTrust { verifier, trusted }))
+    Ok(Arc::new(DirectTrustVerifier { verifier, trusted }))
 }
 
 /// Creates a verifier of client certificates, for a server.
@@ -35,7 +35,7 @@ pub(crate) fn of_clients(
     trusted: Vec<CertificateDer<'static>>,
 ) -> Result<Arc<dyn ClientCertVerifier>, VerifierBuilderError> {
     let verifier = WebPkiClientVerifier::builder_with_provider(roots(&trusted), provider()).build()?;
-    Ok(Arc::new(DirectTrust { verifier, trusted }))
+    Ok(Arc::new(DirectTrustVerifier { verifier, trusted }))
 }
 
 /// Verifies a server's certificate, except for the hosts that it names.
@@ -84,18 +84,19 @@ fn roots(trusted: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
 
 /// Wraps a standard verifier, and additionally accepts a certificate that is identical to one in `trusted`.
 #[derive(Debug)]
-struct DirectTrust<V: ?Sized> {
+struct DirectTrustVerifier<V: ?Sized> {
     trusted: Vec<CertificateDer<'static>>,
     verifier: Arc<V>,
 }
 
-impl<V: ?Sized> DirectTrust<V> {
+impl<V: ?Sized> DirectTrustVerifier<V> {
     /// Returns true if `certificate` should be accepted although webpki rejected it with `error`. That
     /// requires that the certificate itself is in the trusted list, and that the error is only about it being
     /// a CA or having an unknown issuer. webpki checks the validity period before it reports either error.
     fn is_trusted(&self, certificate: &CertificateDer<'_>, error: &Error) -> bool {
-        let is_unsigned = *error == Error::InvalidCertificate(CertificateError::UnknownIssuer);
-        (is_ca_certificate(error) || is_unsigned) && self.trusted.iter().any(|known| known == certificate)
+        let has_unknown_issuer = *error == Error::InvalidCertificate(CertificateError::UnknownIssuer);
+        (is_ca_certificate(error) || has_unknown_issuer)
+            && self.trusted.iter().any(|known| known == certificate)
     }
 }
 
@@ -180,7 +181,7 @@ macro_rules! forward_signature_checks {
 #[cfg(all(feature = "cluster", feature = "tls"))]
 pub(super) use forward_signature_checks;
 
-impl ServerCertVerifier for DirectTrust<WebPkiServerVerifier> {
+impl ServerCertVerifier for DirectTrustVerifier<WebPkiServerVerifier> {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -203,7 +204,7 @@ impl ServerCertVerifier for DirectTrust<WebPkiServerVerifier> {
     forward_signature_checks!(verifier);
 }
 
-impl ClientCertVerifier for DirectTrust<dyn ClientCertVerifier> {
+impl ClientCertVerifier for DirectTrustVerifier<dyn ClientCertVerifier> {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.verifier.root_hint_subjects()
     }

@@ -20,7 +20,7 @@ use crate::base::node::Node;
 use crate::base::problem::{ProblemKind, ProblemSlot, notices};
 use crate::engine::{Alarm, Clock};
 use crate::error::{Error, ErrorKind, Loss, explain};
-use crate::locks::{Lock, leases, queue};
+use crate::locks::{Lock, queue, service};
 use crate::state::tree::Signed;
 use crate::state::watch::Watch;
 use crate::store::{Transaction, Waiter, block_on};
@@ -59,10 +59,10 @@ pub(crate) struct JobDriver {
 
 impl JobDriver {
     pub(crate) fn new(job: Job, span: JobSpan) -> Result<Self, Error> {
-        if let Err(error) = leases::check_ttl(&job.store, job.ttl, Some(&job.key)) {
+        if let Err(error) = service::check_ttl(&job.store, job.ttl, Some(&job.key)) {
             // A service may never look at the result of a spawned task, whereas a command prints it.
             if span == JobSpan::Forever {
-                report_last(&job, format_args!("cannot start: {error:#}"));
+                report_and_flush(&job, format_args!("cannot start: {error:#}"));
             }
             return Err(error);
         }
@@ -116,7 +116,7 @@ impl JobDriver {
                 Err(error) if matches!(error.root_cause(), Error::Closed) => return Ok(None),
                 Err(error) => {
                     // Report the error as well, because nobody may look at the result of a spawned task.
-                    report_last(&self.job, format_args!("has stopped: {error:#}"));
+                    report_and_flush(&self.job, format_args!("has stopped: {error:#}"));
                     return Err(error);
                 }
             }
@@ -403,7 +403,7 @@ impl JobProblems {
 }
 
 /// Reports why `job` ends. The program may exit because of that, so this waits briefly until the line is printed.
-fn report_last(job: &Job, what: fmt::Arguments<'_>) {
+fn report_and_flush(job: &Job, what: fmt::Arguments<'_>) {
     job.report(what);
     notices::flush();
 }

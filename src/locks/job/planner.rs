@@ -26,7 +26,7 @@ use super::Schedule;
 use crate::base::model::ids::{ClusterId, Timestamp, millis};
 
 /// Pause after a request to the store has failed, and after the first failed run of a period.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
 /// The pause after a failed run doubles up to this limit, so that a daily job still recovers within minutes.
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
@@ -116,7 +116,7 @@ enum JobPhase {
 #[derive(Clone, Copy, Debug)]
 struct JobBackoff {
     period: Timestamp,
-    pause: Duration,
+    delay: Duration,
     /// The end of the pause, as the time since this replica has started the job.
     until: Duration,
 }
@@ -128,7 +128,7 @@ pub struct Planner {
     span: JobSpan,
     phase: JobPhase,
     /// The last valid content of the record, from which it is restored if somebody deletes or garbles it.
-    remembered: Option<Timestamp>,
+    last_valid_record: Option<Timestamp>,
     cluster: ClusterId,
     backoff: Option<JobBackoff>,
 }
@@ -138,7 +138,7 @@ impl Planner {
     #[must_use]
     pub fn new(schedule: Schedule, span: JobSpan) -> Self {
         let cluster = ClusterId::default();
-        Self { schedule, span, phase: JobPhase::Idle, remembered: None, cluster, backoff: None }
+        Self { schedule, span, phase: JobPhase::Idle, last_valid_record: None, cluster, backoff: None }
     }
 
     /// Returns false if the driver must release the job's lock before it carries out the next action.
@@ -147,9 +147,9 @@ impl Planner {
         !matches!(self.phase, JobPhase::Idle | JobPhase::Verifying(_))
     }
 
-    /// Takes the outcome of the last action, and returns the next action. `running` is the time since this
+    /// Takes the outcome of the last action, and returns the next action. `elapsed` is the time since this
     /// replica has started the job, by its monotonic clock.
-    pub fn step(&mut self, mut event: JobEvent, running: Duration) -> JobAction {
+    pub fn step(&mut self, mut event: JobEvent, elapsed: Duration) -> JobAction {
         if let JobEvent::Read(reading) = &mut event {
             self.observe(reading);
         }
@@ -161,13 +161,13 @@ impl Planner {
                 self.enter(JobPhase::Committing(period), JobAction::Commit(period))
             }
             (JobPhase::Working(period), _) => {
-                self.back_off(period, running);
+                self.back_off(period, elapsed);
                 JobAction::Read
             }
 
             (JobPhase::Committing(period), JobEvent::Succeeded) => self.complete(period),
             (JobPhase::Committing(period), JobEvent::Interrupted) => {
-                self.enter(JobPhase::AwaitingCluster(period), JobAction::Sleep(RETRY_PAUSE))
+                self.enter(JobPhase::AwaitingCluster(period), JobAction::Sleep(BACKOFF_MIN))
             }
             (JobPhase::Committing(period), _) => self.enter(JobPhase::Verifying(period), JobAction::Read),
 
@@ -175,13 +175,13 @@ impl Planner {
                 self.complete(period)
             }
             (JobPhase::Verifying(period), _) => {
-                self.back_off(period, running);
+                self.back_off(period, elapsed);
                 JobAction::ReportUnrecorded
             }
 
-            (phase, JobEvent::Read(reading)) => self.decide(reading, phase == JobPhase::Rechecking, running),
+            (phase, JobEvent::Read(reading)) => self.decide(reading, phase == JobPhase::Rechecking, elapsed),
             (_, JobEvent::Succeeded) => JobAction::Read,
-            (_, JobEvent::Failed | JobEvent::Interrupted) => JobAction::Sleep(RETRY_PAUSE),
+            (_, JobEvent::Failed | JobEvent::Interrupted) => JobAction::Sleep(BACKOFF_MIN),
         }
     }
 
@@ -190,12 +190,12 @@ impl Planner {
         // A restore rolls back the results of the job, so what this replica remembers is no longer true.
         if reading.cluster != self.cluster {
             self.cluster = reading.cluster;
-            self.remembered = None;
+            self.last_valid_record = None;
         }
 
         let is_plausible = |done: &Timestamp| done.since(reading.now) <= RECORD_LEAD_MAX;
         reading.done = reading.done.filter(is_plausible);
-        self.remembered = reading.done.or(self.remembered.filter(is_plausible));
+        self.last_valid_record = reading.done.or(self.last_valid_record.filter(is_plausible));
     }
 
     fn enter(&mut self, phase: JobPhase, action: JobAction) -> JobAction {
@@ -205,13 +205,13 @@ impl Planner {
 
     /// Decides whether the current period has to be run. Earlier periods are never considered, so missed
     /// ones do not pile up.
-    fn decide(&mut self, reading: JobReading, holds_lock: bool, running: Duration) -> JobAction {
+    fn decide(&mut self, reading: JobReading, holds_lock: bool, elapsed: Duration) -> JobAction {
         let JobReading { done, now, .. } = reading;
-        let started = earlier_by(now, running);
+        let started = earlier_by(now, elapsed);
         let length = self.schedule.period_length();
 
         let Some(done) = done else {
-            return JobAction::Repair(self.remembered.unwrap_or(self.first_record(started)));
+            return JobAction::Repair(self.last_valid_record.unwrap_or(self.first_record(started)));
         };
 
         if self.span == JobSpan::OnePeriod {
@@ -231,9 +231,9 @@ impl Planner {
         }
         if let Some(backoff) = self.backoff
             && backoff.period == period
-            && running < backoff.until
+            && elapsed < backoff.until
         {
-            return JobAction::Sleep(sleep_max.min(backoff.until - running));
+            return JobAction::Sleep(sleep_max.min(backoff.until - elapsed));
         }
 
         if holds_lock {
@@ -247,7 +247,7 @@ impl Planner {
     fn is_due(&self, period: Timestamp, done: Timestamp, started: Timestamp) -> bool {
         // Suppose that a deploy at noon moves a job from 02:00 to 03:00. The period of 03:00 was not missed,
         // because the job ran an hour earlier. So it must not be made up for in the middle of the day.
-        if self.waits_for_its_time() && period < started {
+        if self.waits_for_time_of_day() && period < started {
             return period.since(done) >= self.schedule.period_length() / 2;
         }
         period > done
@@ -256,16 +256,16 @@ impl Planner {
     /// Returns the record of a new job, which names the last period that needs no run.
     fn first_record(&self, started: Timestamp) -> Timestamp {
         let period = self.schedule.period_at(started);
-        if self.waits_for_its_time() { period } else { earlier_by(period, self.schedule.period_length()) }
+        if self.waits_for_time_of_day() { period } else { earlier_by(period, self.schedule.period_length()) }
     }
 
     /// Returns true if starting a replica is no reason to run the job, because it is meant for a time of day.
-    fn waits_for_its_time(&self) -> bool {
+    fn waits_for_time_of_day(&self) -> bool {
         self.schedule.is_daily() && self.span == JobSpan::Forever
     }
 
     fn complete(&mut self, period: Timestamp) -> JobAction {
-        self.remembered = self.remembered.max(Some(period));
+        self.last_valid_record = self.last_valid_record.max(Some(period));
         self.backoff = None;
         match self.span {
             JobSpan::Forever => JobAction::Read,
@@ -273,12 +273,12 @@ impl Planner {
         }
     }
 
-    fn back_off(&mut self, period: Timestamp, running: Duration) {
-        let pause = match self.backoff {
-            Some(backoff) if backoff.period == period => BACKOFF_MAX.min(2 * backoff.pause),
-            _ => RETRY_PAUSE,
+    fn back_off(&mut self, period: Timestamp, elapsed: Duration) {
+        let delay = match self.backoff {
+            Some(backoff) if backoff.period == period => BACKOFF_MAX.min(2 * backoff.delay),
+            _ => BACKOFF_MIN,
         };
-        self.backoff = Some(JobBackoff { period, pause, until: running + pause });
+        self.backoff = Some(JobBackoff { period, delay, until: elapsed + delay });
     }
 }
 

@@ -13,7 +13,7 @@
 //! store as a *write*, which is a transaction. The store's result for a write is its *answer*. The *local
 //! tree* is this process's copy of the store's keys.
 //!
-//! Start with `interface.rs` for the inputs and outputs, then read [`Ledger::step`]. `account.rs` contains
+//! Start with `interface.rs` for the inputs and outputs, then read [`Ledger::step`]. `tracked_lease.rs` contains
 //! the rules for a single lease.
 //!
 //! # Requirements on the store
@@ -39,10 +39,10 @@
 //!   on its own immediately, so that the refusal harms only the lease that caused it.
 //! - No write is larger than `transaction_bytes`. A put fails if it would make the lease too large to renew.
 
-mod account;
 mod interface;
 mod operations;
 mod time;
+mod tracked_lease;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::iter::successors;
@@ -61,29 +61,29 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
 use crate::state::tree::Transaction;
-use account::Account;
 use operations::OVERHEAD_BYTES;
 use time::Timer;
+use tracked_lease::TrackedLease;
 
 /// Maximum size of a transaction that renews several leases together. A larger transaction would delay the
 /// writes that are queued behind it.
-const SHARED_RENEWAL_BYTES_MAX: usize = 128 << 10;
+const RENEWAL_BATCH_BYTES_MAX: usize = 128 << 10;
 
 /// How long to wait before retrying a failed deletion. This is long enough for a full write queue to drain.
 /// It is kept short because the next waiter for a lock is blocked until the key is deleted.
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const DELETION_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum number of lock directories that are remembered for later deletion. Directories beyond this
 /// limit are forgotten, and may be left behind empty.
-const DIRECTORIES_MAX: usize = 1_024;
+const LOCK_DIRECTORIES_MAX: usize = 1_024;
 
 /// The state machine that tracks all leases which this process holds in one store.
 #[derive(Debug)]
 pub struct Ledger {
     /// The size of the largest transaction that the store accepts.
     transaction_bytes: usize,
-    accounts: BTreeMap<LeaseId, Account>,
-    /// The leases that were released, and whose keys are being deleted. Each is also still in `accounts`.
+    leases: BTreeMap<LeaseId, TrackedLease>,
+    /// The leases that were released, and whose keys are being deleted. Each is also still in `leases`.
     releases: BTreeMap<LeaseId, Release>,
     /// The writes that were sent to the store and have not been answered yet.
     writes: BTreeMap<WriteId, WritePurpose>,
@@ -123,7 +123,7 @@ impl Ledger {
     pub fn new(transaction_bytes: usize) -> Self {
         Self {
             transaction_bytes,
-            accounts: BTreeMap::new(),
+            leases: BTreeMap::new(),
             releases: BTreeMap::new(),
             writes: BTreeMap::new(),
             write_count: 0,
@@ -144,45 +144,45 @@ impl Ledger {
         // A new cluster id means that the store was restored or recovered, so keys may have been rolled back.
         let previous_cluster = self.cluster.replace(now.cluster);
         if previous_cluster.is_some_and(|previous| previous != now.cluster) {
-            for lease in self.accounts.keys().copied().collect::<Vec<_>>() {
-                self.account(lease).end_with_cluster();
+            for lease in self.leases.keys().copied().collect::<Vec<_>>() {
+                self.lease_mut(lease).handle_restore();
                 self.advance(now, lease, outputs);
             }
         }
 
         let lease = match input {
             Input::Tick => return self.tick(now, outputs),
-            Input::Answer(write, answer) => return self.handle_answer(now, write, answer, outputs),
+            Input::Answer(write, response) => return self.handle_response(now, write, response, outputs),
             Input::Close => return self.close(now, outputs),
             Input::Open(lease, kind, ttl) => {
-                self.accounts.insert(lease, Account::new(kind, ttl));
+                self.leases.insert(lease, TrackedLease::new(kind, ttl));
                 if self.is_closed {
-                    self.account(lease).end(Loss::Closed);
+                    self.lease_mut(lease).end(Loss::Closed);
                 }
                 lease
             }
             Input::Put(lease, call, target, value) => {
-                self.account(lease).add_put(call, target, value, outputs);
+                self.lease_mut(lease).add_put(call, target, value, outputs);
                 lease
             }
             Input::Announce(lease, key, value) => {
-                if let Some(put) = self.account(lease).announce(key, value, now) {
+                if let Some(put) = self.lease_mut(lease).announce(key, value, now) {
                     self.send_alone(lease, put, outputs);
                 }
                 lease
             }
-            Input::Cancel(lease, call) => return self.account(lease).cancel(call),
+            Input::Cancel(lease, call) => return self.lease_mut(lease).cancel(call),
             Input::Check(lease) if self.is_released(lease) => return,
             Input::Check(lease) => {
-                self.account(lease).observe(now);
+                self.lease_mut(lease).observe(now);
                 lease
             }
             Input::Work(lease) => {
-                self.account(lease).is_working = !self.is_released(lease);
+                self.lease_mut(lease).is_working = !self.is_released(lease);
                 lease
             }
             Input::Stop(lease) => {
-                self.account(lease).end(Loss::Closed);
+                self.lease_mut(lease).end(Loss::Closed);
                 lease
             }
             Input::Release(lease, call) => {
@@ -208,25 +208,25 @@ impl Ledger {
     /// at the same time `now`.
     #[must_use]
     pub fn status(&self, lease: LeaseId, now: Time) -> LeaseStatus {
-        self.accounts[&lease].status(now)
+        self.leases[&lease].status(now)
     }
 
     /// Returns the keys of `lease` in sorted order.
     pub fn keys(&self, lease: LeaseId) -> impl Iterator<Item = &Key> {
-        self.accounts[&lease].keys()
+        self.leases[&lease].keys()
     }
 
     /// Returns why the registration `lease` is not certain to have its `key` in the store, or `None` if it is.
     /// Step the ledger first, as for [`Ledger::status`].
     #[must_use]
     pub fn problem(&self, lease: LeaseId, key: &Key, now: Time) -> Option<String> {
-        self.accounts[&lease].problem(key, now)
+        self.leases[&lease].problem(key, now)
     }
 
     /// Returns true if a lock still protects running work: see [`Input::Work`].
     #[must_use]
     pub fn is_working(&self) -> bool {
-        self.accounts.values().any(|account| account.is_working)
+        self.leases.values().any(|tracked| tracked.is_working)
     }
 
     /// Returns true if a write has not been answered yet, or a failed deletion will be repeated.
@@ -247,7 +247,7 @@ impl Ledger {
     /// Returns true if the ledger tracks no leases and waits for no answers.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.accounts.is_empty() && self.releases.is_empty() && self.writes.is_empty()
+        self.leases.is_empty() && self.releases.is_empty() && self.writes.is_empty()
     }
 
     /// Sends the renewals and deletion retries that are due.
@@ -255,26 +255,26 @@ impl Ledger {
     /// When a lease is due, other leases with the same TTL are renewed early in the same write. From then on
     /// they fall due together, which saves writes.
     fn tick(&mut self, now: &Now, outputs: &mut Vec<Output>) {
-        let is_due = |account: &&Account| account.is_due(now.time) && account.can_share_renewal();
+        let is_due = |tracked: &&TrackedLease| tracked.is_due(now.time) && tracked.can_batch_renewal();
         let due_ttls: HashSet<Duration> =
-            self.accounts.values().filter(is_due).map(|account| account.ttl).collect();
-        let limit = self.transaction_bytes.min(SHARED_RENEWAL_BYTES_MAX).saturating_sub(OVERHEAD_BYTES);
-        let leases: Vec<LeaseId> = self.accounts.keys().copied().collect();
+            self.leases.values().filter(is_due).map(|tracked| tracked.ttl).collect();
+        let limit = self.transaction_bytes.min(RENEWAL_BATCH_BYTES_MAX).saturating_sub(OVERHEAD_BYTES);
+        let leases: Vec<LeaseId> = self.leases.keys().copied().collect();
         let mut batch = RenewalBatch::default();
 
         for &lease in &leases {
             self.retry_deletions(now, lease, outputs);
-            let account = self.account(lease);
-            let renews_early = account.can_share_renewal() && due_ttls.contains(&account.ttl);
-            if !account.is_due(now.time) && !renews_early {
+            let tracked = self.lease_mut(lease);
+            let renews_early = tracked.can_batch_renewal() && due_ttls.contains(&tracked.ttl);
+            if !tracked.is_due(now.time) && !renews_early {
                 continue;
             }
 
-            account.observe(now);
-            let is_shared = account.can_share_renewal();
-            let bytes = account.renewal_bytes;
-            match account.renewal(now) {
-                Some(renewal) if is_shared => {
+            tracked.observe(now);
+            let is_batched = tracked.can_batch_renewal();
+            let bytes = tracked.renewal_bytes;
+            match tracked.renewal(now) {
+                Some(renewal) if is_batched => {
                     if batch.bytes + bytes > limit {
                         self.send_batch(mem::take(&mut batch), outputs);
                     }
@@ -297,12 +297,20 @@ impl Ledger {
     }
 
     /// Handles the store's result for `write`.
-    fn handle_answer(&mut self, now: &Now, write: WriteId, answer: WriteResult, outputs: &mut Vec<Output>) {
-        let (lease, is_key) = match self.writes.remove(&write).expect("each write has one answer") {
-            WritePurpose::Update(leases) => return self.handle_update_answer(now, &leases, answer, outputs),
+    fn handle_response(
+        &mut self,
+        now: &Now,
+        write: WriteId,
+        response: WriteResult,
+        outputs: &mut Vec<Output>,
+    ) {
+        let (lease, is_key) = match self.writes.remove(&write).expect("each write has one response") {
+            WritePurpose::Update(leases) => {
+                return self.handle_update_response(now, &leases, response, outputs);
+            }
             WritePurpose::DeleteKey(lease, _) => (lease, true),
             WritePurpose::DeleteDirectory(lease, key, created) => {
-                if matches!(answer, Ok(_) | Err(Error::CompareFailed { .. })) {
+                if matches!(response, Ok(_) | Err(Error::CompareFailed { .. })) {
                     self.directories.remove(&key, created);
                 }
                 (lease, false)
@@ -310,11 +318,11 @@ impl Ledger {
         };
 
         let release = self.releases.get_mut(&lease).expect("a release outlasts its deletions");
-        release.record_answer(now, answer.as_ref().err());
+        release.record_response(now, response.as_ref().err());
         // Remember the first failure to delete a key. An error that carries an index does not count: it means
         // that the key is already gone or was changed, so there is nothing to delete.
         if is_key
-            && let Err(error) = answer
+            && let Err(error) = response
             && error.index().is_none()
         {
             release.error.get_or_insert(error);
@@ -325,31 +333,31 @@ impl Ledger {
     }
 
     /// Passes the result of a put or renewal to each of the `leases` that contributed operations to it.
-    fn handle_update_answer(
+    fn handle_update_response(
         &mut self,
         now: &Now,
         leases: &[(LeaseId, usize)],
-        answer: WriteResult,
+        response: WriteResult,
         outputs: &mut Vec<Output>,
     ) {
-        match answer {
+        match response {
             Ok(changes) => {
                 let mut rest = &changes[..];
                 for &(lease, count) in leases {
                     let own = rest.split_off(..count).expect("each operation makes a change");
-                    self.account(lease).succeed(own, now, outputs);
+                    self.lease_mut(lease).handle_success(own, now, outputs);
                 }
             }
             Err(error) => {
-                let was_shared = leases.len() > 1;
+                let was_batched = leases.len() > 1;
                 // At most one caller waits for this write, because only puts have callers, and a put is never
                 // batched with other leases.
                 let mut call = None;
                 for &(lease, _) in leases {
                     if let Error::Unavailable { cause, .. } = &error {
-                        self.account(lease).fail_waiting(cause, outputs);
+                        self.lease_mut(lease).fail_queued_puts(cause, outputs);
                     }
-                    call = self.account(lease).fail(&error, was_shared, now);
+                    call = self.lease_mut(lease).handle_failure(&error, was_batched, now);
                 }
                 if let Some(call) = call {
                     outputs.push(Output::Done(call, Err(error)));
@@ -368,10 +376,10 @@ impl Ledger {
         self.is_closed = true;
         // Release the newest leases first, so that a waiter for a lock is removed before the holder it waits
         // for.
-        for lease in self.accounts.keys().rev().copied().collect::<Vec<_>>() {
-            if self.account(lease).is_working {
+        for lease in self.leases.keys().rev().copied().collect::<Vec<_>>() {
+            if self.lease_mut(lease).is_working {
                 // The loss tells the work to stop. The lock is still renewed, because stopping takes time.
-                self.account(lease).lose(Loss::Closed);
+                self.lease_mut(lease).lose(Loss::Closed);
             } else {
                 self.release(now, lease, Loss::Closed, outputs);
             }
@@ -384,8 +392,8 @@ impl Ledger {
     /// The deletions are sent immediately, even if the lease still has a write in flight, so that they
     /// precede all later writes of this process.
     fn release(&mut self, now: &Now, lease: LeaseId, loss: Loss, outputs: &mut Vec<Output>) -> &mut Release {
-        self.account(lease).end(loss);
-        self.account(lease).is_working = false;
+        self.lease_mut(lease).end(loss);
+        self.lease_mut(lease).is_working = false;
         if !self.is_released(lease) {
             self.releases.insert(lease, Release::default());
             self.delete_keys(now, lease, outputs);
@@ -395,16 +403,16 @@ impl Ledger {
 
     /// If `lease` was released, sends deletions for the keys that it still owns. Otherwise does nothing.
     fn delete_keys(&mut self, now: &Now, lease: LeaseId, outputs: &mut Vec<Output>) {
-        let (Some(release), Some(account)) = (self.releases.get_mut(&lease), self.accounts.get_mut(&lease))
+        let (Some(release), Some(tracked)) = (self.releases.get_mut(&lease), self.leases.get_mut(&lease))
         else {
             return;
         };
-        let keys = account.deletions(now, release).into_iter();
+        let keys = tracked.deletions(now, release).into_iter();
         let mut deletions: Vec<_> =
             keys.map(|(key, write)| (WritePurpose::DeleteKey(lease, key), write)).collect();
 
         // If the lease belonged to a lock, also delete the directories that were created for that lock.
-        if let Some(contender) = account.contender.take() {
+        if let Some(contender) = tracked.contender.take() {
             for directory in self.directories.above(&contender, &now.root) {
                 release.nodes.push(directory.without_children());
                 deletions.push(deletion(lease, directory));
@@ -424,7 +432,7 @@ impl Ledger {
         let mut deletions: Vec<_> = nodes.iter().map(|node| deletion(lease, node)).collect();
 
         // If this process has registered the key again, a deletion by value could hit the new registration.
-        release.unconfirmed.retain(|(key, _)| !self.accounts.values().any(|account| account.uses(key)));
+        release.unconfirmed.retain(|(key, _)| !self.leases.values().any(|tracked| tracked.uses(key)));
         for (key, value) in &release.unconfirmed {
             deletions
                 .push((WritePurpose::DeleteKey(lease, key.clone()), operations::delete_by_value(key, value)));
@@ -440,27 +448,27 @@ impl Ledger {
     /// new key, schedules the next tick, and completes a release whose deletions are done.
     fn advance(&mut self, now: &Now, lease: LeaseId, outputs: &mut Vec<Output>) {
         let limit = self.transaction_bytes;
-        self.account(lease).check_time(now.time);
-        if let Some(put) = self.account(lease).next_put(now, limit, outputs) {
+        self.lease_mut(lease).check_expiry(now.time);
+        if let Some(put) = self.lease_mut(lease).next_put(now, limit, outputs) {
             self.send_alone(lease, put, outputs);
         }
 
-        let account = self.account(lease);
-        if mem::take(&mut account.has_news) {
+        let tracked = self.lease_mut(lease);
+        if mem::take(&mut tracked.has_unreported_change) {
             outputs.push(Output::Changed(lease));
         }
-        if let Some(message) = account.notice.take() {
+        if let Some(message) = tracked.notice.take() {
             outputs.push(Output::Notice(message));
         }
-        if account.warning() != account.posted_warning.as_deref() {
-            account.posted_warning = account.warning().map(str::to_owned);
-            outputs.push(Output::Warning(lease, account.posted_warning.clone()));
+        if tracked.warning() != tracked.posted_warning.as_deref() {
+            tracked.posted_warning = tracked.warning().map(str::to_owned);
+            outputs.push(Output::Warning(lease, tracked.posted_warning.clone()));
         }
-        let is_writing = account.is_writing();
-        let expects_key = account.expects_key();
+        let is_writing = tracked.is_writing();
+        let expects_key = tracked.expects_key();
 
         // Bring the next tick forward if this lease needs attention before then.
-        let time_left = account.time_left(now.time);
+        let time_left = tracked.time_left(now.time);
         let retry = self.releases.get(&lease).and_then(|release| release.time_left(now.time));
         if let Some(left) = time_left.into_iter().chain(retry).min()
             && self.time_left(now.time).is_none_or(|earlier| left < earlier)
@@ -478,7 +486,7 @@ impl Ledger {
             }
             if release.is_forgotten && !expects_key && retry.is_none() {
                 self.releases.remove(&lease);
-                self.accounts.remove(&lease);
+                self.leases.remove(&lease);
             }
         }
     }
@@ -503,8 +511,8 @@ impl Ledger {
         self.releases.contains_key(&lease)
     }
 
-    fn account(&mut self, lease: LeaseId) -> &mut Account {
-        self.accounts.get_mut(&lease).expect("the lease is open")
+    fn lease_mut(&mut self, lease: LeaseId) -> &mut TrackedLease {
+        self.leases.get_mut(&lease).expect("the lease is open")
     }
 }
 
@@ -530,10 +538,10 @@ struct Release {
 impl Release {
     /// Records the result of one deletion, and schedules a retry if that could help. `error` is `None` on
     /// success.
-    fn record_answer(&mut self, now: &Now, error: Option<&Error>) {
+    fn record_response(&mut self, now: &Now, error: Option<&Error>) {
         self.deletions -= 1;
 
-        let pause = match error {
+        let backoff = match error {
             // The deletion may have used a stale index, because a mirror does not see renewals. If the file
             // is still ours, retry immediately with the index that the error reports.
             Some(Error::CompareFailed { current: Some(current), .. }) if !current.is_dir() => {
@@ -546,13 +554,13 @@ impl Release {
             Some(error)
                 if matches!(WriteFailure::of(error), WriteFailure::Unavailable | WriteFailure::Unknown) =>
             {
-                RETRY_INTERVAL
+                DELETION_RETRY_INTERVAL
             }
-            Some(Error::Stopped { .. }) if now.is_mirror => RETRY_INTERVAL,
+            Some(Error::Stopped { .. }) if now.is_mirror => DELETION_RETRY_INTERVAL,
             _ => return,
         };
 
-        self.retry = Some(Timer::new(now.time, pause));
+        self.retry = Some(Timer::new(now.time, backoff));
     }
 
     fn will_retry(&self) -> bool {
@@ -617,7 +625,7 @@ impl LockDirectories {
             self.0.insert(key, node.created());
         }
 
-        self.0.truncate(DIRECTORIES_MAX);
+        self.0.truncate(LOCK_DIRECTORIES_MAX);
         found
     }
 
@@ -642,14 +650,14 @@ enum WriteFailure {
     /// applied after a write that was submitted later.
     Unknown,
     /// The store will never accept writes again, for example because it was closed.
-    Final,
+    Permanent,
 }
 
 impl WriteFailure {
     fn of(error: &Error) -> Self {
         match (error, error.root_cause()) {
             (_, Error::Closed | Error::Stopped { .. } | Error::ReadOnly { .. } | Error::Forked) => {
-                Self::Final
+                Self::Permanent
             }
             (Error::Unavailable { may_have_applied: true, .. }, _) => Self::Unknown,
             (Error::Unavailable { .. } | Error::Busy | Error::NotConnected { .. }, _) => Self::Unavailable,

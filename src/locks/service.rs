@@ -1,4 +1,4 @@
-//! [`Leases`] starts and stops the background thread that renews the leases of a store.
+//! [`LeaseService`] starts and stops the background thread that renews the leases of a store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ const WORK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Owns the renewer of a store and its background thread. It is created with the first lease, and dropped
 /// with the store.
-struct Leases {
+struct LeaseService {
     renewer: Arc<Renewer<StoreBackend>>,
     /// The background thread. It is `None` only during `drop`.
     thread: Option<JoinHandle<()>>,
@@ -58,15 +58,16 @@ pub(super) struct StoreBackend {
 
 /// Checks that `ttl` is long enough for a lease to survive a leader change. `key` is used only in the error.
 pub(super) fn check_ttl(store: &Store, ttl: Duration, key: Option<&Key>) -> Result<(), Error> {
-    let (failover, more) = match store.engine().is_mirror() {
+    let (failover, mirror_hint) = match store.engine().is_mirror() {
         #[cfg(feature = "connect")]
         true => (MIRROR_FAILOVER, ", and the time that a mirror needs to change its member"),
         _ => (Duration::ZERO, ""),
     };
     let ttl_min = 3 * store.election_timeout() + failover;
     if ttl < ttl_min {
-        let reason =
-            format!("the TTL is {ttl:?}, but must be at least {ttl_min:?}: three election timeouts{more}");
+        let reason = format!(
+            "the TTL is {ttl:?}, but must be at least {ttl_min:?}: three election timeouts{mirror_hint}"
+        );
         return Err(Error::InvalidLock { key: key.cloned(), reason });
     }
     Ok(())
@@ -74,17 +75,17 @@ pub(super) fn check_ttl(store: &Store, ttl: Duration, key: Option<&Key>) -> Resu
 
 /// Returns the renewer of `store`. The first call starts its thread.
 pub(super) fn renewer(store: &Store) -> Result<Arc<Renewer<StoreBackend>>, Error> {
-    store.service(|| Leases::start(store))?.renewer().cloned().ok_or(Error::Forked)
+    store.service(|| LeaseService::start(store))?.renewer().cloned().ok_or(Error::Forked)
 }
 
 /// Returns the keys in the queue of `lock` that this process has released, but whose deletion is still in
 /// flight. These deletions are applied before any write that this process submits from now on.
 pub(super) fn released(store: &Store, lock: &Key) -> Vec<Key> {
-    let leases = store.running_service::<Leases>();
-    leases.and_then(|leases| Some(leases.renewer()?.released_keys(lock))).unwrap_or_default()
+    let service = store.running_service::<LeaseService>();
+    service.and_then(|service| Some(service.renewer()?.released_keys(lock))).unwrap_or_default()
 }
 
-impl Leases {
+impl LeaseService {
     fn start(store: &Store) -> Result<Self, Error> {
         let store = store.downgrade().upgrade_in_background().ok_or(Error::Closed)?;
         let origin = store.engine().moment();
@@ -116,7 +117,7 @@ impl Leases {
     }
 }
 
-impl Service for Leases {
+impl Service for LeaseService {
     /// Waits only for work that has another thread to itself. Any other work may need this thread in order to end.
     fn close(&self) {
         self.close_and_wait(Renewer::has_work_threads);
@@ -131,7 +132,7 @@ impl Service for Leases {
     }
 }
 
-impl Drop for Leases {
+impl Drop for LeaseService {
     fn drop(&mut self) {
         let thread = self.thread.take();
         let Some(renewer) = self.renewer() else {

@@ -1,4 +1,4 @@
-//! [`Account`] tracks a single lease: its keys, its write in flight, and the puts queued behind that write.
+//! [`TrackedLease`] tracks a single lease: its keys, its write in flight, and the puts queued behind that write.
 //!
 //! Much of this file deals with writes whose outcome is unknown, for example after a timeout. Such a write
 //! may have created or renewed keys. The lease finds out by looking at the local tree, and from the errors of
@@ -28,7 +28,7 @@ const KEYS_RENEWED_BY_PUT_MAX: usize = 32;
 
 /// Maximum number of puts that can be queued in one lease. A caller waits for each of them, so only a runaway
 /// program reaches this limit.
-const WAITING_PUTS_MAX: usize = 65_536;
+const QUEUED_PUTS_MAX: usize = 65_536;
 
 /// Maximum number of puts with an unknown outcome that a lease remembers. Puts are sent one at a time, and
 /// each of these ran into a timeout, so only a few accumulate within one TTL.
@@ -40,7 +40,7 @@ const REGISTRATION_RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// The state of one lease: its keys, its timers and its pending writes.
 #[derive(Debug)]
-pub(super) struct Account {
+pub(super) struct TrackedLease {
     kind: LeaseKind,
     pub(super) ttl: Duration,
     /// Nodes that the lease keeps alive, as they were last seen.
@@ -48,7 +48,7 @@ pub(super) struct Account {
     /// An upper bound of the encoded size of the operations that renew all `keys`.
     pub(super) renewal_bytes: usize,
     /// What has become of the key, if the lease is a registration.
-    presence: Presence,
+    presence: KeyPresence,
     /// The index at which `presence` was last seen to change.
     presence_index: Index,
     /// The key and value of a registration that has never been written. Each renewal tries to write them,
@@ -79,29 +79,29 @@ pub(super) struct Account {
     /// The write in flight. A lease sends only one put or renewal at a time.
     write: Option<SentWrite>,
     /// The puts that have not been sent yet, oldest first.
-    waiting: VecDeque<LeasePut>,
+    queued_puts: VecDeque<LeasePut>,
     /// True if a write has ended with an unknown outcome, and none has succeeded since. That write may have
     /// been applied, so the modification indexes in `keys` may be stale.
     has_unknown_outcome: bool,
     /// The puts whose outcome is unknown, oldest first. Their keys may still appear in the store.
-    unknown: VecDeque<SentWrite>,
+    unknown_puts: VecDeque<SentWrite>,
     /// Why the lease or one of its keys was first lost.
     loss: Option<Loss>,
     /// True once the lease has stopped renewing and writing keys for good. `loss` is always set then.
     has_ended: bool,
     /// True if a loss or a new key still has to be reported with [`Output::Changed`].
-    pub(super) has_news: bool,
+    pub(super) has_unreported_change: bool,
 }
 
 /// Tracking when the lease must be renewed, and when it is lost.
-impl Account {
+impl TrackedLease {
     pub(super) fn new(kind: LeaseKind, ttl: Duration) -> Self {
         Self {
             kind,
             ttl,
             keys: BTreeMap::new(),
             renewal_bytes: 0,
-            presence: Presence::Present,
+            presence: KeyPresence::Present,
             presence_index: Index::default(),
             announced: None,
             warning: None,
@@ -114,12 +114,12 @@ impl Account {
             was_refused: false,
             was_renewal: false,
             write: None,
-            waiting: VecDeque::new(),
+            queued_puts: VecDeque::new(),
             has_unknown_outcome: false,
-            unknown: VecDeque::new(),
+            unknown_puts: VecDeque::new(),
             loss: None,
             has_ended: false,
-            has_news: false,
+            has_unreported_change: false,
         }
     }
 
@@ -131,7 +131,7 @@ impl Account {
 
     /// Returns the lease's final loss, or else the temporary one of a registration whose key is taken.
     fn current_loss(&self) -> Option<Loss> {
-        if self.loss.is_none() && self.presence == Presence::Taken {
+        if self.loss.is_none() && self.presence == KeyPresence::Taken {
             return Some(Loss::Deleted { key: self.keys().next()?.clone(), index: self.presence_index });
         }
         self.loss.clone()
@@ -139,7 +139,7 @@ impl Account {
 
     /// Returns true if the holder may rely on the lease, and write through it.
     fn is_usable(&self) -> bool {
-        !self.has_ended && self.loss != Some(Loss::Closed) && self.presence != Presence::Taken
+        !self.has_ended && self.loss != Some(Loss::Closed) && self.presence != KeyPresence::Taken
     }
 
     /// Returns true if the lease is running, and has `key` or is writing it.
@@ -171,7 +171,7 @@ impl Account {
     fn time_to_renewal(&self, now: Time) -> Option<Duration> {
         // A put with an unknown outcome may still create the first key, so keep the timer running to look for
         // it.
-        let may_get_key = self.keys.is_empty() && !self.unknown.is_empty();
+        let may_get_key = self.keys.is_empty() && !self.unknown_puts.is_empty();
         if self.write.is_none() && (self.is_alive() || may_get_key || self.announced.is_some()) {
             Some(self.next_renewal.left(now))
         } else {
@@ -189,8 +189,8 @@ impl Account {
     }
 
     /// Returns true if the lease can be renewed right now in the same transaction as other leases.
-    pub(super) fn can_share_renewal(&self) -> bool {
-        self.is_alive() && self.write.is_none() && !self.was_refused && self.presence == Presence::Present
+    pub(super) fn can_batch_renewal(&self) -> bool {
+        self.is_alive() && self.write.is_none() && !self.was_refused && self.presence == KeyPresence::Present
     }
 
     pub(super) fn is_writing(&self) -> bool {
@@ -200,11 +200,11 @@ impl Account {
     /// Returns true if a key of this lease may still appear in the store, because a write is in flight or the
     /// outcome of a put is unknown.
     pub(super) fn expects_key(&self) -> bool {
-        self.write.is_some() || !self.unknown.is_empty()
+        self.write.is_some() || !self.unknown_puts.is_empty()
     }
 
     /// Ends the lease if it was not renewed in time.
-    pub(super) fn check_time(&mut self, now: Time) {
+    pub(super) fn check_expiry(&mut self, now: Time) {
         if self.time_to_expiry(now) == Some(Duration::ZERO) {
             self.end(Loss::Expired);
         }
@@ -214,10 +214,10 @@ impl Account {
     ///
     /// A service registration continues, because it guarantees no exclusive ownership and can simply write
     /// its key again.
-    pub(super) fn end_with_cluster(&mut self) {
+    pub(super) fn handle_restore(&mut self) {
         // The write in flight may have failed because of a change that the restored tree no longer shows.
         if let Some(write) = &mut self.write {
-            write.is_outdated = true;
+            write.is_stale = true;
         }
 
         if self.kind == LeaseKind::Registration {
@@ -237,13 +237,13 @@ impl Account {
     pub(super) fn lose(&mut self, loss: Loss) {
         if self.loss.is_none() {
             self.loss = Some(loss);
-            self.has_news = true;
+            self.has_unreported_change = true;
         }
     }
 }
 
 /// Telling why a registration lacks its key.
-impl Account {
+impl TrackedLease {
     /// Returns why this registration is not certain to have `key` in the store, or `None` if it is.
     pub(super) fn problem(&self, key: &Key, now: Time) -> Option<String> {
         if let Some(warning) = self.warning() {
@@ -252,7 +252,7 @@ impl Account {
 
         if self.has_ended {
             Some(format!("{key} is no longer registered: the store is closed or has stopped"))
-        } else if self.keys.is_empty() || self.presence != Presence::Present {
+        } else if self.keys.is_empty() || self.presence != KeyPresence::Present {
             Some(format!("{key} is not registered: waiting for the store to write it"))
         } else if validity(self.renewed, self.ttl).left(now).is_zero() {
             Some(format!("{key} may have expired: waiting for the store to renew it"))
@@ -297,7 +297,7 @@ impl Account {
 }
 
 /// Building writes, and handling their results.
-impl Account {
+impl TrackedLease {
     /// Queues a put, or fails it with [`Error::Busy`] if the queue is full.
     pub(super) fn add_put(
         &mut self,
@@ -306,8 +306,8 @@ impl Account {
         value: Vec<u8>,
         outputs: &mut Vec<Output>,
     ) {
-        if self.waiting.len() < WAITING_PUTS_MAX {
-            self.waiting.push_back(LeasePut { call: Some(call), target, value });
+        if self.queued_puts.len() < QUEUED_PUTS_MAX {
+            self.queued_puts.push_back(LeasePut { call: Some(call), target, value });
         } else {
             outputs.push(Output::Done(call, Err(Error::Busy)));
         }
@@ -325,7 +325,7 @@ impl Account {
 
     /// Drops the put of `call` if it is still queued. If it was already sent, only its result is discarded.
     pub(super) fn cancel(&mut self, call: CallId) {
-        self.waiting.retain(|put| put.call != Some(call));
+        self.queued_puts.retain(|put| put.call != Some(call));
         if let Some(SentWrite { put: Some(put), .. }) = &mut self.write {
             put.call.take_if(|other| *other == call);
         }
@@ -346,7 +346,7 @@ impl Account {
             return None;
         }
 
-        while let Some(put) = self.waiting.pop_front() {
+        while let Some(put) = self.queued_puts.pop_front() {
             let actual = OVERHEAD_BYTES + self.renewal_bytes + operations::put_bytes(&put.target, &put.value);
             let error = match self.lost_error(&put) {
                 Some(error) => error,
@@ -368,14 +368,14 @@ impl Account {
     /// Starts a renewal, and returns its transaction. If the key of a registration has disappeared or was
     /// never written, the transaction writes it. Returns `None` if the lease has ended or has nothing to renew.
     ///
-    /// Call [`Account::observe`] first, so that the transaction is based on the current state of the keys.
+    /// Call [`TrackedLease::observe`] first, so that the transaction is based on the current state of the keys.
     pub(super) fn renewal(&mut self, now: &Now) -> Option<Transaction> {
         // Schedule a retry in case this renewal fails. A success replaces it with the regular interval.
         self.next_renewal = Timer::new(now.time, self.ttl / 10);
         if self.has_ended {
             return None;
         }
-        if self.announced.is_some() || self.presence != Presence::Present {
+        if self.announced.is_some() || self.presence != KeyPresence::Present {
             self.next_renewal = Timer::new(now.time, REGISTRATION_RETRY_MAX.min(self.ttl / 10));
         }
 
@@ -386,13 +386,13 @@ impl Account {
 
         let node = self.keys.values().next()?;
         let put = match self.presence {
-            Presence::Present => None,
-            Presence::Missing | Presence::RolledBack(_) => Some(LeasePut {
+            KeyPresence::Present => None,
+            KeyPresence::Missing | KeyPresence::RolledBack(_) => Some(LeasePut {
                 call: None,
                 target: Target::Key(node.key().clone()),
                 value: node.value().to_vec(),
             }),
-            Presence::Taken => return None,
+            KeyPresence::Taken => return None,
         };
         self.was_renewal = true;
         Some(self.start_write(put, now))
@@ -424,23 +424,23 @@ impl Account {
             operations::mark_as_registration(&mut transaction);
         }
 
-        let last_waiting = self.waiting.back().and_then(|put| put.call);
+        let last_queued = self.queued_puts.back().and_then(|put| put.call);
         self.write =
-            Some(SentWrite { put, start, index: now.index, renews_all, is_outdated: false, last_waiting });
+            Some(SentWrite { put, start, index: now.index, renews_all, is_stale: false, last_queued });
         transaction
     }
 
     /// Records that the write in flight was applied, and reports the result to a waiting caller. `changes`
     /// contains only the changes to this lease's keys.
-    pub(super) fn succeed(&mut self, changes: &[Arc<Change>], now: &Now, outputs: &mut Vec<Output>) {
+    pub(super) fn handle_success(&mut self, changes: &[Arc<Change>], now: &Now, outputs: &mut Vec<Output>) {
         if mem::take(&mut self.has_unknown_outcome) {
             // No write is applied after a later one, so this success settles all earlier writes with an
             // unknown outcome: either the local tree shows them now, or they will never be applied.
             self.observe(now);
-            self.unknown.clear();
+            self.unknown_puts.clear();
         }
 
-        let SentWrite { put, start, renews_all, .. } = self.write.take().expect("an answer follows a write");
+        let SentWrite { put, start, renews_all, .. } = self.write.take().expect("a response follows a write");
         if put.is_some() {
             self.insert(changes[0].node.clone());
         }
@@ -452,14 +452,14 @@ impl Account {
             }
         }
         // The key of a registration may have changed while this answer was on its way.
-        if renews_all && self.presence == Presence::Present {
+        if renews_all && self.presence == KeyPresence::Present {
             self.renewed = start;
             self.next_renewal = Timer::new(start, self.ttl / 3);
             self.was_refused = false;
             self.clear_warning();
         }
 
-        self.check_time(now.time);
+        self.check_expiry(now.time);
         if let Some(put @ LeasePut { call: Some(call), .. }) = put {
             let result = match self.lost_error(&put) {
                 Some(error) => Err(error),
@@ -472,10 +472,10 @@ impl Account {
     /// After the write in flight has timed out, fails the puts that were already queued when it was sent.
     /// They have waited just as long. If they were sent one by one, each would add another timeout to the
     /// wait.
-    pub(super) fn fail_waiting(&mut self, cause: &Arc<Error>, outputs: &mut Vec<Output>) {
-        let last = self.write.as_ref().and_then(|write| write.last_waiting);
-        let count = self.waiting.partition_point(|put| put.call <= last);
-        for put in self.waiting.drain(..count) {
+    pub(super) fn fail_queued_puts(&mut self, cause: &Arc<Error>, outputs: &mut Vec<Output>) {
+        let last = self.write.as_ref().and_then(|write| write.last_queued);
+        let count = self.queued_puts.partition_point(|put| put.call <= last);
+        for put in self.queued_puts.drain(..count) {
             if let Some(call) = put.call {
                 let error = Error::Unavailable { may_have_applied: false, cause: Arc::clone(cause) };
                 outputs.push(Output::Done(call, Err(error)));
@@ -483,13 +483,13 @@ impl Account {
         }
     }
 
-    /// Records that the write in flight has failed. `was_shared` is true if it also renewed other leases.
+    /// Records that the write in flight has failed. `was_batched` is true if it also renewed other leases.
     ///
     /// Returns the call that should receive the error, or `None` if no caller waits or the put was queued
     /// again.
-    pub(super) fn fail(&mut self, error: &Error, was_shared: bool, now: &Now) -> Option<CallId> {
+    pub(super) fn handle_failure(&mut self, error: &Error, was_batched: bool, now: &Now) -> Option<CallId> {
         let failure = WriteFailure::of(error);
-        let mut write = self.write.take().expect("an answer follows a write");
+        let mut write = self.write.take().expect("a response follows a write");
         let call = write.put.as_ref().and_then(|put| put.call);
 
         match failure {
@@ -497,39 +497,39 @@ impl Account {
                 // Find out whether the write was based on stale state. For a missing key, assume so after any
                 // conflict: another client may have created and deleted the key, which leaves no trace in the
                 // tree.
-                write.is_outdated |= failure == WriteFailure::Conflict && self.presence != Presence::Present;
-                write.is_outdated |= self.observe(now);
+                write.is_stale |= failure == WriteFailure::Conflict && self.presence != KeyPresence::Present;
+                write.is_stale |= self.observe(now);
                 if let Error::CompareFailed { current: Some(current), .. } = error {
-                    write.is_outdated |= self.correct_indexes(current, write.put.is_none(), now.index);
+                    write.is_stale |= self.correct_indexes(current, write.put.is_none(), now.index);
                 }
 
                 // Retry a renewal immediately if another lease or stale state may have caused the refusal.
                 self.was_refused |= self.was_renewal;
-                if self.was_renewal && (was_shared || write.is_outdated) {
+                if self.was_renewal && (was_batched || write.is_stale) {
                     self.next_renewal = Timer::default();
                 }
 
-                if failure == WriteFailure::Refused && call.is_none() && !was_shared && !write.is_outdated {
+                if failure == WriteFailure::Refused && call.is_none() && !was_batched && !write.is_stale {
                     self.record_refusal(error);
                 }
 
                 // If a key has changed or the lease has ended, the put itself is not at fault. Queue it
                 // again, so that `next_put` either retries it or reports the loss.
-                if (write.is_outdated || self.has_ended) && call.is_some() {
-                    self.waiting.push_front(write.put?);
+                if (write.is_stale || self.has_ended) && call.is_some() {
+                    self.queued_puts.push_front(write.put?);
                     return None;
                 }
             }
             WriteFailure::Unknown => {
                 self.has_unknown_outcome = true;
-                if write.put.is_some() && self.unknown.len() < UNKNOWN_PUTS_MAX {
-                    self.unknown.push_back(write);
+                if write.put.is_some() && self.unknown_puts.len() < UNKNOWN_PUTS_MAX {
+                    self.unknown_puts.push_back(write);
                 }
             }
-            WriteFailure::Final if !self.keys.is_empty() || self.announced.is_some() => {
+            WriteFailure::Permanent if !self.keys.is_empty() || self.announced.is_some() => {
                 self.end(Loss::Closed)
             }
-            WriteFailure::Final | WriteFailure::Unavailable => {}
+            WriteFailure::Permanent | WriteFailure::Unavailable => {}
         }
         call
     }
@@ -543,7 +543,7 @@ impl Account {
         // value.
         let knows_indexes = self.write.is_none() && !self.has_unknown_outcome;
         let mut deletions = Vec::new();
-        if self.presence == Presence::Present {
+        if self.presence == KeyPresence::Present {
             for (key, node) in &self.keys {
                 let delete = if knows_indexes {
                     operations::delete(node)
@@ -553,7 +553,7 @@ impl Account {
                 deletions.push((key.clone(), delete));
             }
         }
-        for write in self.unknown.iter().chain(&self.write) {
+        for write in self.unknown_puts.iter().chain(&self.write) {
             if let Some(put) = &write.put
                 && let Some(key) = put.key()
             {
@@ -563,13 +563,13 @@ impl Account {
 
         // The key of a registration would get a grace period after an outage, so it must not be left to expire.
         if self.kind == LeaseKind::Registration {
-            let puts = self.unknown.iter().filter_map(|write| write.put.as_ref());
+            let puts = self.unknown_puts.iter().filter_map(|write| write.put.as_ref());
             release.unconfirmed.extend(puts.map(|put| (put.target.key().clone(), put.value.clone())));
         }
         release.nodes.extend(mem::take(&mut self.keys).into_values());
         // The store chooses the name of a sequential key, so an unconfirmed one cannot be deleted yet. Keep
         // its put, so that the key is deleted when it appears.
-        self.unknown.retain(|write| write.put.as_ref().is_some_and(|put| put.key().is_none()));
+        self.unknown_puts.retain(|write| write.put.as_ref().is_some_and(|put| put.key().is_none()));
         deletions
     }
 
@@ -584,12 +584,12 @@ impl Account {
 }
 
 /// Keeping the lease's record of its keys in line with the store.
-impl Account {
+impl TrackedLease {
     /// Compares the lease's keys with the local tree, and records the changes made by other clients and by
     /// our own writes with an unknown outcome. Returns true if anything has changed.
     pub(super) fn observe(&mut self, now: &Now) -> bool {
         // Check the clock first, so that an expired key is not reported as deleted by another client.
-        self.check_time(now.time);
+        self.check_expiry(now.time);
         let has_adopted = self.adopt_unknown_puts(now);
         let changed = self.changed_keys(now);
         let has_changed = has_adopted || !changed.is_empty();
@@ -598,7 +598,7 @@ impl Account {
         }
 
         if let Some(write) = &mut self.write {
-            write.is_outdated |= has_changed;
+            write.is_stale |= has_changed;
             write.renews_all &= !has_adopted;
         }
         has_changed
@@ -616,10 +616,10 @@ impl Account {
             }
 
             let found = now.root.descendant(key);
-            let presence = Presence::of(known, found);
+            let presence = KeyPresence::of(known, found);
             // An older modification index is fine, because a mirror does not see renewals.
-            let was_renewed =
-                presence == Presence::Present && found.is_some_and(|node| node.modified() > known.modified());
+            let was_renewed = presence == KeyPresence::Present
+                && found.is_some_and(|node| node.modified() > known.modified());
             if presence != self.presence || was_renewed {
                 changed.push((key.clone(), found.cloned()));
             }
@@ -665,16 +665,16 @@ impl Account {
     /// Searches the local tree for keys that were created by puts with an unknown outcome, and adds them to
     /// the lease. Returns true if it found any.
     fn adopt_unknown_puts(&mut self, now: &Now) -> bool {
-        let mut unknown = mem::take(&mut self.unknown);
+        let mut unknown_puts = mem::take(&mut self.unknown_puts);
         // Give up on these puts only when all of them are too old to yield a valid key. If an older put were
         // dropped alone, a newer one could mistake the older put's node for its own.
         let is_overdue = |write: &SentWrite| validity(write.start, self.ttl).left(now.time).is_zero();
-        if self.keys.is_empty() && self.write.is_none() && unknown.iter().all(is_overdue) {
-            unknown.clear();
+        if self.keys.is_empty() && self.write.is_none() && unknown_puts.iter().all(is_overdue) {
+            unknown_puts.clear();
         }
 
-        let count = unknown.len();
-        unknown.retain(|write| {
+        let count = unknown_puts.len();
+        unknown_puts.retain(|write| {
             let Some(node) = write.find(&now.root) else { return true };
             let is_new = self.keys.get(node.key()).is_none_or(|old| old.created() < node.created());
             if !is_new || Some(node.key()) == self.key_in_progress() {
@@ -689,8 +689,8 @@ impl Account {
             self.insert(node.clone());
             false
         });
-        self.unknown = unknown;
-        self.unknown.len() < count
+        self.unknown_puts = unknown_puts;
+        self.unknown_puts.len() < count
     }
 
     /// Handles a `key` whose state in the store differs from the lease's record. `found` is its node as of
@@ -698,10 +698,10 @@ impl Account {
     ///
     /// The key is lost, unless it was merely renewed or belongs to a registration.
     fn update(&mut self, key: Key, found: Option<Node>, index: Index) {
-        let presence = Presence::of(&self.keys[&key], found.as_ref());
+        let presence = KeyPresence::of(&self.keys[&key], found.as_ref());
         if self.kind == LeaseKind::Registration && presence != self.presence {
-            if presence == Presence::Taken {
-                self.has_news = true;
+            if presence == KeyPresence::Taken {
+                self.has_unreported_change = true;
                 self.warn(format!("another client has written {key}; waiting until the key is free"));
             }
             self.presence = presence.clone();
@@ -710,7 +710,7 @@ impl Account {
         }
 
         match found {
-            Some(node) if presence == Presence::Present => {
+            Some(node) if presence == KeyPresence::Present => {
                 self.keys.insert(key, node);
             }
             _ if self.kind == LeaseKind::Registration => {}
@@ -730,10 +730,10 @@ impl Account {
         }
         if !self.keys.contains_key(&key) {
             self.renewal_bytes += operations::bytes(&key);
-            self.has_news = true;
+            self.has_unreported_change = true;
         }
         self.keys.insert(key, node);
-        self.presence = Presence::Present;
+        self.presence = KeyPresence::Present;
         self.announced = None;
     }
 }
@@ -770,10 +770,10 @@ struct SentWrite {
     renews_all: bool,
     /// True if a key of the lease was seen to change after the write was sent. If the store then refuses the
     /// write, its conditions were probably stale, so it is worth retrying.
-    is_outdated: bool,
+    is_stale: bool,
     /// The newest put that was already queued when this write was sent. If the write times out, the queued
     /// puts up to this one fail with it.
-    last_waiting: Option<CallId>,
+    last_queued: Option<CallId>,
 }
 
 impl SentWrite {
@@ -799,7 +799,7 @@ impl SentWrite {
 /// What is at the key of a registration. None of these states is final, so a registration outlasts whatever
 /// happens to its key. Other leases give up a key that has changed, so theirs are always `Present`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Presence {
+enum KeyPresence {
     /// The node that the registration has written.
     Present,
     /// Nothing, so the registration writes its key again.
@@ -810,7 +810,7 @@ enum Presence {
     Taken,
 }
 
-impl Presence {
+impl KeyPresence {
     /// Compares the node that a registration has `written` with the one that is `found` at its key later.
     fn of(written: &Node, found: Option<&Node>) -> Self {
         match found {
