@@ -5,8 +5,8 @@
 //!   cargo run --example cluster
 //! ```
 //!
-//! The program starts copies of itself as the members, and sends them commands through their stdin. `run_demo`
-//! has the steps, and `run_member` all the calls of Spinney.
+//! The example starts copies of itself as the members, and sends them commands through their stdin. `run_demo`
+//! has the steps, and `run_member` has all the calls to Spinney.
 
 #![allow(clippy::disallowed_methods, reason = "an example may read the clock")]
 
@@ -59,7 +59,7 @@ fn run_demo(root: &Path, stderr: &PipeWriter) -> Result<()> {
         member.print(&format!("sees {}", changes.join(", then ")));
     }
 
-    // A follower writes. Halfway through, the leader is killed while a write is on its way.
+    // A follower writes. Halfway through, the leader is killed while a write is in flight.
     let leader = members[0].find_leader()?;
     let writer = (leader + 1) % members.len();
     let mut longest = Duration::ZERO;
@@ -89,7 +89,8 @@ fn run_demo(root: &Path, stderr: &PipeWriter) -> Result<()> {
     Ok(())
 }
 
-/// Runs one member, and answers each command with one line. Ends when stdin closes, so it never outlives the demo.
+/// Runs one member, and responds to each command with one line. Exits when stdin closes, so it never outlives
+/// the demo.
 fn run_member(name: &str, peers: &str) -> Result<()> {
     let store = Store::open_url(format!("member:{name}?name={name}&peers={peers}&wait=10s")).wait()?;
     let cluster = store.cluster().ok_or("the store is not a member")?;
@@ -132,7 +133,7 @@ impl Member {
         Ok(Self { name, process: command.spawn()? })
     }
 
-    /// Kills the process, with SIGKILL on Unix. It can neither hand over its leadership nor close its files.
+    /// Kills the process, with SIGKILL on Unix. It can neither transfer leadership nor close its files.
     fn kill(&mut self) -> Result<()> {
         self.process.kill()?;
         self.process.wait()?;
@@ -149,7 +150,7 @@ impl Member {
         Ok(writeln!(stdin, "{command}")?)
     }
 
-    /// Waits for the reply to the last command.
+    /// Waits for the response to the last command.
     fn receive(&mut self) -> Result<String> {
         let stdout = self.process.stdout.as_mut().ok_or("stdout is closed")?;
         match BufReader::new(stdout).lines().next() {
@@ -158,7 +159,7 @@ impl Member {
         }
     }
 
-    /// Asks this member for the leader, and returns its position in `NAMES`.
+    /// Queries this member for the leader, and returns the leader's index in `NAMES`.
     fn find_leader(&mut self) -> Result<usize> {
         let leader = self.ask("leader")?;
         Ok(NAMES.iter().position(|name| *name == leader).ok_or("unknown leader")?)
@@ -215,7 +216,8 @@ fn in_temporary_directory(demo: fn(&Path, &PipeWriter) -> Result<()>) -> Result<
     result
 }
 
-/// Forwards the members' stderr, and then removes `root`. The pipe closes when the demo and all members have ended.
+/// Forwards the members' stderr, and then removes `root`. The pipe closes when the demo and all members have
+/// exited.
 fn run_cleaner(root: &Path) -> Result<()> {
     for line in io::stdin().lines().map_while(io::Result::ok) {
         // Keep waiting even if the terminal is gone.

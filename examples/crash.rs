@@ -21,7 +21,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             Command::new(std::env::current_exe()?).arg(directory.path()).stdout(Stdio::piped()).spawn()?;
 
         // The child prints a line such as "17." for each acknowledged write. A line without the full stop was
-        // cut off by the kill, and is ignored.
+        // truncated by the kill, and is ignored.
         let lines = BufReader::new(child.stdout.take().ok_or("stdout is piped")?).lines();
         let mut numbers = lines.map_while(Result::ok).filter_map(|line| line.strip_suffix('.')?.parse().ok());
 

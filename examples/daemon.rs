@@ -1,4 +1,5 @@
-//! A daemon whose configuration comes from defaults, two TOML files, the store, variables and a flag.
+//! A daemon whose configuration comes from defaults, two TOML files, the store, environment variables and a
+//! flag.
 //!
 //! ```sh
 //! DAEMON_POOL__QUEUE=50 cargo run --features http,settings-file --example daemon -- --port 8080
@@ -48,7 +49,7 @@ fn check(config: &Config) -> Result<(), &'static str> {
     if config.pool.workers > 0 { Ok(()) } else { Err("at least one worker is needed") }
 }
 
-/// Later layers win. The store lies between the files and the variables.
+/// Later layers win. The store lies between the files and the environment variables.
 fn load(port: Option<u16>) -> Result<Live<Config>, spinney::Error> {
     Store::open_url("dir:daemon-data?serve=unix:daemon-data/api.sock")
         .wait()?
@@ -82,7 +83,7 @@ fn run_listener(config: &Live<Config>) {
     }
 }
 
-/// A real daemon would resize its pool of threads here.
+/// A real daemon would resize its thread pool here.
 fn run_pool(config: &Live<Config>) {
     for config in config.updates_of(|config| config.pool.clone()) {
         eprintln!("pool: {} workers, a queue of {}", config.pool.workers, config.pool.queue);

@@ -1,4 +1,5 @@
-//! Three members of a cluster elect a leader for their own work. When it leaves, the next one takes over.
+//! Three members of a cluster elect a leader for their own work. When the leader resigns, the next candidate
+//! takes over.
 //!
 //! ```text
 //!   cargo run --example election
@@ -32,7 +33,7 @@ fn run(root: &Path) -> Result<(), Box<dyn Error>> {
         }
     });
 
-    // All three members campaign. Each waits until it leads, does its work, and then steps down.
+    // All three members campaign. Each waits until it leads, does its work, and then resigns.
     let mut candidates = Vec::new();
     for (name, store) in [("n1", &first), ("n2", &second), ("n3", &third)] {
         let store = store.clone();

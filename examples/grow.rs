@@ -48,7 +48,7 @@ fn run(root: &Path) -> Result<()> {
         })
     };
 
-    // A new member joins through any existing one. It first catches up without a vote, as a learner, and is
+    // A new member joins through any existing member. It first catches up without a vote, as a learner, and is
     // then promoted to a voter.
     let mut others = Vec::new();
     for name in ["n2", "n3"] {

@@ -1,7 +1,7 @@
 //! An application that serves its own store over HTTP. Operators change its settings with curl or etcdctl,
 //! and the application reacts to each change.
 //!
-//! Without an argument, the example also sends the operator's requests, and ends. With an address, it serves
+//! Without an argument, the example also sends the operator's requests, and exits. With an address, it serves
 //! until it is interrupted:
 //!
 //! ```text

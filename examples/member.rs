@@ -8,8 +8,8 @@
 //! Commands: `set KEY VALUE`, `get KEY`, `latest KEY`, `rm KEY`, `ls KEY`, `watch KEY`, `members`, `status`,
 //! `lead`, `quit`.
 //!
-//! The data directory is `member-n1` in the system's directory for temporary files. With `forget` as second
-//! argument, the example deletes it first.
+//! The data directory is `member-n1` in the system's temporary directory. With `forget` as second
+//! argument, the example deletes the data directory first.
 
 use std::error::Error;
 use std::io::{BufRead, Write};
@@ -59,7 +59,7 @@ fn run_command(store: &Store, words: &[&str]) -> Result<()> {
         ["ls", key] => store.list(key)?.iter().for_each(|node| println!("{}", node.key())),
         ["watch", key] => {
             let watch = store.watch(key).recursive().start()?;
-            // The thread ends when the store is closed.
+            // The thread exits when the store is closed.
             std::thread::spawn(move || watch.iter().for_each(|event| println!("\n{event:?}")));
         }
         ["members"] => {

@@ -1,4 +1,4 @@
-//! Replicas that know each other: each registers its address, and the others see it come and go.
+//! Service replicas that discover each other: each registers its address, and the others see it join and leave.
 //!
 //! ```text
 //!   cargo run --example register

@@ -1,4 +1,4 @@
-//! Service discovery: each instance registers under a TTL, so the key of one that has crashed expires.
+//! Service discovery: each instance registers under a TTL, so the key of a crashed instance expires.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ fn main() -> Result<(), spinney::Error> {
     let instance = store.announce("/services/api/a", "10.0.0.1:80", TTL)?;
     show_next_change()?;
 
-    // This stands for an instance that has crashed: nobody renews its key.
+    // This simulates an instance that has crashed: nobody renews its key.
     store.put("/services/api/b").value("10.0.0.2:80").ttl(TTL).send()?;
     show_next_change()?;
     show_next_change()?;

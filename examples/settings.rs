@@ -1,4 +1,4 @@
-//! A web service whose limits change while it runs. A bad edit is refused, and the service goes on.
+//! A web service whose limits change while it runs. A bad edit is refused, and the service keeps running.
 //!
 //! Without an argument, the example makes some edits itself, and exits. With an address, it serves HTTP
 //! requests there:
@@ -23,7 +23,7 @@ struct App {
     greeting: String,
     #[serde(default)]
     limits: BTreeMap<String, u32>,
-    /// The command line and the web page show a secret only on request.
+    /// The CLI and the web page show a secret only on request.
     token: Option<Secret<String>>,
 }
 
@@ -73,7 +73,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let refused = store.put("/app/limits/free").value(0).await.expect_err("0 is not allowed");
     println!("operator  {refused}");
 
-    // The program can also edit its settings as a Rust value.
+    // The application can also edit its settings as a Rust value.
     app.update(|app| app.greeting = "Good morning".to_owned()).await?;
     print!("client    {}", greet(State(app), Path("free".to_owned())).await);
     Ok(())

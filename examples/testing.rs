@@ -1,5 +1,5 @@
-//! Tests two workers under a network partition: the holder of a lock is cut off, another worker takes the
-//! lock, and the first one learns that it has lost it.
+//! Tests two workers under a network partition: the holder of a lock is partitioned, another worker takes the
+//! lock, and the first worker learns that it has lost the lock.
 //!
 //! ```text
 //!   cargo run --features testing --example testing
@@ -28,7 +28,7 @@ fn main() -> Result<(), Error> {
 
     cluster.heal();
     // A worker can be paused just after it has checked its lock, and write much later. `check_held` makes the
-    // store reject such a write, because the lock's token is no longer current.
+    // store reject such a write, because the lock's fencing token is no longer current.
     let late = first.txn().check_held(&lock).set("/jobs/last", "first").commit();
     assert!(matches!(late, Err(Error::CompareFailed { .. })), "{late:?}");
     second.txn().check_held(&next).set("/jobs/last", "second").commit()?;

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Fuzzes each target for a while and keeps the best of what was found in corpus/: of the fewest files that reach
-# all that was reached, the 48 largest. Run it in this directory: ./corpora.sh [seconds] [target…]
+# Fuzzes each target for a while and minimizes its corpus to the fewest inputs with the same coverage. The 48
+# largest of those inputs stay in corpus/. Run the script in this directory: ./corpora.sh [seconds] [target…]
 set -eu
 seconds=${1:-120}
 [ $# -eq 0 ] || shift

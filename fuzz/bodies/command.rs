@@ -1,4 +1,4 @@
-//! Decodes commands. Those that decode can be encoded and applied, and the tree keeps its invariants.
+//! Decodes commands. A command that decodes can be encoded and applied, and the tree keeps its invariants.
 
 use spinney::Timestamp;
 use spinney::internals::codec;

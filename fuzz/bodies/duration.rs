@@ -1,4 +1,4 @@
-//! Parses durations in settings. The result is that of a naive parser, and a duration survives a round trip.
+//! Parses durations in settings. The result matches a naive parser, and a duration survives a round trip.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ fn round_trip(duration: Duration) {
     assert_eq!(read_setting::<Duration>(&write_duration(duration)).unwrap(), duration);
 }
 
-/// Returns the sum of the numbers with units in `text`. `None` if it has anything else.
+/// Returns the sum of the numbers with units in `text`. `None` if `text` contains anything else.
 fn seconds_of(text: &str) -> Option<f64> {
     const UNITS: [(&str, f64); 7] =
         [("ns", 1e-9), ("us", 1e-6), ("ms", 1e-3), ("s", 1.0), ("m", 60.0), ("h", 3600.0), ("d", 86400.0)];

@@ -37,7 +37,7 @@ pub(crate) fn yaml(bytes: &[u8]) {
 
 pub(crate) fn json(bytes: &[u8]) {
     for document in documents(bytes, "json") {
-        // At the top of a file, some names are those of a dump.
+        // At the top of a file, some names would make the file look like a dump.
         let document = field("top", document);
         let Ok(text) = write_file(&document, "json", true) else { continue };
         let comma = |line: &str| if line.ends_with([',', '[', '{']) || line == "}" { "" } else { "," };

@@ -1,4 +1,4 @@
-//! Decodes frames. The result does not depend on how the input is split, and a valid stream with one changed
+//! Decodes frames. The result does not depend on how the input is split, and a valid stream with one flipped
 //! bit is refused.
 
 use spinney::internals::net::wire::{Decoder, Encoder, FrameError, FrameMac, HEADER_BYTES, Kind};
@@ -32,7 +32,8 @@ fn read(check: &FrameMac, bytes: &[u8], piece: usize) -> (Vec<Vec<u8>>, Result<u
         match decoded {
             Err(error) => return (payloads, Err(error)),
             Ok(decoded) => {
-                // The reader allocates `wanted` bytes. That is more than it has, and no more than the limit.
+                // The reader allocates `wanted` bytes. That is more than the reader has received, and no more
+                // than the limit.
                 assert!(decoded.wanted > waiting.len() - decoded.taken);
                 assert!(decoded.wanted <= HEADER_BYTES + BYTES_MAX + 16);
                 waiting.drain(..decoded.taken);

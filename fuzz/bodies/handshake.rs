@@ -1,4 +1,4 @@
-//! Decodes the messages of the handshake. Those that decode encode to the same bytes.
+//! Decodes handshake messages. A message that decodes must encode to the same bytes.
 
 use spinney::internals::net::wire::{
     CLOSING_BYTES, Challenge, GREETING_BYTES, Hello, Proof, VERSION_MAX, Verdict,

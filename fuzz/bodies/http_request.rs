@@ -1,4 +1,4 @@
-//! Sends requests to the router of a store in memory. Each gets a valid response, and none writes to the
+//! Sends requests to the router of an in-memory store. Each gets a valid response, and none writes to the
 //! reserved directory.
 
 use std::future::Future;
@@ -12,7 +12,7 @@ use spinney::Store;
 use spinney::http::{Limits, Server};
 use tower_service::Service;
 
-/// Maximum number of requests in an input, so that none takes long.
+/// Maximum number of requests in an input, so that no input takes long.
 const REQUESTS_MAX: usize = 16;
 
 pub(crate) fn run(bytes: &[u8]) {

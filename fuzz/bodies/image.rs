@@ -1,7 +1,7 @@
 //! Loads the chunks of a tree's image. A tree that loads is valid, and has the same content after another
 //! round trip.
 //!
-//! Two bytes before each chunk are its length.
+//! Each chunk has a two-byte length prefix.
 
 use spinney::internals::tree::{Command, Loader, NodeImages, Tree};
 use spinney::{Index, Timestamp};

@@ -23,8 +23,8 @@ use spinney::{ClusterId, Identity, MemberId, Timestamp};
 const ME: MemberId = MemberId::new(1);
 
 pub(crate) fn run(bytes: &[u8]) {
-    // The first member leads a cluster of its own, and gets requests to join. The second one is an initial
-    // member that bootstraps, and gets replies.
+    // The first member leads a cluster of its own, and gets join requests. The second member is an initial
+    // member that bootstraps, and gets responses.
     let mut asked = Member::open(StartMode::Found(founders(1)));
     let mut asker = Member::open(StartMode::Bootstrap(founders(3)));
     (0..1000).for_each(|_| asked.step(ReplicaInput::Tick));

@@ -1,4 +1,4 @@
-//! Parses keys. The result is that of a naive parser, and a key survives a round trip.
+//! Parses keys. The result matches a naive parser, and a key survives a round trip.
 
 use spinney::internals::codec;
 use spinney::{KEY_PARTS_MAX, Key};

@@ -1,4 +1,4 @@
-//! Recovers a log whose segments were changed. Recovery fails, or the log can be read, appended to, and read
+//! Recovers a log whose segments were corrupted. Recovery fails, or the log can be read, appended to, and read
 //! again.
 //!
 //! The first byte selects a log. Then follow the changes: the kind and the file, the position in two bytes,

@@ -1,5 +1,5 @@
-//! Reads bytes as the frames of a mirror, as those of a member, and as a cache. What decodes survives a round trip.
-//! Changes either fit the tree of a mirror and leave it valid, or leave it as it was.
+//! Reads bytes as a mirror's frames, as a member's frames, and as a cache. Input that decodes survives a
+//! round trip. Changes either apply to a mirror's tree and leave it valid, or leave it unchanged.
 
 use spinney::internals::mirror::{self, Cache, FRAME_BYTES_MAX, Image, ImageLoader, ToMember, ToMirror};
 use spinney::internals::tree::Tree;
@@ -42,7 +42,7 @@ pub(crate) fn run(bytes: &[u8]) {
         }
     }
 
-    // With the right checksum, so that the fuzzer gets past it.
+    // Add a valid checksum, so that the fuzzer gets past that check.
     let file = [bytes, &crc32fast::hash(bytes).to_le_bytes()].concat();
     Cache::decode(&file).iter().for_each(|cache| check_image(&cache.image));
 }

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use spinney::internals::parsers::{read_certificates, read_private_key, read_subject};
 
-/// Line ends of editors, of environment variables and of YAML.
+/// Line endings that editors, environment variables and YAML produce.
 const LINE_ENDS: [&str; 6] = ["\n", "\r\n", "", " ", "\\n", "\n    "];
 
 pub(crate) fn run(bytes: &[u8]) {

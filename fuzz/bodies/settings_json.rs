@@ -9,7 +9,7 @@ const DEPTH_MAX: usize = 100;
 pub(crate) fn run(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
     let read = read_setting::<Vec<Value>>(text).map(Value::Array);
-    // The settings refuse the placeholder of a secret, and `serde_json` has names for its own use.
+    // The settings refuse the placeholder of a secret, and `serde_json` reserves some names.
     if text.contains("secret") || text.contains("$serde_json") {
         return;
     }

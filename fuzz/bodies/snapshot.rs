@@ -1,5 +1,5 @@
-//! Reads a backup: the input itself, or the input in a file with valid checksums. It is refused, or it is
-//! valid and a store can be restored from it.
+//! Reads a backup: the input itself, or the input in a file with valid checksums. The backup is refused, or
+//! it is valid and a store can be restored from it.
 
 use std::io::Write;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Calls the v3 API of a store in memory. A stream is independent of how its bytes are split, and no call writes to
-//! the reserved directory, except for leases, users and roles.
+//! Calls the v3 API of an in-memory store. A stream is independent of how its bytes are split, and no call
+//! writes to the reserved directory, except for leases, users and roles.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -13,7 +13,7 @@ use spinney::Store;
 use spinney::http::Server;
 use tower_service::Service;
 
-/// Methods whose calls end with their requests. The first one has streams.
+/// Methods whose calls end with their requests. The first method is a streaming RPC.
 const METHODS: &[(&str, &str)] = &[
     ("/etcdserverpb.Lease/LeaseKeepAlive", "/v3/lease/keepalive"),
     ("/etcdserverpb.KV/Txn", "/v3/kv/txn"),
@@ -27,8 +27,8 @@ const METHODS: &[(&str, &str)] = &[
     ("/etcdserverpb.Maintenance/Alarm", "/v3/maintenance/alarm"),
 ];
 
-/// Methods that manage users and roles, in an order in which later ones find the records of earlier ones. Those
-/// that hash a password are left out, because they take tens of milliseconds.
+/// Methods that manage users and roles, in an order in which later methods find what earlier methods have
+/// stored. Methods that hash a password are left out, because they take tens of milliseconds.
 const AUTH_METHODS: [(&str, &str); 9] = [
     ("/etcdserverpb.Auth/RoleAdd", "/v3/auth/role/add"),
     ("/etcdserverpb.Auth/RoleGrantPermission", "/v3/auth/role/grant"),
@@ -41,7 +41,7 @@ const AUTH_METHODS: [(&str, &str); 9] = [
     ("/etcdserverpb.Auth/UserDelete", "/v3/auth/user/delete"),
 ];
 
-/// The first byte is the size of the pieces. An input without a brace after it is sent by gRPC.
+/// The first byte is the chunk size. An input without a brace after it is sent by gRPC.
 pub(crate) fn run(bytes: &[u8]) {
     let Some((&first, input)) = bytes.split_first() else { return };
     let is_json = input.starts_with(b"{");
@@ -62,11 +62,11 @@ pub(crate) fn run(bytes: &[u8]) {
         };
         let (split, whole) =
             (call(METHODS[0], usize::from(first) + 1).await, call(METHODS[0], usize::MAX).await);
-        // An error overtakes the renewals that are not answered yet.
+        // An error overtakes the keepalives that have no response yet.
         let error = |(trailers, body): &(Option<HeaderMap>, Bytes)| match trailers {
             Some(trailers) => trailers.get("grpc-message").map(|message| message.as_bytes().to_vec()),
             None => body.split(|byte| *byte == b'\n').find_map(|line| {
-                // Before the first message, an error has the form of a call without streams.
+                // Before the first message, an error has the same form as in a unary call.
                 let error = &serde_json::from_slice::<serde_json::Value>(line).ok()?["error"];
                 error["message"].as_str().or(error.as_str()).map(Vec::from)
             }),

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use messages::*;
 use schema::Message;
 
-// These files are private in the crate, and need nothing else of it.
+// These files are private in the crate, and import nothing else from the crate.
 #[path = "../../src/http/v3/wire/json.rs"]
 mod json;
 #[allow(dead_code, reason = "the other messages have no other kind of field")]

@@ -17,7 +17,7 @@ use std::borrow::Cow;
 /// Directory in the tree that no request can access.
 pub(crate) const RESERVED: &str = "/_spinney";
 
-/// Directories of the users and the roles.
+/// Directories that store the users and the roles.
 pub(crate) const USERS: &str = "/_spinney/auth/users";
 pub(crate) const ROLES: &str = "/_spinney/auth/roles";
 

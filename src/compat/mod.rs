@@ -2,7 +2,7 @@
 //! the client.
 //!
 //! Existing scripts depend on which input etcd and etcdctl accept, and on the wording of their errors. So
-//! these pure functions imitate them, quirks included, and tests compare the results with the real programs.
+//! these pure functions imitate them, quirks included, and tests compare the results with the real binaries.
 //!
 //! Each file can be read on its own:
 //!

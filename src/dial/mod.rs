@@ -1,4 +1,4 @@
-//! Opens outgoing HTTP connections. The command-line client, the proxy and the web page's cluster overview
+//! Opens outgoing HTTP connections. The CLI, the proxy and the web page's cluster overview
 //! use them.
 
 #[cfg(feature = "client")]
@@ -18,14 +18,14 @@ use tokio::time::{Instant, timeout};
 
 use crate::base::os::threads::spawn;
 
-/// Idle time after which the system sends the first keep-alive probe.
+/// Idle time after which the operating system sends the first TCP keepalive probe.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(10);
 
-/// Interval between keep-alive probes.
+/// Interval between TCP keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time after which the system closes a connection whose server acknowledges nothing, such as after a power
-/// failure.
+/// Time after which the operating system closes a connection whose server acknowledges nothing, such as after
+/// a power loss.
 #[cfg(target_os = "linux")]
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -58,7 +58,7 @@ pub(super) async fn look_up(host: String, port: u16) -> io::Result<Vec<SocketAdd
     found.map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))
 }
 
-/// Tries `addresses` in order until one accepts a connection, within the deadline `deadline`. If all fail, returns
+/// Tries `addresses` in order until one accepts a connection, or `deadline` passes. If all fail, returns
 /// the last error.
 pub(super) async fn connect_to(addresses: &[SocketAddr], deadline: Instant) -> io::Result<TcpStream> {
     let mut last_error = io::Error::from(io::ErrorKind::NotFound);
@@ -81,8 +81,8 @@ pub(super) async fn connect_to(addresses: &[SocketAddr], deadline: Instant) -> i
 fn set_options(stream: &TcpStream) {
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_INTERVAL);
     let socket = SockRef::from(stream);
-    // Errors are ignored. Without these options the connection still works, but it is slower, or a lost
-    // server is noticed later.
+    // Errors are ignored. Without these options the connection still works, but it is slower, or a dead
+    // server is detected later.
     let _ = socket.set_tcp_keepalive(&keepalive);
     #[cfg(target_os = "linux")]
     let _ = socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT));

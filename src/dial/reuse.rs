@@ -1,7 +1,7 @@
 //! Sends a request on an idle connection if there is one, and on a new connection otherwise.
 //!
 //! A server may close an idle connection at any moment, so a request on such a connection can fail although
-//! the server is healthy. The request then moves on to the next connection, but only if none of it was sent.
+//! the server is healthy. The request is then retried on the next connection, but only if none of it was sent.
 //! Otherwise the server might execute a write twice.
 
 use std::time::Duration;

@@ -59,7 +59,7 @@ impl Election {
         self
     }
 
-    /// Waits until this process leads, and returns the lock. `value` tells the others how to reach the
+    /// Waits until this process is the leader, and returns the lock. `value` tells the others how to reach the
     /// leader. Dropping the lock ends the leadership.
     ///
     /// # Errors

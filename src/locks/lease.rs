@@ -20,8 +20,9 @@ use crate::store::{IntoValue, Store, Waiter};
 
 /// Keys that expire together unless this process renews them, from [`Store::lease`].
 ///
-/// A background thread renews the lease after each third of its TTL. Cloning gives another handle of the same
-/// lease. Dropping the last handle deletes the keys without waiting. A lease keeps the store open.
+/// A background thread renews the lease after each third of its TTL, like etcd's lease keepalive. Cloning
+/// gives another handle of the same lease. Dropping the last handle deletes the keys without waiting. A lease
+/// keeps the store open.
 ///
 /// Neither a full tree, nor a [guard](Store::guard), nor a problem with another lease prevents a renewal.
 ///
@@ -120,9 +121,9 @@ impl Lease {
         Ok(())
     }
 
-    /// Checks a key and its value as far as that is possible without asking the cluster.
+    /// Checks a key and its value as far as that is possible without a request to the cluster.
     fn check_write(&self, target: &Target, value: &[u8]) -> Result<(), Error> {
-        // A mirror never sees a key outside the prefixes that it follows, so the lease would consider it
+        // A mirror never sees a key outside the prefixes that it follows, so the lease would consider the key
         // deleted.
         self.0.store.engine().check_mirrored(target.key())?;
 
@@ -225,7 +226,7 @@ pub(super) struct LossListener {
 
 impl LossListener {
     /// Returns the reason if the lease or one of its keys is lost. Otherwise, arranges for the task to be
-    /// woken when that may have changed.
+    /// woken when a loss may have occurred.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Loss> {
         self.listener.register(context.waker());
         let ticket = &self.listener.ticket;

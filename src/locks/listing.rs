@@ -1,4 +1,4 @@
-//! Lists lock holders, waiters and registrations, for the command line and the web page.
+//! Lists lock holders, waiters and registrations, for the CLI and the web page.
 
 use serde::Serialize;
 
@@ -34,7 +34,7 @@ pub(crate) struct LockListEntry {
     pub(crate) file: Node,
 }
 
-/// Whether an [`LockListEntry`] holds a lock, waits for one, or is a registered key.
+/// Whether a [`LockListEntry`] holds a lock, waits for one, or is a registered key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LockRole {

@@ -74,8 +74,8 @@ impl LockBuilder {
     ///
     /// - [`Error::InvalidLock`] if the TTL is too short, or the key is in use for data or another kind of
     ///   lock.
-    /// - [`Error::LeaseLost`] if the contender has lost its place, because it could not renew its key, or
-    ///   because another client has deleted it.
+    /// - [`Error::LeaseLost`] if the contender has lost its position in the queue, because it could not renew
+    ///   its key, or because another client has deleted the key.
     /// - [`Error::NotMirrored`] if the store is a mirror that does not follow the key.
     /// - Any error of [`Store::set`].
     pub fn acquire(self) -> Waiter<Lock> {
@@ -98,7 +98,7 @@ impl LockBuilder {
                     return contender.into_holder();
                 }
 
-                // A standby can wait for months, and its view would keep all replaced values in memory.
+                // A contender can wait for months, and its view would keep all replaced values in memory.
                 let since = view.index().next();
                 drop(view);
                 contender.wait_for(&self.store, since, &blockers).await?;
@@ -232,10 +232,10 @@ impl QueueEntry {
     }
 }
 
-/// Lock or permit that this process holds. Dropping it releases it without waiting.
+/// Lock or permit that this process holds. Dropping this value releases the lock without waiting.
 ///
 /// No lock service can stop a holder that resumes work after being paused for longer than its TTL. So pass
-/// the [`token`](Lock::token) to the resource that the lock protects, and let the resource refuse tokens
+/// the [fencing token](Lock::token) to the resource that the lock protects, and let the resource refuse tokens
 /// smaller than the greatest one it has seen. For writes to this store, use [`Transaction::check_held`]
 /// instead.
 ///
@@ -284,8 +284,8 @@ impl Lock {
         self.0.lease.status().loss
     }
 
-    /// Keeps a closing store from releasing the lock, which the caller must do when its work has returned. Fails
-    /// if the lock is already lost, in which case the work must not begin.
+    /// Keeps a closing store from releasing the lock. The caller must release the lock when its work has
+    /// returned. Fails if the lock is already lost, in which case the work must not begin.
     pub(super) fn begin_work(&self, thread: Option<ThreadId>) -> Result<(), Error> {
         self.0.lease.begin_work(thread)?;
         match self.loss() {
@@ -310,8 +310,8 @@ impl Lock {
         self.0.lease.lost()
     }
 
-    /// Releases the lock and waits until the next contender can hold it. Dropping the waiter releases it without
-    /// waiting.
+    /// Releases the lock and waits until the next contender can hold it. Dropping the waiter releases the
+    /// lock without waiting.
     ///
     /// A release also deletes the lock's directory if it is empty, and empty directories above it that were
     /// created for locks. An empty directory can be left behind after a crash, or if several processes shared it.
@@ -342,7 +342,7 @@ impl Transaction<'_> {
     /// ```
     /// let store = spinney::Store::in_memory();
     /// let lock = store.lock("/jobs/reindex").acquire().wait()?;
-    /// store.delete(lock.key())?; // An operator ends the lock.
+    /// store.delete(lock.key())?; // An operator breaks the lock.
     /// let late = store.txn().check_held(&lock).set("/jobs/last", "done").commit();
     /// assert!(matches!(late, Err(spinney::Error::CompareFailed { .. })));
     /// # Ok::<(), spinney::Error>(())
@@ -377,7 +377,7 @@ mod tests {
         let mut standby = pin!(store.lock("/leader").acquire());
         let renewer = service::renewer(&store).unwrap();
 
-        // Poll until the standby has seen the answer to its write, after which it waits for the holder.
+        // Poll until the standby has seen the response to its write, after which it waits for the holder.
         let waiting = block_for(Duration::from_secs(60), |context| {
             let has_joined = store.list("/leader").unwrap().len() == 2 && !renewer.is_writing();
             assert!(standby.as_mut().poll(context).is_pending());
@@ -388,7 +388,8 @@ mod tests {
 
         let mut old = store.get("/data").unwrap();
         store.set("/data/a", "new").unwrap();
-        // The renewer looks at the tree only under its mutex, so this call waits until it has let go of it.
+        // The renewer reads the tree only under its mutex, so this call waits until the renewer has dropped
+        // its view.
         renewer.is_writing();
 
         // `make_mut` copies a node only if something else still refers to it.

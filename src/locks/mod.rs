@@ -2,9 +2,9 @@
 //!
 //! | to | call | and hold a |
 //! | --- | --- | --- |
-//! | run a job once per period, on one of the replicas | [`Store::job`] | [`Job`] |
+//! | run a job once per period, on one replica of a service | [`Store::job`] | [`Job`] |
 //! | run a task in one process at a time | [`Store::lock`] | [`Lock`] |
-//! | run it in at most `n` processes | [`Store::semaphore`] | [`Lock`] |
+//! | run a task in at most `n` processes | [`Store::semaphore`] | [`Lock`] |
 //! | choose a leader that others can find | [`Store::election`] | [`Lock`] |
 //! | publish an address while the process runs | [`Store::announce`] | [`Registration`] |
 //! | keep several keys alive together | [`Store::lease`] | [`Lease`] |
@@ -39,7 +39,7 @@
 //! # Ok::<(), spinney::Error>(())
 //! ```
 //!
-//! Contenders get a lock in the order in which they asked. They wait on watches, so nothing polls.
+//! Contenders get a lock in the order in which they requested it. They wait on watches, so nothing polls.
 
 // How the files work together (start reading at `lock.rs`, and follow the picture down):
 //
@@ -89,7 +89,8 @@ const TTL_DEFAULT: Duration = Duration::from_secs(10);
 
 /// # Locks, jobs and registrations
 ///
-/// These calls write keys that last as long as their process. The module [`locks`](crate::locks) compares them.
+/// These calls write keys that last as long as the process that wrote them. The module
+/// [`locks`](crate::locks) compares them.
 impl Store {
     /// Returns the lock at `key`, exclusive by default. Contenders queue in the directory `key`. See
     /// [`Lock`]. Locks do not nest: `/leader/shard-1` is independent of `/leader`.
@@ -105,8 +106,8 @@ impl Store {
         LockBuilder::new(self, key.as_ref(), None)
     }
 
-    /// Returns the periodic job at `key`, which one replica completes in each period of `schedule`. See [`Job`].
-    /// This call does not wait for the cluster, so it also works during an outage.
+    /// Returns the periodic job at `key`, which one service replica completes in each period of `schedule`.
+    /// See [`Job`]. This call does not wait for the cluster, so it also works during an outage.
     ///
     /// # Errors
     ///
@@ -125,7 +126,8 @@ impl Store {
     /// the cluster returns. If the cluster refuses the key, the reason is printed to stderr, and
     /// [`Registration::problem`] returns it.
     ///
-    /// If your program must not continue without the key, wait for [`Registration::set`] with the same value.
+    /// If your application must not continue without the key, wait for [`Registration::set`] with the same
+    /// value.
     ///
     /// If this process crashes, the key expires after `ttl`. The minimum is the same as for [`Store::lease`].
     ///

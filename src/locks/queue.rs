@@ -9,8 +9,9 @@
 //!   /jobs/reindex/00000000000000000022   exclusive e411…⏎web-3     watches 21
 //! ```
 //! The first line of the file contains the mode and a random id. The rest is the label that the contender has
-//! chosen. A waiter watches only the keys that block it, so a release wakes only the next in line. It
-//! reads the queue backwards from its own key, and no further than it must, so a long queue costs no more than a short one.
+//! chosen. A waiter watches only the keys that block it, so a release wakes only the next in line. A waiter
+//! reads the queue backwards from its own key, and no further than it must, so a long queue costs no more
+//! than a short one.
 
 use std::iter::successors;
 
@@ -63,8 +64,8 @@ pub(super) fn first<'a>(view: &'a View, lock: &Key) -> Option<Contender<'a>> {
     view.root().descendant(lock)?.children().find_map(Contender::read)
 }
 
-/// Iterates over the contenders of `lock` that are ahead of the one with the key `own`, nearest first. Without `own`,
-/// these are all contenders.
+/// Iterates over the contenders of `lock` that are ahead of the contender with the key `own`, nearest first.
+/// Without `own`, iterates over all contenders.
 pub(super) fn ahead<'a>(
     view: &'a View,
     lock: &Key,
@@ -108,7 +109,7 @@ pub(super) fn check(view: &View, lock: &Key) -> Result<(), Error> {
 /// cannot hold the lock until at least one of these keys is gone. An empty result means that it holds the lock.
 ///
 /// Fails if it meets an incompatible mode, such as a different number of permits. A contender holds the lock only
-/// after it has seen all that are ahead of it, so holders never differ in that way.
+/// after it has seen all contenders ahead of it, so the modes of holders are always compatible.
 pub(super) fn blockers<'a>(
     lock: &Key,
     ahead: impl Iterator<Item = Contender<'a>>,

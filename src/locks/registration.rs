@@ -12,13 +12,14 @@ use crate::store::{IntoValue, Store, Waiter};
 /// Key that exists as long as this process keeps it alive, such as the address of a service. From
 /// [`Store::announce`].
 ///
-/// While a registration lives, its key is there, or [`problem`](Registration::problem) says why not. The key is
+/// While a registration lives, its key exists, or [`problem`](Registration::problem) says why not. The key is
 /// written again after it has expired, was deleted, or was rolled back by a restore. If another client writes
 /// it, the registration waits until that client's key is gone. Dropping the registration deletes its own key
 /// without waiting.
 ///
-/// A registration looks at its key after each third of the TTL, and whenever you call `problem`. After an outage
-/// of the store, the key gets its TTL plus 10 s to be renewed, so the outage does not remove it.
+/// A registration checks its key after each third of the TTL, and whenever you call `problem`. After an outage
+/// of the store, the key gets a grace period of its TTL plus 10 s to be renewed, so the outage does not
+/// remove it.
 ///
 /// ```
 /// use std::time::Duration;
@@ -60,8 +61,8 @@ impl Registration {
         Ok(Self { lease, key })
     }
 
-    /// Returns why the key may not be there: the store refuses it, another client has written it, the store has
-    /// not confirmed a write or renewal yet, or the store is closed. The registration keeps trying until the
+    /// Returns why the key may be missing: the store refuses it, another client has written it, the store has
+    /// not confirmed a write or renewal yet, or the store is closed. The registration keeps retrying until the
     /// store closes, so the key appears once the cause is gone.
     ///
     /// The first two causes are also listed in [`Status::warnings`](crate::Status::warnings), and
@@ -71,7 +72,7 @@ impl Registration {
         self.lease.problem(&self.key)
     }
 
-    /// Looks at the key now, without waiting for the next renewal. Returns false if the store has stopped, which
+    /// Checks the key now, without waiting for the next renewal. Returns false if the store has stopped, which
     /// ends the registration.
     pub(crate) fn check(&self) -> bool {
         self.lease.status().loss != Some(Loss::Closed)
@@ -88,14 +89,14 @@ impl Registration {
     /// # Errors
     ///
     /// [`Error::LeaseLost`] while another client has the key, and any error of [`Store::set`]. In the first case,
-    /// the registration keeps its previous value for its return.
+    /// the registration keeps its previous value, and writes that value when the key is free again.
     pub fn set(&self, value: impl IntoValue) -> Waiter<()> {
         let write = self.lease.put(&self.key, value);
         Waiter::new(async move { write.await.map(drop) })
     }
 
     /// Waits until another client has the key, and returns [`Loss::Deleted`]. The registration writes the key
-    /// again when it is free, so drop it if this process should stay unlisted.
+    /// again when it is free, so drop the registration if this process should stay unlisted.
     pub fn lost(&self) -> Waiter<Loss> {
         self.lease.lost()
     }

@@ -22,8 +22,8 @@ use crate::store::{Service, Store, Unpark};
 
 /// How much longer the minimum TTL is on a mirror, which may have to reconnect to another cluster member.
 ///
-/// A renewal is sent after 1/3 of the TTL, and must be answered by 9/10 of it. The reconnect therefore has to
-/// fit into the 17/30 of the TTL in between.
+/// A renewal is sent after 1/3 of the TTL, and its response must arrive by 9/10 of the TTL. The reconnect
+/// therefore has to fit into the 17/30 of the TTL in between.
 #[cfg(feature = "connect")]
 const MIRROR_FAILOVER: Duration =
     Duration::from_millis(crate::engine::mirror::protocol::FAILOVER_TIME.as_millis() as u64 * 30 / 17);
@@ -32,7 +32,7 @@ const MIRROR_FAILOVER: Duration =
 /// rest of its 25 seconds.
 const WORK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Interval between checks of whether that work has returned.
+/// How often a closing store checks whether the work of its jobs has returned.
 const WORK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Owns the renewer of a store and its background thread. It is created with the first lease, and dropped
@@ -52,7 +52,7 @@ pub(super) struct StoreBackend {
     pub(super) process: Process,
     /// The moment from which readings of the monotonic clock are measured.
     origin: Moment,
-    /// The problems of the registrations that have one.
+    /// The current problem of each registration that has a problem.
     problems: Mutex<BTreeMap<LeaseId, ProblemSlot>>,
 }
 
@@ -118,7 +118,8 @@ impl LeaseService {
 }
 
 impl Service for LeaseService {
-    /// Waits only for work that has another thread to itself. Any other work may need this thread in order to end.
+    /// Waits only for blocking work on other threads. Any other work may need the calling thread in order to
+    /// finish.
     fn close(&self) {
         self.close_and_wait(Renewer::has_work_threads);
     }
@@ -157,7 +158,7 @@ impl Backend for StoreBackend {
     fn now(&self) -> Now {
         let view = self.store.view();
         // Read the clocks after taking the view. If a key has expired in the view, the clocks then also show
-        // that its time is up, so it is not mistaken for a deleted key.
+        // that its TTL has elapsed, so it is not mistaken for a deleted key.
         let (running, wall) = self.store.engine().moment().readings(self.origin);
         let cluster = self.store.engine().identity().cluster;
         let is_mirror = self.store.engine().is_mirror();

@@ -1,10 +1,10 @@
 //! Parses the fields of an X.509 certificate (RFC 5280, section 4.1) that rustls does not expose.
 //!
 //! ```text
-//!   certificate │ signed part │ algorithm │ signature │
-//!   signed part │ [0] version │ serial │ algorithm │ issuer │ validity │ subject │ key │ … │ [3] extensions │
+//!   Certificate    │ TBSCertificate │ algorithm │ signature │
+//!   TBSCertificate │ [0] version │ serial │ algorithm │ issuer │ validity │ subject │ key │ … │ [3] extensions │
 //! ```
-//! This reader verifies nothing: rustls decides whether a certificate is valid.
+//! This parser verifies nothing: rustls decides whether a certificate is valid.
 
 use rustls::pki_types::CertificateDer;
 

@@ -21,7 +21,7 @@ pub(crate) struct TlsClient(Arc<ClientConfig>);
 /// The certificates that were read from files when a [`TlsClient`] was created.
 #[derive(Default)]
 pub(crate) struct ClientCertificates {
-    /// The client's certificate, then the intermediate ones.
+    /// The client's certificate, followed by the intermediate certificates.
     pub(crate) chain: Vec<CertificateDer<'static>>,
     /// The certificates from the CA file. Empty if the client uses the system's CAs instead.
     pub(crate) trusted: Vec<CertificateDer<'static>>,

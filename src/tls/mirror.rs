@@ -22,8 +22,8 @@ const WRITE_BYTES_MAX: usize = 64 << 10;
 
 /// TLS options of a mirror, for members at `https://` URLs.
 ///
-/// Each new connection reads the files again, so renewed certificates need no restart. While the files are invalid, the
-/// previous ones stay in use.
+/// Each new connection reads the files again, so renewed certificates need no restart. While the files are
+/// invalid, the previous certificates stay in use.
 ///
 /// ```no_run
 /// let tls = spinney::ClientTls::new("ca.pem")?;
@@ -72,7 +72,7 @@ impl ClientTls {
     }
 
     /// Creates the options from the command-line flags of `spinney`. The paths may stay relative, because
-    /// that program never changes its working directory.
+    /// the CLI never changes its working directory.
     #[cfg(feature = "client")]
     pub(crate) fn of_program(ca: Option<PathBuf>, own: Option<(PathBuf, PathBuf)>) -> io::Result<Self> {
         Self::from_files(ClientFiles { ca, own })
@@ -172,7 +172,7 @@ impl ClientFiles {
     }
 }
 
-/// Encrypted connection to a member. Clones share it: one thread may read while others write.
+/// Encrypted connection to a member. Clones share the connection: one thread may read while others write.
 ///
 /// A read that timed out or was interrupted can be retried. After a failed write, the connection is unusable.
 #[derive(Clone)]

@@ -1,6 +1,6 @@
 //! TLS for all of Spinney's connections, based on rustls, with certificates and keys from PEM files.
 //!
-//! Each kind of connection has its own configuration. Start reading at the one that interests you:
+//! Each kind of connection has its own configuration. Start reading at its file:
 //!
 //! | connection | file |
 //! | --- | --- |
@@ -53,7 +53,7 @@ fn server_name(host: &str) -> std::io::Result<rustls::pki_types::ServerName<'sta
     host.trim_start_matches('[').trim_end_matches(']').to_owned().try_into().map_err(std::io::Error::other)
 }
 
-/// Returns the CAs that the operating system trusts. Only the command-line program needs them, so the list is
+/// Returns the CAs that the operating system trusts. Only the CLI needs them, so the list is
 /// empty without the feature `client`.
 #[cfg(any(feature = "client", feature = "cluster", feature = "connect-tls"))]
 fn system_cas() -> Vec<rustls::pki_types::CertificateDer<'static>> {

@@ -189,7 +189,7 @@ impl PeerTls {
     }
 
     /// Like [`PeerTls::certificate_problem`], but never waits for the files. If there is a problem, another thread
-    /// checks whether they have been replaced, so that a later call finds it solved.
+    /// checks whether they have been replaced, so that a later call sees the new certificates.
     #[cfg(feature = "tracing")]
     pub(crate) fn certificate_problem_without_waiting(&self) -> Option<HealthProblem> {
         let problem = self.current_problem()?;

@@ -4,10 +4,10 @@
 //!   file ─► text (UTF-8 or UTF-16) ─► sections: -----BEGIN LABEL----- base64 -----END LABEL----- ─► DER
 //! ```
 //! PEM text is often mangled by editors, environment variables and YAML: line breaks get lost, and byte order
-//! marks or spaces are added. Unlike the parser of rustls, this one tolerates all of that. For a file in
+//! marks or spaces are added. Unlike the parser of rustls, this parser tolerates such changes. For a file in
 //! another format, its error explains how to convert the file.
 //!
-//! Invariant: no error message quotes the content of a file, since that may be a private key.
+//! Invariant: no error message quotes the content of a file, since the content may be a private key.
 
 use std::fmt;
 use std::fs::File;

@@ -3,7 +3,7 @@
 //!
 //! Listeners, members and the proxy each supply a function that builds their configuration from the files.
 //! [`Reloading`] does the rest: it limits how often the files are read, detects changes, keeps the last valid
-//! configuration, and tells the operator. No thread watches the files. Instead, the owner asks for a reload
+//! configuration, and tells the operator. No thread watches the files. Instead, the owner triggers a reload
 //! before a new connection or a status report.
 //!
 //! A mirror does not use this module, because it reads its files for every connection and reports nothing.
@@ -11,7 +11,7 @@
 //! # Checking a renewed certificate
 //!
 //! Open connections outlive a renewal. So a certificate that the other end refuses would go unnoticed until
-//! the next reconnect, and could then cut off all members at once.
+//! the next reconnect, and could then partition all members at once.
 //!
 //! This process can only guess what the other end checks: that end may trust other CAs, or dial another name.
 //! So except for its dates, a renewed certificate has to pass only the checks that the previous one passed.
@@ -52,8 +52,8 @@ pub(crate) struct Reloading<C> {
 
 struct ReloadState<C> {
     current: Arc<LoadedTls<C>>,
-    /// The configuration with which renewed files are compared. It differs from `current` only while an unfit
-    /// certificate stands in for an expired one.
+    /// The configuration with which renewed files are compared. It differs from `current` only while a
+    /// certificate that has failed the checks stands in for an expired certificate.
     last_accepted: Arc<LoadedTls<C>>,
     /// The hosts at which the other end dials this process.
     hosts: Vec<String>,
@@ -121,7 +121,7 @@ impl<C> Reloading<C> {
 
     /// Reloads the files before a status report, unless they were checked recently.
     pub(crate) fn reload_for_status(&self) {
-        // Files that are replaced one by one do not fit together for a moment. That problem should end promptly.
+        // Files that are replaced one by one do not match for a moment. That problem should end promptly.
         let has_problem = self.state.lock().renewal_problem.is_some();
         let interval = if has_problem { CONNECTION_INTERVAL } else { REPORT_INTERVAL };
         if self.claim_check(interval) {
@@ -146,8 +146,8 @@ impl<C> Reloading<C> {
         let Some(file) = self.file() else { return Ok(()) };
         let result = (self.read)().and_then(|loaded| self.switch_to(Arc::new(loaded), file));
 
-        // Files that cannot be opened are no lasting problem, because a program may delete its key or drop its
-        // privileges after the start.
+        // Files that cannot be opened are no lasting problem, because an application may delete its key or
+        // drop its privileges after startup.
         if let Err(error) = &result
             && matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput)
         {
@@ -156,7 +156,8 @@ impl<C> Reloading<C> {
         result
     }
 
-    /// Puts `loaded` to use. Fails if its certificate is unfit, and the previous one is still valid.
+    /// Makes `loaded` the current configuration. Fails if its certificate does not pass the checks, and the
+    /// previous certificate is still valid.
     fn switch_to(&self, loaded: Arc<LoadedTls<C>>, file: &Path) -> io::Result<()> {
         let is_in_use = format!("the renewed certificate in {} is {}", shown(file), self.used_for.in_use());
 
@@ -169,7 +170,8 @@ impl<C> Reloading<C> {
             Some(why) => return Err(unusable(file, why)),
             None => {
                 state.renewal_problem = None;
-                // Unchanged files keep their first verification, because a later one fails once they have expired.
+                // Unchanged files keep their first verification, because a later verification fails once the
+                // certificate has expired.
                 if state.last_accepted.digest != loaded.digest {
                     state.last_accepted = Arc::clone(&loaded);
                 }
@@ -318,8 +320,8 @@ impl OwnCertificate {
     }
 }
 
-/// The other end of the connections that a configuration is for. A process may use the same files for both,
-/// so the messages about reloading differ.
+/// Whether a configuration is for connections with clients or with members. A process may use the same files
+/// for both, so the messages about reloading differ.
 #[derive(Clone, Copy)]
 pub(crate) enum UsedFor {
     Clients,

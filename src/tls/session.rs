@@ -76,7 +76,7 @@ impl TlsSession {
         match io::Read::read(&mut self.0.lock().reader(), bytes) {
             Ok(count) => Ok(Some(count)),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
-            // Both sides close connections without TLS's `close_notify`, so treat this as a normal end.
+            // Both sides close connections without TLS's `close_notify`, so treat this as a normal close.
             // Truncation is harmless, because the protocols on top ignore an incomplete frame.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Some(0)),
             Err(error) => Err(error),

@@ -42,7 +42,7 @@ pub(crate) struct Validity(Arc<[CertificateDates]>);
 /// When one certificate in `file` expires.
 pub(crate) struct Expiry {
     pub(crate) file: String,
-    /// The time from which the approaching end is a problem.
+    /// The time from which the approaching expiry is a problem.
     pub(crate) warning: Timestamp,
     pub(crate) end: Timestamp,
 }
@@ -96,8 +96,8 @@ impl Validity {
         Self(dates.into())
     }
 
-    /// Returns a problem if a certificate has expired or expires soon. If that applies to several, it
-    /// describes the one with the earliest expiry time.
+    /// Returns a problem if a certificate has expired or expires soon. If there are several, the problem
+    /// describes the certificate that expires first.
     pub(crate) fn problem(&self) -> Option<HealthProblem> {
         self.problem_at(timestamp(UnixTime::now()))
     }

@@ -69,7 +69,7 @@ pub(crate) fn why_unsuitable_for_server(certificate: &CertificateDer<'static>) -
     }
 }
 
-/// Whether `certificate` is valid for `host`. The rules are those of a handshake, so wildcards count.
+/// Whether `certificate` is valid for `host`. The rules are those of a handshake, so wildcards match.
 #[cfg(feature = "tls")]
 pub(super) fn names_host(certificate: &CertificateDer<'_>, host: &str) -> bool {
     let Ok(name) = super::server_name(host) else { return false };

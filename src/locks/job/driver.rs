@@ -1,5 +1,5 @@
 //! [`JobDriver`] carries out the decisions of the [`Planner`] on a store. It leaves only the user's work to
-//! its caller, so threads, async tasks and the command line all share this code.
+//! its caller, so threads, async tasks and the CLI all share this code.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -25,11 +25,12 @@ use crate::state::tree::Signed;
 use crate::state::watch::Watch;
 use crate::store::{Transaction, Waiter, block_on};
 
-/// The TTL of a job's record, about ten years. The record is not meant to expire. It has a TTL because such
-/// keys stay out of the history of edits, where a frequent job would push out the edits that people have made.
+/// The TTL of a job's record, about ten years. The record is not meant to expire. It has a TTL because keys
+/// with a TTL stay out of the history of edits, where a frequent job would push out the edits that people
+/// have made.
 const RECORD_TTL: Duration = Duration::from_secs(3650 * 24 * 3600);
 
-/// Runs one job on one replica. Dropping it releases the job's lock.
+/// Runs one job on one service replica. Dropping the driver releases the job's lock.
 pub(crate) struct JobDriver {
     job: Job,
     span: JobSpan,
@@ -48,7 +49,7 @@ pub(crate) struct JobDriver {
     thread: Option<ThreadId>,
     /// The writes that the current run wants to commit together with the record.
     writes: Arc<Mutex<Signed>>,
-    /// Why the last commit has failed. It is reported only if the period turns out to be incomplete.
+    /// The error of the last failed commit. It is reported only if the period turns out to be incomplete.
     commit_error: Option<Error>,
     /// True if an attempt to commit the current run has ended with an unknown outcome.
     may_have_committed: bool,
@@ -60,7 +61,7 @@ pub(crate) struct JobDriver {
 impl JobDriver {
     pub(crate) fn new(job: Job, span: JobSpan) -> Result<Self, Error> {
         if let Err(error) = service::check_ttl(&job.store, job.ttl, Some(&job.key)) {
-            // A service may never look at the result of a spawned task, whereas a command prints it.
+            // A service may never check the result of a spawned task, whereas the CLI prints the error.
             if span == JobSpan::Forever {
                 report_and_flush(&job, format_args!("cannot start: {error:#}"));
             }
@@ -115,7 +116,8 @@ impl JobDriver {
                 Err(error) if self.span == JobSpan::OnePeriod => return Err(error),
                 Err(error) if matches!(error.root_cause(), Error::Closed) => return Ok(None),
                 Err(error) => {
-                    // Report the error as well, because nobody may look at the result of a spawned task.
+                    // Report the error as well, because the application might never check the result of a
+                    // spawned task.
                     report_and_flush(&self.job, format_args!("has stopped: {error:#}"));
                     return Err(error);
                 }
@@ -150,7 +152,7 @@ impl JobDriver {
             self.release();
         }
 
-        // The job is working normally again, so the next error is news.
+        // The job is working normally again, so the next error must be reported.
         if let (JobEvent::Read(reading), JobAction::Sleep(_) | JobAction::Work(_)) = (event, self.action) {
             self.reported = None;
             self.problems.note_progress(reading.done, matches!(self.action, JobAction::Sleep(_)));
@@ -166,7 +168,7 @@ impl JobDriver {
 
     /// Returns true if the job continues after the current action has failed with `error`.
     fn can_retry(&self, error: &Error) -> bool {
-        // A failed sleep cannot be retried after a pause, and an unrecorded run is not a failed request.
+        // A failed sleep cannot be retried after a backoff, and an unrecorded run is not a failed request.
         if matches!(self.action, JobAction::Sleep(_) | JobAction::ReportUnrecorded) {
             return false;
         }
@@ -195,7 +197,7 @@ impl JobDriver {
     }
 }
 
-/// The actions.
+/// Carrying out the planner's actions.
 impl JobDriver {
     async fn read(&mut self) -> Result<JobEvent, Error> {
         // The read includes all changes that the watch has seen so far, so they need not end the next sleep.
@@ -284,7 +286,8 @@ impl JobDriver {
             Ok(_) => JobEvent::Succeeded,
             Err(error) if is_outage(&error) && lock.is_held() => JobEvent::Interrupted,
             Err(error) => {
-                // If the lock is lost, say so, because its failed condition would be hard to understand.
+                // If the lock is lost, report the loss, which is easier to understand than the failed
+                // condition.
                 self.commit_error = Some(match lock.loss() {
                     Some(loss) => Error::LeaseLost { key: lock.key().clone(), loss },
                     None => error,
@@ -327,7 +330,8 @@ impl Drop for JobDriver {
     }
 }
 
-/// The problems of one replica of a job. They end at the latest when the replica stops taking part.
+/// The problems that one service replica reports for a job. They end at the latest when the replica stops
+/// taking part.
 struct JobProblems {
     blocked: ProblemSlot,
     failed: ProblemSlot,
@@ -386,8 +390,8 @@ impl JobProblems {
         self.blocked.post(text);
     }
 
-    /// Notes that the store answers, and that `done` is the last period that any replica has completed. `is_idle`
-    /// says that this replica has nothing to run now.
+    /// Notes that the store responds, and that `done` is the last period that any replica has completed.
+    /// `is_idle` says that this replica has nothing to run now.
     fn note_progress(&self, done: Option<Timestamp>, is_idle: bool) {
         self.blocked.end();
         if done < self.period {
@@ -395,20 +399,23 @@ impl JobProblems {
         }
 
         self.failed.end();
-        // After a long run, the next period is due at once. So the job is idle only after a run that was in time.
+        // After a long run, the next period is due at once. So the job is idle only after a run that finished
+        // within its period.
         if is_idle {
             self.overrun.end();
         }
     }
 }
 
-/// Reports why `job` ends. The program may exit because of that, so this waits briefly until the line is printed.
+/// Reports why `job` stops. The application may exit right afterwards, so this function waits briefly until
+/// the line is printed.
 fn report_and_flush(job: &Job, what: fmt::Arguments<'_>) {
     job.report(what);
     notices::flush();
 }
 
-/// Returns true if `error` is likely to pass within moments. An upgrade of the cluster takes longer than that.
+/// Returns true if `error` is transient. [`Error::NotUpgraded`] is not, because a cluster upgrade takes too
+/// long.
 fn is_outage(error: &Error) -> bool {
     error.kind() == ErrorKind::Unavailable && !matches!(error, Error::NotUpgraded { .. })
 }

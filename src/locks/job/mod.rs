@@ -36,7 +36,7 @@ type ErrorCallback = Box<dyn Fn(&str) + Send + Sync>;
 ///
 /// Every replica calls [`run`](Job::run) or [`run_blocking`](Job::run_blocking). When a period begins, one of
 /// them does the work. If it returns an error, panics or dies, another replica takes over. Periods that were
-/// missed entirely are not made up for.
+/// missed entirely are skipped.
 ///
 /// **Work outside the store can run again.** If a replica crashes after it has sent an email, but before the
 /// period is recorded as done, the next replica sends that email again. Only the writes that you pass to
@@ -64,12 +64,12 @@ type ErrorCallback = Box<dyn Fn(&str) + Send + Sync>;
 ///
 /// | situation | what happens |
 /// | --- | --- |
-/// | A run fails | That replica pauses for 1 s, and twice as long after each further failure, up to 5 minutes. The next period ends the pause |
+/// | A run fails | That replica backs off for 1 s, and twice as long after each further failure, up to 5 minutes. The next period ends the backoff |
 /// | A run outlasts its period | It completes the period in which it began. Then the current period runs at once |
-/// | Replicas have different schedules, as during a deploy | Each runs its current period if that began after the recorded one. So both schedules apply, but runs never overlap |
-/// | A deploy changes the time of a daily job | A replica that starts makes up for its current period only if that began at least 12 hours after the recorded one |
+/// | Replicas have different schedules, as during a deploy | Each runs its current period if that period began after the recorded one. So both schedules apply, but runs never overlap |
+/// | A deploy changes the time of a daily job | A starting replica catches up on its current period only if that period began at least 12 hours after the recorded one |
 /// | The record is deleted, unreadable, or more than 5 minutes in the future | A running replica writes back the last value that it saw, so the current period may run again. If it saw none, the job starts as a new one |
-/// | A backup is restored | The record goes back together with the job's results, so the current period runs unless the backup contains it |
+/// | A backup is restored | The record is rolled back together with the job's results, so the current period runs unless the backup contains it |
 #[must_use = "call `run` or `run_blocking` to take part in the job"]
 pub struct Job {
     store: Store,
@@ -117,7 +117,8 @@ impl Job {
     /// these messages are [printed](crate::set_notice_handler), so that a job never fails unnoticed.
     ///
     /// Either way, [`Status::warnings`](crate::Status::warnings) lists the failure until the job works again. It also
-    /// lists a run that takes longer than a period. That is no failure, so `report` does not hear of it.
+    /// lists a run that takes longer than a period. Such an overrun is not a failure, so it is not passed to
+    /// `report`.
     pub fn on_error(mut self, report: impl Fn(&str) + Send + Sync + 'static) -> Self {
         self.on_error = Some(Box::new(report));
         self
@@ -126,9 +127,9 @@ impl Job {
     /// Calls `work` whenever it is this replica's turn, until the store is closed. It works on any async runtime.
     ///
     /// A period is done when `work` returns `Ok`. If this replica loses the job's lock in the meantime, the
-    /// future of `work` is dropped. To stop taking part, drop the future of this call. Until then, it keeps the
-    /// store open, unless you call [`Store::shutdown`] or [`Store::close`]. Only a shutdown waits for the work to
-    /// be dropped, so `close` can leave the lock to expire.
+    /// future of `work` is dropped. To stop taking part, drop the future of this call. Until then, the future
+    /// keeps the store open, unless you call [`Store::shutdown`] or [`Store::close`]. Only a shutdown waits
+    /// for the work to be dropped, so `close` can leave the lock to expire.
     ///
     /// Each run uses a clone of `work`. If the closure owns a value that cannot be cloned, put it into an [`Arc`].
     /// Give your helper functions the error type `Box<dyn Error + Send + Sync>`, because `?` cannot convert a plain
@@ -136,8 +137,9 @@ impl Job {
     ///
     /// # Errors
     ///
-    /// Failed runs and outages do not end the job: see [`Job::on_error`]. It fails only if its TTL is too short,
-    /// if no thread can be started for its timer, or if the store can never write again, as a removed member.
+    /// Failed runs and outages do not end the job: see [`Job::on_error`]. The job fails only if its TTL is
+    /// too short, if no thread can be started for its timer, or if the store can never write again, for
+    /// example because its member was removed.
     pub async fn run(self, work: impl AsyncFn(JobRun) -> WorkResult + Clone) -> Result<(), Error> {
         let mut driver = JobDriver::new(self, JobSpan::Forever)?;
         while let Some(run) = driver.next_run().await? {
@@ -155,8 +157,8 @@ impl Job {
     /// Like [`Job::run`], but blocks this thread. A thread cannot be cancelled, so long work should check
     /// `run.lock().is_held()` between its steps, and return when that is false.
     ///
-    /// Closing the store makes it false at once, but the lock is released only when `work` has returned. If that
-    /// takes more than three seconds, the store closes, and the lock is left to expire.
+    /// Closing the store makes `is_held` false at once, but the lock is released only when `work` has
+    /// returned. If `work` takes more than three seconds, the store closes, and the lock is left to expire.
     ///
     /// # Errors
     ///
@@ -205,13 +207,13 @@ pub struct JobRun {
 
 impl JobRun {
     /// The time at which the period began. All attempts at one period get the same value, so another system
-    /// can use it to recognize a repeated request.
+    /// can use it as an idempotency key.
     #[must_use]
     pub fn period(&self) -> Timestamp {
         self.period
     }
 
-    /// The lock that this replica holds during the run, for its [token](Lock::token), for
+    /// The lock that this replica holds during the run, for its [fencing token](Lock::token), for
     /// [`Lock::is_held`] and for [`Transaction::check_held`].
     pub fn lock(&self) -> &Lock {
         &self.lock

@@ -1,4 +1,4 @@
-//! The planner decides what one replica does next for a periodic job.
+//! The planner decides what one service replica does next for a periodic job.
 //!
 //! It is a state machine without threads, a clock or a store. Its caller, the *driver*, carries out one
 //! [`JobAction`] at a time, and reports the outcome as a [`JobEvent`]. The first action is always a read.
@@ -16,7 +16,7 @@
 //!
 //! A replica reads the record again after it has acquired the job's lock, and its commit applies only while it
 //! still holds that lock. So no other replica can complete a period between that read and the commit. The
-//! commit also deletes the holder's key, so it cannot apply twice if it is repeated after a lost response.
+//! commit also deletes the holder's key, so it cannot apply twice if it is retried after a lost response.
 //! None of this depends on a clock.
 
 use std::mem;
@@ -25,10 +25,10 @@ use std::time::Duration;
 use super::Schedule;
 use crate::base::model::ids::{ClusterId, Timestamp, millis};
 
-/// Pause after a request to the store has failed, and after the first failed run of a period.
+/// Backoff after a request to the store has failed, and after the first failed run of a period.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 
-/// The pause after a failed run doubles up to this limit, so that a daily job still recovers within minutes.
+/// The backoff after a failed run doubles up to this limit, so that a daily job still recovers within minutes.
 const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// Longest sleep between two reads. A sleep is measured by the local clock, which stops while the machine is
@@ -36,14 +36,15 @@ const BACKOFF_MAX: Duration = Duration::from_secs(300);
 const SLEEP_MAX: Duration = Duration::from_secs(30);
 
 /// A record that lies further in the future than this comes from a wrong clock or a typo, and is replaced.
-/// A smaller lead is respected, because this replica's estimate of the cluster's time may be late.
+/// A record that is less far ahead is accepted, because this replica's estimate of the cluster's time may be
+/// late.
 const RECORD_LEAD_MAX: Duration = Duration::from_secs(300);
 
 /// A single run that starts at most this long before a period is meant for that period, because the clock of
 /// its host is ahead. Cron starts commands at whole minutes, so half a minute is furthest from any real start.
 const EARLY_START_MAX: Duration = Duration::from_secs(30);
 
-/// How many periods a replica takes care of.
+/// How many periods a service replica runs the job for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobSpan {
     /// All periods, as a service does.
@@ -112,22 +113,22 @@ enum JobPhase {
     Verifying(Timestamp),
 }
 
-/// The pause that a replica takes after its run has failed, so that the other replicas get their turn.
+/// The backoff of a service replica after a failed run, which lets the other replicas try.
 #[derive(Clone, Copy, Debug)]
 struct JobBackoff {
     period: Timestamp,
     delay: Duration,
-    /// The end of the pause, as the time since this replica has started the job.
+    /// The end of the backoff, as the time since this replica has started the job.
     until: Duration,
 }
 
-/// The decisions of one replica about one job.
+/// The state machine of one job on one service replica.
 #[derive(Debug)]
 pub struct Planner {
     schedule: Schedule,
     span: JobSpan,
     phase: JobPhase,
-    /// The last valid content of the record, from which it is restored if somebody deletes or garbles it.
+    /// The last valid content of the record, from which a deleted or corrupt record is repaired.
     last_valid_record: Option<Timestamp>,
     cluster: ClusterId,
     backoff: Option<JobBackoff>,
@@ -246,7 +247,8 @@ impl Planner {
     /// Returns true if `period` needs a run, given that the record names the period `done`.
     fn is_due(&self, period: Timestamp, done: Timestamp, started: Timestamp) -> bool {
         // Suppose that a deploy at noon moves a job from 02:00 to 03:00. The period of 03:00 was not missed,
-        // because the job ran an hour earlier. So it must not be made up for in the middle of the day.
+        // because the job ran an hour earlier. So that period must not get a catch-up run in the middle of
+        // the day.
         if self.waits_for_time_of_day() && period < started {
             return period.since(done) >= self.schedule.period_length() / 2;
         }
@@ -259,7 +261,7 @@ impl Planner {
         if self.waits_for_time_of_day() { period } else { earlier_by(period, self.schedule.period_length()) }
     }
 
-    /// Returns true if starting a replica is no reason to run the job, because it is meant for a time of day.
+    /// Returns true if the job waits for its time of day, instead of running as soon as a replica starts.
     fn waits_for_time_of_day(&self) -> bool {
         self.schedule.is_daily() && self.span == JobSpan::Forever
     }

@@ -19,8 +19,8 @@ const PERIOD_MAX: Duration = DAY.saturating_mul(366);
 /// When the periods of a [`Job`](super::Job) begin, by the cluster's clock. That clock never goes back, and stops
 /// while the leader's machine is suspended.
 ///
-/// In each period, each replica joins the queue of the job's lock and leaves it again. So choose periods that are
-/// much longer than those writes take.
+/// In each period, each service replica joins the queue of the job's lock and leaves it again. So choose
+/// periods that are much longer than those writes take.
 ///
 /// A schedule can also be parsed from text:
 ///
@@ -42,7 +42,7 @@ enum Recurrence {
 }
 
 impl Schedule {
-    /// Periods of the given length, counted from the start of 1970. For example, periods of ten minutes begin
+    /// Periods of the given length, counted from the Unix epoch. For example, periods of ten minutes begin
     /// at 12:00, 12:10 and so on. A new job runs at once, for the period that has already begun.
     ///
     /// [`Store::job`](crate::Store::job) refuses a length below a millisecond or above 366 days.
@@ -96,7 +96,7 @@ impl Schedule {
 }
 
 /// Parses `every DURATION`, such as `every 1h30m`, or `daily at HH:MM UTC`. The word `UTC` is required, so that
-/// nobody mistakes the time for a local one.
+/// nobody mistakes the time for local time.
 impl FromStr for Schedule {
     type Err = Error;
 

@@ -55,7 +55,7 @@ pub struct Now {
     /// The current time. It must be read before the writes of this step are submitted.
     pub time: Time,
     /// The root of this process's copy of the keys. It may be stale, but includes all changes up to the last
-    /// answered write. On a mirror, it does not reflect TTL renewals.
+    /// write that got a response. On a mirror, it does not reflect TTL renewals.
     pub root: Node,
     /// The index of the latest change that `root` includes.
     pub index: Index,
@@ -84,25 +84,26 @@ pub enum Input {
     Cancel(LeaseId, CallId),
     /// Checks whether the lease has expired or lost a key. Send this before reading its [`LeaseStatus`].
     Check(LeaseId),
-    /// Work begins under this lock, and will release it when it returns. Until then, [`Input::Close`] only
-    /// reports the lock as lost.
+    /// Work begins under this lock, and will release the lock when it returns. Until then, [`Input::Close`]
+    /// only reports the lock as lost.
     Work(LeaseId),
     /// Ends the lease because the local store has stopped.
     Stop(LeaseId),
-    /// Ends the lease and deletes its keys. If a call is given, it completes when the deletions are answered.
+    /// Ends the lease and deletes its keys. If a call is given, it completes when all deletions have a
+    /// response.
     Release(LeaseId, Option<CallId>),
     /// Releases the lease, and lets the ledger discard its state afterwards. The id must not be used again.
     Forget(LeaseId),
     /// Releases all leases without running work, because the store is closing. Leases that are opened
     /// afterwards end immediately.
     Close,
-    /// Reports the store's result for a write. Each write must be answered exactly once, in any order.
+    /// Reports the store's result for a write. Each write must get exactly one response, in any order.
     Answer(WriteId, WriteResult),
     /// The delay returned by [`Ledger::time_left`](super::Ledger::time_left) has elapsed.
     Tick,
 }
 
-/// An action that the ledger asks its caller to carry out.
+/// An action that the ledger's caller must carry out.
 #[derive(Debug)]
 pub enum Output {
     /// Submit this transaction to the store. Writes must be submitted in the order in which they are output.
@@ -114,7 +115,7 @@ pub enum Output {
     Changed(LeaseId),
     /// Tell the operator that a registration cannot get its key, or that it has the key again.
     Notice(String),
-    /// A registration has a problem that may need an operator, or has none any more.
+    /// A registration has a problem that may need an operator. `None` means that the problem has ended.
     Warning(LeaseId, Option<String>),
 }
 

@@ -4,37 +4,37 @@
 //! caller, the *driver*, does the I/O. In production, the driver is the `Renewer`.
 //!
 //! ```text
-//!   Open, Put, Release, …   ┌────────────────────┐   Write ──► store ──► Answer
-//!   Answer, Tick ─────────► │ step(now, input)   │ ► Done:     the result of a call
+//!   Open, Put, Release, …   ┌────────────────────┐   Write ──► store ──► Response
+//!   Response, Tick ───────► │ step(now, input)   │ ► Done:     the result of a call
 //!   now: clocks, local tree └────────────────────┘   Changed:  a loss, or a new key
 //! ```
 //!
-//! A *put* writes one key of a lease, and a *renewal* resets the TTL of all its keys. Both are sent to the
-//! store as a *write*, which is a transaction. The store's result for a write is its *answer*. The *local
-//! tree* is this process's copy of the store's keys.
+//! A *put* writes one key of a lease, and a *renewal* resets the TTL of all its keys, like a keepalive in
+//! etcd. Both are sent to the store as a *write*, which is a transaction. The store's result for a write is
+//! its *response*. The *local tree* is this process's copy of the store's keys.
 //!
 //! Start with `interface.rs` for the inputs and outputs, then read [`Ledger::step`]. `tracked_lease.rs` contains
 //! the rules for a single lease.
 //!
 //! # Requirements on the store
 //!
-//! The driver must submit the writes in order, but may report their answers in any order. The store must
+//! The driver must submit the writes in order, but may report their responses in any order. The store must
 //! support transactions, keep a local copy of the leased keys, and never apply a failed write after a later
 //! one. A mirror meets these requirements too. However, its copy does not show renewals, so the ledger takes
-//! the new modification index of a renewed key from the answer.
+//! the new modification index of a renewed key from the response.
 //!
 //! # Invariants
 //!
-//! - Each lease has at most one put or renewal in flight. Its answers therefore cannot be reordered, and it
-//!   knows the modification index of each key. Writes are conditional on these indexes, so that a lease never
-//!   renews or replaces a key that it has lost.
+//! - Each lease has at most one put or renewal in flight. Its responses therefore cannot be reordered, and
+//!   the lease knows the modification index of each key. Writes are conditional on these indexes, so that a
+//!   lease never renews or replaces a key that it has lost.
 //! - A lease counts as held for nine tenths of its TTL, measured from just before it sent the last successful
 //!   write that renewed all its keys. The process therefore learns of a loss before a key expires.
-//! - A loss is final, even if the key later turns out to exist. A registration has no such loss before its
-//!   end: it yields to another client only while that client's key exists.
-//! - While a registration lives, its key is there, or [`Ledger::problem`] says why not.
-//! - The key of a lock is not deleted while its work runs. After its release, the deletion is repeated until
-//!   the store has answered it.
+//! - A loss is final, even if the key later turns out to exist. A registration is the exception: until it
+//!   ends, it yields to another client only while that client's key exists.
+//! - While a registration lives, its key exists, or [`Ledger::problem`] says why not.
+//! - The key of a lock is not deleted while its work runs. After its release, the deletion is retried until
+//!   the store has processed it.
 //! - Leases with the same TTL are renewed in one write. If the store refuses that write, each lease retries
 //!   on its own immediately, so that the refusal harms only the lease that caused it.
 //! - No write is larger than `transaction_bytes`. A put fails if it would make the lease too large to renew.
@@ -85,7 +85,7 @@ pub struct Ledger {
     leases: BTreeMap<LeaseId, TrackedLease>,
     /// The leases that were released, and whose keys are being deleted. Each is also still in `leases`.
     releases: BTreeMap<LeaseId, Release>,
-    /// The writes that were sent to the store and have not been answered yet.
+    /// The writes that were sent to the store and have no response yet.
     writes: BTreeMap<WriteId, WritePurpose>,
     write_count: u64,
     directories: LockDirectories,
@@ -97,7 +97,7 @@ pub struct Ledger {
     is_closed: bool,
 }
 
-/// Why a write was sent, which determines how its answer is handled.
+/// Why a write was sent, which determines how its response is handled.
 #[derive(Debug)]
 enum WritePurpose {
     /// A put of one lease, or a renewal of one or more. Each lease is listed with the number of operations
@@ -138,8 +138,8 @@ impl Ledger {
     ///
     /// # Panics
     ///
-    /// If the input refers to a lease that was never opened or is already forgotten, or to a write that was
-    /// already answered.
+    /// If the input refers to a lease that was never opened or is already forgotten, or to a write that
+    /// already got its response.
     pub fn step(&mut self, now: &Now, input: Input, outputs: &mut Vec<Output>) {
         // A new cluster id means that the store was restored or recovered, so keys may have been rolled back.
         let previous_cluster = self.cluster.replace(now.cluster);
@@ -229,13 +229,13 @@ impl Ledger {
         self.leases.values().any(|tracked| tracked.is_working)
     }
 
-    /// Returns true if a write has not been answered yet, or a failed deletion will be repeated.
+    /// Returns true if a write is in flight, or a failed deletion will be retried.
     #[must_use]
     pub fn is_writing(&self) -> bool {
         !self.writes.is_empty() || self.releases.values().any(Release::will_retry)
     }
 
-    /// Returns the keys whose deletion was submitted but not yet answered. The store applies these deletions
+    /// Returns the keys whose deletion is in flight. The store applies these deletions
     /// before any write that is submitted from now on.
     pub fn released_keys(&self) -> impl Iterator<Item = &Key> {
         self.writes.values().filter_map(|purpose| match purpose {
@@ -244,7 +244,7 @@ impl Ledger {
         })
     }
 
-    /// Returns true if the ledger tracks no leases and waits for no answers.
+    /// Returns true if the ledger tracks no leases and waits for no responses.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.leases.is_empty() && self.releases.is_empty() && self.writes.is_empty()
@@ -476,7 +476,7 @@ impl Ledger {
             self.next_tick = Some(Timer::new(now.time, left));
         }
 
-        // A release is complete once all writes of the lease are answered.
+        // A release is complete once the lease has no write in flight.
         if let Some(release) = self.releases.get_mut(&lease)
             && release.deletions == 0
             && !is_writing
@@ -516,15 +516,15 @@ impl Ledger {
     }
 }
 
-/// Tracks the deletion of a released lease's keys. It is retried for as long as the store is unavailable,
-/// because keys can outlast their TTL in an outage.
+/// Tracks the deletion of a released lease's keys. The deletion is retried for as long as the store is
+/// unavailable, because keys can outlast their TTL in an outage.
 #[derive(Debug, Default)]
 struct Release {
     /// The nodes to delete, in order. The key of a lock is followed by the directories created for that lock.
     nodes: Vec<Node>,
     /// The keys and values that puts with an unknown outcome may have written.
     unconfirmed: BTreeSet<(Key, Vec<u8>)>,
-    /// The number of deletions that were sent to the store and have not been answered yet.
+    /// The number of deletions that were sent to the store and have no response yet.
     deletions: usize,
     /// The first error from deleting a key. It is returned to the caller without waiting for retries.
     error: Option<Error>,
@@ -568,7 +568,7 @@ impl Release {
     }
 
     /// Returns the time until the deletions are retried. Returns `None` if no retry is needed, or if some
-    /// deletions of the previous attempt are still unanswered.
+    /// deletions of the previous attempt are still in flight.
     fn time_left(&self, now: Time) -> Option<Duration> {
         if self.deletions > 0 {
             return None;

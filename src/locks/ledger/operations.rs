@@ -64,8 +64,8 @@ fn refresh(key: &Key, mode: PutMode, ttl: Duration) -> Operation {
     Operation::Put(PutCommand { key, mode, value, ttl_ms: Some(ttl_millis(ttl)), dir: false, refresh: true })
 }
 
-/// Marks the renewals in `transaction`, so that the store gives their keys extra time after an outage. Other kinds
-/// of leases have no use for that time, because their holders give them up when the TTL has passed.
+/// Marks the renewals in `transaction`, so that the store gives their keys a grace period after an outage.
+/// Other kinds of leases need no grace period, because their holders give them up when the TTL has passed.
 pub(super) fn mark_as_registration(transaction: &mut Transaction) {
     for operation in &mut transaction.operations {
         if let Operation::Put(put) = operation {

@@ -1,7 +1,7 @@
 //! [`TrackedLease`] tracks a single lease: its keys, its write in flight, and the puts queued behind that write.
 //!
 //! Much of this file deals with writes whose outcome is unknown, for example after a timeout. Such a write
-//! may have created or renewed keys. The lease finds out by looking at the local tree, and from the errors of
+//! may have created or renewed keys. The lease finds out by checking the local tree, and from the errors of
 //! later writes.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -27,14 +27,14 @@ use crate::state::tree::{Check, Expect, Transaction, Value};
 const KEYS_RENEWED_BY_PUT_MAX: usize = 32;
 
 /// Maximum number of puts that can be queued in one lease. A caller waits for each of them, so only a runaway
-/// program reaches this limit.
+/// application reaches this limit.
 const QUEUED_PUTS_MAX: usize = 65_536;
 
 /// Maximum number of puts with an unknown outcome that a lease remembers. Puts are sent one at a time, and
 /// each of these ran into a timeout, so only a few accumulate within one TTL.
 const UNKNOWN_PUTS_MAX: usize = 64;
 
-/// Longest pause between two attempts of a registration to get its key. Without this limit, a service with a
+/// Longest backoff between two attempts of a registration to get its key. Without this limit, a service with a
 /// long TTL would stay invisible for a long time after the cluster has returned or the key has become free.
 const REGISTRATION_RETRY_MAX: Duration = Duration::from_secs(1);
 
@@ -47,15 +47,15 @@ pub(super) struct TrackedLease {
     keys: BTreeMap<Key, Node>,
     /// An upper bound of the encoded size of the operations that renew all `keys`.
     pub(super) renewal_bytes: usize,
-    /// What has become of the key, if the lease is a registration.
+    /// The state of the key in the store, if the lease is a registration.
     presence: KeyPresence,
     /// The index at which `presence` was last seen to change.
     presence_index: Index,
     /// The key and value of a registration that has never been written. Each renewal tries to write them,
     /// until the lease owns a key.
     announced: Option<(Key, Vec<u8>)>,
-    /// If the store refuses the background writes of a registration, or another client has its key, the message
-    /// that says so. No caller waits for these writes, so the problem would otherwise go unnoticed.
+    /// Set while the store refuses the background writes of a registration, or another client has its key. No
+    /// caller waits for these writes, so the problem would otherwise go unnoticed.
     warning: Option<String>,
     /// A change of `warning` that still has to be reported with [`Output::Notice`].
     pub(super) notice: Option<String>,
@@ -129,7 +129,7 @@ impl TrackedLease {
         LeaseStatus { loss: self.current_loss(), remaining }
     }
 
-    /// Returns the lease's final loss, or else the temporary one of a registration whose key is taken.
+    /// Returns the lease's final loss, or else the temporary loss of a registration whose key is taken.
     fn current_loss(&self) -> Option<Loss> {
         if self.loss.is_none() && self.presence == KeyPresence::Taken {
             return Some(Loss::Deleted { key: self.keys().next()?.clone(), index: self.presence_index });
@@ -169,8 +169,8 @@ impl TrackedLease {
     /// Returns the time until the next renewal, or `None` if a write is in flight or there is nothing to
     /// renew.
     fn time_to_renewal(&self, now: Time) -> Option<Duration> {
-        // A put with an unknown outcome may still create the first key, so keep the timer running to look for
-        // it.
+        // A put with an unknown outcome may still create the first key, so keep the timer running to check
+        // for that key.
         let may_get_key = self.keys.is_empty() && !self.unknown_puts.is_empty();
         if self.write.is_none() && (self.is_alive() || may_get_key || self.announced.is_some()) {
             Some(self.next_renewal.left(now))
@@ -242,7 +242,7 @@ impl TrackedLease {
     }
 }
 
-/// Telling why a registration lacks its key.
+/// Reporting why a registration lacks its key.
 impl TrackedLease {
     /// Returns why this registration is not certain to have `key` in the store, or `None` if it is.
     pub(super) fn problem(&self, key: &Key, now: Time) -> Option<String> {
@@ -261,7 +261,8 @@ impl TrackedLease {
         }
     }
 
-    /// Returns the problem if it may need an operator. An outage is left out, because the store reports that.
+    /// Returns the problem if it may need an operator. An outage is left out, because the store reports
+    /// outages itself.
     pub(super) fn warning(&self) -> Option<&str> {
         if self.has_ended { None } else { self.warning.as_deref() }
     }
@@ -314,7 +315,7 @@ impl TrackedLease {
     }
 
     /// Starts the first write of a registration, and returns its transaction. If that write fails, the
-    /// renewals repeat it. Returns `None` if the lease has ended.
+    /// renewals retry it. Returns `None` if the lease has ended.
     pub(super) fn announce(&mut self, key: Key, value: Vec<u8>, now: &Now) -> Option<Transaction> {
         if self.has_ended {
             return None;
@@ -451,7 +452,7 @@ impl TrackedLease {
                 *known = node.clone();
             }
         }
-        // The key of a registration may have changed while this answer was on its way.
+        // The key of a registration may have changed while this response was in flight.
         if renews_all && self.presence == KeyPresence::Present {
             self.renewed = start;
             self.next_renewal = Timer::new(start, self.ttl / 3);
@@ -656,7 +657,7 @@ impl TrackedLease {
         true
     }
 
-    /// Returns the key that the put in flight is writing. Until the store answers, the lease cannot tell
+    /// Returns the key that the put in flight is writing. Until the store responds, the lease cannot tell
     /// whether a new node at this key comes from that put or from another write.
     fn key_in_progress(&self) -> Option<&Key> {
         self.write.as_ref()?.put.as_ref()?.key()
@@ -796,22 +797,23 @@ impl SentWrite {
     }
 }
 
-/// What is at the key of a registration. None of these states is final, so a registration outlasts whatever
-/// happens to its key. Other leases give up a key that has changed, so theirs are always `Present`.
+/// The state of a registration's key in the store. None of these states is final, so a registration outlasts
+/// whatever happens to its key. Other leases give up a key that has changed, so their keys are always
+/// `Present`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum KeyPresence {
-    /// The node that the registration has written.
+    /// The key holds the node that the registration has written.
     Present,
-    /// Nothing, so the registration writes its key again.
+    /// The key does not exist, so the registration writes it again.
     Missing,
-    /// An earlier file with this value, which a restore has brought back. The registration replaces it again.
+    /// A restore has brought back an earlier file with this value. The registration overwrites that file.
     RolledBack(Vec<u8>),
-    /// A node that another client has written. The registration waits until it is gone.
+    /// Another client has written the key. The registration waits until that client's node is gone.
     Taken,
 }
 
 impl KeyPresence {
-    /// Compares the node that a registration has `written` with the one that is `found` at its key later.
+    /// Compares the node that a registration has `written` with the node that is `found` at its key later.
     fn of(written: &Node, found: Option<&Node>) -> Self {
         match found {
             None => Self::Missing,
