@@ -5,35 +5,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::*;
 use crate::base::model::event::Change;
+use crate::base::model::random::Random;
 use crate::state::watch::filter::Filter;
 use crate::test_sizes::quick_and_long;
 
 /// Number of changes in a round.
 const CHANGES: u64 = 400;
 
-/// Random number generator (SplitMix64).
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % bound
-    }
-
-    fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
-        let at = usize::try_from(self.below(choices.len() as u64)).unwrap();
-        choices[at]
-    }
-
-    /// Pauses at random: usually not at all, sometimes long enough for other threads to get ahead.
-    fn pause(&mut self) {
-        match self.below(64) {
-            0 => thread::sleep(Duration::from_micros(50)),
-            1..=8 => thread::yield_now(),
-            _ => {}
-        }
+/// Pauses at random: usually not at all, sometimes long enough for other threads to get ahead.
+fn pause(random: &mut Random) {
+    match random.below(64) {
+        0 => thread::sleep(Duration::from_micros(50)),
+        1..=8 => thread::yield_now(),
+        _ => {}
     }
 }
 
@@ -87,7 +71,7 @@ fn write(hub: &Hub, tree: &AtomicU64, changes: &[Arc<Change>], history: usize, m
         let jump = if random.below(100) == 0 { random.below(30) } else { 0 };
         index = changes.len().min(index + 1 + usize::try_from(jump).unwrap());
         tree.store(changes[index - 1].index().get(), Ordering::SeqCst);
-        random.pause();
+        pause(&mut random);
         let _ = if jump == 0 {
             hub.publish(&changes[index - 1], None)
         } else {
@@ -99,14 +83,14 @@ fn write(hub: &Hub, tree: &AtomicU64, changes: &[Arc<Change>], history: usize, m
 
 fn follow(hub: &Arc<Hub>, changes: &[Arc<Change>], mut random: Random) {
     for _ in 0..random.below(200) {
-        random.pause();
+        pause(&mut random);
     }
-    let (path, recursive) = random.one_of(&[("/a", true), ("/a", false), ("/b", false), ("/", true)]);
+    let (path, recursive) = *random.pick(&[("/a", true), ("/a", false), ("/b", false), ("/", true)]);
     let request = WatchRequest {
         recursive,
         hidden: random.below(4) == 0,
         since: Some(Index::new(random.below(CHANGES))),
-        capacity: usize::try_from(random.one_of(&[1, 2, 3, 8, 128])).unwrap(),
+        capacity: usize::try_from(*random.pick(&[1, 2, 3, 8, 128])).unwrap(),
         ..watch(path)
     };
     let filter = Filter { recursive, hidden: request.hidden, ..filter(path) };
@@ -120,7 +104,7 @@ fn follow(hub: &Arc<Hub>, changes: &[Arc<Change>], mut random: Random) {
         let event =
             event.unwrap_or_else(|_| panic!("at {} of {:?}: {:?}", follower.next, watch, hub.stats()));
         follower.take(&event);
-        random.pause();
+        pause(&mut random);
     }
     // Check that no duplicates are left in the channel. A resync may still arrive, if the watcher fell behind
     // on changes that do not match it.
@@ -128,16 +112,16 @@ fn follow(hub: &Arc<Hub>, changes: &[Arc<Change>], mut random: Random) {
 }
 
 fn round(seed: u64) {
-    let mut random = Random(seed);
+    let mut random = Random::new(seed);
     let paths = ["/a", "/a/x", "/a/_h", "/b"];
-    let changes: Vec<_> = (1..=CHANGES).map(|index| set(random.one_of(&paths), index)).collect();
-    let history = usize::try_from(random.one_of(&[0, 1, 5, 50, 1_000])).unwrap();
+    let changes: Vec<_> = (1..=CHANGES).map(|index| set(paths[random.index(paths.len())], index)).collect();
+    let history = usize::try_from(*random.pick(&[0, 1, 5, 50, 1_000])).unwrap();
     let hub = hub(history);
     let tree = Arc::new(AtomicU64::new(0));
     let catch_up = {
         let tree = Arc::clone(&tree);
-        let mut random = Random(!seed);
-        let random = parking_lot::Mutex::new(move || random.pause());
+        let mut random = Random::new(!seed);
+        let random = parking_lot::Mutex::new(move || pause(&mut random));
         start_catch_up(&hub, move || {
             let index = tree.load(Ordering::SeqCst);
             // Pause after reading the tree, so that a resync is sometimes stale by the time it is sent.
@@ -148,7 +132,7 @@ fn round(seed: u64) {
     thread::scope(|scope| {
         for follower in 0..6 {
             let (hub, changes) = (&hub, &changes);
-            let random = Random(seed.wrapping_mul(6) + follower);
+            let random = Random::new(seed.wrapping_mul(6) + follower);
             scope.spawn(move || follow(hub, changes, random));
         }
         scope.spawn(|| write(&hub, &tree, &changes, history, random));
