@@ -9,12 +9,19 @@ use std::sync::atomic::Ordering;
 
 use crossbeam_utils::sync::ShardedLockWriteGuard;
 
+use super::snapshot_content::SnapshotContent;
 use super::state_machine::StateMachine;
 use super::{CallerAnswer, Outputs, ReplicaOutput};
+use crate::base::collections::SmallMap;
 use crate::base::model::codec::{self, DecodeError};
+use crate::base::model::dedup::{AppliedProposals, DedupResult};
+use crate::base::model::edit::{Author, Signature};
+use crate::base::model::entry::{Entry, EntryId, Membership, Payload};
 use crate::base::model::event::{Action, Change};
-use crate::base::model::ids::{Index, Timestamp};
-use crate::state::tree::{Command, Effect, Signature, Tree, TreeError, is_edit, v3};
+use crate::base::model::ids::{Index, MemberId, Timestamp};
+use crate::base::model::term_history::{EntryMark, TermHistory};
+use crate::state::tree::{Command, EditLog, Effect, Tree, TreeError, is_edit, v3};
+use crate::state::watch::History;
 
 /// Maximum number of commands that run before the tree's write lock is released to let readers in.
 const COMMANDS_PER_LOCK: usize = 64;
@@ -23,15 +30,153 @@ const COMMANDS_PER_LOCK: usize = 64;
 /// write lock is released to let readers in.
 pub(super) const STEPS_PER_LOCK: usize = 256;
 
-/// Committed command with the log time of its entry.
-pub(super) struct CommittedCommand<'a> {
+/// The state that results from the applied entries, apart from the tree. Unlike [`StateMachine`], it is not
+/// shared with other threads.
+pub(super) struct AppliedState {
+    pub(super) applied_proposals: AppliedProposals,
+    /// The cluster's membership as of the last applied entry.
+    pub(super) membership: Membership,
+    pub(super) applied: EntryId,
+    /// Log time of the last applied entry.
     pub(super) time: Timestamp,
+    /// The first entry of each recent Raft term, up to the last applied entry.
+    pub(super) terms: TermHistory,
+    /// Reusable buffers for [`AppliedState::apply`]. They are boxed, because each call moves them out and
+    /// back.
+    applier: Option<Box<Applier>>,
+    /// Caches the signature that names a member as an author, so that all edits of that member share one
+    /// allocation.
+    signatures: SmallMap<Option<MemberId>, Arc<Signature>>,
+    /// The author of edits if the member has no name: see
+    /// [`ReplicaConfig::name`](super::ReplicaConfig::name).
+    pub(super) name: Option<String>,
+}
+
+impl AppliedState {
+    pub(super) fn new(
+        applied_proposals: AppliedProposals,
+        membership: Membership,
+        applied: EntryId,
+        time: Timestamp,
+        terms: TermHistory,
+    ) -> Self {
+        Self {
+            applied_proposals,
+            membership,
+            applied,
+            time,
+            terms,
+            applier: None,
+            signatures: SmallMap::new(),
+            name: None,
+        }
+    }
+
+    /// Runs committed entries, and notifies the watchers and the callers. `caller_of` returns the token of
+    /// the caller that waits for an entry.
+    ///
+    /// Fails if an entry's command cannot be decoded, which never happens for commands that this version has
+    /// proposed.
+    pub(super) fn apply(
+        &mut self,
+        state: &StateMachine,
+        entries: &[Entry],
+        mut caller_of: impl FnMut(&Entry) -> Option<u64>,
+        outputs: &mut dyn Outputs,
+    ) -> Result<(), DecodeError> {
+        let mut applier = self.applier.take().unwrap_or_default();
+        let commands = entries.iter().filter_map(|entry| {
+            let command = self.admit(entry)?;
+            Some(CommittedCommand {
+                time: entry.time,
+                command,
+                caller: caller_of(entry),
+                member: self.proposer(entry),
+            })
+        });
+        state.set_busy(true);
+        let applied = applier.apply_all(state, commands, outputs);
+        state.set_busy(false);
+        self.applier = Some(applier);
+        applied
+    }
+
+    /// Records `entry` as applied, and returns the encoded command that the caller has to run. Returns `None`
+    /// if the entry contains no command, or if deduplication rejects it, for example as a retry of an applied
+    /// proposal.
+    pub(super) fn admit<'a>(&mut self, entry: &'a Entry) -> Option<&'a [u8]> {
+        assert!(entry.id.index == self.applied.index.next(), "entries are applied out of order");
+        if entry.id.term > self.applied.term {
+            self.terms.push(EntryMark::of(entry));
+        }
+        self.applied = entry.id;
+        self.time = entry.time;
+
+        match &entry.payload {
+            Payload::Noop => None,
+            Payload::Membership(membership) => {
+                self.applied_proposals.set_membership(membership);
+                self.membership = (**membership).clone();
+                self.signatures.clear();
+                None
+            }
+            Payload::Command(bytes) => {
+                let is_fresh = self.applied_proposals.admit(entry.proposal_id) == DedupResult::Fresh;
+                if is_fresh { Some(bytes) } else { None }
+            }
+        }
+    }
+
+    /// Returns a signature that names the member that proposed `entry`. The name comes from the membership,
+    /// so that a write without a user does not have to store its author in the log.
+    pub(super) fn proposer(&mut self, entry: &Entry) -> Arc<Signature> {
+        let member = entry.proposal_id.map(|id| id.member);
+        let contacts = &self.membership.contacts;
+        Arc::clone(self.signatures.get_or_insert_with(member, || {
+            let contact = match member {
+                Some(member) => contacts.get(&member),
+                // Proposals carry no id if the cluster has only one member, so that member is the author.
+                None => contacts.values().next(),
+            };
+            let name = contact.map(|contact| contact.name.clone()).filter(|name| !name.is_empty());
+            Arc::new(Signature { author: name.or(self.name.clone()).map(Author::Member), note: None })
+        }))
+    }
+
+    /// Captures the current state for a snapshot, including the applied proposals and the term history.
+    pub(super) fn capture(&self, state: &StateMachine) -> SnapshotContent {
+        let content = state.capture(self.applied_proposals.clone(), self.time);
+        SnapshotContent { terms: self.terms.clone(), ..content }
+    }
+
+    /// Replaces `self`, the tree, the history and the edit log with the content of a received snapshot.
+    pub(super) fn replace(
+        &mut self,
+        state: &StateMachine,
+        with: Self,
+        tree: Tree,
+        history: History,
+        edits: EditLog,
+    ) {
+        state.set_tree_bytes(tree.bytes());
+        let replaced = std::mem::replace(&mut *state.tree.write(), tree);
+        let _edits = std::mem::replace(&mut *state.edits(), edits);
+        let _ = state.hub.replace_history(history);
+        *self = with;
+        // Freeing a large tree takes a long time, so do it last, when no lock is held.
+        drop(replaced);
+    }
+}
+
+/// Committed command with the log time of its entry.
+struct CommittedCommand<'a> {
+    time: Timestamp,
     /// Encoded command.
-    pub(super) command: &'a [u8],
+    command: &'a [u8],
     /// Token of the caller that waits for the result.
-    pub(super) caller: Option<u64>,
+    caller: Option<u64>,
     /// Names the member that proposed the command. The edit log uses it if the command names no author.
-    pub(super) member: Arc<Signature>,
+    member: Arc<Signature>,
 }
 
 /// Command that is ready to run.
@@ -72,7 +217,7 @@ enum CommandResult {
 
 /// Runs commands in batches. Its buffers are empty between calls, and only kept to reuse their allocations.
 #[derive(Default)]
-pub(super) struct Applier {
+struct Applier {
     batch: Vec<DecodedCommand>,
     effects: Vec<Effect>,
     /// The token and result of each waiting caller.
@@ -88,7 +233,7 @@ impl Applier {
     /// Runs `commands` in order. After each batch, notifies the watchers, then the callers.
     ///
     /// Fails if a command cannot be decoded. All commands before that one have been applied.
-    pub(super) fn apply_all<'a>(
+    fn apply_all<'a>(
         &mut self,
         state: &StateMachine,
         mut commands: impl Iterator<Item = CommittedCommand<'a>>,

@@ -1,6 +1,16 @@
-//! Size limits of this member's log, and checks of whether a new record fits.
+//! Log space: the size limits of this member's log, whether a new record fits, and which members have space.
+//!
+//! # Space reports
+//!
+//! Each member measures its own log on every tick, and attaches the result to its messages. From these
+//! reports, followers know when to replace a leader, and callers learn why their writes are refused.
 
-use super::Replica;
+use std::time::Duration;
+
+use super::wire::{SpaceReport, StallReport};
+use super::{Outputs, Replica};
+use crate::base::model::ids::{MemberId, Timestamp};
+use crate::consensus::raft::{self, LogSpace, Role};
 use crate::consensus::wal::{Wal, WalError, WriteClass};
 
 /// Maximum size of the log, as a multiple of the size at which a snapshot is taken.
@@ -12,6 +22,29 @@ const LOG_SIZES_KEPT: u64 = 3;
 
 /// A full log keeps a sixteenth of its active segment free, so that it can still record Raft's votes and terms.
 const VOTE_RESERVE_DIVISOR: u32 = 16;
+
+/// Size of a record with a small value. A log without space for it counts as full.
+const DATA_BYTES: usize = 1 << 10;
+
+/// Log space in bytes that starting a Raft term requires: for the vote, and for the first entry, which may
+/// contain the membership.
+const NEW_TERM_BYTES: usize = 512;
+
+/// Writes wait for log space, for example while a snapshot is written, for at most this many election
+/// timeouts. If the shortage lasts longer, writes are refused immediately.
+const TIMEOUTS_TO_WAIT: u32 = 10;
+
+/// A log that was full is still reported as full until it has had space for this many ticks. Otherwise a disk
+/// that keeps filling up would move the leadership each time.
+const SPACE_TICKS: u32 = 100;
+
+/// A standalone store counts as full for at most this long after it has refused a write. Smaller writes may still
+/// fit, and one large write must not make the store unhealthy for ever.
+const REFUSAL_TIME: Duration = Duration::from_secs(5);
+
+/// Number of ticks between checks that the log's files still exist. A sync would notice that they were
+/// deleted, but an idle member does not sync.
+const PRESENCE_TICKS: u32 = 100;
 
 /// Whether the log has space for a record.
 pub(super) enum Availability {
@@ -67,7 +100,7 @@ impl Replica {
         matches!(self.space(self.with_vote_reserve(bytes), WriteClass::Freeing), Availability::Ready)
     }
 
-    pub(super) fn with_vote_reserve(&self, bytes: usize) -> usize {
+    fn with_vote_reserve(&self, bytes: usize) -> usize {
         let reserve = self.wal.as_ref().map_or(0, Wal::active_bytes) / VOTE_RESERVE_DIVISOR;
         (bytes + reserve as usize).min(self.record_bytes_max()).max(bytes)
     }
@@ -83,7 +116,7 @@ impl Replica {
     }
 
     /// Whether the log has reached its maximum size, and a new snapshot would make it shorter.
-    pub(super) fn is_log_full(&self) -> bool {
+    fn is_log_full(&self) -> bool {
         self.is_log_beyond(LOG_SIZES_MAX)
             && self.replicated.applied.index > self.snapshots.last_snapshot().index
     }
@@ -124,4 +157,318 @@ impl Replica {
     pub(super) fn log_growth(&self) -> u64 {
         if self.config.log_grows { self.state.tree_bytes() as u64 } else { 0 }
     }
+
+    /// Checks whether the log has space for new writes, tells the Raft core, and updates the report for
+    /// peers. Called on every tick.
+    pub(super) fn watch_space(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
+        if self.failure.is_some() || self.raft.is_stopped() {
+            return;
+        }
+
+        // From time to time, check that nobody has deleted the log's files.
+        self.space_watch.unchecked_ticks += 1;
+        if self.space_watch.unchecked_ticks >= PRESENCE_TICKS
+            && let Some(wal) = &self.wal
+        {
+            self.space_watch.unchecked_ticks = 0;
+            if let Err(removed) = wal.check_present()
+                && let Some(input) = self.fail(removed, outputs)
+            {
+                return self.step_raft(now, input, outputs);
+            }
+        }
+
+        self.check_missing(now, outputs);
+
+        // Report a full log at once, but withdraw that report only after the log has had space for a while.
+        self.measure_space();
+        let watch = &mut self.space_watch;
+        if watch.why_full.is_some() || watch.free_ticks >= SPACE_TICKS {
+            watch.report.full.clone_from(&watch.why_full);
+        }
+        watch.report.is_waiting = watch.blocked_ticks > 0;
+
+        // If writes are only waiting briefly, tell Raft that there is enough space, so that the
+        // leader stays.
+        let space = if watch.report.full.is_some() { LogSpace::Full } else { LogSpace::Enough };
+        self.note_space(now, self.identity.member, space, outputs);
+        self.space_watch.report.refusal = self.why_refused();
+        self.space_watch.report.stall = self.stall_report();
+        self.drop_outdated_reports(now, outputs);
+    }
+
+    /// Records that a standalone store has refused a write of `bytes` bytes. It has no ticks that would notice
+    /// the full log, or retry after a pause.
+    pub(super) fn note_refusal(&mut self, bytes: usize) {
+        if self.config.is_standalone {
+            self.space_watch.refused_bytes = bytes;
+            self.space_watch.refused_at = self.snapshots.now();
+            self.snapshots.retry_segment();
+        }
+    }
+
+    /// Adds to the report for peers that this leader refuses writes because its log is full. If the report
+    /// already gives a reason, that reason is kept.
+    pub(super) fn report_refusal(&mut self, why: &str) {
+        let why = format!("the log of member {} is full: {why}", self.name_of(self.identity.member));
+        self.space_watch.report.refusal.get_or_insert(why);
+    }
+
+    /// Checks whether the log has space for the write or entry that did not fit, or at least for a small write, and
+    /// stores the result in `space_watch`.
+    fn measure_space(&mut self) {
+        if self.snapshots.now() > self.space_watch.refused_at + REFUSAL_TIME {
+            self.space_watch.refused_bytes = 0;
+        }
+        let needed = match self.missing {
+            Some(missing) => self.with_vote_reserve(missing.bytes),
+            None => self.space_watch.refused_bytes,
+        };
+        let space = match self.why_snapshot_not_stored() {
+            // Space in the log is of no use without the snapshot, so the leader must not count on this member.
+            Some(why) => Availability::Full(why),
+            None => self.space(needed.max(DATA_BYTES), WriteClass::Ordinary),
+        };
+        // Room for a small write is of no use while all writes queue behind a large one. A slow disk needs seconds for
+        // the next segment, so another member should lead.
+        let space = match space {
+            Availability::Ready if self.is_blocked() && self.raft.is_disk_slow() => Availability::NotYet,
+            space => space,
+        };
+
+        let election_ticks = self.config.raft.election_ticks_max;
+        let log_bytes = self.log_bytes();
+        let watch = &mut self.space_watch;
+        match space {
+            Availability::Ready => {
+                watch.free_ticks = watch.free_ticks.saturating_add(1);
+                watch.blocked_ticks = 0;
+                watch.refused_bytes = 0;
+                watch.why_full = None;
+            }
+            Availability::NotYet => {
+                watch.blocked_ticks = watch.blocked_ticks.saturating_add(1);
+                if watch.blocked_ticks > election_ticks {
+                    let why = format!("the log has {log_bytes} bytes and waits for the disk to free space");
+                    watch.free_ticks = 0;
+                    watch.why_full = Some(why);
+                }
+            }
+            Availability::Full(why) => {
+                watch.blocked_ticks = 0;
+                watch.free_ticks = 0;
+                watch.why_full = Some(why);
+            }
+        }
+    }
+
+    /// If a standalone store has refused a write, checks whether its log has space again. A member of a
+    /// cluster does this on every tick, but a standalone store has no ticks.
+    pub(super) fn measure_space_without_ticks(&mut self) {
+        let SpaceWatch { refused_bytes, why_full, .. } = &self.space_watch;
+        if self.config.is_standalone && (*refused_bytes > 0 || why_full.is_some()) {
+            self.measure_space();
+        }
+    }
+
+    /// Whether the log is full, or has failed to create a segment or a snapshot. The owner of a standalone store then
+    /// has to flush about once a second, so that the store notices free space without a write.
+    #[must_use]
+    pub fn needs_retry(&self) -> bool {
+        let Some(wal) = self.wal.as_ref().filter(|_| self.failure.is_none()) else { return false };
+        self.lacks_space()
+            || self.is_waiting_for_term()
+            || wal.has_spare_failed()
+            || self.snapshot_error().is_some()
+    }
+
+    pub(super) fn has_space_for_small_write(&mut self) -> bool {
+        !matches!(self.space(DATA_BYTES, WriteClass::Ordinary), Availability::Full(_))
+    }
+
+    /// Checks that the log has space to start a Raft term, which a standalone store must do before its first
+    /// write. The error explains why there is no space.
+    pub(crate) fn check_space_for_term(&mut self) -> Result<(), String> {
+        match self.space(NEW_TERM_BYTES, WriteClass::Freeing) {
+            Availability::Ready | Availability::NotYet => Ok(()),
+            Availability::Full(why) => {
+                self.note_refusal(NEW_TERM_BYTES);
+                Err(why)
+            }
+        }
+    }
+
+    /// Whether this is a standalone store that could not yet elect itself leader because its disk is full.
+    /// The Raft core must not be stepped then, because it would try to write the new boot id to the log.
+    pub(super) fn is_waiting_for_term(&self) -> bool {
+        self.config.is_standalone && self.raft.role() != Role::Leader
+    }
+
+    /// Whether this member's log was too full for new writes when it was last measured.
+    pub(super) fn lacks_space(&self) -> bool {
+        self.space_watch.why_full.is_some()
+    }
+
+    /// Whether the log waits for a new segment or a snapshot, and no longer than a slow but working disk needs for that.
+    pub(super) fn expects_space_soon(&self) -> bool {
+        (1..=self.config.raft.store_ticks()).contains(&self.space_watch.blocked_ticks)
+    }
+
+    /// Whether writes have waited for space for so long that they are refused now.
+    pub(super) fn has_waited_for_long(&self) -> bool {
+        let election = self.config.raft.election_ticks_max;
+        self.space_watch.blocked_ticks > election.saturating_mul(TIMEOUTS_TO_WAIT)
+    }
+
+    /// Returns why this member's log is full, or `None` if it had space when it was last measured.
+    pub(crate) fn why_log_full(&self) -> Option<&str> {
+        self.space_watch.why_full.as_deref()
+    }
+
+    /// Returns the report on this member's log space, which the owner attaches to messages to peers.
+    #[must_use]
+    pub fn space_report(&self) -> &SpaceReport {
+        &self.space_watch.report
+    }
+
+    /// Whether `report` differs from the last report of `member`. If it does not, there is no need to pass it
+    /// to the replica as [`ReplicaInput::Space`](super::ReplicaInput::Space).
+    #[must_use]
+    pub fn is_new_report(&self, member: MemberId, report: &SpaceReport) -> bool {
+        match self.reports.get(&member) {
+            Some(known) => known != report,
+            None => *report != SpaceReport::default(),
+        }
+    }
+
+    pub(super) fn handle_space_report(
+        &mut self,
+        now: Timestamp,
+        member: MemberId,
+        report: SpaceReport,
+        outputs: &mut dyn Outputs,
+    ) {
+        let space = match &report {
+            SpaceReport { full: Some(_), .. } => LogSpace::Full,
+            SpaceReport { is_waiting: true, .. } => LogSpace::Soon,
+            _ => LogSpace::Enough,
+        };
+        // Followers repeat the refusal of their leader, so it says nothing about them.
+        let refuses = report.refusal.is_some() && self.raft.role() != Role::Leader;
+        let is_stuck = refuses || report.stall != StallReport::default();
+        if self.raft.is_reported_stuck(member) != is_stuck {
+            self.step_raft(now, raft::Input::Stuck { member, is_stuck }, outputs);
+        }
+
+        if report == SpaceReport::default() {
+            self.reports.remove(&member);
+        } else {
+            self.reports.insert(member, report);
+        }
+        self.note_space(now, member, space, outputs);
+    }
+
+    /// On a follower, forgets the space reports of all members except the leader. Followers do not hear from
+    /// each other, so these reports would never be updated.
+    fn drop_outdated_reports(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
+        let leader = self.raft.leader();
+        if leader == Some(self.identity.member) {
+            return;
+        }
+        let outdated = self.reports.keys().copied().filter(|member| Some(*member) != leader);
+        for member in outdated.collect::<Vec<_>>() {
+            self.handle_space_report(now, member, SpaceReport::default(), outputs);
+        }
+    }
+
+    fn note_space(&mut self, now: Timestamp, member: MemberId, space: LogSpace, outputs: &mut dyn Outputs) {
+        if self.raft.space_of(member) != space {
+            self.step_raft(now, raft::Input::Space { member, space }, outputs);
+        }
+    }
+
+    /// Returns why the log of the peer `member` is full, or `None` if that peer does not report a full log.
+    #[must_use]
+    pub fn why_full(&self, member: MemberId) -> Option<&str> {
+        self.reports.get(&member)?.full.as_deref()
+    }
+
+    /// Returns why the leader currently refuses writes for lack of space. Returns `None` if it does not
+    /// refuse them, or if no leader is known.
+    #[must_use]
+    pub fn why_refused(&self) -> Option<String> {
+        let me = self.identity.member;
+        let leader = self.raft.leader()?;
+        if leader != me {
+            return self.reports.get(&leader)?.refusal.clone();
+        }
+        let is_waiting = self.space_watch.blocked_ticks > 0 && !self.has_waited_for_long();
+        match &self.space_watch.why_full {
+            Some(_) if is_waiting || self.raft.can_hand_over() => None,
+            Some(why) => Some(format!("the log of member {} is full: {why}", self.name_of(me))),
+            None => self.why_no_quorum(),
+        }
+    }
+
+    /// Returns why writes through this member are refused for lack of space: either the leader refuses them,
+    /// or this member cannot store the leader's entries or snapshot. Returns `None` if neither is the case.
+    #[must_use]
+    pub fn why_read_only(&self) -> Option<String> {
+        if let Some(why) = self.why_refused() {
+            return Some(why);
+        }
+        let why = self.space_watch.why_full.as_ref().filter(|_| self.lacks_leaders_data())?;
+        Some(format!("the log of member {} is full: {why}", self.name_of(self.identity.member)))
+    }
+
+    /// Whether this member has failed to store an entry or a snapshot of its leader.
+    pub(super) fn lacks_leaders_data(&self) -> bool {
+        self.missing.is_some() || self.why_snapshot_not_stored().is_some()
+    }
+
+    /// Describes a lack of log space, on the leader or on this member, that may explain why a write has timed
+    /// out. Returns `None` if there is no such lack.
+    #[must_use]
+    pub fn why_blocked(&self) -> Option<String> {
+        self.why_refused().or_else(|| self.space_watch.why_full.clone())
+    }
+
+    /// If so many followers have full logs that this leader cannot commit writes, returns a message that
+    /// names them.
+    pub(super) fn why_no_quorum(&self) -> Option<String> {
+        if !self.raft.lacks_space_quorum() {
+            return None;
+        }
+        let reasons = self.raft.membership().members().filter_map(|member| {
+            let why = self.reports.get(&member)?.full.as_ref()?;
+            Some(format!("that of member {} is full: {why}", self.name_of(member)))
+        });
+        let reasons = reasons.collect::<Vec<_>>().join("; ");
+        Some(format!("too few members have space in their logs; {reasons}"))
+    }
+
+    pub(super) fn name_of(&self, member: MemberId) -> String {
+        let contact = self.raft.membership().contacts.get(&member);
+        let name = contact.map(|contact| contact.name.clone()).filter(|name| !name.is_empty());
+        name.unwrap_or_else(|| member.to_string())
+    }
+}
+
+/// The latest measurements of whether this member's log has space for new writes.
+#[derive(Debug, Default)]
+pub(super) struct SpaceWatch {
+    /// Number of ticks since the last check that the log's files still exist.
+    unchecked_ticks: u32,
+    /// Size of the last write that a standalone store has refused, and the monotonic time of that. Reset to 0
+    /// once the log has space for it.
+    refused_bytes: usize,
+    refused_at: Duration,
+    /// Number of ticks for which writes have waited for space.
+    blocked_ticks: u32,
+    /// Number of ticks for which the log has had space.
+    free_ticks: u32,
+    /// The reason why the log is full, or `None` if it is not.
+    why_full: Option<String>,
+    /// The report that this member attaches to its messages to peers.
+    report: SpaceReport,
 }

@@ -41,22 +41,22 @@
 //! - A *snapshot mark* is a log record which says that a snapshot is complete. Recovery ignores a snapshot
 //!   without a mark.
 //!
-//! # Where to find it
+//! # Modules
 //!
-//! | question | open |
+//! | module | topic |
 //! | --- | --- |
-//! | What follows from an input? | `step` |
-//! | How is a replica opened: new cluster, bootstrap, join, or recovery from its disk? | `open` |
-//! | How do committed commands run, and when do watchers learn of them? | `apply`, `state_machine` |
-//! | Which writes are refused or delayed when the log or the disk is full? | `admission` |
-//! | How long may the log become, and which members have space? | `log_space`, `space_watch` |
-//! | Why do writes make no progress? | `stalls` |
-//! | When is a snapshot taken, sent, received and installed? | `snapshots`, `early_snapshots`, `snapshot_content` |
-//! | How does a removed member go on as a new one? | `rejoin` |
-//! | What do members compare to detect that their logs have diverged? | `log_marks` |
-//! | Where does log time come from? | `clock`, `lag_file` |
-//! | How are messages between members encoded? | `wire` |
-//! | How does a mirror update its tree without Raft? | `mirrored` |
+//! | `step` | handling an input, and executing the outputs of the Raft core |
+//! | `open` | opening a replica: new cluster, bootstrap, join, recovery from disk, and rejoining under a new id |
+//! | `apply` | running committed commands, and publishing their changes |
+//! | `state_machine`, `tree_lock` | the state that other threads read, and how a mirror updates it without Raft |
+//! | `admission` | delaying or refusing writes when the log or the disk is full |
+//! | `log_space` | the log's size limits, and which members have space |
+//! | `stalls` | explaining why writes make no progress |
+//! | `snapshots`, `snapshot_content` | taking, sending, receiving and installing snapshots, and their format |
+//! | `background` | the disk work that the owner runs on other threads |
+//! | `pending_syncs`, `waiting_callers` | messages that wait for an fsync, and callers that wait for an entry |
+//! | `clock`, `lag_file` | log time |
+//! | `wire` | the encoding of messages between members |
 //!
 //! # Invariants
 //!
@@ -70,21 +70,14 @@ mod admission;
 mod apply;
 mod background;
 mod clock;
-mod early_snapshots;
 #[cfg(feature = "testing")]
 mod inspection;
 mod lag_file;
-mod log_marks;
 mod log_space;
-#[cfg(feature = "connect")]
-mod mirrored;
 mod open;
-mod pending_changes;
 mod pending_syncs;
-mod rejoin;
 pub(crate) mod snapshot_content;
 mod snapshots;
-mod space_watch;
 mod stalls;
 mod state_machine;
 mod step;
@@ -112,15 +105,21 @@ use crate::base::collections::SmallMap;
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::{Entry, EntryId, LogAppend};
 use crate::base::model::ids::{BootId, MemberId, Term, Timestamp};
+use crate::base::model::term_history::{EntryMark, TermHistory};
 use crate::consensus::raft::events::RaftEvent;
 use crate::consensus::raft::{
     self, Envelope, LeaderError, LeaderResponse, ProposalError, Raft, Request, StopReason,
 };
-use crate::consensus::wal::{Disk, Identity, SnapshotHeader, SnapshotKind, Wal, WalConfig, WalError};
+use crate::consensus::wal::{
+    Disk, Identity, SnapshotHeader, SnapshotKind, Wal, WalConfig, WalError, WriteClass,
+};
 use crate::state::tree::{Command, EditLimits, TreeError};
 use crate::state::watch::{CatchUp, HistoryLimits};
 use snapshot_content::SnapshotContent;
 use wire::SpaceReport;
+
+/// Upper bound for the size of a record that contains only the commit index.
+const COMMIT_RECORD_BYTES: usize = 32;
 
 /// Configuration that a replica is opened with.
 #[derive(Clone, Debug)]
@@ -344,16 +343,16 @@ pub struct Replica {
     lag_file: Option<lag_file::LagFile>,
     writes: pending_syncs::PendingSyncs,
     state: Arc<StateMachine>,
-    replicated: state_machine::AppliedState,
+    replicated: apply::AppliedState,
     proposals: waiting_callers::WaitingCallers,
-    changes: Vec<pending_changes::PendingChange>,
+    changes: Vec<step::PendingChange>,
     snapshots: snapshots::Snapshots,
-    early_snapshots: early_snapshots::EarlySnapshots,
+    early_snapshots: snapshots::EarlySnapshots,
     blocked: admission::BlockedProposals,
     /// The leader's entry that did not fit into this member's log. Until it does, the leader is asked to send no
     /// entries.
     missing: Option<admission::MissingEntry>,
-    space_watch: space_watch::SpaceWatch,
+    space_watch: log_space::SpaceWatch,
     /// The latest report of each peer that is short of log space or stalls. Peers that report no problem are left out.
     reports: SmallMap<MemberId, SpaceReport>,
     /// The error with which the log has failed. Once it is set, nothing more is written.
@@ -539,5 +538,57 @@ impl Replica {
     #[must_use]
     pub fn failure(&self) -> Option<&Arc<WalError>> {
         self.failure.as_ref()
+    }
+
+    /// Returns the recent terms of the log, including those that are not applied yet.
+    #[must_use]
+    pub fn term_history(&self) -> TermHistory {
+        let mut terms = self.replicated.terms.clone();
+        for first in self.raft.term_starts_after(self.replicated.applied.term) {
+            terms.push(first);
+        }
+        terms
+    }
+
+    /// Returns the id and log time of the entry `id`, which members compare to detect diverged logs. Returns
+    /// `None` if the entry is not available here. This may read from disk.
+    #[must_use]
+    pub fn mark_of(&self, id: EntryId) -> Option<EntryMark> {
+        // The time of the last applied entry is in memory. Do not use it if it may come from a snapshot,
+        // because a snapshot's time can be later than the time of its last entry.
+        if id == self.replicated.applied && id != self.last_snapshot() {
+            return Some(EntryMark { time: self.replicated.time, id });
+        }
+        if self.raft.term_at(id.index) != Some(id.term) {
+            return None;
+        }
+        if let Some(entry) = self.raft.entry_in_memory(id.index) {
+            return Some(EntryMark::of(entry));
+        }
+        let stored = self.wal.as_ref()?.entries(id.index, id.index, 1).ok()?;
+        stored.iter().find(|entry| entry.id == id).map(EntryMark::of)
+    }
+
+    /// Returns the highest boot id, which numbers the starts of a member, among the applied proposals of
+    /// `member`.
+    #[must_use]
+    pub fn newest_boot_of(&self, member: MemberId) -> BootId {
+        self.replicated.applied_proposals.newest_boot(member)
+    }
+
+    /// Writes the commit index to the log, without a sync. The owner calls this when writes pause.
+    ///
+    /// Normally the commit index is stored only together with the next entry. Without this call, a member
+    /// that crashes would not know that its last write was committed, and would not notice if a leader that
+    /// has lost this write replaced it.
+    pub fn record_commit_index(&mut self) {
+        let Some(wal) = &mut self.wal else { return };
+        if self.failure.is_none()
+            && wal.try_ensure_space(COMMIT_RECORD_BYTES, WriteClass::Ordinary).unwrap_or(false)
+        {
+            // An error can be ignored: the stored commit index is only a hint, and a failed append leaves the
+            // log unchanged.
+            let _ = wal.append_commit_hint(self.raft.committed());
+        }
     }
 }

@@ -1,18 +1,24 @@
 //! Snapshots of a replica: writing, sending, receiving and installing them, and releasing the log that they
 //! replace.
+//!
+//! # Early snapshots
+//!
+//! A small standalone store takes a snapshot before its log is large.
+//!
+//! A start replays the log after the last snapshot. With the default limit of 64 MiB, that can take a second,
+//! although a snapshot of a hundred keys loads in milliseconds.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use super::apply::AppliedState;
 use super::background::{BackgroundJob, CheckedSnapshot, JobKind, JobOutcome, OnFullDisk, SnapshotJob};
-use super::early_snapshots::EarlySnapshots;
 use super::snapshot_content::SnapshotContent;
-use super::state_machine::AppliedState;
 use super::{CallerAnswer, Outputs, Replica, ReplicaOutput, RevisionLog};
 use crate::base::model::entry::EntryId;
-use crate::base::model::ids::{LogIndex, MemberId, Term};
+use crate::base::model::ids::{Index, LogIndex, MemberId, Term};
 use crate::consensus::raft::{self, Envelope, Message};
 use crate::consensus::wal::{
     self, SnapshotHeader, SnapshotKind, SnapshotReceiver, Wal, WalError, WriteClass,
@@ -27,6 +33,15 @@ const MARK_BYTES: usize = 256;
 
 /// Pause before a failed snapshot or log segment is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// A store is small up to this much memory, including its histories. The limit bounds the time that closing takes.
+const EARLY_STATE_BYTES_MAX: u64 = 16 << 20;
+
+/// Fewer entries and changes than this replay in a few milliseconds. A few large values thus cause no snapshot.
+const EARLY_REPLAY_STEPS_MIN: u64 = 2_000;
+
+/// An open store takes no snapshot while its log still grows through the small first segments.
+const EARLY_LOG_BYTES_MIN: u64 = 4 << 20;
 
 /// Progress of writing, sending and receiving snapshots, and of preparing log segments.
 pub(super) struct Snapshots {
@@ -511,5 +526,51 @@ impl Replica {
             outputs.push(ReplicaOutput::Answer { token, answer: CallerAnswer::Unknown });
         }
         outputs.push(ReplicaOutput::Installed(snapshot));
+    }
+
+    /// Whether a snapshot would be quick to write, and would noticeably shorten the next start.
+    pub(crate) fn would_snapshot_speed_up_start(&self) -> bool {
+        if !self.config.snapshots_early || !self.has_log() {
+            return false;
+        }
+        if self.failure.is_some() || self.lacks_space() || self.is_waiting_for_term() {
+            return false;
+        }
+
+        // One transaction can make many changes, and a refused write makes none.
+        let entries = self.applied().index.get() - self.last_snapshot().index.get();
+        let changes = self.state.tree().index().get() - self.early_snapshots.snapshot_index.get();
+        entries.max(changes) >= EARLY_REPLAY_STEPS_MIN
+            && self.state.bytes() <= EARLY_STATE_BYTES_MAX
+            && !self.is_log_removed()
+    }
+
+    /// Whether an open store should take an early snapshot now. The snapshot must be smaller than the log that it
+    /// replaces.
+    fn is_early_snapshot_due(&mut self) -> bool {
+        // Measuring the state takes several locks, so decide once for each segment instead of each write.
+        let sealed_bytes = self.sealed_bytes();
+        if self.early_snapshots.sealed_bytes == sealed_bytes {
+            return false;
+        }
+        self.early_snapshots.sealed_bytes = sealed_bytes;
+
+        self.would_snapshot_speed_up_start()
+            && self.sealed_bytes_after_snapshot() >= EARLY_LOG_BYTES_MIN.max(self.state.bytes())
+    }
+}
+
+/// What a replica remembers between two decisions.
+pub(super) struct EarlySnapshots {
+    /// Index of the tree in the newest snapshot.
+    snapshot_index: Index,
+    /// Size of the sealed segments at the last decision.
+    sealed_bytes: u64,
+}
+
+impl EarlySnapshots {
+    /// Starts to count from a snapshot of the tree at `snapshot_index`.
+    pub(super) fn after(snapshot_index: Index) -> Self {
+        Self { snapshot_index, sealed_bytes: 0 }
     }
 }

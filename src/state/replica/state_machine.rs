@@ -1,4 +1,7 @@
-//! Replicated state machine: the tree, the applied proposals, and the watchers of this member.
+//! The replicated state machine as other threads see it: the tree, its histories and its watchers.
+//!
+//! On a member, `apply` changes this state by running commands. A mirror, which follows a member without taking
+//! part in Raft, runs no commands. It receives finished changes, or a complete copy of the content.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -6,24 +9,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use crossbeam_utils::sync::ShardedLockReadGuard;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::Outputs;
-use super::apply::{Applier, CommittedCommand, STEPS_PER_LOCK};
+use super::apply::STEPS_PER_LOCK;
 use super::snapshot_content::{SnapshotContent, SnapshotMeta};
 use super::tree_lock::TreeLock;
-use crate::base::collections::SmallMap;
-use crate::base::model::codec::DecodeError;
-use crate::base::model::dedup::{AppliedProposals, DedupResult};
-use crate::base::model::edit::{Author, Signature};
-use crate::base::model::entry::{Entry, EntryId, Membership, Payload};
-use crate::base::model::ids::{Index, MemberId, Timestamp};
+use crate::base::model::dedup::AppliedProposals;
+#[cfg(feature = "connect")]
+use crate::base::model::event::Change;
+use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
-use crate::base::model::term_history::{EntryMark, TermHistory};
+use crate::base::model::term_history::TermHistory;
 use crate::base::node::Node;
 use crate::state::revisions::Revisions;
 use crate::state::tree::{EditLog, Tree};
-use crate::state::watch::HistoryExcerpt;
 use crate::state::watch::{
-    CatchUp, History, Hub, SlowWatchers, UndoableHistory, Watch, WatchRequest, WatchStats,
+    CatchUp, History, HistoryExcerpt, Hub, SlowWatchers, UndoableHistory, Watch, WatchRequest, WatchStats,
 };
 
 /// The part of a replica that other threads use: the tree, the edit log, the watchers and the v3 history.
@@ -101,7 +100,7 @@ impl StateMachine {
         self.is_busy.load(Ordering::Relaxed)
     }
 
-    fn set_busy(&self, is_busy: bool) {
+    pub(super) fn set_busy(&self, is_busy: bool) {
         self.is_busy.store(is_busy, Ordering::Relaxed);
     }
 
@@ -235,148 +234,44 @@ impl StateMachine {
         let tree = self.tree();
         (tree.index(), tree.get(key).ok().cloned())
     }
+
+    /// Applies `changes` to a mirror's tree atomically, advances the tree to `index` and `time`, and notifies
+    /// the watchers.
+    ///
+    /// Returns whether the caller has to start the catch-up thread for slow watchers. Returns `None`, and
+    /// changes nothing, if the changes are inconsistent with the tree.
+    #[cfg(feature = "connect")]
+    pub(crate) fn follow(&self, changes: &[Arc<Change>], index: Index, time: Timestamp) -> Option<CatchUp> {
+        let mut tree = self.tree.write_again();
+        let effects = tree.apply_changes(changes, index, time)?;
+        self.set_tree_bytes(tree.bytes());
+        drop(tree);
+
+        let mut catch_up = CatchUp::NotNeeded;
+        for effect in effects {
+            // A mirror does not receive every change, so step over any gap in the indexes first.
+            self.hub.pass_to(Index::new(effect.change.index().get() - 1));
+            if self.hub.publish(&effect.change, effect.removed.as_ref()) == CatchUp::Start {
+                catch_up = CatchUp::Start;
+            }
+        }
+        self.hub.pass_to(index);
+        Some(catch_up)
+    }
+
+    /// Replaces a mirror's tree and history. Their index must not be less than the current one. Returns
+    /// whether the caller has to start the catch-up thread for slow watchers.
+    #[cfg(feature = "connect")]
+    pub(crate) fn replace(&self, tree: Tree, history: History) -> CatchUp {
+        self.set_tree_bytes(tree.bytes());
+        // Freeing a large tree is slow, so keep the old one until the lock has been released.
+        let _replaced = std::mem::replace(&mut *self.tree.write(), tree);
+        self.hub.replace_history(history)
+    }
 }
 
 impl Drop for StateMachine {
     fn drop(&mut self) {
         self.close();
-    }
-}
-
-/// The state that results from the applied entries, apart from the tree. Unlike [`StateMachine`], it is not
-/// shared with other threads.
-pub(super) struct AppliedState {
-    pub(super) applied_proposals: AppliedProposals,
-    /// The cluster's membership as of the last applied entry.
-    pub(super) membership: Membership,
-    pub(super) applied: EntryId,
-    /// Log time of the last applied entry.
-    pub(super) time: Timestamp,
-    /// The first entry of each recent Raft term, up to the last applied entry.
-    pub(super) terms: TermHistory,
-    /// Reusable buffers for [`AppliedState::apply`]. They are boxed, because each call moves them out and
-    /// back.
-    applier: Option<Box<Applier>>,
-    /// Caches the signature that names a member as an author, so that all edits of that member share one
-    /// allocation.
-    signatures: SmallMap<Option<MemberId>, Arc<Signature>>,
-    /// The author of edits if the member has no name: see
-    /// [`ReplicaConfig::name`](super::ReplicaConfig::name).
-    pub(super) name: Option<String>,
-}
-
-impl AppliedState {
-    pub(super) fn new(
-        applied_proposals: AppliedProposals,
-        membership: Membership,
-        applied: EntryId,
-        time: Timestamp,
-        terms: TermHistory,
-    ) -> Self {
-        Self {
-            applied_proposals,
-            membership,
-            applied,
-            time,
-            terms,
-            applier: None,
-            signatures: SmallMap::new(),
-            name: None,
-        }
-    }
-
-    /// Runs committed entries, and notifies the watchers and the callers. `caller_of` returns the token of
-    /// the caller that waits for an entry.
-    ///
-    /// Fails if an entry's command cannot be decoded, which never happens for commands that this version has
-    /// proposed.
-    pub(super) fn apply(
-        &mut self,
-        state: &StateMachine,
-        entries: &[Entry],
-        mut caller_of: impl FnMut(&Entry) -> Option<u64>,
-        outputs: &mut dyn Outputs,
-    ) -> Result<(), DecodeError> {
-        let mut applier = self.applier.take().unwrap_or_default();
-        let commands = entries.iter().filter_map(|entry| {
-            let command = self.admit(entry)?;
-            Some(CommittedCommand {
-                time: entry.time,
-                command,
-                caller: caller_of(entry),
-                member: self.proposer(entry),
-            })
-        });
-        state.set_busy(true);
-        let applied = applier.apply_all(state, commands, outputs);
-        state.set_busy(false);
-        self.applier = Some(applier);
-        applied
-    }
-
-    /// Records `entry` as applied, and returns the encoded command that the caller has to run. Returns `None`
-    /// if the entry contains no command, or if deduplication rejects it, for example as a retry of an applied
-    /// proposal.
-    pub(super) fn admit<'a>(&mut self, entry: &'a Entry) -> Option<&'a [u8]> {
-        assert!(entry.id.index == self.applied.index.next(), "entries are applied out of order");
-        if entry.id.term > self.applied.term {
-            self.terms.push(EntryMark::of(entry));
-        }
-        self.applied = entry.id;
-        self.time = entry.time;
-
-        match &entry.payload {
-            Payload::Noop => None,
-            Payload::Membership(membership) => {
-                self.applied_proposals.set_membership(membership);
-                self.membership = (**membership).clone();
-                self.signatures.clear();
-                None
-            }
-            Payload::Command(bytes) => {
-                let is_fresh = self.applied_proposals.admit(entry.proposal_id) == DedupResult::Fresh;
-                if is_fresh { Some(bytes) } else { None }
-            }
-        }
-    }
-
-    /// Returns a signature that names the member that proposed `entry`. The name comes from the membership,
-    /// so that a write without a user does not have to store its author in the log.
-    pub(super) fn proposer(&mut self, entry: &Entry) -> Arc<Signature> {
-        let member = entry.proposal_id.map(|id| id.member);
-        let contacts = &self.membership.contacts;
-        Arc::clone(self.signatures.get_or_insert_with(member, || {
-            let contact = match member {
-                Some(member) => contacts.get(&member),
-                // Proposals carry no id if the cluster has only one member, so that member is the author.
-                None => contacts.values().next(),
-            };
-            let name = contact.map(|contact| contact.name.clone()).filter(|name| !name.is_empty());
-            Arc::new(Signature { author: name.or(self.name.clone()).map(Author::Member), note: None })
-        }))
-    }
-
-    /// Captures the current state for a snapshot, including the applied proposals and the term history.
-    pub(super) fn capture(&self, state: &StateMachine) -> SnapshotContent {
-        let content = state.capture(self.applied_proposals.clone(), self.time);
-        SnapshotContent { terms: self.terms.clone(), ..content }
-    }
-
-    /// Replaces `self`, the tree, the history and the edit log with the content of a received snapshot.
-    pub(super) fn replace(
-        &mut self,
-        state: &StateMachine,
-        with: Self,
-        tree: Tree,
-        history: History,
-        edits: EditLog,
-    ) {
-        state.set_tree_bytes(tree.bytes());
-        let replaced = std::mem::replace(&mut *state.tree.write(), tree);
-        let _edits = std::mem::replace(&mut *state.edits(), edits);
-        let _ = state.hub.replace_history(history);
-        *self = with;
-        // Freeing a large tree takes a long time, so do it last, when no lock is held.
-        drop(replaced);
     }
 }

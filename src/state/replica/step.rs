@@ -7,12 +7,11 @@ use std::sync::Arc;
 use super::background::SyncJob;
 use super::clock::ClockReading;
 use super::lag_file::LagFile;
-use super::pending_changes::PendingChange;
 use super::{CallerAnswer, CallerCommand, Outputs, Replica, ReplicaInput, ReplicaOutput};
-use crate::base::model::entry::{Entry, LogAppend, Payload};
+use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::base::options::TREE_BYTES;
-use crate::consensus::raft::{self, Envelope, LeaderResponse, Message};
+use crate::consensus::raft::{self, Envelope, LeaderError, LeaderResponse, Message};
 use crate::consensus::wal::{Identity, WalError};
 
 /// Maximum size of the entries that are read from the log at once to be applied.
@@ -456,6 +455,28 @@ impl Replica {
         }
         None
     }
+
+    /// Answers the changes whose entries were applied or replaced, and all others if this member has stopped.
+    fn answer_changes(&mut self, outputs: &mut dyn Outputs) {
+        let applied = self.replicated.applied;
+        let raft = &self.raft;
+        self.changes.retain(|&PendingChange { token, entry, added }| {
+            let is_passed = applied.index >= entry.index;
+            if !is_passed && applied.term <= entry.term && !raft.is_stopped() {
+                return true;
+            }
+
+            // A snapshot may have replaced the entry, so that only the term of a later one is known.
+            let term = raft.term_at(entry.index).unwrap_or(applied.term);
+            let result = if is_passed && term == entry.term {
+                Ok(LeaderResponse::Change { entry, added })
+            } else {
+                Err(LeaderError::Unanswered)
+            };
+            answer(Some(token), CallerAnswer::FromLeader(result), outputs);
+            false
+        });
+    }
 }
 
 /// Whether `entry` contains a no-op in place of a caller's command. This happens if no leader accepted the
@@ -471,4 +492,15 @@ pub(super) fn answer(token: Option<u64>, answer: CallerAnswer, outputs: &mut dyn
     if let Some(token) = token {
         outputs.push(ReplicaOutput::Answer { token, answer });
     }
+}
+
+/// A change that a leader has appended for a caller of this member. There are few, because a leader makes only one
+/// change at a time.
+///
+/// The leader answers as soon as it has appended the change. But the next leader may put another entry at that index,
+/// even one that gives the same id to another server.
+pub(super) struct PendingChange {
+    token: u64,
+    entry: EntryId,
+    added: Option<MemberId>,
 }

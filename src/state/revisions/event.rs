@@ -1,13 +1,22 @@
 //! Converts the changes that a command made to the tree into v3 events, with one event for each changed key.
+//!
+//! # Encoding in snapshots
+//!
+//! A revision is stored as one item per event, followed by an item with its number. This allows a large
+//! revision to be split across several parts of the snapshot.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
+use crate::base::model::codec::{self, DecodeError};
 use crate::base::model::event::Effect;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
+use crate::state::tree::NodeImage;
 use crate::state::tree::v3::{self, KeyRange, Revision};
 
 /// Approximate overhead of an event in bytes, in addition to its keys and values. Used both for memory and
@@ -23,7 +32,7 @@ pub struct KeyEvent {
     pub previous: Option<Node>,
     /// The path of the key, set by [`RevisionEvents::without_previous`]. A deletion whose `previous` was
     /// stripped has no file left to take the path from.
-    pub(super) path: Option<Box<Key>>,
+    path: Option<Box<Key>>,
 }
 
 impl KeyEvent {
@@ -201,4 +210,48 @@ fn deletions(directory: &Node) -> impl Iterator<Item = KeyEvent> {
     let mut keys: Vec<_> = files.filter_map(|file| Some((v3::key_of(file.key())?, file))).collect();
     keys.sort_by(|(one, _), (other, _)| one.cmp(other));
     keys.into_iter().map(|(_, file)| KeyEvent { file: None, previous: Some(file.clone()), path: None })
+}
+
+#[derive(Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant, reason = "only one exists at a time")]
+enum RevisionItem<'a> {
+    /// Path, file and previous file of an event.
+    Event(Option<Box<Key>>, #[serde(borrow)] Option<NodeImage<'a>>, Option<NodeImage<'a>>),
+    /// Ends a revision and gives its number. All events since the previous `End` belong to it.
+    End(Revision),
+}
+
+/// Yields the items that represent `revision` in a snapshot: its events, then its number. Encode each with
+/// [`codec::encode_into`].
+pub(crate) fn revision_items(revision: &RevisionEvents) -> impl Iterator<Item = impl Serialize> {
+    let events = revision.events().iter().map(|KeyEvent { path, file, previous }| {
+        RevisionItem::Event(
+            path.clone(),
+            file.as_ref().map(NodeImage::of),
+            previous.as_ref().map(NodeImage::of),
+        )
+    });
+    events.chain([RevisionItem::End(revision.number)])
+}
+
+/// Decodes one part of a snapshot, and appends each completed revision to `revisions`. A revision may
+/// continue in the next part, so `events` carries its events over to the next call.
+pub(crate) fn decode_revisions(
+    mut bytes: &[u8],
+    events: &mut Vec<KeyEvent>,
+    revisions: &mut Vec<RevisionEvents>,
+) -> Result<(), DecodeError> {
+    while !bytes.is_empty() {
+        let (item, read) = codec::decode_prefix(bytes)?;
+        match item {
+            RevisionItem::Event(path, file, previous) => {
+                let file = file.map(NodeImage::into_node);
+                let previous = previous.map(NodeImage::into_node);
+                events.push(KeyEvent { path, file, previous });
+            }
+            RevisionItem::End(number) => revisions.push(RevisionEvents::new(number, std::mem::take(events))),
+        }
+        bytes = &bytes[read..];
+    }
+    Ok(())
 }

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use super::HistoryError;
-use super::bookmarks::Bookmarks;
 use super::event::{self, RevisionEvents};
+use super::keys_at::Bookmarks;
 use crate::base::model::event::{Effect, PREFETCHED};
 use crate::base::node::Node;
 use crate::state::tree::v3::Revision;

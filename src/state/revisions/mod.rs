@@ -28,14 +28,10 @@
 //! - **The log may be behind the tree.** A command is first applied to the tree, then added to the log, and
 //!   only then answered. The locks of the tree and the log are never held together.
 
-mod bookmarks;
 mod cursor;
 mod event;
-mod image;
-mod index;
 mod keys_at;
 mod log;
-mod parked;
 
 use std::task::Waker;
 
@@ -43,14 +39,14 @@ use parking_lot::Mutex;
 
 pub use cursor::{BatchId, Cursor, EventBatch};
 pub use event::{KeyEvent, RevisionEvents};
-pub(crate) use image::{decode_revisions, revision_items};
+pub(crate) use event::{decode_revisions, revision_items};
 pub use keys_at::KeysAt;
 pub use log::{BATCH_BYTES_MAX, RevisionLog};
 
 use crate::base::model::event::Effect;
 use crate::state::tree::v3::Revision;
-use index::KeyIndex;
-use parked::ParkedCursors;
+use cursor::ParkedCursors;
+use keys_at::KeyIndex;
 
 /// Reason why revisions cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,6 +10,13 @@
 //! ```
 //! Fields are encoded by `codec`. The root is written, with depth 0 and an empty name, only if the v3 API is
 //! enabled, because its [`Stamp`] then stores the current revision.
+//!
+//! # Changes
+//!
+//! A [`Change`] has a serialised form, too. Snapshots use that form to store the history of changes, and
+//! members use it to send changes to mirrors.
+
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +24,7 @@ use super::Tree;
 use super::nodes::Nodes;
 use super::v3::REVISION_MAX;
 use crate::base::model::codec::{self, DecodeError, Slice};
+use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::{KEY_PARTS_MAX, Key, SHARED_BYTES_MIN, is_valid_name};
 use crate::base::model::stamp::Stamp;
@@ -28,7 +36,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// A serialised node. Its parent is the closest preceding directory whose `depth` is one less.
 #[derive(Serialize, Deserialize)]
-struct NodeImage<'a> {
+struct PreorderNode<'a> {
     depth: u16,
     name: &'a str,
     created: Index,
@@ -41,7 +49,7 @@ struct NodeImage<'a> {
 /// The serialised content of a node, with its v3 metadata ([`Stamp`]) if it carries any. The stamped variants
 /// occur only in stores that have enabled the v3 API.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) enum ContentImage<'a> {
+enum ContentImage<'a> {
     Directory,
     File(#[serde(borrow)] Slice<'a>),
     StampedDirectory(Stamp),
@@ -49,7 +57,7 @@ pub(super) enum ContentImage<'a> {
 }
 
 impl<'a> ContentImage<'a> {
-    pub(super) fn of(node: &'a Node) -> Self {
+    fn of(node: &'a Node) -> Self {
         match (node.content(), node.own_stamp()) {
             (Content::Directory(_), None) => Self::Directory,
             (Content::File(value), None) => Self::File(Slice(value)),
@@ -58,13 +66,7 @@ impl<'a> ContentImage<'a> {
         }
     }
 
-    pub(super) fn into_node(
-        self,
-        key: Key,
-        created: Index,
-        modified: Index,
-        deadline: Option<Timestamp>,
-    ) -> Node {
+    fn into_node(self, key: Key, created: Index, modified: Index, deadline: Option<Timestamp>) -> Node {
         match self {
             Self::Directory => Node::directory(key, created, modified, deadline),
             Self::File(value) => Node::file(key, created, modified, deadline, value.0.into()),
@@ -128,7 +130,7 @@ impl Iterator for NodeImages<'_> {
     fn next(&mut self) -> Option<Vec<u8>> {
         let mut chunk = vec![self.tag];
         for node in self.nodes.by_ref() {
-            let image = NodeImage {
+            let image = PreorderNode {
                 depth: u16::try_from(node.key().parts().count()).expect("a key has at most 1,000 parts"),
                 name: node.name(),
                 created: node.created(),
@@ -199,14 +201,15 @@ impl Loader {
     /// [`ImageError`] if the bytes are invalid, or if a node cannot follow the previous ones.
     pub fn chunk(&mut self, mut bytes: &[u8]) -> Result<(), ImageError> {
         while !bytes.is_empty() {
-            let (image, read) = codec::decode_prefix::<NodeImage<'_>>(bytes).map_err(ImageError::Decode)?;
+            let (image, read) =
+                codec::decode_prefix::<PreorderNode<'_>>(bytes).map_err(ImageError::Decode)?;
             self.add_node(&image)?;
             bytes = &bytes[read..];
         }
         Ok(())
     }
 
-    fn add_node(&mut self, image: &NodeImage<'_>) -> Result<(), ImageError> {
+    fn add_node(&mut self, image: &PreorderNode<'_>) -> Result<(), ImageError> {
         let misplaced = || ImageError::Misplaced { name: image.name.to_owned() };
         let depth = usize::from(image.depth);
 
@@ -314,5 +317,68 @@ impl Tree {
         tree.time = time;
         tree.build_path_index();
         tree
+    }
+}
+
+/// The serialised form of a [`Change`], including the node before and after the change.
+#[derive(Serialize, Deserialize)]
+struct ChangeImage<'a> {
+    action: Action,
+    #[serde(borrow)]
+    node: NodeImage<'a>,
+    prev_node: Option<NodeImage<'a>>,
+    time: Timestamp,
+    refresh: bool,
+}
+
+/// The serialised form of a node that is part of a change. A directory is stored without its children.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct NodeImage<'a> {
+    key: Key,
+    created: Index,
+    modified: Index,
+    deadline: Option<Timestamp>,
+    #[serde(borrow)]
+    content: ContentImage<'a>,
+}
+
+/// Serialises `change` and appends the result to `bytes`.
+pub(crate) fn encode_change(change: &Change, bytes: &mut Vec<u8>) {
+    let image = ChangeImage {
+        action: change.action,
+        node: NodeImage::of(&change.node),
+        prev_node: change.prev_node.as_ref().map(NodeImage::of),
+        time: change.time,
+        refresh: change.refresh,
+    };
+    codec::encode_into(&image, bytes);
+}
+
+/// Decodes a sequence of changes that [`encode_change`] has written, and appends them to `changes`.
+pub(crate) fn decode_changes(mut bytes: &[u8], changes: &mut Vec<Arc<Change>>) -> Result<(), DecodeError> {
+    while !bytes.is_empty() {
+        let (image, read) = codec::decode_prefix::<ChangeImage<'_>>(bytes)?;
+        let previous = image.prev_node.map(NodeImage::into_node);
+        let mut change = Change::new(image.action, image.node.into_node(), previous, image.time);
+        change.refresh = image.refresh;
+        changes.push(Arc::new(change));
+        bytes = &bytes[read..];
+    }
+    Ok(())
+}
+
+impl<'a> NodeImage<'a> {
+    pub(crate) fn of(node: &'a Node) -> Self {
+        Self {
+            key: node.key().clone(),
+            created: node.created(),
+            modified: node.modified(),
+            deadline: node.deadline(),
+            content: ContentImage::of(node),
+        }
+    }
+
+    pub(crate) fn into_node(self) -> Node {
+        self.content.into_node(self.key, self.created, self.modified, self.deadline)
     }
 }

@@ -5,9 +5,9 @@
 //! writes do not affect. A [`Command`] asks for a write, and each change that it causes is reported as an
 //! [`Effect`].
 //!
-//! Start reading at `Tree::run`, which runs one command. The commands are defined in `command.rs`, and implemented in `put.rs`,
-//! `delete.rs` and `transaction.rs`. `image.rs` serialises the tree, and `edit_log/` and `undo.rs`
-//! reconstruct earlier states. `grace.rs` extends registrations and v3 leases after an outage.
+//! Start reading at `Tree::run`, which runs one command. The commands are defined in `command.rs`, and
+//! implemented in `operations.rs` and `transaction.rs`. `image.rs` serialises the tree, and `edit_log.rs` and
+//! `undo.rs` reconstruct earlier states. `grace.rs` extends registrations and v3 leases after an outage.
 //!
 //! ```text
 //!   expire_due(time) ──► run(command) ──► update_derived ──► changes, in order of their indexes
@@ -33,9 +33,7 @@
 //! The semantics are etcd v2's, including every peculiarity that clients can see. [`v3`] shows the same nodes to
 //! clients of etcd's v3 API.
 
-mod change_image;
 mod command;
-mod delete;
 mod edit_log;
 mod error;
 mod grace;
@@ -44,9 +42,8 @@ mod image;
 #[cfg(any(feature = "connect", feature = "http"))]
 mod mirror;
 mod nodes;
+mod operations;
 mod path_index;
-mod preview;
-mod put;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -69,7 +66,6 @@ use timers::Timers;
 
 pub use crate::base::model::edit::Signature;
 pub use crate::base::model::event::Effect;
-pub(crate) use change_image::{NodeImage, decode_changes, encode_change};
 pub(crate) use command::OperationRef;
 pub use command::{
     ADVANCED_INDEX_MAX, AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Operation,
@@ -82,10 +78,11 @@ pub use error::{Mismatch, TreeError};
 pub(crate) use grace::GraceImage;
 pub(crate) use growth::{growth, growth_bound, v3_growth, v3_growth_bound};
 pub use image::{ImageError, Loader, NodeImages};
+pub(crate) use image::{NodeImage, decode_changes, encode_change};
 #[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) use mirror::graft;
-pub(crate) use preview::preview;
 pub use transaction::newest_and_count;
+pub(crate) use transaction::preview;
 pub(crate) use undo::undo;
 pub use undo::undo_edits;
 

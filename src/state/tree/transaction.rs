@@ -1,7 +1,8 @@
-//! Transactions: several operations that are applied completely or not at all.
+//! Transactions: several operations that are applied atomically. [`preview`] computes what a transaction
+//! would do, without changing the store.
 
 use super::{Check, Effect, Expect, Mismatch, Operation, Transaction, Tree, TreeError, Value};
-use crate::base::model::ids::Index;
+use crate::base::model::ids::{Index, Timestamp};
 use crate::base::node::Node;
 
 impl Tree {
@@ -41,7 +42,7 @@ impl Tree {
         Ok(())
     }
 
-    pub(super) fn run_operation(&mut self, operation: Operation) -> Result<Effect, TreeError> {
+    fn run_operation(&mut self, operation: Operation) -> Result<Effect, TreeError> {
         match operation {
             Operation::Put(put) => self.put(put),
             Operation::Delete(delete) => self.delete(delete),
@@ -111,4 +112,33 @@ pub fn newest_and_count(node: &Node) -> (Index, u64) {
         next = directories.pop();
     }
     (newest, count)
+}
+
+/// Runs `transaction` on a copy of the tree with the given `root`, `index` and `time`, and returns the
+/// resulting root. Calls `on_effect` for each change.
+///
+/// This needs as much memory as [`growth`](super::growth()) estimates, plus a copy of each node that is
+/// changed.
+///
+/// # Errors
+///
+/// [`TreeError`] if the tree would refuse the transaction.
+pub(crate) fn preview(
+    root: Node,
+    index: Index,
+    time: Timestamp,
+    transaction: Transaction,
+    mut on_effect: impl FnMut(Effect),
+) -> Result<Node, TreeError> {
+    let mut scratch = Tree::scratch(root, index, time);
+    for check in &transaction.checks {
+        scratch.check(check)?;
+    }
+
+    for operation in transaction.operations {
+        let effect = scratch.run_operation(operation).map_err(|refused| refused.with_index(index))?;
+        on_effect(effect);
+        scratch.nodes.discard_changes();
+    }
+    Ok(scratch.root().clone())
 }

@@ -43,13 +43,11 @@
 //! This module does not poll, and starts no threads except those of [`callback_pool`].
 
 mod callback_pool;
-mod catch_up;
 mod filter;
 mod history;
 mod hub;
 mod stream;
 mod subscription;
-mod waker;
 mod watcher;
 mod watcher_index;
 
@@ -58,12 +56,10 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use catch_up::SlowWatchers;
 pub(crate) use filter::Filter;
 pub(crate) use history::History;
 pub use history::HistoryLimits;
-pub(crate) use hub::HistoryExcerpt;
 pub use hub::WatchStats;
-pub(crate) use hub::{CatchUp, Hub, UndoableHistory, WatchRequest};
+pub(crate) use hub::{CatchUp, HistoryExcerpt, Hub, SlowWatchers, UndoableHistory, WatchRequest};
 pub use stream::{Watch, WatchIter};
 pub use subscription::Subscription;

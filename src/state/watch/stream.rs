@@ -1,12 +1,11 @@
 //! [`Watch`]: the subscriber's side of a watch.
 
-use std::fmt;
 use std::future::poll_fn;
-use std::io;
 use std::iter::FusedIterator;
 use std::sync::{Arc, Once, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
+use std::{fmt, io};
 
 use crossbeam_channel::{Iter, Receiver, RecvError, RecvTimeoutError, TryIter, TryRecvError};
 
@@ -14,8 +13,7 @@ use super::callback_pool::CallbackPool;
 use super::filter::Filter;
 use super::hub::Hub;
 use super::subscription::Subscription;
-use super::waker::WatchWaker;
-use super::watcher::WatcherId;
+use super::watcher::{WatchWaker, WatcherId};
 use crate::base::model::event::Event;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;

@@ -36,19 +36,16 @@
 
 mod apply;
 mod command;
-mod evaluate;
 mod key_range;
 mod leases;
 mod mapping;
 mod range;
 mod reply;
 mod revisions;
-mod validate;
 mod write;
 
-pub use apply::preview;
-pub use command::{Action, Command, Compare, Op, Put, Relation, Target, Txn, Write};
-pub use evaluate::{branches, evaluate};
+pub use apply::{branches, evaluate, preview};
+pub use command::{Action, Command, Compare, OPS_MAX, Op, Put, Relation, Target, Txn, Write};
 pub use key_range::KeyRange;
 pub(super) use leases::Attachments;
 pub use leases::{LEASES, Lease, lease, leases};
@@ -59,7 +56,6 @@ pub use mapping::{PARTS_MAX, get, key_of, other_key, path_of};
 pub use range::range;
 pub use reply::{Error, OpResult, Reply};
 pub use revisions::{REVISION_MAX, compacted, revision};
-pub use validate::OPS_MAX;
 
 pub use crate::base::model::stamp::{LeaseId, Revision, Stamp};
 use crate::base::node::Node;

@@ -1,9 +1,12 @@
-//! Commands that write a node: set, create, update, compare-and-swap, create in order.
+//! Operations on one node: set, create, update, compare-and-swap, create in order, delete, compare-and-delete
+//! and expire.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Condition, CreateInOrder, Effect, Mismatch, PutCommand, PutMode, Tree, TreeError, Value};
+use super::{
+    Condition, CreateInOrder, Delete, Effect, Mismatch, PutCommand, PutMode, Tree, TreeError, Value,
+};
 use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
@@ -98,7 +101,7 @@ impl Tree {
     }
 
     /// Returns the file at `key` if it meets `condition`.
-    pub(super) fn matching_file(&self, key: &Key, condition: &Condition) -> Result<Node, TreeError> {
+    fn matching_file(&self, key: &Key, condition: &Condition) -> Result<Node, TreeError> {
         let index = self.index;
         if key.is_root() {
             return Err(TreeError::RootReadOnly { index });
@@ -182,6 +185,58 @@ impl Tree {
     /// Converts a TTL to a deadline, counting from the time of the current command.
     pub(super) fn deadline(&self, ttl_ms: Option<u64>) -> Option<Timestamp> {
         ttl_ms.map(|ttl| self.time.after(Duration::from_millis(ttl)))
+    }
+
+    pub(super) fn delete(&mut self, delete: Delete) -> Result<Effect, TreeError> {
+        let index = self.index;
+        if let Some(condition) = &delete.condition {
+            // Like etcd v2, a conditional delete of the root reports "not a file" rather than "read-only".
+            if delete.key.is_root() {
+                return Err(TreeError::NotAFile { key: delete.key, index });
+            }
+            let existing = self.matching_file(&delete.key, condition)?;
+            return Ok(self.remove(&existing, Action::CompareAndDelete));
+        }
+
+        if delete.key.is_root() {
+            return Err(TreeError::RootReadOnly { index });
+        }
+        let existing = self.get(&delete.key)?.clone();
+        if !delete.recursive
+            && let Some(children) = existing.entries()
+        {
+            if !delete.dir {
+                return Err(TreeError::NotAFile { key: delete.key, index });
+            }
+            if !children.is_empty() {
+                return Err(TreeError::DirectoryNotEmpty { key: delete.key, index });
+            }
+        }
+        Ok(self.remove(&existing, Action::Delete))
+    }
+
+    /// Removes the node at `path` because its TTL has run out. The node must exist.
+    pub(super) fn expire(&mut self, path: &str) -> Effect {
+        let existing = self.get(path).expect("the caller has checked that the node exists").clone();
+        self.remove(&existing, Action::Expire)
+    }
+
+    /// Removes `existing` and everything below it, as one change that watchers see as `action`.
+    pub(super) fn remove(&mut self, existing: &Node, action: Action) -> Effect {
+        let index = self.take_index();
+        self.nodes.remove(existing.key());
+
+        // The change's new node is a tombstone, without a value, a deadline or children.
+        let key = existing.key().clone();
+        let created = existing.created();
+        let node = if existing.is_dir() {
+            Node::directory(key, created, index, None)
+        } else {
+            Node::file(key, created, index, None, Box::default())
+        };
+        let change = Change::new(action, node, Some(existing.without_children()), self.time);
+        let removed_directory = if existing.is_dir() { Some(existing.clone()) } else { None };
+        Effect::new(Arc::new(change), removed_directory)
     }
 }
 

@@ -5,20 +5,33 @@
 //! TTL or a lease. An *edit* consists of the changes that one command made to permanent keys. The log shares
 //! its memory with the watchers' history and with the tree's nodes.
 //!
-//! Start reading at [`EditLog::record`] and [`is_edit`]. `image.rs` serialises the log.
+//! Start reading at [`EditLog::record`] and [`is_edit`].
 //!
 //! Invariants:
 //! - The changes are in ascending index order, and no edit after the index `oldest` is missing.
 //! - An edit is kept either as a whole or not at all.
 //! - The content depends only on the Raft log and the limits. A member with smaller limits records the same
 //!   edits, but keeps fewer of them.
-
-mod image;
+//!
+//! # Serialised form (format 1)
+//!
+//! ```text
+//!   log      │ oldest │ was signed │ edit │ edit │ …                oldest edit first
+//!   edit     │ signature │ number of changes │ change │ change │ …
+//!   change   │ bytes of the change │ chunk │ chunk │ … │ empty chunk │
+//! ```
+//! If a change deleted a directory, the chunks store its content, in the same form as a serialised tree.
+//! Changes are encoded by [`encode_change`], and all other fields by `codec`.
 
 use std::collections::VecDeque;
 use std::iter::once;
 use std::sync::Arc;
 
+use serde::Deserialize;
+
+use super::nodes::Nodes;
+use super::{ImageError, Loader, NodeImages, decode_changes, encode_change};
+use crate::base::model::codec::{self, Slice};
 use crate::base::model::edit::{Author, Edit, Signature};
 use crate::base::model::event::{Action, Change, Effect, PREFETCHED};
 use crate::base::model::ids::Index;
@@ -222,6 +235,52 @@ impl EditLog {
         effects.retain(|effect| effect.change.refresh);
         effects
     }
+
+    /// Serialises the edit log.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = codec::encode(&(self.oldest, self.was_signed));
+        let mut image = Vec::new();
+        for record in &self.records {
+            codec::encode_into(&(&*record.signature, record.rest.len() as u64 + 1), &mut bytes);
+            for Effect { change, removed, .. } in record.effects() {
+                image.clear();
+                encode_change(change, &mut image);
+                codec::encode_into(&Slice(&image), &mut bytes);
+                if let Some(directory) = removed {
+                    encode_directory(directory, &mut bytes);
+                }
+                // An empty chunk marks the end of the change.
+                codec::encode_into(&Slice(&[]), &mut bytes);
+            }
+        }
+        bytes
+    }
+
+    /// Decodes the edit log of a tree whose index is `index`. The log's size is unlimited until
+    /// [`EditLog::with_limits`] is called.
+    ///
+    /// # Errors
+    ///
+    /// [`ImageError`] if the bytes are invalid, or if the indexes of the changes are not ascending or exceed
+    /// `index`.
+    pub fn decode(mut bytes: &[u8], index: Index) -> Result<Self, ImageError> {
+        let (oldest, was_signed) = take(&mut bytes)?;
+        let mut log = Self::new(EditLimits::NONE, oldest);
+        let mut last = oldest;
+        while !bytes.is_empty() {
+            let (signature, count): (_, u64) = take(&mut bytes)?;
+            let effects: Vec<_> = (0..count).map(|_| take_effect(&mut bytes)).collect::<Result<_, _>>()?;
+            for next in effects.iter().map(|effect| effect.change.index()) {
+                if next <= last {
+                    return Err(ImageError::Indexes);
+                }
+                last = next;
+            }
+            log.push(effects.into_iter(), Arc::new(signature));
+        }
+        if last <= index { Ok(Self { was_signed, ..log }) } else { Err(ImageError::Indexes) }
+    }
 }
 
 /// Returns `bytes` plus the size of everything below `directory`, or `None` as soon as a node takes the sum
@@ -252,4 +311,40 @@ pub fn is_edit(Effect { change, removed, .. }: &Effect) -> bool {
 /// a v3 put has created is not permanent, because it disappears with its last key.
 pub(crate) fn is_permanent(node: &Node) -> bool {
     node.deadline().is_none() && node.lease().is_none() && !node.is_implicit_dir()
+}
+
+/// Appends a deleted directory to `bytes`, as the chunks of a tree that contains only this directory and its
+/// parents.
+fn encode_directory(directory: &Node, bytes: &mut Vec<u8>) {
+    let mut nodes = Nodes::new(Node::directory(Key::root(), Index::new(0), Index::new(0), None));
+    nodes.insert(directory.clone(), Index::new(0));
+    for chunk in NodeImages::new(nodes.root(), 0) {
+        // The first byte of a chunk is its tag, which the edit log does not store.
+        codec::encode_into(&Slice(&chunk[1..]), bytes);
+    }
+}
+
+/// Decodes one change, with the directory that it deleted if any, and advances `bytes` past it.
+fn take_effect(bytes: &mut &[u8]) -> Result<Effect, ImageError> {
+    let mut changes = Vec::new();
+    decode_changes(take::<Slice<'_>>(bytes)?.0, &mut changes).map_err(ImageError::Decode)?;
+    let change = changes.pop().ok_or(ImageError::Unknown)?;
+    if change.key().is_root() || change.prev_node.as_ref().is_some_and(|node| node.key() != change.key()) {
+        return Err(ImageError::Misplaced { name: change.key().to_string() });
+    }
+
+    // Load the deleted directory from the chunks that precede the first empty chunk.
+    let mut loader = None;
+    while let Slice(chunk @ [_, ..]) = take(bytes)? {
+        loader.get_or_insert_with(Loader::new).chunk(chunk)?;
+    }
+    let removed = loader.and_then(|loader| loader.into_root().descendant(change.key()).cloned());
+    Ok(Effect::new(change, removed))
+}
+
+/// Decodes the value at the start of `bytes`, and advances `bytes` past it.
+fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, ImageError> {
+    let (value, read) = codec::decode_prefix(bytes).map_err(ImageError::Decode)?;
+    *bytes = &bytes[read..];
+    Ok(value)
 }
