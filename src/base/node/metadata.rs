@@ -18,7 +18,7 @@ pub(crate) struct NodeMetadata(MetadataLayout);
 /// The first variant that fits is always used, so equal metadata has an equal layout.
 #[derive(Clone, PartialEq, Eq)]
 enum MetadataLayout {
-    Unstamped {
+    DeadlineOnly {
         deadline: Timestamp,
     },
     /// A stamp without a lease, on a node without a deadline.
@@ -34,31 +34,31 @@ enum MetadataLayout {
 #[derive(Clone, PartialEq, Eq)]
 struct BoxedMetadata {
     deadline: Timestamp,
-    stamp: Stamp,
+    v3: Stamp,
 }
 
 impl NodeMetadata {
     /// Combines a deadline and a stamp. The maximum timestamp counts as no deadline.
     #[inline]
-    pub(crate) fn new(deadline: Option<Timestamp>, stamp: Option<Stamp>) -> Self {
+    pub(crate) fn new(deadline: Option<Timestamp>, v3: Option<Stamp>) -> Self {
         let deadline = deadline.unwrap_or(NEVER);
-        let Some(stamp) = stamp else { return Self(MetadataLayout::Unstamped { deadline }) };
+        let Some(v3) = v3 else { return Self(MetadataLayout::DeadlineOnly { deadline }) };
 
         if deadline == NEVER
-            && stamp.lease == 0
-            && let Some(age) = stamp.mod_revision.checked_sub(stamp.create_revision)
+            && v3.lease == 0
+            && let Some(age) = v3.mod_revision.checked_sub(v3.create_revision)
             && let Ok(age) = u32::try_from(age)
-            && let Ok(version) = u16::try_from(stamp.version)
+            && let Ok(version) = u16::try_from(v3.version)
         {
-            return Self(MetadataLayout::Packed { mod_revision: stamp.mod_revision, age, version });
+            return Self(MetadataLayout::Packed { mod_revision: v3.mod_revision, age, version });
         }
-        Self(MetadataLayout::Boxed(Box::new(BoxedMetadata { deadline, stamp })))
+        Self(MetadataLayout::Boxed(Box::new(BoxedMetadata { deadline, v3 })))
     }
 
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Timestamp> {
         let deadline = match &self.0 {
-            MetadataLayout::Unstamped { deadline } => *deadline,
+            MetadataLayout::DeadlineOnly { deadline } => *deadline,
             MetadataLayout::Packed { .. } => NEVER,
             MetadataLayout::Boxed(boxed) => boxed.deadline,
         };
@@ -66,23 +66,23 @@ impl NodeMetadata {
     }
 
     #[inline]
-    pub(crate) fn stamp(&self) -> Option<Stamp> {
+    pub(crate) fn v3(&self) -> Option<Stamp> {
         match &self.0 {
-            MetadataLayout::Unstamped { .. } => None,
+            MetadataLayout::DeadlineOnly { .. } => None,
             &MetadataLayout::Packed { mod_revision, age, version } => {
                 let create_revision = mod_revision - Revision::from(age);
                 Some(Stamp { create_revision, mod_revision, version: version.into(), lease: 0 })
             }
-            MetadataLayout::Boxed(boxed) => Some(boxed.stamp),
+            MetadataLayout::Boxed(boxed) => Some(boxed.v3),
         }
     }
 
     pub(crate) fn set_deadline(&mut self, deadline: Option<Timestamp>) {
-        *self = Self::new(deadline, self.stamp());
+        *self = Self::new(deadline, self.v3());
     }
 
-    pub(crate) fn set_stamp(&mut self, stamp: Stamp) {
-        *self = Self::new(self.deadline(), Some(stamp));
+    pub(crate) fn set_v3(&mut self, v3: Stamp) {
+        *self = Self::new(self.deadline(), Some(v3));
     }
 }
 
@@ -93,23 +93,23 @@ mod tests {
     /// Numbers on both sides of each limit of the packed layout.
     const EDGES: [i64; 9] = [i64::MIN, -1, 0, 1, (1 << 16) - 1, 1 << 16, (1 << 32) - 1, 1 << 32, i64::MAX];
 
-    /// Stores `stamp` with and without a deadline, and in either order.
-    fn assert_is_kept(stamp: Stamp) {
+    /// Stores `v3` with and without a deadline, and in either order.
+    fn assert_is_kept(v3: Stamp) {
         let deadline = Some(Timestamp::new(7));
         let mut metadata = NodeMetadata::new(deadline, None);
-        assert_eq!((metadata.deadline(), metadata.stamp()), (deadline, None));
+        assert_eq!((metadata.deadline(), metadata.v3()), (deadline, None));
 
-        metadata.set_stamp(stamp);
-        assert_eq!((metadata.deadline(), metadata.stamp()), (deadline, Some(stamp)));
+        metadata.set_v3(v3);
+        assert_eq!((metadata.deadline(), metadata.v3()), (deadline, Some(v3)));
 
         for deadline in [None, deadline] {
             metadata.set_deadline(deadline);
-            assert_eq!((metadata.deadline(), metadata.stamp()), (deadline, Some(stamp)));
+            assert_eq!((metadata.deadline(), metadata.v3()), (deadline, Some(v3)));
         }
     }
 
     #[test]
-    fn stamps_and_deadlines_are_read_back_unchanged() {
+    fn v3_metadata_and_deadlines_are_read_back_unchanged() {
         for create_revision in EDGES {
             for mod_revision in EDGES {
                 for version in EDGES {
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn an_ordinary_key_needs_no_allocation_even_in_an_old_store() {
-        let stamp = Stamp::MISSING.after_put(1 << 40, 0).after_put((1 << 40) + 1_000_000, 0);
-        assert!(matches!(NodeMetadata::new(None, Some(stamp)).0, MetadataLayout::Packed { .. }));
+        let v3 = Stamp::MISSING.after_put(1 << 40, 0).after_put((1 << 40) + 1_000_000, 0);
+        assert!(matches!(NodeMetadata::new(None, Some(v3)).0, MetadataLayout::Packed { .. }));
     }
 }

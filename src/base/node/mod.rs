@@ -87,19 +87,19 @@ impl Node {
         deadline: Option<Timestamp>,
         value: Box<[u8]>,
     ) -> Self {
-        Self::stamped_file(key, created, modified, deadline, value, None)
+        Self::file_with_v3(key, created, modified, deadline, value, None)
     }
 
-    pub(crate) fn stamped_file(
+    pub(crate) fn file_with_v3(
         key: Key,
         created: Index,
         modified: Index,
         deadline: Option<Timestamp>,
         value: Box<[u8]>,
-        stamp: Option<Stamp>,
+        v3: Option<Stamp>,
     ) -> Self {
         let content = Content::File(value);
-        Self::new(NodeData { key, created, modified, metadata: NodeMetadata::new(deadline, stamp), content })
+        Self::new(NodeData { key, created, modified, metadata: NodeMetadata::new(deadline, v3), content })
     }
 
     /// Creates a directory without children.
@@ -108,39 +108,39 @@ impl Node {
         Self::new(NodeData { key, created, modified, metadata: NodeMetadata::new(deadline, None), content })
     }
 
-    /// Returns the node with its v3 metadata set to `stamp`.
-    pub(crate) fn with_stamp(mut self, stamp: Stamp) -> Self {
-        self.make_mut().metadata.set_stamp(stamp);
+    /// Returns the node with its v3 metadata set to `v3`.
+    pub(crate) fn with_v3_metadata(mut self, v3: Stamp) -> Self {
+        self.make_mut().metadata.set_v3(v3);
         self
     }
 
     /// Returns the v3 metadata that is stored in the node, if any. Unlike [`Node::stamp`], this supplies no
     /// default.
     #[inline]
-    pub(crate) fn own_stamp(&self) -> Option<Stamp> {
-        self.0.metadata.stamp()
+    pub(crate) fn stored_v3_metadata(&self) -> Option<Stamp> {
+        self.0.metadata.v3()
     }
 
     /// Returns the revisions, version and lease that the v3 API reports for this file. For a file that was
     /// written before v3 was enabled, this is [`Stamp::INITIAL`].
     pub(crate) fn stamp(&self) -> Stamp {
-        self.own_stamp().unwrap_or(Stamp::INITIAL)
+        self.stored_v3_metadata().unwrap_or(Stamp::INITIAL)
     }
 
     /// Lease of the v3 API that the file is attached to.
     pub(crate) fn lease(&self) -> Option<LeaseId> {
-        self.own_stamp().map(|stamp| stamp.lease).filter(|&lease| lease != 0)
+        self.stored_v3_metadata().map(|v3| v3.lease).filter(|&lease| lease != 0)
     }
 
     /// Marks this directory as implicit: a v3 put created it as the parent of a key, so it can be removed
     /// with its last key.
     pub(crate) fn into_implicit_dir(self) -> Self {
-        self.with_stamp(Stamp::MISSING)
+        self.with_v3_metadata(Stamp::MISSING)
     }
 
     /// Whether this is a directory that a v3 put created implicitly, as the parent of a key.
     pub(crate) fn is_implicit_dir(&self) -> bool {
-        self.own_stamp() == Some(Stamp::MISSING)
+        self.stored_v3_metadata() == Some(Stamp::MISSING)
     }
 
     /// Returns mutable access to the node's data. If the node is shared, it is copied first. The copy is
@@ -467,8 +467,8 @@ impl fmt::Debug for Node {
         if let Some(deadline) = self.deadline() {
             debug.field("deadline", &deadline.get());
         }
-        if let Some(stamp) = self.own_stamp() {
-            debug.field("stamp", &stamp);
+        if let Some(v3) = self.stored_v3_metadata() {
+            debug.field("stamp", &v3);
         }
         debug.finish()
     }

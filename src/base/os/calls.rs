@@ -317,7 +317,8 @@ mod linux {
             const MODE: libc::mode_t = 0o600;
             // SAFETY: The name is a C string that outlives the call; the directory is open for as long as
             // `self` lives.
-            let file = retry(|| unsafe { libc::openat(self.0.as_raw_fd(), name.as_ptr(), flags, MODE) })?;
+            let file =
+                retry_on_eintr(|| unsafe { libc::openat(self.0.as_raw_fd(), name.as_ptr(), flags, MODE) })?;
             // SAFETY: The descriptor is new, and nothing else owns it.
             let file = unsafe { File::from_raw_fd(file) };
             if access == Access::Create {
@@ -331,13 +332,13 @@ mod linux {
             let to = CString::new(to)?;
             let folder = self.0.as_raw_fd();
             // SAFETY: Both names are C strings that outlive the call.
-            retry(|| unsafe { libc::renameat(folder, from.as_ptr(), folder, to.as_ptr()) }).map(drop)
+            retry_on_eintr(|| unsafe { libc::renameat(folder, from.as_ptr(), folder, to.as_ptr()) }).map(drop)
         }
 
         pub(crate) fn remove(&self, name: &str) -> io::Result<()> {
             let name = CString::new(name)?;
             // SAFETY: The name is a C string that outlives the call.
-            retry(|| unsafe { libc::unlinkat(self.0.as_raw_fd(), name.as_ptr(), 0) }).map(drop)
+            retry_on_eintr(|| unsafe { libc::unlinkat(self.0.as_raw_fd(), name.as_ptr(), 0) }).map(drop)
         }
 
         pub(crate) fn sync(&self) -> io::Result<()> {
@@ -451,20 +452,20 @@ mod linux {
 
     /// Request for the extents of a file, as defined in `linux/fiemap.h`.
     #[repr(C)]
-    struct Extents {
+    struct Fiemap {
         start: u64,
         length: u64,
         flags: u32,
         count: u32,
         capacity: u32,
         reserved: u32,
-        extents: [Extent; 64],
+        extents: [FiemapExtent; 64],
     }
 
     /// A contiguous range of a file on disk: `struct fiemap_extent` in `linux/fiemap.h`.
     #[repr(C)]
     #[derive(Clone, Copy, Default)]
-    struct Extent {
+    struct FiemapExtent {
         start: u64,
         on_disk: u64,
         length: u64,
@@ -473,8 +474,8 @@ mod linux {
         reserved_too: [u32; 3],
     }
 
-    const IS_LAST: u32 = 0x1;
-    const IS_SHARED: u32 = 0x2000;
+    const FIEMAP_EXTENT_LAST: u32 = 0x1;
+    const FIEMAP_EXTENT_SHARED: u32 = 0x2000;
 
     /// See [`MappedFile::owns_blocks`](super::MappedFile::owns_blocks).
     pub(crate) fn owns_blocks(file: &File) -> io::Result<bool> {
@@ -484,14 +485,14 @@ mod linux {
         // Walk through the extents, 64 at a time, and look for a gap or a shared extent.
         let mut from = 0;
         while from < metadata.len() {
-            let mut found = Extents {
+            let mut found = Fiemap {
                 start: from,
                 length: metadata.len() - from,
                 flags: 0,
                 count: 0,
                 capacity: 64,
                 reserved: 0,
-                extents: [Extent::default(); 64],
+                extents: [FiemapExtent::default(); 64],
             };
             // This is `FS_IOC_FIEMAP`.
             let request = libc::_IOWR::<[u8; 32]>(u32::from(b'f'), 11);
@@ -502,12 +503,12 @@ mod linux {
             }
             let extents = &found.extents[..found.count.min(64) as usize];
             for extent in extents {
-                if extent.start > from || extent.flags & IS_SHARED != 0 {
+                if extent.start > from || extent.flags & FIEMAP_EXTENT_SHARED != 0 {
                     return Ok(false);
                 }
                 from = extent.start + extent.length;
             }
-            if extents.last().is_none_or(|last| last.flags & IS_LAST != 0) {
+            if extents.last().is_none_or(|last| last.flags & FIEMAP_EXTENT_LAST != 0) {
                 return Ok(from >= metadata.len());
             }
         }
@@ -529,18 +530,21 @@ mod linux {
         }
 
         // SAFETY: The call has no pointers.
-        let socket =
-            retry(|| unsafe { libc::socket(libc::AF_UNIX, libc::SOCK_STREAM | libc::SOCK_CLOEXEC, 0) })?;
+        let socket = retry_on_eintr(|| unsafe {
+            libc::socket(libc::AF_UNIX, libc::SOCK_STREAM | libc::SOCK_CLOEXEC, 0)
+        })?;
         // SAFETY: The descriptor is new, and nothing else owns it.
         let stream = unsafe { std::os::unix::net::UnixStream::from_raw_fd(socket) };
         stream.set_write_timeout(Some(timeout))?;
         // SAFETY: The address has the given size, and outlives the call.
-        retry(|| unsafe { libc::connect(socket, (&raw const address).cast(), size_of_val(&address) as _) })?;
+        retry_on_eintr(|| unsafe {
+            libc::connect(socket, (&raw const address).cast(), size_of_val(&address) as _)
+        })?;
         Ok(stream)
     }
 
     /// Repeats a system call that a signal has interrupted.
-    fn retry(mut call: impl FnMut() -> c_int) -> io::Result<c_int> {
+    fn retry_on_eintr(mut call: impl FnMut() -> c_int) -> io::Result<c_int> {
         loop {
             match call() {
                 -1 => {

@@ -98,7 +98,7 @@ mod tests {
 
     /// Each second, each of three problems is present or not. The model decides from the whole past of each one.
     #[test]
-    fn beginnings_and_ends_follow_from_the_past_of_each_problem() {
+    fn beginnings_and_ends_follow_from_the_samples_of_each_problem() {
         let away = |peer| HealthProblem::new(ProblemKind::PeerUnreachable, "away").about(peer);
         let problems = [HealthProblem::new(ProblemKind::DiskFull, "full"), away(1), away(2)];
         let mut events_seen = 0;
@@ -106,23 +106,23 @@ mod tests {
         for seed in 0..100 {
             let mut random = Random::new(seed);
             let mut tracker = ProblemTracker::default();
-            let mut pasts = [vec![false], vec![false], vec![false]];
+            let mut all_samples = [vec![false], vec![false], vec![false]];
             let mut is_open = [false; 3];
 
             for second in 0..200 {
                 let mut found = Vec::new();
-                for (problem, past) in problems.iter().zip(&mut pasts) {
-                    let is_present = past[past.len() - 1] ^ (random.between(0, 4) == 0);
-                    past.push(is_present);
+                for (problem, samples) in problems.iter().zip(&mut all_samples) {
+                    let is_present = samples[samples.len() - 1] ^ (random.between(0, 4) == 0);
+                    samples.push(is_present);
                     found.extend(is_present.then(|| problem.clone()));
                 }
                 let events = tracker.update(found, Duration::from_secs(second), delay);
                 events_seen += events.len();
 
-                for ((problem, past), is_open) in problems.iter().zip(&pasts).zip(&mut is_open) {
-                    let is_present = past[past.len() - 1];
+                for ((problem, samples), is_open) in problems.iter().zip(&all_samples).zip(&mut is_open) {
+                    let is_present = samples[samples.len() - 1];
                     let unchanged_for =
-                        past.iter().rev().take_while(|was| **was == is_present).count() as u64 - 1;
+                        samples.iter().rev().take_while(|was| **was == is_present).count() as u64 - 1;
                     let needed = delay(problem.kind).as_secs().min(if is_present { DELAY } else { 1 });
                     let mut expected = Vec::new();
                     if is_present != *is_open && unchanged_for >= needed {

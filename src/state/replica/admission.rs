@@ -16,8 +16,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::log_space::Availability;
-use super::step::answer;
+use super::log_space::SpaceAvailability;
+use super::step::respond;
 use super::{CallerAnswer, Outputs, Replica};
 use crate::base::model::codec;
 use crate::base::model::entry::{Entry, Payload};
@@ -28,11 +28,11 @@ use crate::state::tree;
 
 /// Maximum number of bytes that a log entry needs in addition to its payload, for its id, time, proposal id,
 /// kind and length.
-const ENTRY_BYTES: usize = 80;
+const ENTRY_OVERHEAD_BYTES: usize = 80;
 
 /// A proposal and the token that identifies its caller. The token is `None` if the replica made the proposal
 /// itself, to expire keys.
-type Proposed = (Option<u64>, raft::Proposal);
+type CallerProposal = (Option<u64>, raft::Proposal);
 
 /// An entry for which a follower has no space.
 #[derive(Clone, Copy, Debug)]
@@ -45,14 +45,14 @@ pub(super) struct MissingEntry {
 /// Proposals that wait for space, in the order of their arrival.
 #[derive(Debug, Default)]
 pub(super) struct BlockedProposals {
-    waiting: VecDeque<Blocked>,
+    waiting: VecDeque<BlockedWrite>,
     commands: usize,
     bytes: usize,
 }
 
 #[derive(Debug)]
-enum Blocked {
-    Proposed(Vec<Proposed>),
+enum BlockedWrite {
+    Proposed(Vec<CallerProposal>),
     Forwarded(Envelope),
 }
 
@@ -67,8 +67,8 @@ impl BlockedProposals {
         self.waiting.is_empty()
     }
 
-    fn push(&mut self, waiting: Blocked, bytes: usize) {
-        if let Blocked::Proposed(all) = &waiting {
+    fn push(&mut self, waiting: BlockedWrite, bytes: usize) {
+        if let BlockedWrite::Proposed(all) = &waiting {
             self.commands += all.len();
         }
         self.waiting.push_back(waiting);
@@ -80,7 +80,7 @@ impl Replica {
     /// Passes a peer's message to the Raft core, after cutting off the entries or commands that do not fit
     /// into the log. To the sender this looks like a lost message, so it sends them again.
     pub(super) fn receive(&mut self, now: Timestamp, mut envelope: Envelope, outputs: &mut dyn Outputs) {
-        let mut reserve = WriteClass::Ordinary;
+        let mut class = WriteClass::Ordinary;
 
         // A leader forwards its own writes to itself, so these are checked here, too.
         if let Message::Forward { commands, .. } = &mut envelope.message
@@ -93,15 +93,15 @@ impl Replica {
             }
             let bytes = commands_size(commands);
             match self.space_for_new_write(bytes) {
-                Availability::Ready => {}
-                Availability::NotYet => {
+                SpaceAvailability::Ready => {}
+                SpaceAvailability::NotYet => {
                     if self.may_block(bytes) {
-                        self.blocked.push(Blocked::Forwarded(envelope), bytes);
+                        self.blocked.push(BlockedWrite::Forwarded(envelope), bytes);
                     }
                     return;
                 }
-                Availability::Full(why) => {
-                    reserve = WriteClass::Freeing;
+                SpaceAvailability::Full(why) => {
+                    class = WriteClass::Freeing;
                     self.withdraw_data(commands);
                     // The reason travels to the forwarding member with the message that replicates the no-op
                     // entries.
@@ -113,7 +113,7 @@ impl Replica {
         // Halve the message until it fits. If nothing fits, a `Forward` is dropped, while an `Append` is
         // still handled, without its entries.
         let mut missing_bytes = 0;
-        while !self.has_space(&envelope.message, reserve) {
+        while !self.has_space(&envelope.message, class) {
             let remaining = match &mut envelope.message {
                 Message::Append { entries, .. } => {
                     missing_bytes = entries.first().map_or(0, entry_size);
@@ -162,25 +162,25 @@ impl Replica {
     }
 
     /// Whether the log has space for all entries or commands in `message`.
-    fn has_space(&mut self, message: &Message, reserve: WriteClass) -> bool {
+    fn has_space(&mut self, message: &Message, class: WriteClass) -> bool {
         match message {
             // Without a new leader's first entry there are no reads, so even a log at its maximum size takes that.
             Message::Append { entries, .. }
                 if matches!(entries[..], [Entry { payload: Payload::Noop, .. }]) =>
             {
-                self.has_space_to_free(ENTRY_BYTES)
+                self.has_space_to_free(ENTRY_OVERHEAD_BYTES)
             }
             Message::Append { entries, .. } if !entries.is_empty() => {
                 let estimate = entries.iter().map(entry_size).sum();
                 self.has_space_to_follow(estimate)
                     // The estimate is too high for many small entries, and could rule out a message that just
                     // fits into a record. So try the exact size, too.
-                    || self.has_space_to_follow(codec::encoded_len(entries) + ENTRY_BYTES)
+                    || self.has_space_to_follow(codec::encoded_len(entries) + ENTRY_OVERHEAD_BYTES)
             }
             Message::Forward { commands, .. } => {
                 let bytes = commands_size(commands);
-                match reserve {
-                    WriteClass::Ordinary => matches!(self.space(bytes, reserve), Availability::Ready),
+                match class {
+                    WriteClass::Ordinary => matches!(self.space(bytes, class), SpaceAvailability::Ready),
                     WriteClass::Freeing => self.has_space_to_free(bytes),
                 }
             }
@@ -192,33 +192,35 @@ impl Replica {
     ///
     /// It has to wait if earlier proposals are still waiting. It also needs space both in the leader's log
     /// and in the log of this member, which has to apply it.
-    fn space_for_new_write(&mut self, bytes: usize) -> Availability {
+    fn space_for_new_write(&mut self, bytes: usize) -> SpaceAvailability {
         if self.failure.is_some() || self.raft.is_stopped() {
             // Let the write through, because a stopped Raft core refuses it anyway.
-            return Availability::Ready;
+            return SpaceAvailability::Ready;
         }
         if !self.blocked.is_empty() {
-            return Availability::NotYet;
+            return SpaceAvailability::NotYet;
         }
 
         let leads = self.raft.role() == Role::Leader;
         match self.space(bytes, WriteClass::Ordinary) {
-            Availability::NotYet if !self.has_waited_for_long() => Availability::NotYet,
-            Availability::NotYet => self.why_read_only().map_or(Availability::NotYet, Availability::Full),
+            SpaceAvailability::NotYet if !self.has_space_wait_timed_out() => SpaceAvailability::NotYet,
+            SpaceAvailability::NotYet => {
+                self.why_read_only().map_or(SpaceAvailability::NotYet, SpaceAvailability::Full)
+            }
             // The write is larger than a log record can be, so neither waiting nor another leader would help.
-            Availability::Full(why) if bytes > self.record_bytes_max() => Availability::Full(why),
-            Availability::Full(why) if leads => {
+            SpaceAvailability::Full(why) if bytes > self.record_bytes_max() => SpaceAvailability::Full(why),
+            SpaceAvailability::Full(why) if leads => {
                 self.note_refusal(bytes);
                 // If a member with space will take over as leader, hold the proposal for that member.
                 let is_replaced = self.raft.can_hand_over() && !self.has_space_for_small_write();
-                if is_replaced { Availability::NotYet } else { Availability::Full(why) }
+                if is_replaced { SpaceAvailability::NotYet } else { SpaceAvailability::Full(why) }
             }
-            Availability::Ready if leads => {
-                self.why_no_quorum().map_or(Availability::Ready, Availability::Full)
+            SpaceAvailability::Ready if leads => {
+                self.why_no_quorum().map_or(SpaceAvailability::Ready, SpaceAvailability::Full)
             }
             // Even if its own disk is nearly full, a follower accepts writes as long as it can still store
             // the leader's entries.
-            _ => self.why_read_only().map_or(Availability::Ready, Availability::Full),
+            _ => self.why_read_only().map_or(SpaceAvailability::Ready, SpaceAvailability::Full),
         }
     }
 
@@ -232,11 +234,11 @@ impl Replica {
     /// `all` is generic so that a single write can be passed as an array, without allocating a `Vec`.
     pub(super) fn propose<A>(&mut self, now: Timestamp, all: A, outputs: &mut dyn Outputs)
     where
-        A: AsRef<[Proposed]> + IntoIterator<Item = Proposed>,
+        A: AsRef<[CallerProposal]> + IntoIterator<Item = CallerProposal>,
     {
         let entry_bytes: usize =
-            all.as_ref().iter().map(|(_, proposal)| proposal.command.len() + ENTRY_BYTES).sum();
-        let bytes = entry_bytes + ENTRY_BYTES;
+            all.as_ref().iter().map(|(_, proposal)| proposal.command.len() + ENTRY_OVERHEAD_BYTES).sum();
+        let bytes = entry_bytes + ENTRY_OVERHEAD_BYTES;
 
         // A proposal without a caller expires keys. That frees space, so it may use the log's reserve.
         let has_caller = all.as_ref().iter().any(|(token, _)| token.is_some());
@@ -244,22 +246,22 @@ impl Replica {
             if has_caller { self.space_for_new_write(bytes) } else { self.space(bytes, WriteClass::Freeing) };
 
         match space {
-            Availability::Ready => self.propose_now(now, all, outputs),
+            SpaceAvailability::Ready => self.propose_now(now, all, outputs),
             // A proposal that expires keys can be dropped, because the next tick makes it again.
-            Availability::NotYet if !has_caller => {}
-            Availability::NotYet if self.may_block(bytes) => {
-                self.blocked.push(Blocked::Proposed(Vec::from_iter(all)), bytes)
+            SpaceAvailability::NotYet if !has_caller => {}
+            SpaceAvailability::NotYet if self.may_block(bytes) => {
+                self.blocked.push(BlockedWrite::Proposed(Vec::from_iter(all)), bytes)
             }
-            Availability::NotYet => {
+            SpaceAvailability::NotYet => {
                 for (token, _) in all {
-                    answer(token, CallerAnswer::Refused(ProposalError::Busy), outputs);
+                    respond(token, CallerAnswer::Refused(ProposalError::Busy), outputs);
                 }
             }
-            Availability::Full(why) => match all.as_ref() {
+            SpaceAvailability::Full(why) => match all.as_ref() {
                 [(_, proposal)] if is_freeing(&proposal.command) && self.has_space_to_free(bytes) => {
                     self.propose_now(now, all, outputs);
                 }
-                [(token, _)] => answer(*token, CallerAnswer::NoSpace(why), outputs),
+                [(token, _)] => respond(*token, CallerAnswer::NoSpace(why), outputs),
                 _ => {
                     for proposal in all {
                         self.propose(now, [proposal], outputs);
@@ -274,12 +276,12 @@ impl Replica {
     fn propose_now(
         &mut self,
         now: Timestamp,
-        all: impl IntoIterator<Item = Proposed>,
+        all: impl IntoIterator<Item = CallerProposal>,
         outputs: &mut dyn Outputs,
     ) {
         let is_unnumbered = self.raft.proposes_unnumbered();
         let term = self.raft.hard_state().term;
-        let add = |(token, proposal): Proposed| {
+        let add = |(token, proposal): CallerProposal| {
             if is_unnumbered {
                 self.proposals.add_unnumbered(term, token);
             } else {
@@ -302,13 +304,13 @@ impl Replica {
     pub(super) fn retry_blocked(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
         for waiting in std::mem::take(&mut self.blocked).waiting {
             match waiting {
-                Blocked::Proposed(mut all) => {
+                BlockedWrite::Proposed(mut all) => {
                     let time = self.raft.deadline_time(now);
                     let is_late = |(_, proposal): &mut (_, raft::Proposal)| {
                         proposal.deadline.is_some_and(|deadline| deadline < time)
                     };
                     for (token, _) in all.extract_if(.., is_late) {
-                        answer(token, CallerAnswer::Refused(ProposalError::Late), outputs);
+                        respond(token, CallerAnswer::Refused(ProposalError::Late), outputs);
                     }
                     if all.is_empty() {
                         continue;
@@ -322,7 +324,7 @@ impl Replica {
                         self.propose_now(now, all, outputs);
                     }
                 }
-                Blocked::Forwarded(envelope) => self.receive(now, envelope, outputs),
+                BlockedWrite::Forwarded(envelope) => self.receive(now, envelope, outputs),
             }
         }
     }
@@ -330,9 +332,9 @@ impl Replica {
     /// Refuses all proposals that are waiting for log space. Called when the member stops or its log fails.
     pub(super) fn refuse_blocked(&mut self, outputs: &mut dyn Outputs) {
         for waiting in std::mem::take(&mut self.blocked).waiting {
-            if let Blocked::Proposed(all) = waiting {
+            if let BlockedWrite::Proposed(all) = waiting {
                 for (token, _) in all {
-                    answer(token, CallerAnswer::Refused(ProposalError::Stopped), outputs);
+                    respond(token, CallerAnswer::Refused(ProposalError::Stopped), outputs);
                 }
             }
         }
@@ -352,14 +354,14 @@ fn halve<T>(all: &mut Vec<T>) -> usize {
 
 /// Returns an upper bound for the bytes that `commands` take in the log.
 fn commands_size(commands: &[raft::Command]) -> usize {
-    commands.iter().map(|command| command.0.len() + ENTRY_BYTES).sum()
+    commands.iter().map(|command| command.0.len() + ENTRY_OVERHEAD_BYTES).sum()
 }
 
 /// Returns an upper bound for the bytes that `entry` takes in the log.
 fn entry_size(entry: &Entry) -> usize {
     match &entry.payload {
-        Payload::Command(bytes) => bytes.len() + ENTRY_BYTES,
-        Payload::Membership(membership) => codec::encoded_len(membership) + ENTRY_BYTES,
-        Payload::Noop => ENTRY_BYTES,
+        Payload::Command(bytes) => bytes.len() + ENTRY_OVERHEAD_BYTES,
+        Payload::Membership(membership) => codec::encoded_len(membership) + ENTRY_OVERHEAD_BYTES,
+        Payload::Noop => ENTRY_OVERHEAD_BYTES,
     }
 }

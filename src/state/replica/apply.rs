@@ -46,7 +46,7 @@ pub(super) struct AppliedState {
     applier: Option<Box<Applier>>,
     /// Caches the signature that names a member as an author, so that all edits of that member share one
     /// allocation.
-    signatures: SmallMap<Option<MemberId>, Arc<Signature>>,
+    attributions: SmallMap<Option<MemberId>, Arc<Signature>>,
     /// The author of edits if the member has no name: see
     /// [`ReplicaConfig::name`](super::ReplicaConfig::name).
     pub(super) name: Option<String>,
@@ -67,7 +67,7 @@ impl AppliedState {
             time,
             terms,
             applier: None,
-            signatures: SmallMap::new(),
+            attributions: SmallMap::new(),
             name: None,
         }
     }
@@ -117,7 +117,7 @@ impl AppliedState {
             Payload::Membership(membership) => {
                 self.applied_proposals.set_membership(membership);
                 self.membership = (**membership).clone();
-                self.signatures.clear();
+                self.attributions.clear();
                 None
             }
             Payload::Command(bytes) => {
@@ -132,7 +132,7 @@ impl AppliedState {
     pub(super) fn proposer(&mut self, entry: &Entry) -> Arc<Signature> {
         let member = entry.proposal_id.map(|id| id.member);
         let contacts = &self.membership.contacts;
-        Arc::clone(self.signatures.get_or_insert_with(member, || {
+        Arc::clone(self.attributions.get_or_insert_with(member, || {
             let contact = match member {
                 Some(member) => contacts.get(&member),
                 // Proposals carry no id if the cluster has only one member, so that member is the author.
@@ -223,7 +223,7 @@ struct Applier {
     /// The token and result of each waiting caller.
     results: Vec<(u64, CommandResult)>,
     /// For each command of the batch: the range of `effects` that it caused, and its author and note.
-    signatures: Vec<(Range<usize>, Option<Arc<Signature>>)>,
+    attributions: Vec<(Range<usize>, Option<Arc<Signature>>)>,
     /// The tree's new index, if the last command made the index jump forward. The watchers' history restarts
     /// there once `effects` are published.
     advanced: Option<Index>,
@@ -254,7 +254,7 @@ impl Applier {
 
     /// Runs all commands in `batch`, and notifies the watchers and the callers.
     fn run(&mut self, state: &StateMachine, batch: &mut Vec<DecodedCommand>, outputs: &mut dyn Outputs) {
-        let mut tree = state.tree.write_again();
+        let mut tree = state.tree.write_after_readers();
 
         // A command spends most of its time on cache misses, so load the nodes of all commands together.
         if batch.len() > 1 {
@@ -278,13 +278,13 @@ impl Applier {
                 }
             };
             let has_advanced = may_advance && matches!(result, CommandResult::Changes(Ok(_)));
-            self.signatures.push((own..self.effects.len(), signature));
+            self.attributions.push((own..self.effects.len(), signature));
 
             // Update the tree's indexes and timers. That takes long after a large directory was deleted, so
             // let readers in between.
             while tree.update_derived(STEPS_PER_LOCK) == 0 {
                 drop(tree);
-                tree = state.tree.write_again();
+                tree = state.tree.write_after_readers();
             }
 
             if let Some(caller) = caller {
@@ -307,7 +307,7 @@ impl Applier {
         outputs: &mut dyn Outputs,
     ) -> ShardedLockWriteGuard<'a, Tree> {
         self.publish(state, tree, outputs);
-        state.tree.write_again()
+        state.tree.write_after_readers()
     }
 
     /// Unlocks the tree, and passes the collected effects to the edit log, the v3 history, the watchers and
@@ -360,7 +360,7 @@ impl Applier {
         if self.effects.iter().any(is_edit) {
             let mut log = state.edits();
             let mut start = 0;
-            for (own, signature) in &mut self.signatures {
+            for (own, signature) in &mut self.attributions {
                 // The effects from `start` to `own.start` belong to keys that expired just before the
                 // command.
                 log.record(&self.effects[start..own.end], own.start - start, signature.take());
@@ -372,7 +372,7 @@ impl Applier {
                 log.record(expired, expired.len(), None);
             }
         }
-        self.signatures.clear();
+        self.attributions.clear();
     }
 }
 

@@ -45,7 +45,7 @@ impl ClockReading {
 pub(super) struct LogClock {
     /// The point from which log time is extrapolated. `None` until this process receives a log time or
     /// becomes leader.
-    known: Option<ClockAnchor>,
+    anchor: Option<ClockAnchor>,
     /// Term in which this process has last led, or received the time of a leader.
     term: Option<Term>,
     /// The latest log time seen in `term`. A message of that term with an earlier time arrived out of order,
@@ -72,7 +72,7 @@ impl LogClock {
 
     /// Creates a clock that showed `time` when the monotonic clock was zero.
     pub(super) fn starting_at(time: Timestamp) -> Self {
-        Self { known: Some(ClockAnchor { time, at: Duration::ZERO }), newest: time, ..Self::default() }
+        Self { anchor: Some(ClockAnchor { time, at: Duration::ZERO }), newest: time, ..Self::default() }
     }
 
     /// Returns log time, or the wall clock while nothing better is known.
@@ -82,8 +82,8 @@ impl LogClock {
 
     /// Returns log time, if it is known. A recorded lag counts as knowledge, because a peer may lack the record.
     pub(super) fn known(&self, reading: ClockReading) -> Option<Timestamp> {
-        match self.known {
-            Some(known) => Some(known.time.after(reading.running.saturating_sub(known.at))),
+        match self.anchor {
+            Some(anchor) => Some(anchor.time.after(reading.running.saturating_sub(anchor.at))),
             None if self.recorded_lag.is_zero() || self.last_entry == Timestamp::default() => None,
             None => Some(reading.wall.before(self.recorded_lag).max(self.last_entry)),
         }
@@ -104,7 +104,7 @@ impl LogClock {
     pub(super) fn lead(&mut self, reading: ClockReading, term: Term, time: Timestamp) {
         self.term = Some(term);
         self.newest = time;
-        if self.known.is_none() || self.known(reading) != Some(time) {
+        if self.anchor.is_none() || self.known(reading) != Some(time) {
             self.set(reading, time);
         }
     }
@@ -126,8 +126,8 @@ impl LogClock {
     /// only moved backwards, because this member may hold entries that the leader lacks, and may later become
     /// leader and commit them.
     pub(super) fn follow(&mut self, reading: ClockReading, term: Term, time: Timestamp, has_entry: bool) {
-        let is_overtaken = self.term.replace(term) == Some(term) && time < self.newest;
-        if is_overtaken {
+        let is_reordered = self.term.replace(term) == Some(term) && time < self.newest;
+        if is_reordered {
             return;
         }
         self.newest = time;
@@ -142,7 +142,7 @@ impl LogClock {
     /// recorded lag cannot, because it would still move when the wall clock is set.
     fn correction(&self, reading: ClockReading, time: Timestamp) -> Option<Timestamp> {
         let Some(estimate) = self.known(reading) else { return Some(time) };
-        if time < estimate || self.known.is_none() { Some(time.min(estimate)) } else { None }
+        if time < estimate || self.anchor.is_none() { Some(time.min(estimate)) } else { None }
     }
 
     /// Corrects the estimate after an entry with the log time `time` was applied.
@@ -151,7 +151,7 @@ impl LogClock {
     /// news of the leader's clock, so an estimate that is ahead of it is set back.
     pub(super) fn note_applied(&mut self, reading: ClockReading, time: Timestamp) {
         // Entries that a restarted member applies from its own log are no news.
-        let has_heard = self.known.is_some();
+        let has_heard = self.anchor.is_some();
         if has_heard && time > self.newest && time < self.now(reading) {
             self.set(reading, time);
         }
@@ -159,7 +159,7 @@ impl LogClock {
     }
 
     fn set(&mut self, reading: ClockReading, time: Timestamp) {
-        self.known = Some(ClockAnchor { time, at: reading.running });
+        self.anchor = Some(ClockAnchor { time, at: reading.running });
     }
 }
 
@@ -214,7 +214,7 @@ mod tests {
 
     /// A peer with an empty log would adopt a time in 1970, and keep it as the leader.
     #[test]
-    fn a_damaged_record_yields_the_time_of_the_last_entry_if_there_is_one() {
+    fn a_corrupt_lag_file_yields_the_time_of_the_last_entry_if_there_is_one() {
         let known = |last_entry| LogClock::new(Duration::MAX, last_entry).known(reading(9_000, 0));
         assert_eq!(known(Timestamp::new(1_000)), Some(Timestamp::new(1_000)));
         assert_eq!(known(Timestamp::default()), None);
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn an_overtaken_message_does_not_count_but_the_first_of_a_new_leader_does() {
+    fn a_reordered_message_is_ignored_but_the_first_of_a_new_leader_is_not() {
         let mut clock = following();
         clock.follow(reading(0, 2_000), TERM, Timestamp::new(49_000), true);
         assert_eq!(clock.now(reading(0, 2_000)), Timestamp::new(51_000));

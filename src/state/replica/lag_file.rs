@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_raised_lag_costs_a_sync() {
+    fn only_a_raised_lag_costs_an_fsync() {
         let (disk, mut file) = with_lag(4 * SECOND);
         for lag in [4 * SECOND + MARGIN, 4 * SECOND - MARGIN, SECOND] {
             file.update(lag);
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn any_damage_yields_the_largest_lag_until_the_next_update() {
+    fn any_corruption_yields_the_largest_lag_until_the_next_update() {
         for bit in 0..8 * FILE_BYTES {
             let (disk, _) = with_lag(SECOND);
             disk.flip_bit(LAG_FILE, bit);

@@ -24,7 +24,7 @@ const LOG_SIZES_KEPT: u64 = 3;
 const VOTE_RESERVE_DIVISOR: u32 = 16;
 
 /// Size of a record with a small value. A log without space for it counts as full.
-const DATA_BYTES: usize = 1 << 10;
+const SMALL_WRITE_BYTES: usize = 1 << 10;
 
 /// Log space in bytes that starting a Raft term requires: for the vote, and for the first entry, which may
 /// contain the membership.
@@ -32,11 +32,11 @@ const NEW_TERM_BYTES: usize = 512;
 
 /// Writes wait for log space, for example while a snapshot is written, for at most this many election
 /// timeouts. If the shortage lasts longer, writes are refused immediately.
-const TIMEOUTS_TO_WAIT: u32 = 10;
+const BLOCKED_TIMEOUTS_MAX: u32 = 10;
 
 /// A log that was full is still reported as full until it has had space for this many ticks. Otherwise a disk
 /// that keeps filling up would move the leadership each time.
-const SPACE_TICKS: u32 = 100;
+const FULL_HYSTERESIS_TICKS: u32 = 100;
 
 /// A standalone store counts as full for at most this long after it has refused a write. Smaller writes may still
 /// fit, and one large write must not make the store unhealthy for ever.
@@ -44,10 +44,10 @@ const REFUSAL_TIME: Duration = Duration::from_secs(5);
 
 /// Number of ticks between checks that the log's files still exist. A sync would notice that they were
 /// deleted, but an idle member does not sync.
-const PRESENCE_TICKS: u32 = 100;
+const FILE_CHECK_TICKS: u32 = 100;
 
 /// Whether the log has space for a record.
-pub(super) enum Availability {
+pub(super) enum SpaceAvailability {
     /// The record can be appended now.
     Ready,
     /// The record has to wait until a snapshot or a new segment provides space.
@@ -57,32 +57,32 @@ pub(super) enum Availability {
 }
 
 impl Replica {
-    /// Checks whether a record of `bytes` bytes fits into the log. `reserve` says whether it may use the
+    /// Checks whether a record of `bytes` bytes fits into the log. `class` says whether it may use the
     /// space that is set aside for deletes.
-    pub(super) fn space(&mut self, bytes: usize, reserve: WriteClass) -> Availability {
-        if reserve == WriteClass::Ordinary && self.is_log_full() {
+    pub(super) fn space(&mut self, bytes: usize, class: WriteClass) -> SpaceAvailability {
+        if class == WriteClass::Ordinary && self.is_log_full() {
             let bytes = self.log_bytes();
             return match self.snapshots.last_error() {
                 Some(why) => {
-                    Availability::Full(format!("the log has {bytes} bytes and cannot shrink: {why}"))
+                    SpaceAvailability::Full(format!("the log has {bytes} bytes and cannot shrink: {why}"))
                 }
-                None => Availability::NotYet,
+                None => SpaceAvailability::NotYet,
             };
         }
 
         // A standalone store can wait for a new segment. In a cluster, waiting would delay heartbeats.
-        let Some(wal) = &mut self.wal else { return Availability::Ready };
+        let Some(wal) = &mut self.wal else { return SpaceAvailability::Ready };
         let has_space = if self.config.is_standalone {
-            wal.ensure_space(bytes, reserve).map(|()| true)
+            wal.ensure_space(bytes, class).map(|()| true)
         } else {
-            wal.try_ensure_space(bytes, reserve)
+            wal.try_ensure_space(bytes, class)
         };
         match has_space {
-            Ok(true) => Availability::Ready,
-            Ok(false) => Availability::NotYet,
+            Ok(true) => SpaceAvailability::Ready,
+            Ok(false) => SpaceAvailability::NotYet,
             // An earlier sync has failed. Let the write through, so that its append reports that failure.
-            Err(WalError::Poisoned) => Availability::Ready,
-            Err(error) => Availability::Full(error.to_string()),
+            Err(WalError::Poisoned) => SpaceAvailability::Ready,
+            Err(error) => SpaceAvailability::Full(error.to_string()),
         }
     }
 
@@ -97,7 +97,7 @@ impl Replica {
     /// Whether the log can store `bytes` bytes of commands that free space, such as deletes. Even these must
     /// leave room for Raft's votes and terms, because a member fails if it cannot record them.
     pub(super) fn has_space_to_free(&mut self, bytes: usize) -> bool {
-        matches!(self.space(self.with_vote_reserve(bytes), WriteClass::Freeing), Availability::Ready)
+        matches!(self.space(self.with_vote_reserve(bytes), WriteClass::Freeing), SpaceAvailability::Ready)
     }
 
     fn with_vote_reserve(&self, bytes: usize) -> usize {
@@ -160,17 +160,17 @@ impl Replica {
 
     /// Checks whether the log has space for new writes, tells the Raft core, and updates the report for
     /// peers. Called on every tick.
-    pub(super) fn watch_space(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
+    pub(super) fn monitor_space(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
         if self.failure.is_some() || self.raft.is_stopped() {
             return;
         }
 
         // From time to time, check that nobody has deleted the log's files.
-        self.space_watch.unchecked_ticks += 1;
-        if self.space_watch.unchecked_ticks >= PRESENCE_TICKS
+        self.space_monitor.unchecked_ticks += 1;
+        if self.space_monitor.unchecked_ticks >= FILE_CHECK_TICKS
             && let Some(wal) = &self.wal
         {
-            self.space_watch.unchecked_ticks = 0;
+            self.space_monitor.unchecked_ticks = 0;
             if let Err(removed) = wal.check_present()
                 && let Some(input) = self.fail(removed, outputs)
             {
@@ -182,18 +182,18 @@ impl Replica {
 
         // Report a full log at once, but withdraw that report only after the log has had space for a while.
         self.measure_space();
-        let watch = &mut self.space_watch;
-        if watch.why_full.is_some() || watch.free_ticks >= SPACE_TICKS {
-            watch.report.full.clone_from(&watch.why_full);
+        let monitor = &mut self.space_monitor;
+        if monitor.why_full.is_some() || monitor.free_ticks >= FULL_HYSTERESIS_TICKS {
+            monitor.report.full.clone_from(&monitor.why_full);
         }
-        watch.report.is_waiting = watch.blocked_ticks > 0;
+        monitor.report.is_waiting = monitor.blocked_ticks > 0;
 
         // If writes are only waiting briefly, tell Raft that there is enough space, so that the
         // leader stays.
-        let space = if watch.report.full.is_some() { LogSpace::Full } else { LogSpace::Enough };
+        let space = if monitor.report.full.is_some() { LogSpace::Full } else { LogSpace::Enough };
         self.note_space(now, self.identity.member, space, outputs);
-        self.space_watch.report.refusal = self.why_refused();
-        self.space_watch.report.stall = self.stall_report();
+        self.space_monitor.report.refusal = self.why_refused();
+        self.space_monitor.report.stall = self.stall_report();
         self.drop_outdated_reports(now, outputs);
     }
 
@@ -201,8 +201,8 @@ impl Replica {
     /// the full log, or retry after a pause.
     pub(super) fn note_refusal(&mut self, bytes: usize) {
         if self.config.is_standalone {
-            self.space_watch.refused_bytes = bytes;
-            self.space_watch.refused_at = self.snapshots.now();
+            self.space_monitor.refused_bytes = bytes;
+            self.space_monitor.refused_at = self.snapshots.now();
             self.snapshots.retry_segment();
         }
     }
@@ -211,53 +211,55 @@ impl Replica {
     /// already gives a reason, that reason is kept.
     pub(super) fn report_refusal(&mut self, why: &str) {
         let why = format!("the log of member {} is full: {why}", self.name_of(self.identity.member));
-        self.space_watch.report.refusal.get_or_insert(why);
+        self.space_monitor.report.refusal.get_or_insert(why);
     }
 
     /// Checks whether the log has space for the write or entry that did not fit, or at least for a small write, and
-    /// stores the result in `space_watch`.
+    /// stores the result in `space_monitor`.
     fn measure_space(&mut self) {
-        if self.snapshots.now() > self.space_watch.refused_at + REFUSAL_TIME {
-            self.space_watch.refused_bytes = 0;
+        if self.snapshots.now() > self.space_monitor.refused_at + REFUSAL_TIME {
+            self.space_monitor.refused_bytes = 0;
         }
         let needed = match self.missing {
             Some(missing) => self.with_vote_reserve(missing.bytes),
-            None => self.space_watch.refused_bytes,
+            None => self.space_monitor.refused_bytes,
         };
         let space = match self.why_snapshot_not_stored() {
             // Space in the log is of no use without the snapshot, so the leader must not count on this member.
-            Some(why) => Availability::Full(why),
-            None => self.space(needed.max(DATA_BYTES), WriteClass::Ordinary),
+            Some(why) => SpaceAvailability::Full(why),
+            None => self.space(needed.max(SMALL_WRITE_BYTES), WriteClass::Ordinary),
         };
         // Room for a small write is of no use while all writes queue behind a large one. A slow disk needs seconds for
         // the next segment, so another member should lead.
         let space = match space {
-            Availability::Ready if self.is_blocked() && self.raft.is_disk_slow() => Availability::NotYet,
+            SpaceAvailability::Ready if self.is_blocked() && self.raft.is_disk_slow() => {
+                SpaceAvailability::NotYet
+            }
             space => space,
         };
 
         let election_ticks = self.config.raft.election_ticks_max;
         let log_bytes = self.log_bytes();
-        let watch = &mut self.space_watch;
+        let monitor = &mut self.space_monitor;
         match space {
-            Availability::Ready => {
-                watch.free_ticks = watch.free_ticks.saturating_add(1);
-                watch.blocked_ticks = 0;
-                watch.refused_bytes = 0;
-                watch.why_full = None;
+            SpaceAvailability::Ready => {
+                monitor.free_ticks = monitor.free_ticks.saturating_add(1);
+                monitor.blocked_ticks = 0;
+                monitor.refused_bytes = 0;
+                monitor.why_full = None;
             }
-            Availability::NotYet => {
-                watch.blocked_ticks = watch.blocked_ticks.saturating_add(1);
-                if watch.blocked_ticks > election_ticks {
+            SpaceAvailability::NotYet => {
+                monitor.blocked_ticks = monitor.blocked_ticks.saturating_add(1);
+                if monitor.blocked_ticks > election_ticks {
                     let why = format!("the log has {log_bytes} bytes and waits for the disk to free space");
-                    watch.free_ticks = 0;
-                    watch.why_full = Some(why);
+                    monitor.free_ticks = 0;
+                    monitor.why_full = Some(why);
                 }
             }
-            Availability::Full(why) => {
-                watch.blocked_ticks = 0;
-                watch.free_ticks = 0;
-                watch.why_full = Some(why);
+            SpaceAvailability::Full(why) => {
+                monitor.blocked_ticks = 0;
+                monitor.free_ticks = 0;
+                monitor.why_full = Some(why);
             }
         }
     }
@@ -265,7 +267,7 @@ impl Replica {
     /// If a standalone store has refused a write, checks whether its log has space again. A member of a
     /// cluster does this on every tick, but a standalone store has no ticks.
     pub(super) fn measure_space_without_ticks(&mut self) {
-        let SpaceWatch { refused_bytes, why_full, .. } = &self.space_watch;
+        let SpaceMonitor { refused_bytes, why_full, .. } = &self.space_monitor;
         if self.config.is_standalone && (*refused_bytes > 0 || why_full.is_some()) {
             self.measure_space();
         }
@@ -283,15 +285,15 @@ impl Replica {
     }
 
     pub(super) fn has_space_for_small_write(&mut self) -> bool {
-        !matches!(self.space(DATA_BYTES, WriteClass::Ordinary), Availability::Full(_))
+        !matches!(self.space(SMALL_WRITE_BYTES, WriteClass::Ordinary), SpaceAvailability::Full(_))
     }
 
     /// Checks that the log has space to start a Raft term, which a standalone store must do before its first
     /// write. The error explains why there is no space.
     pub(crate) fn check_space_for_term(&mut self) -> Result<(), String> {
         match self.space(NEW_TERM_BYTES, WriteClass::Freeing) {
-            Availability::Ready | Availability::NotYet => Ok(()),
-            Availability::Full(why) => {
+            SpaceAvailability::Ready | SpaceAvailability::NotYet => Ok(()),
+            SpaceAvailability::Full(why) => {
                 self.note_refusal(NEW_TERM_BYTES);
                 Err(why)
             }
@@ -306,29 +308,29 @@ impl Replica {
 
     /// Whether this member's log was too full for new writes when it was last measured.
     pub(super) fn lacks_space(&self) -> bool {
-        self.space_watch.why_full.is_some()
+        self.space_monitor.why_full.is_some()
     }
 
     /// Whether the log waits for a new segment or a snapshot, and no longer than a slow but working disk needs for that.
     pub(super) fn expects_space_soon(&self) -> bool {
-        (1..=self.config.raft.store_ticks()).contains(&self.space_watch.blocked_ticks)
+        (1..=self.config.raft.store_ticks()).contains(&self.space_monitor.blocked_ticks)
     }
 
     /// Whether writes have waited for space for so long that they are refused now.
-    pub(super) fn has_waited_for_long(&self) -> bool {
+    pub(super) fn has_space_wait_timed_out(&self) -> bool {
         let election = self.config.raft.election_ticks_max;
-        self.space_watch.blocked_ticks > election.saturating_mul(TIMEOUTS_TO_WAIT)
+        self.space_monitor.blocked_ticks > election.saturating_mul(BLOCKED_TIMEOUTS_MAX)
     }
 
     /// Returns why this member's log is full, or `None` if it had space when it was last measured.
     pub(crate) fn why_log_full(&self) -> Option<&str> {
-        self.space_watch.why_full.as_deref()
+        self.space_monitor.why_full.as_deref()
     }
 
     /// Returns the report on this member's log space, which the owner attaches to messages to peers.
     #[must_use]
     pub fn space_report(&self) -> &SpaceReport {
-        &self.space_watch.report
+        &self.space_monitor.report
     }
 
     /// Whether `report` differs from the last report of `member`. If it does not, there is no need to pass it
@@ -402,8 +404,8 @@ impl Replica {
         if leader != me {
             return self.reports.get(&leader)?.refusal.clone();
         }
-        let is_waiting = self.space_watch.blocked_ticks > 0 && !self.has_waited_for_long();
-        match &self.space_watch.why_full {
+        let is_waiting = self.space_monitor.blocked_ticks > 0 && !self.has_space_wait_timed_out();
+        match &self.space_monitor.why_full {
             Some(_) if is_waiting || self.raft.can_hand_over() => None,
             Some(why) => Some(format!("the log of member {} is full: {why}", self.name_of(me))),
             None => self.why_no_quorum(),
@@ -417,7 +419,7 @@ impl Replica {
         if let Some(why) = self.why_refused() {
             return Some(why);
         }
-        let why = self.space_watch.why_full.as_ref().filter(|_| self.lacks_leaders_data())?;
+        let why = self.space_monitor.why_full.as_ref().filter(|_| self.lacks_leaders_data())?;
         Some(format!("the log of member {} is full: {why}", self.name_of(self.identity.member)))
     }
 
@@ -430,7 +432,7 @@ impl Replica {
     /// out. Returns `None` if there is no such lack.
     #[must_use]
     pub fn why_blocked(&self) -> Option<String> {
-        self.why_refused().or_else(|| self.space_watch.why_full.clone())
+        self.why_refused().or_else(|| self.space_monitor.why_full.clone())
     }
 
     /// If so many followers have full logs that this leader cannot commit writes, returns a message that
@@ -456,7 +458,7 @@ impl Replica {
 
 /// The latest measurements of whether this member's log has space for new writes.
 #[derive(Debug, Default)]
-pub(super) struct SpaceWatch {
+pub(super) struct SpaceMonitor {
     /// Number of ticks since the last check that the log's files still exist.
     unchecked_ticks: u32,
     /// Size of the last write that a standalone store has refused, and the monotonic time of that. Reset to 0

@@ -341,7 +341,7 @@ pub struct Replica {
     /// The log on disk. `None` for an in-memory store, before the log is opened, and after it is closed.
     wal: Option<Wal>,
     lag_file: Option<lag_file::LagFile>,
-    writes: pending_syncs::PendingSyncs,
+    pending_syncs: pending_syncs::PendingSyncs,
     state: Arc<StateMachine>,
     replicated: apply::AppliedState,
     proposals: waiting_callers::WaitingCallers,
@@ -352,7 +352,7 @@ pub struct Replica {
     /// The leader's entry that did not fit into this member's log. Until it does, the leader is asked to send no
     /// entries.
     missing: Option<admission::MissingEntry>,
-    space_watch: log_space::SpaceWatch,
+    space_monitor: log_space::SpaceMonitor,
     /// The latest report of each peer that is short of log space or stalls. Peers that report no problem are left out.
     reports: SmallMap<MemberId, SpaceReport>,
     /// The error with which the log has failed. Once it is set, nothing more is written.
@@ -400,7 +400,7 @@ impl Replica {
     /// Whether the log is being synced. Entries that are appended now become durable only with the next sync.
     #[must_use]
     pub fn is_syncing(&self) -> bool {
-        self.failure.is_none() && self.writes.is_syncing()
+        self.failure.is_none() && self.pending_syncs.is_syncing()
     }
 
     /// Returns the size of the log in bytes.
@@ -421,12 +421,12 @@ impl Replica {
 
     /// Whether the log has appends that no sync has covered yet.
     pub(crate) fn has_unsynced(&self) -> bool {
-        self.failure.is_none() && self.writes.has_unsynced()
+        self.failure.is_none() && self.pending_syncs.has_unsynced()
     }
 
     /// Whether a snapshot mark is waiting for its sync.
     pub(crate) fn has_unsynced_mark(&self) -> bool {
-        self.failure.is_none() && self.writes.has_mark()
+        self.failure.is_none() && self.pending_syncs.has_mark()
     }
 
     /// Returns the disk that holds the log and the snapshots.

@@ -254,13 +254,13 @@ impl Replica {
             early_snapshots: EarlySnapshots::after(snapshot_index),
             blocked: BlockedProposals::default(),
             missing: None,
-            space_watch: Default::default(),
+            space_monitor: Default::default(),
             reports: SmallMap::new(),
             raft,
             clock,
             wal: None,
             lag_file: None,
-            writes: PendingSyncs::default(),
+            pending_syncs: PendingSyncs::default(),
             state,
             replicated,
             failure: None,
@@ -317,24 +317,25 @@ impl Replica {
         }
 
         // Start an empty log under the new id.
-        let mut known = if applied == EntryId::default() {
+        let mut raft_state = if applied == EntryId::default() {
             InitialState::join()
         } else {
             InitialState::from_snapshot(applied, self.replicated.time, self.replicated.membership.clone())
         };
-        known.hard_state = HardState { term: applied.term, boot: self.raft.boot(), ..HardState::default() };
+        raft_state.hard_state =
+            HardState { term: applied.term, boot: self.raft.boot(), ..HardState::default() };
         let identity = Identity { member, ..self.identity };
         let config = WalConfig { salt_seed: seed, ..self.config.wal };
-        self.attach_log(recovery.replace_log(config, identity, known.hard_state, applied)?)?;
+        self.attach_log(recovery.replace_log(config, identity, raft_state.hard_state, applied)?)?;
 
         // Reset everything in memory that belonged to the old member.
         self.identity = identity;
-        self.raft = Raft::new(member, self.config.raft.clone(), known, seed);
+        self.raft = Raft::new(member, self.config.raft.clone(), raft_state, seed);
         self.proposals = WaitingCallers::new(member, self.raft.boot());
         self.snapshots = Snapshots::new(applied);
         self.clock = LogClock::new(LagFile::read(&*disk)?, self.replicated.time);
-        self.writes = Default::default();
-        self.space_watch = Default::default();
+        self.pending_syncs = Default::default();
+        self.space_monitor = Default::default();
         self.reports.clear();
         self.missing = None;
 
@@ -358,10 +359,10 @@ pub(crate) fn recover(
     start: InitialState,
     apply_to: LogIndex,
 ) -> Result<Recovered, WalError> {
-    let damaged = |what| WalError::damaged(disk.path(""), 0_u64, what);
+    let corrupt = |what| WalError::damaged(disk.path(""), 0_u64, what);
     let mut recovered = match recovery.snapshot_mark() {
         Some(mark) if !wal::snapshots(disk)?.contains(&mark.index) => {
-            return Err(damaged("the snapshot before the first log entry is missing"));
+            return Err(corrupt("the snapshot before the first log entry is missing"));
         }
         Some(mark) => Recovered::load(disk, recovery, mark, config)?,
         None => Recovered::start(start, config),
@@ -375,7 +376,7 @@ pub(crate) fn recover(
     // Replay the log, which must continue the snapshot without a gap.
     let next = recovered.snapshot.index.next();
     if recovery.first_index() > next {
-        return Err(damaged("the snapshot before the first log entry is missing"));
+        return Err(corrupt("the snapshot before the first log entry is missing"));
     }
     let mut effects = Vec::new();
     replay(disk, recovery, next, |entry| {
@@ -391,7 +392,7 @@ pub(crate) fn recover(
     let first_boot = HardState { boot: config.boot_id_base, ..HardState::default() };
     raft_state.hard_state = recovery.hard_state().unwrap_or(first_boot);
     if let Some(what) = raft_state.contradiction() {
-        return Err(damaged(what));
+        return Err(corrupt(what));
     }
     // The stored commit index is only a hint. It may point past the end if the log was truncated later.
     raft_state.committed = recovery.committed().clamp(raft_state.committed, raft_state.last().index);

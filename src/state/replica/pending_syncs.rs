@@ -41,8 +41,9 @@ impl PendingSyncs {
         }
         // Keep the queue sorted. Search from the back, because a new message rarely waits for an older
         // append.
-        let place = self.waiting.iter().rposition(|(other, _)| *other <= after).map_or(0, |place| place + 1);
-        self.waiting.insert(place, (after, envelope));
+        let position =
+            self.waiting.iter().rposition(|(other, _)| *other <= after).map_or(0, |position| position + 1);
+        self.waiting.insert(position, (after, envelope));
         None
     }
 

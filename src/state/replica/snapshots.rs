@@ -32,7 +32,7 @@ const ENTRY_BYTES_MIN: u64 = 64;
 const MARK_BYTES: usize = 256;
 
 /// Pause before a failed snapshot or log segment is tried again.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A store is small up to this much memory, including its histories. The limit bounds the time that closing takes.
 const EARLY_STATE_BYTES_MAX: u64 = 16 << 20;
@@ -49,7 +49,7 @@ pub(super) struct Snapshots {
     last_snapshot: EntryId,
     is_taking_snapshot: bool,
     /// Whether the file of the newest snapshot seems damaged. It is then written again from memory.
-    is_damaged: bool,
+    is_corrupt: bool,
     /// Which members were sent the last chunk of which snapshot. If one of them asks for the start again, the
     /// file is assumed to be damaged.
     sent: BTreeSet<(MemberId, EntryId)>,
@@ -84,7 +84,7 @@ impl Snapshots {
         Self {
             last_snapshot,
             is_taking_snapshot: false,
-            is_damaged: false,
+            is_corrupt: false,
             sent: BTreeSet::new(),
             is_preparing_segment: false,
             error: None,
@@ -180,8 +180,8 @@ impl Replica {
     fn prepare_segment_if_needed(&mut self, outputs: &mut dyn Outputs) {
         // On a full disk, a new segment could take the space that a snapshot needs, so the two take turns.
         let waits_for_snapshot = self.lacks_space() && self.snapshots.is_taking_snapshot;
-        let is_paused = self.snapshots.now < self.snapshots.retry_segment_at;
-        if self.snapshots.is_preparing_segment || waits_for_snapshot || is_paused {
+        let is_backing_off = self.snapshots.now < self.snapshots.retry_segment_at;
+        if self.snapshots.is_preparing_segment || waits_for_snapshot || is_backing_off {
             return;
         }
 
@@ -193,7 +193,7 @@ impl Replica {
 
     /// Whether a new snapshot should be written, either to shorten the log or to replace a damaged one.
     fn needs_snapshot(&self) -> bool {
-        if self.snapshots.is_damaged {
+        if self.snapshots.is_corrupt {
             return true;
         }
         let entries = self.replicated.applied.index.get() - self.snapshots.last_snapshot.index.get();
@@ -213,8 +213,8 @@ impl Replica {
     /// Whether a snapshot can start now: no conflicting job is running, and any retry pause is over.
     fn may_start_snapshot(&self) -> bool {
         let waits_for_segment = self.lacks_space() && self.snapshots.is_preparing_segment;
-        let is_paused = self.snapshots.now < self.snapshots.retry_at;
-        !self.snapshots.is_taking_snapshot && !waits_for_segment && !is_paused
+        let is_backing_off = self.snapshots.now < self.snapshots.retry_at;
+        !self.snapshots.is_taking_snapshot && !waits_for_segment && !is_backing_off
     }
 
     fn write_snapshot(&mut self, on_full_disk: OnFullDisk, outputs: &mut dyn Outputs) {
@@ -268,7 +268,7 @@ impl Replica {
                 self.snapshots.is_preparing_segment = false;
                 // The log stores the error itself, so only the retry has to be scheduled here.
                 if result.is_err() {
-                    self.snapshots.retry_segment_at = self.snapshots.now + RETRY_PAUSE;
+                    self.snapshots.retry_segment_at = self.snapshots.now + RETRY_BACKOFF;
                 }
                 None
             }
@@ -303,12 +303,12 @@ impl Replica {
 
         // On a full disk, pause even after a success. Otherwise every delete could trigger another snapshot.
         if result.is_err() || (self.lacks_space() && !self.config.is_standalone) {
-            self.snapshots.retry_at = self.snapshots.now + RETRY_PAUSE;
+            self.snapshots.retry_at = self.snapshots.now + RETRY_BACKOFF;
         }
 
         match result {
             Ok(last_snapshot) => {
-                self.snapshots.is_damaged = false;
+                self.snapshots.is_corrupt = false;
                 self.snapshots.sent.clear();
 
                 // A newer snapshot may have arrived from a leader while this one was being written.
@@ -426,7 +426,7 @@ impl Replica {
                 None
             }
             _ => {
-                self.snapshots.is_damaged |= snapshot == self.snapshots.last_snapshot;
+                self.snapshots.is_corrupt |= snapshot == self.snapshots.last_snapshot;
                 Some(raft::Input::ChunkFailed { member })
             }
         }

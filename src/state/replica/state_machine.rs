@@ -22,7 +22,7 @@ use crate::base::node::Node;
 use crate::state::revisions::Revisions;
 use crate::state::tree::{EditLog, Tree};
 use crate::state::watch::{
-    CatchUp, History, HistoryExcerpt, Hub, SlowWatchers, UndoableHistory, Watch, WatchRequest, WatchStats,
+    CatchUp, History, HistoryExcerpt, Hub, LaggingWatchers, UndoableHistory, Watch, WatchRequest, WatchStats,
 };
 
 /// The part of a replica that other threads use: the tree, the edit log, the watchers and the v3 history.
@@ -40,7 +40,7 @@ pub struct StateMachine {
     pub(super) expired: AtomicU64,
     is_busy: AtomicBool,
     /// The watchers that have fallen behind. `None` until [`StateMachine::serve_watchers`] is first called.
-    slow_watchers: Mutex<Option<SlowWatchers>>,
+    lagging_watchers: Mutex<Option<LaggingWatchers>>,
 }
 
 impl StateMachine {
@@ -53,7 +53,7 @@ impl StateMachine {
             edits: Mutex::new(edits),
             expired: AtomicU64::new(0),
             is_busy: AtomicBool::new(false),
-            slow_watchers: Mutex::new(None),
+            lagging_watchers: Mutex::new(None),
         }
     }
 
@@ -170,11 +170,11 @@ impl StateMachine {
     /// Sends one round of missed events to watchers that have fallen behind, without waiting for them. An
     /// owner that runs no catch-up thread calls this instead.
     pub fn serve_watchers(&self) {
-        let mut slow_watchers = self.slow_watchers.lock();
-        if slow_watchers.is_none() {
-            *slow_watchers = self.hub.slow_watchers();
+        let mut lagging_watchers = self.lagging_watchers.lock();
+        if lagging_watchers.is_none() {
+            *lagging_watchers = self.hub.lagging_watchers();
         }
-        if let Some(watchers) = &mut *slow_watchers {
+        if let Some(watchers) = &mut *lagging_watchers {
             watchers.serve_all(&self.hub, &|key| self.content(key));
         }
     }
@@ -189,7 +189,7 @@ impl StateMachine {
         // For a distant deadline, the timer wheel only gives an early estimate. Make it exact, and check
         // again.
         self.set_busy(true);
-        while self.tree.write_again().refine_timers(now, STEPS_PER_LOCK) {}
+        while self.tree.write_after_readers().refine_timers(now, STEPS_PER_LOCK) {}
         self.set_busy(false);
         self.tree().next_wake().is_some_and(|wake| wake <= now)
     }
@@ -242,7 +242,7 @@ impl StateMachine {
     /// changes nothing, if the changes are inconsistent with the tree.
     #[cfg(feature = "connect")]
     pub(crate) fn follow(&self, changes: &[Arc<Change>], index: Index, time: Timestamp) -> Option<CatchUp> {
-        let mut tree = self.tree.write_again();
+        let mut tree = self.tree.write_after_readers();
         let effects = tree.apply_changes(changes, index, time)?;
         self.set_tree_bytes(tree.bytes());
         drop(tree);

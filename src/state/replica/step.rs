@@ -15,7 +15,7 @@ use crate::consensus::raft::{self, Envelope, LeaderError, LeaderResponse, Messag
 use crate::consensus::wal::{Identity, WalError};
 
 /// Maximum size of the entries that are read from the log at once to be applied.
-const APPLIED_BYTES: u64 = 1 << 20;
+const APPLY_BATCH_BYTES_MAX: u64 = 1 << 20;
 
 /// The log time that a leader has attached to an append or a heartbeat.
 struct LeaderTime {
@@ -65,8 +65,8 @@ impl Replica {
                 self.step_raft(now, raft::Input::Ask { token, request }, outputs)
             }
             ReplicaInput::Space { member, report } => self.handle_space_report(now, member, report, outputs),
-            ReplicaInput::BootstrapReplies(answers) => {
-                self.step_raft(now, raft::Input::BootstrapReplies(answers), outputs)
+            ReplicaInput::BootstrapReplies(responses) => {
+                self.step_raft(now, raft::Input::BootstrapReplies(responses), outputs)
             }
             ReplicaInput::Retire => self.step_raft(now, raft::Input::Retire, outputs),
             ReplicaInput::Synced(Ok(sequence)) => self.handle_synced(now, sequence, outputs),
@@ -84,7 +84,7 @@ impl Replica {
         }
 
         if !self.changes.is_empty() {
-            self.answer_changes(outputs);
+            self.complete_pending_changes(outputs);
         }
 
         if self.raft.role() == raft::Role::Leader {
@@ -95,7 +95,7 @@ impl Replica {
             // Only a leader that is the sole member makes proposals without a number. They cannot be retried
             // safely, so their outcome is unknown once it has stepped down.
             for token in self.proposals.take_unnumbered() {
-                answer(Some(token), CallerAnswer::Unknown, outputs);
+                respond(Some(token), CallerAnswer::Unknown, outputs);
             }
         }
     }
@@ -111,7 +111,7 @@ impl Replica {
 
         // A snapshot mark is synced even if syncs are deferred, because the log cannot shrink until the mark
         // is durable.
-        let needs_sync = !self.config.defers_syncs || self.writes.has_mark();
+        let needs_sync = !self.config.defers_syncs || self.pending_syncs.has_mark();
         if needs_sync && let Some(job) = self.begin_sync() {
             outputs.push(ReplicaOutput::Sync(job));
         }
@@ -143,7 +143,7 @@ impl Replica {
             return None;
         }
         let wal = self.wal.as_mut()?;
-        let (sequence, messages) = self.writes.begin_sync()?;
+        let (sequence, messages) = self.pending_syncs.begin_sync()?;
         let lag_file = self.lag_file.as_mut().and_then(LagFile::take_unsynced);
         Some(SyncJob { sequence, syncer: wal.syncer(), lag_file, messages })
     }
@@ -198,7 +198,7 @@ impl Replica {
     }
 
     fn tick(&mut self, now: Timestamp, outputs: &mut dyn Outputs) {
-        self.watch_space(now, outputs);
+        self.monitor_space(now, outputs);
         self.step_raft(now, raft::Input::Tick, outputs);
         // When keys are due to expire, the leader proposes a no-op. Its entry carries the current log time,
         // so all members expire the keys at the same position in the log.
@@ -213,12 +213,12 @@ impl Replica {
 
     /// Handles a finished sync, which has made all log appends up to `sequence` durable.
     fn handle_synced(&mut self, now: Timestamp, sequence: u64, outputs: &mut dyn Outputs) {
-        self.writes.finish_sync(sequence);
-        while let Some(envelope) = self.writes.take_sendable() {
+        self.pending_syncs.finish_sync(sequence);
+        while let Some(envelope) = self.pending_syncs.take_sendable() {
             outputs.push(ReplicaOutput::Send(envelope));
         }
         self.step_raft(now, raft::Input::Persisted(sequence), outputs);
-        if let Some(last_snapshot) = self.writes.take_mark() {
+        if let Some(last_snapshot) = self.pending_syncs.take_mark() {
             self.handle_durable_mark(last_snapshot, outputs);
         }
     }
@@ -233,11 +233,11 @@ impl Replica {
         }
         let error = Arc::new(error);
         self.failure = Some(Arc::clone(&error));
-        if self.snapshots.is_taking_snapshot() || self.writes.has_mark() {
+        if self.snapshots.is_taking_snapshot() || self.pending_syncs.has_mark() {
             outputs.push(ReplicaOutput::SnapshotWritten(Err(self.snapshots.note_failure(&error))));
         }
         for token in self.proposals.take_all() {
-            answer(Some(token), CallerAnswer::Unknown, outputs);
+            respond(Some(token), CallerAnswer::Unknown, outputs);
         }
         self.refuse_blocked(outputs);
         outputs.push(ReplicaOutput::Failed(error));
@@ -258,7 +258,7 @@ impl Replica {
         let Some(wal) = &mut self.wal else { return Some(raft::Input::Persisted(sequence)) };
         match wal.append(write) {
             Ok(()) => {
-                self.writes.record_append(sequence, write.snapshot);
+                self.pending_syncs.record_append(sequence, write.snapshot);
                 // With deferred syncs, an append is reported as durable at once. A snapshot mark is the
                 // exception, because the entries before the snapshot may be deleted only when the mark really
                 // is on disk.
@@ -284,7 +284,7 @@ impl Replica {
         let applied = replicated.apply(state, &entries, caller_of, outputs);
 
         for proposal in withdrawn {
-            answer(proposal.token, self.why_withdrawn(proposal.deadline), outputs);
+            respond(proposal.token, self.why_withdrawn(proposal.deadline), outputs);
         }
         if applied.is_err() {
             let what = "a committed entry has no command that this version knows";
@@ -315,8 +315,8 @@ impl Replica {
     /// peers ignore the old boot id, and rely on entries that the later run has acknowledged.
     fn check_later_boot(&self) -> Option<raft::Input> {
         let Identity { member, .. } = self.identity;
-        let is_outlived = self.replicated.applied_proposals.has_later_boot(member, self.raft.boot());
-        if is_outlived && !self.raft.is_stopped() { Some(raft::Input::LaterBootFound) } else { None }
+        let has_later_boot = self.replicated.applied_proposals.has_later_boot(member, self.raft.boot());
+        if has_later_boot && !self.raft.is_stopped() { Some(raft::Input::LaterBootFound) } else { None }
     }
 
     /// Reads the committed entries `first..=last` from disk, because the Raft core does not hold them in
@@ -329,7 +329,7 @@ impl Replica {
     ) -> Option<raft::Input> {
         let mut next = first;
         while next <= last {
-            let entries = match self.stored_entries(next, last, APPLIED_BYTES) {
+            let entries = match self.stored_entries(next, last, APPLY_BATCH_BYTES_MAX) {
                 Ok(entries) if !entries.is_empty() => entries,
                 Ok(_) => {
                     let what = "the log lacks committed entries";
@@ -390,13 +390,13 @@ impl Replica {
             RaftOutput::Apply(_) | RaftOutput::ApplyStored { .. } | RaftOutput::Install { .. }
                 if self.failure.is_some() => {}
             RaftOutput::ReadReady { token } if self.failure.is_some() => {
-                answer(Some(token), CallerAnswer::Refused(raft::ProposalError::Stopped), outputs);
+                respond(Some(token), CallerAnswer::Refused(raft::ProposalError::Stopped), outputs);
             }
             RaftOutput::Persist { sequence, write } => return self.persist(sequence, &write, outputs),
             RaftOutput::Send { envelope, after } => {
                 let sendable = match after {
                     None => Some(envelope),
-                    Some(sequence) => self.writes.hold_until_durable(sequence, envelope),
+                    Some(sequence) => self.pending_syncs.hold_until_durable(sequence, envelope),
                 };
                 if let Some(envelope) = sendable {
                     outputs.push(ReplicaOutput::Send(envelope));
@@ -413,18 +413,18 @@ impl Replica {
                 // Answer the oldest proposal first, so that callers retry in the original order.
                 refused.reverse();
                 for token in refused {
-                    answer(token, CallerAnswer::Refused(reason), outputs);
+                    respond(token, CallerAnswer::Refused(reason), outputs);
                 }
             }
-            RaftOutput::ReadReady { token } => answer(Some(token), CallerAnswer::Readable, outputs),
+            RaftOutput::ReadReady { token } => respond(Some(token), CallerAnswer::Readable, outputs),
             RaftOutput::ReadRefused { token, reason } => {
-                answer(Some(token), CallerAnswer::Refused(reason), outputs)
+                respond(Some(token), CallerAnswer::Refused(reason), outputs)
             }
             RaftOutput::Answer { token, result: Ok(LeaderResponse::Change { entry, added }) } => {
                 self.changes.push(PendingChange { token, entry, added });
             }
             RaftOutput::Answer { token, result } => {
-                answer(Some(token), CallerAnswer::FromLeader(result), outputs)
+                respond(Some(token), CallerAnswer::FromLeader(result), outputs)
             }
             RaftOutput::Load { member, first, last, bytes } => {
                 return match self.stored_entries(first, last, bytes) {
@@ -446,7 +446,7 @@ impl Replica {
             }
             RaftOutput::Stopped(stop) => {
                 for token in self.proposals.take_all() {
-                    answer(Some(token), CallerAnswer::Unknown, outputs);
+                    respond(Some(token), CallerAnswer::Unknown, outputs);
                 }
                 self.refuse_blocked(outputs);
                 outputs.push(ReplicaOutput::Stopped(stop));
@@ -457,7 +457,7 @@ impl Replica {
     }
 
     /// Answers the changes whose entries were applied or replaced, and all others if this member has stopped.
-    fn answer_changes(&mut self, outputs: &mut dyn Outputs) {
+    fn complete_pending_changes(&mut self, outputs: &mut dyn Outputs) {
         let applied = self.replicated.applied;
         let raft = &self.raft;
         self.changes.retain(|&PendingChange { token, entry, added }| {
@@ -473,7 +473,7 @@ impl Replica {
             } else {
                 Err(LeaderError::Unanswered)
             };
-            answer(Some(token), CallerAnswer::FromLeader(result), outputs);
+            respond(Some(token), CallerAnswer::FromLeader(result), outputs);
             false
         });
     }
@@ -488,7 +488,7 @@ fn is_withdrawn_proposal(entry: &Entry, noop_command: &Arc<[u8]>) -> bool {
 
 /// Sends `answer` to the caller with this `token`. Does nothing if `token` is `None`, which means that no
 /// caller is waiting.
-pub(super) fn answer(token: Option<u64>, answer: CallerAnswer, outputs: &mut dyn Outputs) {
+pub(super) fn respond(token: Option<u64>, answer: CallerAnswer, outputs: &mut dyn Outputs) {
     if let Some(token) = token {
         outputs.push(ReplicaOutput::Answer { token, answer });
     }

@@ -52,7 +52,7 @@ impl TreeLock {
     ///
     /// New readers cannot starve the writer here, because they find the lock free and are never counted as
     /// waiting.
-    pub(crate) fn write_again(&self) -> ShardedLockWriteGuard<'_, Tree> {
+    pub(crate) fn write_after_readers(&self) -> ShardedLockWriteGuard<'_, Tree> {
         while self.waiting.load(Ordering::Relaxed) > 0 {
             thread::yield_now();
         }
@@ -96,7 +96,7 @@ mod tests {
                 });
                 assert!(comes, "the reader does not wait");
                 drop(tree);
-                tree = lock.write_again();
+                tree = lock.write_after_readers();
                 tree.expire_due(Timestamp::new(round), 1, &mut Vec::new());
                 // The writer holds the lock again. If the reader did not get its turn before, this times out.
                 let time = sees.recv_timeout(TIMEOUT);

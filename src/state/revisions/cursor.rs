@@ -16,7 +16,7 @@ use crate::state::tree::v3::{KeyRange, Revision};
 #[derive(Debug)]
 pub struct Cursor {
     revisions: Arc<Revisions>,
-    interest: Arc<Interest>,
+    watched: Arc<WatchedRange>,
     /// The next revision to read.
     next: Revision,
     /// Whether the last read has reached the end of the log.
@@ -26,8 +26,8 @@ pub struct Cursor {
 impl Cursor {
     /// Creates a cursor whose first revision is `from`. That may be in the future.
     pub fn new(revisions: &Arc<Revisions>, range: KeyRange, from: Revision) -> Self {
-        let interest = revisions.state.lock().parked.interest(range);
-        Self { revisions: Arc::clone(revisions), interest, next: from, is_parked: false }
+        let watched = revisions.state.lock().parked.register(range);
+        Self { revisions: Arc::clone(revisions), watched, next: from, is_parked: false }
     }
 
     /// Reads the next batch of revisions, up to and including `until`. Returns the events for the cursor's
@@ -48,7 +48,7 @@ impl Cursor {
         // revision that woke it, or to the end of the log if none did.
         if self.is_parked {
             self.is_parked = false;
-            let resume_at = parked.remove(&self.interest).unwrap_or(log.last() + 1);
+            let resume_at = parked.remove(&self.watched).unwrap_or(log.last() + 1);
             self.next = self.next.max(resume_at);
         }
         if *is_closed {
@@ -59,13 +59,13 @@ impl Cursor {
         let mut batch = log.batch(self.next, until)?;
         self.next += batch.len() as Revision;
         if self.next > log.last() {
-            parked.park(&self.interest, waker);
+            parked.park(&self.watched, waker);
             self.is_parked = true;
         }
         drop(state);
 
-        batch.retain(|revision| revision.events_in(&self.interest.range, EventBatch::ALL).next().is_some());
-        Ok(EventBatch { revisions: batch, interest: Arc::clone(&self.interest), epoch })
+        batch.retain(|revision| revision.events_in(&self.watched.range, EventBatch::ALL).next().is_some());
+        Ok(EventBatch { revisions: batch, watched: Arc::clone(&self.watched), epoch })
     }
 
     /// Waits for the next events, and returns them as [`Cursor::read`] does. Cancelling the call loses
@@ -101,13 +101,13 @@ impl Cursor {
 
     /// The keys whose events this cursor reads.
     pub fn range(&self) -> &KeyRange {
-        &self.interest.range
+        &self.watched.range
     }
 }
 
 impl Drop for Cursor {
     fn drop(&mut self) {
-        self.revisions.state.lock().parked.remove(&self.interest);
+        self.revisions.state.lock().parked.remove(&self.watched);
     }
 }
 
@@ -117,7 +117,7 @@ impl Drop for Cursor {
 pub struct EventBatch {
     /// The revisions that change at least one of the cursor's keys.
     revisions: Vec<RevisionEvents>,
-    interest: Arc<Interest>,
+    watched: Arc<WatchedRange>,
     epoch: u64,
 }
 
@@ -146,7 +146,7 @@ impl EventBatch {
         positions: Range<usize>,
     ) -> impl Iterator<Item = (Revision, usize, &KeyEvent)> + Send {
         self.revisions.iter().flat_map(move |revision| {
-            let events = revision.events_in(&self.interest.range, positions.clone());
+            let events = revision.events_in(&self.watched.range, positions.clone());
             events.map(move |(position, event)| (revision.number, position, event))
         })
     }
@@ -164,14 +164,14 @@ impl EventBatch {
     /// Returns the id of the batch's content.
     pub fn id(&self) -> BatchId {
         let last = self.revisions.last().map(|revision| revision.number);
-        BatchId { epoch: self.epoch, first: self.first_revision(), last, range: self.interest.range.clone() }
+        BatchId { epoch: self.epoch, first: self.first_revision(), last, range: self.watched.range.clone() }
     }
 }
 
 /// The range of keys that a cursor watches, and the revision that woke it. Shared between the cursor and
 /// [`ParkedCursors`].
 #[derive(Debug)]
-struct Interest {
+struct WatchedRange {
     id: u64,
     range: KeyRange,
     /// The revision that woke the cursor, or 0 if none has. Relaxed ordering is enough, because it is only
@@ -184,44 +184,44 @@ struct Interest {
 #[derive(Debug, Default)]
 pub(super) struct ParkedCursors {
     /// The waiting cursors, grouped by the common prefix of their range. Empty groups are removed.
-    by_prefix: BTreeMap<Vec<u8>, Group>,
+    by_prefix: BTreeMap<Vec<u8>, CursorGroup>,
     next_id: u64,
 }
 
 /// Cursors with the same prefix, by id.
-type Group = BTreeMap<u64, (Arc<Interest>, Waker)>;
+type CursorGroup = BTreeMap<u64, (Arc<WatchedRange>, Waker)>;
 
 impl ParkedCursors {
     /// Assigns an id to a new cursor that watches `range`, and returns the handle with which it can be
     /// parked.
-    fn interest(&mut self, range: KeyRange) -> Arc<Interest> {
+    fn register(&mut self, range: KeyRange) -> Arc<WatchedRange> {
         self.next_id += 1;
-        Arc::new(Interest { id: self.next_id, range, unparked_at: AtomicI64::new(0) })
+        Arc::new(WatchedRange { id: self.next_id, range, unparked_at: AtomicI64::new(0) })
     }
 
     /// Registers a cursor as waiting, so that the next change in its range wakes `waker`.
-    fn park(&mut self, interest: &Arc<Interest>, waker: &Waker) {
-        let prefix = shared_prefix(&interest.range);
-        let parked = (Arc::clone(interest), waker.clone());
+    fn park(&mut self, watched: &Arc<WatchedRange>, waker: &Waker) {
+        let prefix = shared_prefix(&watched.range);
+        let parked = (Arc::clone(watched), waker.clone());
         if let Some(group) = self.by_prefix.get_mut(prefix) {
-            group.insert(interest.id, parked);
+            group.insert(watched.id, parked);
         } else {
-            self.by_prefix.entry(prefix.to_vec()).or_default().insert(interest.id, parked);
+            self.by_prefix.entry(prefix.to_vec()).or_default().insert(watched.id, parked);
         }
     }
 
     /// Removes a cursor from the waiting ones. If it has already been woken, returns the revision at which it
     /// has to continue.
-    fn remove(&mut self, interest: &Interest) -> Option<Revision> {
-        let unparked_at = interest.unparked_at.swap(0, Ordering::Relaxed);
+    fn remove(&mut self, watched: &WatchedRange) -> Option<Revision> {
+        let unparked_at = watched.unparked_at.swap(0, Ordering::Relaxed);
         if unparked_at != 0 {
             // Waking the cursor has already removed it from its group.
             return Some(unparked_at);
         }
 
-        let prefix = shared_prefix(&interest.range);
+        let prefix = shared_prefix(&watched.range);
         if let Some(group) = self.by_prefix.get_mut(prefix)
-            && group.remove(&interest.id).is_some()
+            && group.remove(&watched.id).is_some()
             && group.is_empty()
         {
             self.by_prefix.remove(prefix);
@@ -252,10 +252,10 @@ impl ParkedCursors {
                     continue;
                 }
 
-                group.retain(|_, (interest, waker)| {
-                    let matches = interest.range.contains(&key);
+                group.retain(|_, (watched, waker)| {
+                    let matches = watched.range.contains(&key);
                     if matches {
-                        wakers.push(interest.unpark(revision.number, waker));
+                        wakers.push(watched.unpark(revision.number, waker));
                     }
                     !matches
                 });
@@ -270,12 +270,12 @@ impl ParkedCursors {
     /// Removes all waiting cursors, and tells them to continue at `revision`. Returns their wakers, for the
     /// caller to wake.
     pub(super) fn unpark_all(&mut self, revision: Revision) -> Vec<Waker> {
-        let all = std::mem::take(&mut self.by_prefix).into_values().flat_map(Group::into_values);
-        all.map(|(interest, mut waker)| interest.unpark(revision, &mut waker)).collect()
+        let all = std::mem::take(&mut self.by_prefix).into_values().flat_map(CursorGroup::into_values);
+        all.map(|(watched, mut waker)| watched.unpark(revision, &mut waker)).collect()
     }
 }
 
-impl Interest {
+impl WatchedRange {
     /// Tells the cursor where to continue, and takes its waker.
     fn unpark(&self, revision: Revision, waker: &mut Waker) -> Waker {
         self.unparked_at.store(revision, Ordering::Relaxed);

@@ -60,13 +60,13 @@ impl KeyEvent {
 pub struct RevisionEvents {
     /// Revision of the tree after these events.
     pub number: Revision,
-    events: Events,
+    events: EventList,
     /// Size of the events in bytes.
     pub(super) bytes: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Events {
+enum EventList {
     /// A single event. This is the usual case, so it is stored without an allocation.
     One(KeyEvent),
     /// Events that are sorted by key, which allows a binary search. A single operation always produces this
@@ -83,9 +83,9 @@ impl RevisionEvents {
             Err(events) => {
                 let bytes = events.iter().map(KeyEvent::bytes).sum();
                 let events = if is_sorted(&events) {
-                    Events::Sorted(events.into())
+                    EventList::Sorted(events.into())
                 } else {
-                    Events::Unsorted(events.into())
+                    EventList::Unsorted(events.into())
                 };
                 Self { number, events, bytes }
             }
@@ -93,7 +93,7 @@ impl RevisionEvents {
     }
 
     fn one(number: Revision, event: KeyEvent) -> Self {
-        Self { number, bytes: event.bytes(), events: Events::One(event) }
+        Self { number, bytes: event.bytes(), events: EventList::One(event) }
     }
 
     /// Returns a copy whose events have no `previous` file, so that overwritten and deleted values take no
@@ -109,8 +109,8 @@ impl RevisionEvents {
 
     pub(super) fn events(&self) -> &[KeyEvent] {
         match &self.events {
-            Events::One(event) => std::slice::from_ref(event),
-            Events::Sorted(events) | Events::Unsorted(events) => events,
+            EventList::One(event) => std::slice::from_ref(event),
+            EventList::Sorted(events) | EventList::Unsorted(events) => events,
         }
     }
 
@@ -134,7 +134,7 @@ impl RevisionEvents {
 
         // Use a binary search if possible. Otherwise every watch of a single key would scan all events of a
         // large deletion.
-        let is_sorted = matches!(self.events, Events::Sorted(_));
+        let is_sorted = matches!(self.events, EventList::Sorted(_));
         if is_sorted {
             start += events[start..end].partition_point(|event| *event.key() < *range.key);
             end = start + events[start..end].partition_point(|event| range.contains(&event.key()));

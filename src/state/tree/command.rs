@@ -35,7 +35,7 @@ pub const VERSION_WITH_GRACE: u16 = 6;
 
 /// The value of a refresh that renews a registration. Every version ignores the value when it refreshes a file,
 /// so a mirror can send this mark to any member. It is not valid UTF-8, so that no text is mistaken for it.
-const REGISTRATION_MARK: [u8; 1] = [0xff];
+const REGISTRATION_MARKER: [u8; 1] = [0xff];
 
 /// A request to change the tree. It is applied either completely or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,13 +90,13 @@ impl PutCommand {
     /// Does nothing if the put is not a refresh.
     pub fn mark_as_registration(&mut self) {
         if self.refresh {
-            self.value = Value::new(REGISTRATION_MARK);
+            self.value = Value::new(REGISTRATION_MARKER);
         }
     }
 
     /// Whether [`PutCommand::mark_as_registration`] has marked this put.
     pub(super) fn renews_registration(&self) -> bool {
-        self.refresh && *self.value.0 == REGISTRATION_MARK
+        self.refresh && *self.value.0 == REGISTRATION_MARKER
     }
 }
 
@@ -199,20 +199,20 @@ impl From<Command> for Signed {
                 (Transaction::default(), None)
             }
             Command::AdvanceIndex(AdvanceIndex { transaction, to }) => (transaction, Some(to)),
-            Command::Signed(signed) => return *signed,
+            Command::Signed(attributed) => return *attributed,
         };
         Self { transaction, advance_to, signature: Signature::default() }
     }
 }
 
 impl From<Signed> for Command {
-    fn from(signed: Signed) -> Self {
-        if signed.signature != Signature::default() {
-            return Self::Signed(Box::new(signed));
+    fn from(attributed: Signed) -> Self {
+        if attributed.signature != Signature::default() {
+            return Self::Signed(Box::new(attributed));
         }
-        match signed.advance_to {
-            Some(to) => Self::AdvanceIndex(AdvanceIndex { transaction: signed.transaction, to }),
-            None => Self::Transaction(signed.transaction),
+        match attributed.advance_to {
+            Some(to) => Self::AdvanceIndex(AdvanceIndex { transaction: attributed.transaction, to }),
+            None => Self::Transaction(attributed.transaction),
         }
     }
 }
@@ -379,7 +379,7 @@ impl Command {
             Self::Transaction(transaction) | Self::AdvanceIndex(AdvanceIndex { transaction, .. }) => {
                 Some(transaction)
             }
-            Self::Signed(signed) => Some(&signed.transaction),
+            Self::Signed(attributed) => Some(&attributed.transaction),
             Self::Put(_)
             | Self::Delete(_)
             | Self::CreateInOrder(_)
@@ -398,10 +398,10 @@ impl Command {
         }
         debug_assert!(self.v3_action().is_none(), "a v3 command carries its conditions itself");
 
-        let mut signed = Signed::from(self);
-        conditions.append(&mut signed.transaction.checks);
-        signed.transaction.checks = conditions;
-        signed.into()
+        let mut attributed = Signed::from(self);
+        conditions.append(&mut attributed.transaction.checks);
+        attributed.transaction.checks = conditions;
+        attributed.into()
     }
 
     /// Returns the request if this is a command of etcd's v3 API, and `None` otherwise.
@@ -432,7 +432,7 @@ impl Command {
     #[must_use]
     pub fn advances_index(&self) -> bool {
         matches!(self, Self::AdvanceIndex(_))
-            || matches!(self, Self::Signed(signed) if signed.advance_to.is_some())
+            || matches!(self, Self::Signed(attributed) if attributed.advance_to.is_some())
     }
 
     /// Moves the author and the note out of the command, so that they can be recorded in the edit log. If the
@@ -447,7 +447,7 @@ impl Command {
         }
 
         let Signature { author, note } = match self {
-            Self::Signed(signed) => std::mem::take(&mut signed.signature),
+            Self::Signed(attributed) => std::mem::take(&mut attributed.signature),
             Self::V3(command) if command.author.is_some() => {
                 Signature { author: command.author.take(), note: None }
             }
@@ -465,7 +465,7 @@ impl Command {
         };
         let checks_index =
             checks.iter().any(|check| check.key == *key && matches!(check.expect, Expect::Index(_)));
-        let has_note = matches!(self, Self::Signed(signed) if signed.signature.note.is_some());
+        let has_note = matches!(self, Self::Signed(attributed) if attributed.signature.note.is_some());
         checks_index && !has_note
     }
 

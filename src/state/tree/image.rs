@@ -52,17 +52,17 @@ struct PreorderNode<'a> {
 enum ContentImage<'a> {
     Directory,
     File(#[serde(borrow)] Slice<'a>),
-    StampedDirectory(Stamp),
-    StampedFile(Slice<'a>, Stamp),
+    V3Directory(Stamp),
+    V3File(Slice<'a>, Stamp),
 }
 
 impl<'a> ContentImage<'a> {
     fn of(node: &'a Node) -> Self {
-        match (node.content(), node.own_stamp()) {
+        match (node.content(), node.stored_v3_metadata()) {
             (Content::Directory(_), None) => Self::Directory,
             (Content::File(value), None) => Self::File(Slice(value)),
-            (Content::Directory(_), Some(stamp)) => Self::StampedDirectory(stamp),
-            (Content::File(value), Some(stamp)) => Self::StampedFile(Slice(value), stamp),
+            (Content::Directory(_), Some(v3)) => Self::V3Directory(v3),
+            (Content::File(value), Some(v3)) => Self::V3File(Slice(value), v3),
         }
     }
 
@@ -70,11 +70,9 @@ impl<'a> ContentImage<'a> {
         match self {
             Self::Directory => Node::directory(key, created, modified, deadline),
             Self::File(value) => Node::file(key, created, modified, deadline, value.0.into()),
-            Self::StampedDirectory(stamp) => {
-                Node::directory(key, created, modified, deadline).with_stamp(stamp)
-            }
-            Self::StampedFile(value, stamp) => {
-                Node::stamped_file(key, created, modified, deadline, value.0.into(), Some(stamp))
+            Self::V3Directory(v3) => Node::directory(key, created, modified, deadline).with_v3_metadata(v3),
+            Self::V3File(value, v3) => {
+                Node::file_with_v3(key, created, modified, deadline, value.0.into(), Some(v3))
             }
         }
     }
@@ -119,8 +117,8 @@ impl<'a> NodeImages<'a> {
     /// Serialises the nodes below `root`. Each chunk starts with the byte `tag`, so that a reader can
     /// distinguish it from other kinds of chunks.
     pub fn new(root: &'a Node, tag: u8) -> Self {
-        let stamped_root = if root.own_stamp().is_some() { Some(root) } else { None };
-        Self { nodes: Box::new(stamped_root.into_iter().chain(root.descendants_with_hidden())), tag }
+        let v3_root = if root.stored_v3_metadata().is_some() { Some(root) } else { None };
+        Self { nodes: Box::new(v3_root.into_iter().chain(root.descendants_with_hidden())), tag }
     }
 }
 
@@ -214,10 +212,10 @@ impl Loader {
         let depth = usize::from(image.depth);
 
         // The root already exists. Its record only supplies the stamp that stores the v3 revision.
-        if let (0, "", ContentImage::StampedDirectory(stamp)) = (depth, image.name, image.content)
-            && (1..=REVISION_MAX).contains(&stamp.mod_revision)
+        if let (0, "", ContentImage::V3Directory(v3)) = (depth, image.name, image.content)
+            && (1..=REVISION_MAX).contains(&v3.mod_revision)
         {
-            self.path[0].make_mut().metadata.set_stamp(stamp);
+            self.path[0].make_mut().metadata.set_v3(v3);
             return Ok(());
         }
 
@@ -248,7 +246,7 @@ impl Loader {
             None => deadline,
         });
         let content = match image.content {
-            ContentImage::File(_) | ContentImage::StampedFile(..) if self.only_counts => {
+            ContentImage::File(_) | ContentImage::V3File(..) if self.only_counts => {
                 ContentImage::File(Slice(&[]))
             }
             content => content,

@@ -235,7 +235,7 @@ impl Tree {
                 return self.run(Command::begin(), effects);
             }
             Command::V3(command) => {
-                let _reply = self.run_v3(*command, effects);
+                let _output = self.run_v3(*command, effects);
                 return Ok(command_start);
             }
             Command::Transaction(_) | Command::AdvanceIndex(_) | Command::Signed(_) => {

@@ -160,8 +160,8 @@ impl Nodes {
     }
 
     /// Sets the root's stamp, which stores the v3 revision.
-    pub(super) fn set_root_stamp(&mut self, stamp: Stamp) {
-        self.root.make_mut().metadata.set_stamp(stamp);
+    pub(super) fn set_root_metadata(&mut self, v3: Stamp) {
+        self.root.make_mut().metadata.set_v3(v3);
     }
 
     /// Returns mutable access to the node at `path`, which must exist. Shared directories above it are copied

@@ -125,13 +125,12 @@ impl Tree {
         let value = if put.refresh { Box::from(existing.value()) } else { put.value.0 };
         let deadline = self.deadline(put.ttl_ms);
         let index = self.take_index();
-        let mut stamp = self.stamp_of_write(existing.key(), Some(existing), put.refresh);
-        if let (PutMode::KeepLease, Some(stamp)) = (&put.mode, &mut stamp) {
-            stamp.lease = existing.stamp().lease;
+        let mut v3 = self.v3_metadata_of_write(existing.key(), Some(existing), put.refresh);
+        if let (PutMode::KeepLease, Some(v3)) = (&put.mode, &mut v3) {
+            v3.lease = existing.stamp().lease;
         }
 
-        let node =
-            Node::stamped_file(existing.key().clone(), existing.created(), index, deadline, value, stamp);
+        let node = Node::file_with_v3(existing.key().clone(), existing.created(), index, deadline, value, v3);
         self.nodes.replace(node.clone());
         if is_registration && let Some(ttl_ms) = put.ttl_ms {
             self.protect(&node, ttl_ms);
@@ -158,8 +157,8 @@ impl Tree {
         let node = if new.dir {
             Node::directory(new.key, index, index, new.deadline)
         } else {
-            let stamp = self.stamp_of_write(&new.key, previous.as_ref(), refresh);
-            Node::stamped_file(new.key, index, index, new.deadline, new.value.0, stamp)
+            let v3 = self.v3_metadata_of_write(&new.key, previous.as_ref(), refresh);
+            Node::file_with_v3(new.key, index, index, new.deadline, new.value.0, v3)
         };
         match &previous {
             Some(_) => self.nodes.replace(node.clone()),

@@ -74,12 +74,13 @@ pub fn undo_edits(root: Node, edits: &[Effect], key: &Key, index: Index) -> Resu
 
     // Find the nodes that may not have existed at `index`. A directory that is newer than `index` was created
     // either for keys with a TTL, or just now as the parent of restored nodes.
-    let is_doubtful = |node: &&Node| if node.is_dir() { node.created() > index } else { !is_permanent(node) };
-    let doubtful: Vec<&Node> = all.filter(is_doubtful).collect();
+    let is_uncertain =
+        |node: &&Node| if node.is_dir() { node.created() > index } else { !is_permanent(node) };
+    let uncertain: Vec<&Node> = all.filter(is_uncertain).collect();
 
     // Remove these nodes, children first. A directory stays if it still contains something.
     let mut nodes = Nodes::new(undone.clone());
-    for node in doubtful.into_iter().rev() {
+    for node in uncertain.into_iter().rev() {
         if find(nodes.root(), node.key()).is_ok_and(|node| node.entries().is_none_or(Children::is_empty)) {
             nodes.remove(node.key());
         }

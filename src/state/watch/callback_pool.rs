@@ -15,7 +15,7 @@ use crate::base::os::calls::Process;
 use crate::base::os::threads::spawn;
 
 /// Number of free threads that stay for good: one for the next event, and one that is free while it is handled.
-const FREE_THREADS_KEPT: usize = 2;
+const IDLE_THREADS_KEPT: usize = 2;
 
 /// Further threads end after they have had no work for this long.
 const LINGER: Duration = Duration::from_secs(1);
@@ -41,7 +41,7 @@ struct PoolState {
     /// Number of tasks that have joined the pool, and not left it.
     tasks: usize,
     /// Number of threads that run no task. Each looks at the queue before it waits or ends.
-    free_threads: usize,
+    idle_threads: usize,
     /// Number of those that wait at [`CallbackPool::kept`].
     kept_threads: usize,
 }
@@ -59,9 +59,9 @@ impl CallbackPool {
     /// Makes room for one more task. Fails if that needs a thread which cannot be started.
     pub(super) fn join(self: &Arc<Self>) -> io::Result<()> {
         let mut state = self.state.lock();
-        if state.free_threads == 0 {
+        if state.idle_threads == 0 {
             self.start_thread()?;
-            state.free_threads += 1;
+            state.idle_threads += 1;
         }
         state.tasks += 1;
         Ok(())
@@ -99,15 +99,15 @@ impl CallbackPool {
         while let Some(task) = self.next_task(&mut state) {
             // A new thread takes the place of the last free one. It starts without the lock, which the writer needs. If
             // the system has no more threads, the other tasks have to wait for a callback to return.
-            let needs_successor = state.free_threads == 1 && state.tasks > 1;
+            let needs_successor = state.idle_threads == 1 && state.tasks > 1;
             if !needs_successor || MutexGuard::unlocked(&mut state, || self.start_thread()).is_err() {
-                state.free_threads -= 1;
+                state.idle_threads -= 1;
             }
 
             MutexGuard::unlocked(&mut state, || task.run());
-            state.free_threads += 1;
+            state.idle_threads += 1;
         }
-        state.free_threads -= 1;
+        state.idle_threads -= 1;
     }
 
     /// Waits for a task. Returns `None` if this thread is no longer needed.
@@ -121,7 +121,7 @@ impl CallbackPool {
                 return None;
             }
 
-            if state.kept_threads < FREE_THREADS_KEPT {
+            if state.kept_threads < IDLE_THREADS_KEPT {
                 state.kept_threads += 1;
                 self.kept.wait(state);
                 state.kept_threads -= 1;

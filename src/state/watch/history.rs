@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn renewals_take_no_room() {
+    fn renewals_take_no_space() {
         let mut history = History::new(limits(2), Index::new(0));
         [set("/a", 1), set("/a", 2)].into_iter().for_each(|change| history.push(change));
         (3..=1_000).for_each(|index| history.push(refresh("/lock", index)));

@@ -119,9 +119,9 @@ struct HubState {
     next_id: WatcherId,
     /// Channel to the catch-up thread. `None` after the hub is closed; the thread detects that by the closed
     /// channel.
-    to_catch_up: Option<Sender<CatchUpEvent>>,
+    to_catch_up: Option<Sender<CatchUpMessage>>,
     /// The receiving end of `to_catch_up`. It is stored here until the catch-up thread starts and takes it.
-    messages: Option<Receiver<CatchUpEvent>>,
+    messages: Option<Receiver<CatchUpMessage>>,
     /// Whether the owner was asked to start the catch-up thread.
     start_requested: bool,
 }
@@ -129,16 +129,16 @@ struct HubState {
 /// Message to the catch-up thread. Messages are sent under the hub's lock, so those about one watcher are in
 /// order.
 #[derive(Debug)]
-enum CatchUpEvent {
+enum CatchUpMessage {
     /// A watcher has fallen behind, so the catch-up thread has to send its events from now on.
-    Lagging(SlowWatcher),
+    Lagging(LaggingWatcher),
     /// A lagging watcher was removed.
     Gone(WatcherId),
 }
 
 /// The catch-up thread's handle to a watcher that has fallen behind.
 #[derive(Debug)]
-struct SlowWatcher {
+struct LaggingWatcher {
     /// Id of the watcher.
     id: WatcherId,
     /// The watcher's filter, which is needed to look up the watcher because the hub indexes watchers by key.
@@ -378,7 +378,7 @@ impl Hub {
         if watcher.as_ref().is_some_and(|watcher| watcher.lagging) {
             state.lagging -= 1;
             // The catch-up thread waits for space in the watcher's channel and would not notice the removal.
-            send(&state.to_catch_up, CatchUpEvent::Gone(id));
+            send(&state.to_catch_up, CatchUpMessage::Gone(id));
         }
         drop(state);
         drop(watcher);
@@ -390,7 +390,7 @@ impl Hub {
     /// `content` reads the tree. It takes the tree's lock, not the hub's, and never returns a state older
     /// than the last published change.
     pub(crate) fn run_catch_up(&self, content: ReadContent<'_>) {
-        let Some(mut slow) = self.slow_watchers() else { return };
+        let Some(mut slow) = self.lagging_watchers() else { return };
         loop {
             slow.wait();
             if !slow.serve_all(self, content) {
@@ -399,15 +399,15 @@ impl Hub {
         }
     }
 
-    /// Hands the job of serving lagging watchers to the caller, who then calls [`SlowWatchers::serve_all`]
+    /// Hands the job of serving lagging watchers to the caller, who then calls [`LaggingWatchers::serve_all`]
     /// repeatedly. Returns `None` if the job was already handed out, or if the hub is closed.
-    pub(crate) fn slow_watchers(&self) -> Option<SlowWatchers> {
+    pub(crate) fn lagging_watchers(&self) -> Option<LaggingWatchers> {
         let messages = self.state.lock().messages.take()?;
-        Some(SlowWatchers { messages, waiting: BTreeMap::new() })
+        Some(LaggingWatchers { messages, waiting: BTreeMap::new() })
     }
 
     /// Sends events to one lagging watcher. Returns whether it is still lagging.
-    fn serve(&self, waiting: &SlowWatcher, content: ReadContent<'_>) -> bool {
+    fn serve(&self, waiting: &LaggingWatcher, content: ReadContent<'_>) -> bool {
         let mut wakers = Vec::new();
         let progress = self.state.lock().advance(waiting, &mut wakers);
         wakers.drain(..).for_each(Waker::wake);
@@ -454,7 +454,7 @@ impl HubState {
     }
 
     /// Sends events from the history to a lagging watcher. Returns `None` if the watcher is gone.
-    fn advance(&mut self, waiting: &SlowWatcher, wakers: &mut Vec<Waker>) -> Option<CatchUpProgress> {
+    fn advance(&mut self, waiting: &LaggingWatcher, wakers: &mut Vec<Waker>) -> Option<CatchUpProgress> {
         let watcher = self.watchers.get_mut(waiting.id, &waiting.filter)?;
         let progress = watcher.advance(&self.history, wakers);
         if progress == CatchUpProgress::Live {
@@ -464,7 +464,7 @@ impl HubState {
     }
 
     /// Sends a `Resync` to a lagging watcher, unless the watcher is gone.
-    fn resync(&mut self, waiting: &SlowWatcher, resync: Resync, wakers: &mut Vec<Waker>) {
+    fn resync(&mut self, waiting: &LaggingWatcher, resync: Resync, wakers: &mut Vec<Waker>) {
         let watcher = self.watchers.get_mut(waiting.id, &waiting.filter);
         let index = resync.index;
         if watcher.is_some_and(|watcher| watcher.send(Event::Resync(Arc::new(resync)), index, wakers)) {
@@ -474,13 +474,13 @@ impl HubState {
 }
 
 /// Passes `watcher`, which is now lagging, to the catch-up thread.
-fn hand_to_catch_up(watcher: &Watcher, to_catch_up: &Option<Sender<CatchUpEvent>>) {
+fn hand_to_catch_up(watcher: &Watcher, to_catch_up: &Option<Sender<CatchUpMessage>>) {
     let Watcher { id, filter, sender, .. } = watcher;
-    let waiting = SlowWatcher { id: *id, filter: filter.clone(), sender: sender.clone() };
-    send(to_catch_up, CatchUpEvent::Lagging(waiting));
+    let waiting = LaggingWatcher { id: *id, filter: filter.clone(), sender: sender.clone() };
+    send(to_catch_up, CatchUpMessage::Lagging(waiting));
 }
 
-fn send(to_catch_up: &Option<Sender<CatchUpEvent>>, message: CatchUpEvent) {
+fn send(to_catch_up: &Option<Sender<CatchUpMessage>>, message: CatchUpMessage) {
     if let Some(to_catch_up) = to_catch_up {
         // Sending fails only if the catch-up thread has ended, which means that the hub is closed.
         let _ = to_catch_up.send(message);
@@ -493,9 +493,9 @@ pub(crate) type ReadContent<'a> = &'a dyn Fn(&Key) -> (Index, Option<Node>);
 
 /// The catch-up thread's list of watchers that have fallen behind. The hub updates it through `messages`.
 #[derive(Debug)]
-pub(crate) struct SlowWatchers {
-    messages: Receiver<CatchUpEvent>,
-    waiting: BTreeMap<WatcherId, SlowWatcher>,
+pub(crate) struct LaggingWatchers {
+    messages: Receiver<CatchUpMessage>,
+    waiting: BTreeMap<WatcherId, LaggingWatcher>,
 }
 
 /// Whether a watcher still has to catch up after making this `progress`. `None` means that the watcher was
@@ -504,7 +504,7 @@ fn is_lagging(progress: Option<CatchUpProgress>) -> bool {
     !matches!(progress, None | Some(CatchUpProgress::Live))
 }
 
-impl SlowWatchers {
+impl LaggingWatchers {
     /// Sends missed events to each lagging watcher whose channel has space. Returns whether the hub is still
     /// open.
     ///
@@ -534,10 +534,10 @@ impl SlowWatchers {
     fn receive(&mut self) -> bool {
         loop {
             match self.messages.try_recv() {
-                Ok(CatchUpEvent::Lagging(watcher)) => {
+                Ok(CatchUpMessage::Lagging(watcher)) => {
                     self.waiting.insert(watcher.id, watcher);
                 }
-                Ok(CatchUpEvent::Gone(id)) => {
+                Ok(CatchUpMessage::Gone(id)) => {
                     self.waiting.remove(&id);
                 }
                 Err(TryRecvError::Empty) => return true,

@@ -60,6 +60,6 @@ pub(crate) use filter::Filter;
 pub(crate) use history::History;
 pub use history::HistoryLimits;
 pub use hub::WatchStats;
-pub(crate) use hub::{CatchUp, HistoryExcerpt, Hub, SlowWatchers, UndoableHistory, WatchRequest};
+pub(crate) use hub::{CatchUp, HistoryExcerpt, Hub, LaggingWatchers, UndoableHistory, WatchRequest};
 pub use stream::{Watch, WatchIter};
 pub use subscription::Subscription;

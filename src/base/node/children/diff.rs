@@ -14,17 +14,17 @@ use super::page::Page;
 /// smaller lower bound, or the taller one if the bounds are equal. This keeps the sides aligned, so that they
 /// reach a shared page at the same time.
 pub(super) struct Differences<'a, T> {
-    left: Side<'a, T>,
-    right: Side<'a, T>,
+    left: DiffCursor<'a, T>,
+    right: DiffCursor<'a, T>,
 }
 
-struct Side<'a, T> {
-    front: Option<Front<'a, T>>,
+struct DiffCursor<'a, T> {
+    front: Option<DiffItem<'a, T>>,
     rest: Iter<'a, T>,
 }
 
 /// The next item on one side of a comparison of two maps.
-enum Front<'a, T> {
+enum DiffItem<'a, T> {
     Child(&'a T),
     /// Page that was not entered yet, and the lower bound of its names.
     Page(&'a [u8], &'a Arc<Page<T>>),
@@ -49,8 +49,8 @@ enum Sides {
 
 impl<'a, T: Named + Clone> Differences<'a, T> {
     pub(super) fn new(left: Option<&'a Arc<Page<T>>>, right: Option<&'a Arc<Page<T>>>) -> Self {
-        let side = |root: Option<&'a Arc<Page<T>>>| Side {
-            front: root.map(|root| Front::Page(&[], root)),
+        let side = |root: Option<&'a Arc<Page<T>>>| DiffCursor {
+            front: root.map(|root| DiffItem::Page(&[], root)),
             rest: Iter::empty(),
         };
         Self { left: side(left), right: side(right) }
@@ -83,10 +83,10 @@ impl<'a, T: Named + Clone> Iterator for Differences<'a, T> {
 
 /// Selects the next step. Returns `None` at the end of both maps.
 fn next_step<T: Named + Clone>(
-    left: Option<&Front<'_, T>>,
-    right: Option<&Front<'_, T>>,
+    left: Option<&DiffItem<'_, T>>,
+    right: Option<&DiffItem<'_, T>>,
 ) -> Option<DiffStep> {
-    use Front::{Child, Page};
+    use DiffItem::{Child, Page};
     Some(match (left, right) {
         (None, None) => return None,
         (Some(Child(_)), None) => DiffStep::Yield(Sides::Left),
@@ -117,12 +117,12 @@ fn next_step<T: Named + Clone>(
     })
 }
 
-impl<'a, T: Named> Side<'a, T> {
+impl<'a, T: Named> DiffCursor<'a, T> {
     /// Moves to the next item.
     fn advance(&mut self) {
         self.front = match self.rest.items.next() {
-            Some(child) => Some(Front::Child(child)),
-            None => self.rest.next_branch().map(|branch| Front::Page(&branch.low, &branch.page)),
+            Some(child) => Some(DiffItem::Child(child)),
+            None => self.rest.next_branch().map(|branch| DiffItem::Page(&branch.low, &branch.page)),
         };
     }
 
@@ -131,14 +131,14 @@ impl<'a, T: Named> Side<'a, T> {
         let front = self.front.take();
         self.advance();
         match front {
-            Some(Front::Child(child)) => Some(child),
+            Some(DiffItem::Child(child)) => Some(child),
             _ => None,
         }
     }
 
     /// Descends into the page that this side is at, so that the page's first item comes next.
     fn enter(&mut self) {
-        if let Some(Front::Page(_, page)) = self.front {
+        if let Some(DiffItem::Page(_, page)) = self.front {
             self.rest.enter(page);
         }
         self.advance();

@@ -64,7 +64,7 @@ impl<T: Named + Clone> Inner<T> {
     fn new(height: u16, branches: Vec<Branch<T>>) -> Self {
         let len = branches.iter().map(|branch| branch.page.len()).sum();
         let mut inner = Self { len, skip: 0, height, branches };
-        inner.fit_skip();
+        inner.update_skip();
         inner
     }
 
@@ -120,7 +120,7 @@ impl<T: Named + Clone> Inner<T> {
         let right = Self::new(self.height, right);
         self.len -= right.len;
         self.branches.shrink_to_fit();
-        self.fit_skip();
+        self.update_skip();
         Some(Branch::new(Arc::clone(&right.branches[0].low), Arc::new(Page::Inner(right))))
     }
 
@@ -139,7 +139,7 @@ impl<T: Named + Clone> Inner<T> {
         self.branches.reserve_exact(1);
         self.branches.insert(position, branch);
         if !begins_alike || is_ambiguous {
-            self.fit_skip();
+            self.update_skip();
         }
     }
 
@@ -165,7 +165,7 @@ impl<T: Named + Clone> Inner<T> {
             if let Some(left) = (position.saturating_sub(1)..=position).find(fits) {
                 let right = self.branches.remove(left + 1);
                 Page::merge(&mut self.branches[left].page, right.page);
-                self.fit_skip();
+                self.update_skip();
             }
         }
     }
@@ -182,19 +182,19 @@ impl<T: Named + Clone> Inner<T> {
             // The new first branch takes over the range of names that the removed branch covered.
             first.set_low(&dropped.low);
         }
-        self.fit_skip();
+        self.update_skip();
     }
 
     /// Appends the content of `right`, the next page.
     pub(super) fn append_page(&mut self, right: Self) {
         self.len += right.len;
         self.branches.extend(right.branches);
-        self.fit_skip();
+        self.update_skip();
     }
 
     /// Recomputes `skip`, the number of leading bytes that the lower bounds of all branches but the first
     /// have in common, and then recomputes each branch's prefix.
-    fn fit_skip(&mut self) {
+    fn update_skip(&mut self) {
         self.skip = match &self.branches[..] {
             [_, second, .., last] => common_len(&second.low, &last.low),
             _ => 0,

@@ -13,11 +13,11 @@ pub(crate) struct Iter<'a, T> {
     /// For each inner page from the root down to the current leaf, the branches that have not been visited
     /// yet.
     pub(super) above: Vec<slice::Iter<'a, Branch<T>>>,
-    pub(super) items: Items<'a, T>,
+    pub(super) items: PageItems<'a, T>,
 }
 
 /// Remaining children of the current page.
-pub(super) enum Items<'a, T> {
+pub(super) enum PageItems<'a, T> {
     Small(slice::Iter<'a, Option<T>>),
     Leaf(slice::Iter<'a, LeafSlot<T>>),
 }
@@ -34,14 +34,14 @@ impl<'a, T: Named + Clone> Iter<'a, T> {
 
 impl<'a, T> Iter<'a, T> {
     pub(crate) fn empty() -> Self {
-        Self { above: Vec::new(), items: Items::Small([].iter()) }
+        Self { above: Vec::new(), items: PageItems::Small([].iter()) }
     }
 
     /// Descends into `page`, so that the iterator returns its children next.
     pub(super) fn enter(&mut self, page: &'a Page<T>) {
         match page {
-            Page::Small(small) => self.items = Items::Small(small.0.iter()),
-            Page::Leaf(leaf) => self.items = Items::Leaf(leaf.slots.iter()),
+            Page::Small(small) => self.items = PageItems::Small(small.0.iter()),
+            Page::Leaf(leaf) => self.items = PageItems::Leaf(leaf.slots.iter()),
             Page::Inner(inner) => self.above.push(inner.branches.iter()),
         }
     }
@@ -67,10 +67,10 @@ impl<'a, T> Iter<'a, T> {
 
         match page {
             Page::Small(small) => {
-                self.items = Items::Small(small.0.get(position..).unwrap_or_default().iter())
+                self.items = PageItems::Small(small.0.get(position..).unwrap_or_default().iter())
             }
             Page::Leaf(leaf) => {
-                self.items = Items::Leaf(leaf.slots.get(position..).unwrap_or_default().iter())
+                self.items = PageItems::Leaf(leaf.slots.get(position..).unwrap_or_default().iter())
             }
             Page::Inner(_) => unreachable!("the loop ends at a small page or a leaf"),
         }
@@ -120,9 +120,9 @@ impl<'a, T> Iterator for Iter<'a, T> {
     /// Overridden to run one tight loop per page, which is twice as fast as calling `next` repeatedly.
     fn fold<B, F: FnMut(B, &'a T) -> B>(mut self, mut result: B, mut add: F) -> B {
         loop {
-            result = match std::mem::replace(&mut self.items, Items::Small([].iter())) {
-                Items::Small(children) => children.flatten().fold(result, &mut add),
-                Items::Leaf(slots) => slots.fold(result, |result, slot| add(result, &slot.child)),
+            result = match std::mem::replace(&mut self.items, PageItems::Small([].iter())) {
+                PageItems::Small(children) => children.flatten().fold(result, &mut add),
+                PageItems::Leaf(slots) => slots.fold(result, |result, slot| add(result, &slot.child)),
             };
             let Some(branch) = self.next_branch() else { return result };
             self.enter(&branch.page);
@@ -136,7 +136,7 @@ impl<T> Clone for Iter<'_, T> {
     }
 }
 
-impl<'a, T> Items<'a, T> {
+impl<'a, T> PageItems<'a, T> {
     pub(super) fn next(&mut self) -> Option<&'a T> {
         match self {
             Self::Small(children) => children.next()?.as_ref(),
@@ -145,7 +145,7 @@ impl<'a, T> Items<'a, T> {
     }
 }
 
-impl<T> Clone for Items<'_, T> {
+impl<T> Clone for PageItems<'_, T> {
     fn clone(&self) -> Self {
         match self {
             Self::Small(children) => Self::Small(children.clone()),

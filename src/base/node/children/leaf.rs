@@ -38,7 +38,7 @@ impl<T: Named> Leaf<T> {
         let mut slots = Vec::with_capacity(STEP);
         slots.extend(children.map(|child| LeafSlot { prefix: prefix(child.name().as_bytes(), 0), child }));
         let mut leaf = Self { skip: 0, slots };
-        leaf.fit_skip();
+        leaf.update_skip();
         leaf
     }
 
@@ -127,7 +127,7 @@ impl<T: Named> Leaf<T> {
 
     /// If two neighbouring slots have equal prefixes, raises `skip` as far as possible, so that the prefixes
     /// cover bytes in which the names differ. The check itself is cheap, because it loads no child.
-    fn fit_skip(&mut self) {
+    fn update_skip(&mut self) {
         if self.slots.windows(2).any(|pair| pair[0].prefix == pair[1].prefix) {
             self.set_skip(self.shared_by_all());
         }
@@ -184,8 +184,8 @@ impl<T: Named + Clone> Leaf<T> {
             right.put(position - middle, child);
         }
 
-        self.fit_skip();
-        right.fit_skip();
+        self.update_skip();
+        right.update_skip();
         if let [only] = &right.slots[..] {
             // The new leaf contains only the new child, so names are probably arriving in ascending order.
             // Assume that the next names will share the same leading bytes as the previous ones.

@@ -33,9 +33,9 @@ pub fn preview(
 ) -> Result<(Node, Reply), Error> {
     let mut scratch = Tree::scratch(root, index, time);
     let mut effects = Vec::new();
-    let reply = scratch.run_v3(Action::Txn(txn).into(), &mut effects)?;
+    let output = scratch.run_v3(Action::Txn(txn).into(), &mut effects)?;
     effects.into_iter().for_each(on_effect);
-    Ok((scratch.root().clone(), reply))
+    Ok((scratch.root().clone(), output))
 }
 
 impl Tree {
@@ -64,23 +64,23 @@ impl Tree {
             return Err(Error::Stale);
         }
 
-        let mut reply = Reply::default();
+        let mut output = Reply::default();
         match command.action {
             Action::Enable => self.enable_v3(),
             Action::Txn(txn) => {
                 let (succeeded, results) = self.run_txn(txn, command.branches, effects)?;
-                reply.succeeded = succeeded;
-                reply.results = results;
+                output.succeeded = succeeded;
+                output.results = results;
             }
             Action::Grant { id, ttl_s } => {
                 self.grant(id, ttl_s, effects)?;
-                reply.ttl_s = ttl_s;
+                output.ttl_s = ttl_s;
             }
-            Action::Renew { id } => reply.ttl_s = self.renew(id, effects).unwrap_or(0),
+            Action::Renew { id } => output.ttl_s = self.renew(id, effects).unwrap_or(0),
             Action::Revoke { id, writable } => self.revoke(id, writable.as_deref(), effects)?,
             Action::Compact { revision } => self.compact(revision)?,
         }
-        Ok(Reply { revision: self.revision(), ..reply })
+        Ok(Reply { revision: self.revision(), ..output })
     }
 
     /// Runs a transaction, and returns whether its comparisons held, and the result of each operation. Fails
@@ -285,12 +285,12 @@ fn comparisons_hold(root: &Node, txn: &Txn, compared: &mut usize) -> Result<bool
 
 impl Compare {
     fn holds_for(&self, file: Option<&Node>) -> bool {
-        let stamp = file.map_or(Stamp::MISSING, Node::stamp);
+        let metadata = file.map_or(Stamp::MISSING, Node::stamp);
         let order = match &self.target {
-            Target::Version(version) => Some(stamp.version.cmp(version)),
-            Target::Create(revision) => Some(stamp.create_revision.cmp(revision)),
-            Target::Mod(revision) => Some(stamp.mod_revision.cmp(revision)),
-            Target::Lease(lease) => Some(stamp.lease.cmp(lease)),
+            Target::Version(version) => Some(metadata.version.cmp(version)),
+            Target::Create(revision) => Some(metadata.create_revision.cmp(revision)),
+            Target::Mod(revision) => Some(metadata.mod_revision.cmp(revision)),
+            Target::Lease(lease) => Some(metadata.lease.cmp(lease)),
             Target::Value(value) => file.map(|file| file.value().cmp(&value.0)),
         };
         order.is_some_and(match self.relation {

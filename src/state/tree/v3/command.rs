@@ -24,7 +24,7 @@ pub const OPS_MAX: usize = 128;
 /// The maximum number of comparisons and operations in a transaction and all its nested ones together.
 /// [`OPS_MAX`] alone would allow millions through nesting, and the search for duplicate keys takes quadratic
 /// time.
-const TOTAL_MAX: usize = OPS_MAX * OPS_MAX;
+const TOTAL_OPS_MAX: usize = OPS_MAX * OPS_MAX;
 
 /// A client's v3 request, together with the author and the conditions that the receiving member attaches to
 /// it.
@@ -248,7 +248,7 @@ impl Txn {
     fn check_size_and_keys(&self, ops_max: usize, total: &mut usize) -> Result<(), Error> {
         let longest = self.compares.len().max(self.success.len()).max(self.failure.len());
         *total += self.compares.len() + self.success.len() + self.failure.len();
-        if longest > ops_max || *total > TOTAL_MAX {
+        if longest > ops_max || *total > TOTAL_OPS_MAX {
             return Err(Error::TooManyOps);
         }
 

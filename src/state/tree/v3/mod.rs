@@ -39,8 +39,8 @@ mod command;
 mod key_range;
 mod leases;
 mod mapping;
+mod output;
 mod range;
-mod reply;
 mod revisions;
 mod write;
 
@@ -53,8 +53,8 @@ pub use leases::{LEASES, Lease, lease, leases};
 pub(crate) use mapping::ESCAPE;
 pub(crate) use mapping::OWN_VALUE;
 pub use mapping::{PARTS_MAX, get, key_of, other_key, path_of};
+pub use output::{Error, OpResult, Reply};
 pub use range::range;
-pub use reply::{Error, OpResult, Reply};
 pub use revisions::{REVISION_MAX, compacted, revision};
 
 pub use crate::base::model::stamp::{LeaseId, Revision, Stamp};

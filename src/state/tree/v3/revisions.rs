@@ -21,13 +21,13 @@ const NEVER_COMPACTED: Revision = -1;
 #[must_use]
 #[inline]
 pub fn revision(root: &Node) -> Revision {
-    root.own_stamp().map_or(0, |stamp| stamp.mod_revision)
+    root.stored_v3_metadata().map_or(0, |metadata| metadata.mod_revision)
 }
 
 /// Returns the oldest revision that the last compaction has kept, or -1 if there was none.
 #[must_use]
 pub fn compacted(root: &Node) -> Revision {
-    root.own_stamp().map_or(NEVER_COMPACTED, |stamp| stamp.create_revision)
+    root.stored_v3_metadata().map_or(NEVER_COMPACTED, |metadata| metadata.create_revision)
 }
 
 impl Tree {
@@ -48,19 +48,19 @@ impl Tree {
     pub fn raise_revision(&mut self, to: Revision) {
         if self.revision() != 0 {
             let revision = to.min(REVISION_MAX).max(self.revision());
-            let stamp = Stamp { create_revision: revision, mod_revision: revision, ..Stamp::INITIAL };
-            self.nodes.set_root_stamp(stamp);
+            let metadata = Stamp { create_revision: revision, mod_revision: revision, ..Stamp::INITIAL };
+            self.nodes.set_root_metadata(metadata);
         }
     }
 
     pub(super) fn enable_v3(&mut self) {
         if self.revision() == 0 {
-            self.nodes.set_root_stamp(Stamp { create_revision: NEVER_COMPACTED, ..Stamp::INITIAL });
+            self.nodes.set_root_metadata(Stamp { create_revision: NEVER_COMPACTED, ..Stamp::INITIAL });
         }
     }
 
     pub(super) fn set_revision(&mut self, revision: Revision) {
-        self.nodes.set_root_stamp(Stamp { mod_revision: revision, ..self.root().stamp() });
+        self.nodes.set_root_metadata(Stamp { mod_revision: revision, ..self.root().stamp() });
     }
 
     pub(super) fn compact(&mut self, revision: Revision) -> Result<(), Error> {
@@ -70,7 +70,7 @@ impl Tree {
         if revision > self.revision() {
             return Err(Error::FutureRevision);
         }
-        self.nodes.set_root_stamp(Stamp { create_revision: revision, ..self.root().stamp() });
+        self.nodes.set_root_metadata(Stamp { create_revision: revision, ..self.root().stamp() });
         Ok(())
     }
 
@@ -78,24 +78,24 @@ impl Tree {
     /// `previous` is the file that it replaces, whose stamp a `refresh` keeps. Returns `None` if the file
     /// needs no stamp, for example because v3 is not enabled.
     #[inline]
-    pub(in crate::state::tree) fn stamp_of_write(
+    pub(in crate::state::tree) fn v3_metadata_of_write(
         &self,
         path: &str,
         previous: Option<&Node>,
         refresh: bool,
     ) -> Option<Stamp> {
-        if self.revision() == 0 { None } else { self.next_stamp(path, previous, refresh) }
+        if self.revision() == 0 { None } else { self.next_v3_metadata(path, previous, refresh) }
     }
 
-    fn next_stamp(&self, path: &str, previous: Option<&Node>, refresh: bool) -> Option<Stamp> {
-        let stamp = previous.and_then(Node::own_stamp);
+    fn next_v3_metadata(&self, path: &str, previous: Option<&Node>, refresh: bool) -> Option<Stamp> {
+        let metadata = previous.and_then(Node::stored_v3_metadata);
         if refresh {
-            return stamp;
+            return metadata;
         }
 
         // A file that is invisible to v3 gets no stamp. If the previous file was stamped, the path is known
         // to be visible, so most writes need not parse it.
-        if stamp.is_none() && key_of(path).is_none() {
+        if metadata.is_none() && key_of(path).is_none() {
             return None;
         }
 

@@ -68,11 +68,11 @@ impl Tree {
             None => kept.map(Node::value).unwrap_or_default().into(),
         };
         let deadline = if put.lease.is_none() { kept.and_then(Node::deadline) } else { None };
-        let stamp = kept.map_or(Stamp::MISSING, Node::stamp);
-        let stamp = stamp.after_put(revision, put.lease.unwrap_or(stamp.lease));
+        let metadata = kept.map_or(Stamp::MISSING, Node::stamp);
+        let metadata = metadata.after_put(revision, put.lease.unwrap_or(metadata.lease));
 
         let index = self.take_index();
-        let file = Node::stamped_file(path, index, index, deadline, value, Some(stamp));
+        let file = Node::file_with_v3(path, index, index, deadline, value, Some(metadata));
         match previous {
             Some(_) => self.nodes.replace(file.clone()),
             None => self.insert_with_implicit_dirs(file.clone()),
@@ -103,8 +103,8 @@ impl Tree {
     /// original.
     fn recreate(&mut self, file: &Node, path: Key, effects: &mut Vec<Effect>) {
         let index = self.take_index();
-        let stamp = file.own_stamp();
-        let moved = Node::stamped_file(path, index, index, file.deadline(), file.value().into(), stamp);
+        let metadata = file.stored_v3_metadata();
+        let moved = Node::file_with_v3(path, index, index, file.deadline(), file.value().into(), metadata);
         self.insert_with_implicit_dirs(moved.clone());
         effects.push(self.effect(Action::Create, moved, None, false));
     }

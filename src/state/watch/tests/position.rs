@@ -27,7 +27,7 @@ proptest! {
     ) {
         let hub = hub(100);
         let watch = begin(&hub, capacity(slots, watch("/a")));
-        let mut slow = hub.slow_watchers().unwrap();
+        let mut slow = hub.lagging_watchers().unwrap();
         let mut last = 0;
         let mut published = Vec::new();
         let mut received = Vec::new();

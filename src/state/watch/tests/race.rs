@@ -23,14 +23,14 @@ fn pause(random: &mut Random) {
 
 /// A subscriber that knows all changes of the test round in advance, so that it can check each event that it
 /// receives.
-struct Follower<'a> {
+struct Subscriber<'a> {
     changes: &'a [Arc<Change>],
     filter: Filter,
     /// The first index that the subscriber has not seen yet.
     next: u64,
 }
 
-impl Follower<'_> {
+impl Subscriber<'_> {
     /// Returns the indexes in `self.next..end` of the changes that the subscriber must receive.
     fn wanted(&self, end: u64) -> impl Iterator<Item = u64> {
         let ahead = self.changes.iter().filter(|change| self.filter.matches(change));
@@ -81,7 +81,7 @@ fn write(hub: &Hub, tree: &AtomicU64, changes: &[Arc<Change>], history: usize, m
     }
 }
 
-fn follow(hub: &Arc<Hub>, changes: &[Arc<Change>], mut random: Random) {
+fn subscribe(hub: &Arc<Hub>, changes: &[Arc<Change>], mut random: Random) {
     for _ in 0..random.below(200) {
         pause(&mut random);
     }
@@ -97,18 +97,18 @@ fn follow(hub: &Arc<Hub>, changes: &[Arc<Change>], mut random: Random) {
     let next = request.since.map_or(1, |index| index.get().max(1));
     let leaves_early = random.below(8) == 0;
 
-    let mut follower = Follower { changes, filter, next };
+    let mut subscriber = Subscriber { changes, filter, next };
     let watch = begin(hub, request);
-    while !(follower.has_seen_all() || leaves_early && random.below(20) == 0) {
+    while !(subscriber.has_seen_all() || leaves_early && random.below(20) == 0) {
         let event = watch.recv_timeout(TIMEOUT);
         let event =
-            event.unwrap_or_else(|_| panic!("at {} of {:?}: {:?}", follower.next, watch, hub.stats()));
-        follower.take(&event);
+            event.unwrap_or_else(|_| panic!("at {} of {:?}: {:?}", subscriber.next, watch, hub.stats()));
+        subscriber.take(&event);
         pause(&mut random);
     }
     // Check that no duplicates are left in the channel. A resync may still arrive, if the watcher fell behind
     // on changes that do not match it.
-    watch.try_iter().for_each(|event| follower.take(&event));
+    watch.try_iter().for_each(|event| subscriber.take(&event));
 }
 
 fn round(seed: u64) {
@@ -130,10 +130,10 @@ fn round(seed: u64) {
         })
     };
     thread::scope(|scope| {
-        for follower in 0..6 {
+        for subscriber in 0..6 {
             let (hub, changes) = (&hub, &changes);
-            let random = Random::new(seed.wrapping_mul(6) + follower);
-            scope.spawn(move || follow(hub, changes, random));
+            let random = Random::new(seed.wrapping_mul(6) + subscriber);
+            scope.spawn(move || subscribe(hub, changes, random));
         }
         scope.spawn(|| write(&hub, &tree, &changes, history, random));
     });
