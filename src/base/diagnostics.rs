@@ -1,15 +1,15 @@
 //! The diagnostic log, from which an operator can explain an election or a delay afterwards.
 //!
-//! Its events go to `tracing`, and to the log of `spinney serve --log-level debug`. They name members, terms and log
-//! indexes, but never a key, a value or a secret. No event belongs to an ordinary read or write.
+//! Its events go to `tracing`, and to the log of `spinney serve --log-level debug`. They name members, terms
+//! and log indexes, but never a key, a value or a secret. No event belongs to an ordinary read or write.
 
 use std::fmt;
 use std::sync::OnceLock;
 
 use super::model::ids::Term;
 
-/// The program's own receiver. With the feature `tracing` instead, the program would also look for problems after each
-/// write, and would need a subscriber.
+/// The event sink of the `spinney` binary. If the binary used the feature `tracing` instead, it would also
+/// check for problems after each write, and would need a subscriber.
 static PRINTER: OnceLock<fn(fmt::Arguments<'_>)> = OnceLock::new();
 
 /// Passes each further event of this process to `print`, which must not block.

@@ -7,8 +7,8 @@
 //! - [`replica`] connects these parts to Raft and to the log on disk. It applies each committed command to
 //!   the tree, and publishes the resulting changes.
 //!
-//! Start with `Applier::run` in `replica/apply.rs`, which runs each committed write. `ARCHITECTURE.md` shows how a
-//! write gets there.
+//! Start with `Applier::run` in `replica/apply.rs`, which runs each committed write. `ARCHITECTURE.md` shows
+//! how a write gets there.
 
 pub(crate) mod replica;
 pub(crate) mod revisions;

@@ -86,7 +86,7 @@ impl<K, V> SmallMap<K, V> {
         self.search(key).ok().map(|position| self.0.remove(position).1)
     }
 
-    /// Returns the position of `key`, or else the one at which it belongs.
+    /// Returns the position of `key`, or else the position at which to insert it.
     fn search<Q: Ord + ?Sized>(&self, key: &Q) -> Result<usize, usize>
     where
         K: Borrow<Q>,
@@ -112,7 +112,7 @@ impl<K: Ord, V> SmallMap<K, V> {
         }
     }
 
-    /// Returns the value of `key`. If it has none, it gets the result of `create`.
+    /// Returns the value of `key`. If the key is missing, first inserts the result of `create`.
     pub fn get_or_insert_with(&mut self, key: K, create: impl FnOnce() -> V) -> &mut V {
         let position = self.search(&key).unwrap_or_else(|position| {
             self.0.insert(position, (key, create()));
@@ -121,7 +121,7 @@ impl<K: Ord, V> SmallMap<K, V> {
         &mut self.0[position].1
     }
 
-    /// Returns the value of `key`. If it has none, it gets the default.
+    /// Returns the value of `key`. If the key is missing, first inserts the default.
     pub fn get_or_default(&mut self, key: K) -> &mut V
     where
         V: Default,
@@ -183,7 +183,7 @@ impl<K: Ord, V, const N: usize> From<[(K, V); N]> for SmallMap<K, V> {
 
 impl<'de, K: Ord + Deserialize<'de>, V: Deserialize<'de>> Deserialize<'de> for SmallMap<K, V> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        // Every version writes its maps in order, so other input is damaged.
+        // Every version writes its maps in order, so other input is corrupt.
         let entries = Vec::<(K, V)>::deserialize(deserializer)?;
         if !entries.is_sorted_by(|(one, _), (next, _)| one < next) {
             return Err(D::Error::custom("the keys of a map are out of order"));

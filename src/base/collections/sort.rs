@@ -1,4 +1,5 @@
-//! Stable sorts that share their compiled code. They allocate and call through a pointer, so they are not for hot paths.
+//! Stable sorts that share their compiled code. They allocate and call through a pointer, so they are not for
+//! hot paths.
 
 use std::cmp::Ordering;
 
@@ -13,7 +14,7 @@ pub(crate) fn by<T>(items: &mut [T], compare: impl Fn(&T, &T) -> Ordering) {
     }
 }
 
-/// Returns for each position, from the first to the last, the one with which to swap it.
+/// Returns for each position, from the first to the last, the position with which to swap it.
 fn swaps(len: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
     let mut sources: Vec<usize> = (0..len).collect();
     sources.sort_by(|one, other| compare(*one, *other));

@@ -42,8 +42,8 @@ pub struct Edit {
 pub enum Author {
     /// An authenticated user, over HTTP or through a mirror.
     User(String),
-    /// The name of the member that accepted the write. Used if the write came from the program that embeds
-    /// the member, or from an unauthenticated client.
+    /// The name of the member that accepted the write. Used if the write came from the application that
+    /// embeds the member, or from an unauthenticated client.
     Member(String),
     /// The name of a mirror that did not log in as a user. The mirror chooses this name itself.
     Mirror(String),

@@ -68,7 +68,7 @@ pub enum Payload {
 /// both `voters` and `learners`, but one that is being demoted may be in both `outgoing` and `learners`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Membership {
-    /// Members that vote, and whose durable copies count towards a majority.
+    /// Members that vote, and whose durable copies count towards a quorum.
     pub voters: BTreeSet<MemberId>,
     /// Voters before the current change. Empty unless the configuration is joint.
     pub outgoing: BTreeSet<MemberId>,
@@ -83,7 +83,7 @@ pub struct Membership {
 /// Name and addresses of a member. Raft replicates them without reading them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MemberAddresses {
-    /// Name for people to read.
+    /// Human-readable name.
     pub name: String,
     /// The addresses at which other members reach this member.
     pub peer_addresses: Vec<String>,
@@ -101,13 +101,13 @@ pub struct HardState {
     /// The id of the most recent start of this member's process.
     pub boot: BootId,
     /// How far this member's log may have reached before it lost its disk, as learned from the other members.
-    /// It votes for no candidate whose log is behind this position, because that candidate could lack
+    /// The member votes for no candidate whose log is behind this position, because that candidate could lack
     /// committed entries.
     pub min_log_position: LogPosition,
 }
 
 /// How far a member has progressed: its newest term and its last log entry. A member that starts with an
-/// empty disk asks the other initial members for theirs, in case it has lost data.
+/// empty disk requests the positions of the other initial members, in case it has lost data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LogPosition {
     /// The newest term that the member has seen, or may have seen before it lost its disk.
@@ -124,7 +124,7 @@ impl LogPosition {
     }
 }
 
-/// One record of the log, made durable by one sync. The fields are applied in this order.
+/// One record of the log, made durable by one fsync. The fields are applied in this order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LogAppend {
     /// New hard state, if it changed.
@@ -136,8 +136,8 @@ pub struct LogAppend {
     /// If set, a snapshot that is already on disk replaces the log up to and including this entry.
     pub snapshot: Option<EntryId>,
     /// The commit index when this record was written, or 0. After a restart, the member can apply the log up
-    /// to here without waiting for a leader. It is only a hint, so a new commit index alone never causes a
-    /// sync.
+    /// to here without waiting for a leader. It is only a hint, so a new commit index alone never causes an
+    /// fsync.
     pub committed: LogIndex,
 }
 
@@ -194,7 +194,7 @@ impl Membership {
         all.into_iter()
     }
 
-    /// Whether `member` is the only voter, and so a majority by itself.
+    /// Whether `member` is the only voter, and so a quorum by itself.
     #[must_use]
     pub fn has_sole_voter(&self, member: MemberId) -> bool {
         self.voters.len() == 1 && self.voters.contains(&member) && self.outgoing.is_empty()

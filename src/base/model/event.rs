@@ -31,7 +31,7 @@ pub enum Action {
     CompareAndSwap,
     /// A file was deleted, because a condition on it was met.
     CompareAndDelete,
-    /// The TTL of a node ended. It was deleted with everything below it.
+    /// The TTL of a node expired. The node was deleted with everything below it.
     Expire,
 }
 

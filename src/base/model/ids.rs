@@ -35,7 +35,8 @@ macro_rules! number {
 }
 
 number! {
-    /// Change counter of the tree. Every successful change takes the next index, and it never goes back.
+    /// Change counter of the tree. Every successful change takes the next index, and the index never
+    /// decreases.
     ///
     /// `created` and `modified` of a node are indexes, and a watch can resume from one. etcd v2 calls them
     /// `createdIndex`, `modifiedIndex` and `X-Etcd-Index`.
@@ -79,8 +80,8 @@ number! {
     /// A point in *log time*, which is the clock that all members of a cluster share. It counts milliseconds
     /// since the start of 1970, UTC.
     ///
-    /// The first leader takes log time from its wall clock, and later leaders continue it. So it never goes
-    /// back, even if a wall clock does.
+    /// The first leader takes log time from its wall clock, and later leaders continue it. So log time is
+    /// monotonic, even if a wall clock jumps back.
     ///
     /// ```
     /// use std::time::{Duration, SystemTime};

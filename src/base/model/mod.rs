@@ -3,7 +3,7 @@
 //! Start with `key`, `ids` and `event`, which define most of what users of a store see. The modules fall into
 //! these groups:
 //! - Content: `key` (paths), `event` (changes), `edit` (the changes of one write, with their author), and
-//!   `stamp` (the metadata of a key in etcd's v3 API).
+//!   `v3_metadata` (the metadata of a key in etcd's v3 API).
 //! - Replication: `entry` (the Raft log), `dedup` (applying a retried write only once), and `lineage` and
 //!   `term_history` (detecting members whose data does not belong together).
 //! - Typed settings: `settings_problem` and `settings_fallback`, whose types are also sent between a mirror

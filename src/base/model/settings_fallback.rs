@@ -1,6 +1,6 @@
-//! Types for falling back to earlier settings. A *replica* is a process that reads its typed settings from a
-//! directory of the store. If the directory's content is invalid when the replica starts, it asks which
-//! earlier states of the directory it may use instead.
+//! Types for falling back to earlier settings. A *service replica* is a process that reads its typed settings
+//! from a directory of the store. If the directory's content is invalid when the replica starts, the replica
+//! requests the earlier states of the directory that it may use instead.
 //!
 //! `settings::live::start` explains the rules. The types are defined here because a mirror exchanges them
 //! with its member. The order of their fields and variants is therefore part of that protocol.
@@ -11,16 +11,16 @@ use super::ids::Index;
 use super::key::Key;
 use super::settings_problem::Problem;
 
-/// Sent by a starting process whose settings directory contains invalid values. It asks which earlier states
-/// of the directory the process may start with instead.
+/// The request of a starting process whose settings directory contains invalid values. It asks which earlier
+/// states of the directory the process may start with instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FallbackQuestion {
     /// Directory of the settings.
     pub directory: Key,
     /// Why the process cannot use the directory's content as of `problem.index`.
     pub problem: Problem,
-    /// If the asking process is a mirror, the earlier versions of the settings that it has cached and could
-    /// start with, each identified by its store index. Empty for a member, which has no cache.
+    /// If the requesting process is a mirror, the earlier versions of the settings that it has cached and
+    /// could start with, each identified by its store index. Empty for a member, which has no cache.
     pub cached: Vec<SettingsProgress>,
 }
 
@@ -47,7 +47,7 @@ impl SettingsProgress {
     }
 }
 
-/// The answer to a [`FallbackQuestion`].
+/// The response to a [`FallbackQuestion`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FallbackPlan {
     /// The process must not start with settings that are older than this index. `None` if no process is known
@@ -88,7 +88,7 @@ pub enum StateSource {
 pub struct SavedState {
     /// The store index at which the directory was in this state.
     pub index: Index,
-    /// If the state is stored in the record in which a member reports its active settings, the name of that
-    /// record. `None` if it is a separate copy that was saved for mirrors.
+    /// If the state is stored in the settings record in which a member reports its active settings, the name
+    /// of that record. `None` if it is a separate copy that was saved for mirrors.
     pub record: Option<String>,
 }

@@ -1,5 +1,5 @@
-//! [`Problem`]: why new settings were not applied. The same type is returned to programs, stored in their
-//! status records, and sent between mirrors and members.
+//! [`Problem`]: why new settings were not applied. The same type is returned to applications, stored in their
+//! settings records, and sent between mirrors and members.
 
 use std::fmt;
 
@@ -13,8 +13,8 @@ use super::key::Key;
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Problem {
-    /// The key whose content does not match the settings type. If the program's validation check refused the
-    /// settings as a whole, this is their directory.
+    /// The key whose content does not match the settings type. If the application's validation check refused
+    /// the settings as a whole, this is their directory.
     pub key: Key,
     /// The store index at which the problem was found. If the problem is in a local settings file, this is
     /// the index of the settings that are in use.

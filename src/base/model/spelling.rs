@@ -11,8 +11,9 @@ pub(crate) fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
     if is_similar { Some(nearest) } else { None }
 }
 
-/// Counts the typos that turn `name` into `known`, ignoring ASCII case. A typo is a wrong, missing or extra byte, or
-/// a swap of two adjacent bytes. Only the first [`NEAREST_BYTES_MAX`] bytes of `name` are considered.
+/// Counts the typos that turn `name` into `known`, ignoring ASCII case. A typo is a wrong, missing or extra
+/// byte, or a swap of two adjacent bytes. Only the first [`NEAREST_BYTES_MAX`] bytes of `name` are
+/// considered.
 pub(crate) fn edit_distance(name: &str, known: &str) -> usize {
     let name = name.as_bytes()[..name.len().min(NEAREST_BYTES_MAX)].to_ascii_lowercase();
     let known = known.as_bytes().to_ascii_lowercase();

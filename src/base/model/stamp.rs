@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Counter of the commands that have changed a key of the v3 API. It starts at 1, and is 0 while v3 is not enabled.
+/// Counter of the commands that have changed a key of the v3 API. It starts at 1, and is 0 while v3 is not
+/// enabled.
 pub type Revision = i64;
 
 /// Id of a lease of the v3 API. 0 stands for no lease.
@@ -22,13 +23,13 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// Stamp of a file that was written before v3 was enabled.
+    /// The metadata of a file that was written before v3 was enabled.
     pub const INITIAL: Self = Self { create_revision: 1, mod_revision: 1, version: 1, lease: 0 };
 
     /// The values that the comparisons of a transaction use for a key that does not exist.
     pub const MISSING: Self = Self { create_revision: 0, mod_revision: 0, version: 0, lease: 0 };
 
-    /// Returns the stamp after a put at `revision`.
+    /// Returns the metadata after a put at `revision`.
     #[must_use]
     pub fn after_put(self, revision: Revision, lease: LeaseId) -> Self {
         let create_revision = if self.version == 0 { revision } else { self.create_revision };

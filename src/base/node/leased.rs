@@ -3,7 +3,7 @@
 //!
 //! Reverts, imports and restores leave leased keys alone. A restored copy of such a key would represent a
 //! holder that no longer exists, and deleting one would release somebody's lock. Whether a key is leased
-//! depends only on the node itself, so the answer is the same in the live tree, in a backup and in a server's
+//! depends only on the node itself, so the result is the same in the live tree, in a backup and in a server's
 //! response.
 
 use std::fmt;

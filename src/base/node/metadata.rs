@@ -1,8 +1,8 @@
-//! Stores a node's deadline and its v3 stamp together in two words.
+//! Stores a node's deadline and its v3 metadata together in two words.
 //!
 //! A [`Stamp`] alone takes four words, which a store that does not use v3 should not pay for. But a separate
 //! allocation would add a quarter to the memory of a small key. Most v3 keys have no deadline, no lease and a
-//! small version, so their stamp is packed into the node, and only the others are boxed.
+//! small version, so their metadata is packed into the node. Only the metadata of other keys is boxed.
 
 use crate::base::model::ids::Timestamp;
 use crate::base::model::stamp::{Revision, Stamp};
@@ -10,8 +10,8 @@ use crate::base::model::stamp::{Revision, Stamp};
 /// The deadline that stands for "never". It takes eight bytes less than an `Option<Timestamp>`.
 const NEVER: Timestamp = Timestamp::new(u64::MAX);
 
-/// A node's deadline and its stamp for etcd's v3 API, both of which are optional. `state::tree::v3` explains
-/// what a stamp means on a directory.
+/// A node's deadline and its metadata for etcd's v3 API, both of which are optional. `state::tree::v3`
+/// explains what v3 metadata means on a directory.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct NodeMetadata(MetadataLayout);
 
@@ -21,7 +21,7 @@ enum MetadataLayout {
     DeadlineOnly {
         deadline: Timestamp,
     },
-    /// A stamp without a lease, on a node without a deadline.
+    /// The v3 metadata of a key without a lease, on a node without a deadline.
     Packed {
         mod_revision: Revision,
         /// The number of revisions between the key's creation and `mod_revision`.
@@ -38,7 +38,7 @@ struct BoxedMetadata {
 }
 
 impl NodeMetadata {
-    /// Combines a deadline and a stamp. The maximum timestamp counts as no deadline.
+    /// Combines a deadline and v3 metadata. The maximum timestamp counts as no deadline.
     #[inline]
     pub(crate) fn new(deadline: Option<Timestamp>, v3: Option<Stamp>) -> Self {
         let deadline = deadline.unwrap_or(NEVER);

@@ -2,7 +2,7 @@
 //! *directory* contains other nodes.
 //!
 //! Start reading at [`Node`]. `children/` implements the sorted map inside a directory, `metadata.rs` stores
-//! deadlines and v3 stamps, `leased.rs` recognizes the keys that belong to locks and leases, and `list.rs`
+//! deadlines and v3 metadata, `leased.rs` recognizes the keys that belong to locks and leases, and `list.rs`
 //! orders numbered children.
 //!
 //! ```text
@@ -149,8 +149,8 @@ impl Node {
         Arc::make_mut(&mut self.0)
     }
 
-    /// Loads the node's reference count, key, stamp and value into the CPU cache, so that dropping the node
-    /// soon afterwards is faster.
+    /// Loads the node's reference count, key, metadata and value into the CPU cache, so that dropping the
+    /// node soon afterwards is faster.
     #[inline]
     pub(crate) fn prefetch(&self) {
         black_box((

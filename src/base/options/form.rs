@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::base::model::duration;
 use crate::base::model::url::unix_path;
 
-/// Maximum length of the name of a replica or a host. Members and mirrors have the same limit.
+/// Maximum length of the name of a service replica or a host. Members and mirrors have the same limit.
 const NAME_BYTES_MAX: usize = 256;
 
 /// Maximum value of a timeout, so that adding it to a clock reading cannot overflow.
@@ -17,7 +17,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 pub(crate) enum ValueForm {
     Text,
     Path,
-    /// Any text, but only from a variable, because URLs end up in logs.
+    /// Any text, but only from an environment variable, because URLs end up in logs.
     Secret,
     Name,
     User,
@@ -100,8 +100,8 @@ pub(crate) fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim)
 }
 
-/// Whether `text` can name a host or a replica. Programs use the name of a replica as a part of keys, so it
-/// must not contain a slash, or begin with the `_` that hides a key.
+/// Whether `text` can name a host or a service replica. Applications use a replica's name as a part of keys,
+/// so the name must not contain a slash, or begin with the `_` that hides a key.
 pub(crate) fn is_name(text: &str) -> bool {
     text.len() <= NAME_BYTES_MAX
         && text.starts_with(|c: char| c.is_ascii_alphanumeric())

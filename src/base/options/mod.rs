@@ -1,8 +1,9 @@
 //! The options with which a store and its server are opened, each with its spellings, form and default.
 //!
-//! One option can have three spellings: a method of a builder, an option of a store URL with its variable, and a
-//! flag of `spinney serve`. [`table`] lists them, [`form`] parses values, and [`spelling`] shows an option in a
-//! message. A message never contains the name of an option as plain text. It formats the row instead:
+//! One option can have three spellings: a method of a builder, an option of a store URL with its environment
+//! variable, and a flag of `spinney serve`. [`table`] lists them, [`form`] parses values, and [`spelling`]
+//! shows an option in a message. A message never contains the name of an option as plain text. It formats the
+//! row instead:
 //!
 //! ```text
 //!   format!("raise {TREE_BYTES}")        raise option `tree_bytes`        raise --tree-bytes
@@ -15,8 +16,8 @@
 //! 3. Add a method to the builder, which calls `with_option`.
 //! 4. Run the tests. They fail until the option is in `docs/reference/options.md` and in `tests/surface/`.
 //!
-//! Choose a default that works beside older members, which lack the option. If it needs or excludes another
-//! option, check that in the config's `check`, so that the rule holds for all spellings.
+//! Choose a default that works beside older members, which lack the option. If the option needs or excludes
+//! another option, check that in the config's `check`, so that the rule holds for all spellings.
 
 mod form;
 mod spelling;
@@ -131,7 +132,7 @@ impl StoreOption {
         panic!("{} has no such default", self.name)
     }
 
-    /// Returns the default of a time. Panics for other options.
+    /// Returns the default of a duration. Panics for other options.
     #[allow(dead_code, reason = "only members, mirrors and servers have timeouts")]
     pub(crate) fn default_time(self) -> Duration {
         if let Some(Ok(OptionValue::Time(time))) = self.default.map(|text| self.form.parse(text)) {

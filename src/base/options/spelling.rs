@@ -1,8 +1,8 @@
 //! Shows an option in a message, as the reader of that message would spell it.
 //!
-//! A method and its URL option nearly always have the same name, so one text serves all programs that use the
-//! library. Flags exist only in the program `spinney`. The choice between the two is therefore made once for
-//! the whole process. A store could not make it, because public errors have no field that could carry it.
+//! A method and its URL option nearly always have the same name, so one text serves all applications that use
+//! the library. Flags exist only in the `spinney` binary. The choice between the two is therefore made once
+//! for the whole process. A store could not make the choice, because public errors have no field to carry it.
 
 use std::fmt;
 

@@ -12,7 +12,7 @@ const MEMBER_OR_MIRROR: &[StoreMode] = &[Member, Mirror];
 
 // All stores.
 pub(crate) const NAME: StoreOption = StoreOption::new("name", Name, ALL).method("member").flag("name");
-/// A URL has this as its path.
+/// In a URL, the data directory is the path.
 pub(crate) const DIR: StoreOption = StoreOption::new("dir", Path, &[]).flag("data-dir");
 pub(crate) const DURABILITY: StoreOption =
     StoreOption::new("durability", Durability, &[Directory]).flag("durability");
@@ -109,7 +109,7 @@ pub(crate) const LEADER_LEASES: StoreOption = StoreOption::new("leader_leases", 
 pub(crate) const REQUEST_TIMEOUT: StoreOption =
     StoreOption::new("request_timeout", Timeout, MEMBER_OR_MIRROR).default("5s");
 
-// How members recognise each other.
+// Peer authentication.
 pub(crate) const SECRET_FILE: StoreOption =
     StoreOption::new("secret_file", Path, MEMBER).method("secret").flag("peer-secret-file");
 pub(crate) const SECRET: StoreOption = StoreOption::new("secret", Secret, MEMBER).without_method();

@@ -28,8 +28,9 @@ use memmap2::{MmapOptions, MmapRaw};
 /// those cases. Even overwriting can run out of space, because it needs new blocks on btrfs, in a sparse
 /// file, and after a reflink or a file system snapshot.
 pub(crate) struct MappedFile {
-    /// `None` on Windows, which refuses to delete or replace a mapped file, and if the file system cannot map a file
-    /// that is open for writing, as with FUSE without a cache. Then the file is read with system calls.
+    /// `None` on Windows, which refuses to delete or replace a mapped file, and if the file system cannot map
+    /// a file that is open for writing, as with FUSE without a cache. Then the file is read with system
+    /// calls.
     map: Option<MmapRaw>,
     file: Arc<File>,
     length: usize,
@@ -141,7 +142,7 @@ fn read_exact_at(mut file: &File, bytes: &mut [u8]) -> io::Result<()> {
     file.read_exact(bytes)
 }
 
-/// Syncs a directory, so that the creation, renaming and removal of its files survive a crash. Some file
+/// Fsyncs a directory, so that the creation, renaming and removal of its files survive a crash. Some file
 /// systems, such as VirtualBox shared folders, do not support this and report an invalid argument. That error
 /// is ignored.
 fn sync_directory(directory: &File) -> io::Result<()> {
@@ -151,7 +152,8 @@ fn sync_directory(directory: &File) -> io::Result<()> {
     }
 }
 
-/// Renames a file, and replaces `to` if it exists. On Unix, the new name is durable once its directory is synced.
+/// Renames a file, and replaces `to` if it exists. On Unix, the new name is durable once its directory is
+/// fsynced.
 #[cfg(not(windows))]
 #[cfg_attr(
     all(target_os = "linux", not(feature = "connect")),
@@ -161,8 +163,8 @@ pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::rename(from, to)
 }
 
-/// Renames a file, and replaces `to` if it exists. Windows cannot sync a directory, so this returns only when the new
-/// name is on the disk.
+/// Renames a file, and replaces `to` if it exists. Windows cannot fsync a directory, so this returns only
+/// when the new name is on the disk.
 #[cfg(windows)]
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     use std::os::windows::ffi::OsStrExt as _;
@@ -183,8 +185,9 @@ pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
         return Ok(());
     }
 
-    // That call cannot replace a file that is still open, or take a long path without a prefix. The standard library
-    // can do both, but does not wait for the disk. Flushing the file also writes its metadata.
+    // `MoveFileExW` cannot replace a file that is still open, or take a long path without a prefix. The
+    // standard library can do both, but does not wait for the disk. Flushing the file also writes its
+    // metadata.
     std::fs::rename(from, to)?;
     File::options().write(true).open(to)?.sync_all()
 }
@@ -234,7 +237,7 @@ pub(crate) fn raise_open_file_limit() {
     }
 }
 
-/// Returns the name of this machine, or `None` if the system does not tell it.
+/// Returns the name of this machine, or `None` if the system does not report it.
 #[cfg(unix)]
 pub(crate) fn host_name() -> Option<String> {
     let mut buffer = [0_u8; 256];
@@ -245,7 +248,7 @@ pub(crate) fn host_name() -> Option<String> {
     Some(std::ffi::CStr::from_bytes_until_nul(&buffer).ok()?.to_str().ok()?.to_owned())
 }
 
-/// Returns the name of this machine, or `None` if the system does not tell it.
+/// Returns the name of this machine, or `None` if the system does not report it.
 #[cfg(not(unix))]
 pub(crate) fn host_name() -> Option<String> {
     std::env::var("COMPUTERNAME").ok()
@@ -406,7 +409,7 @@ mod linux {
     /// Returns the number of hard links to a file, or `None` if the kernel does not report it.
     ///
     /// Unlike `File::metadata`, this does not query the timestamps. After such a query, the kernel has to
-    /// store a fine-grained timestamp at the next write, which makes the following sync about 50% slower.
+    /// store a fine-grained timestamp at the next write, which makes the following fsync about 50% slower.
     #[cfg(target_env = "gnu")]
     pub(crate) fn links(file: &File) -> Option<u32> {
         let mut found = std::mem::MaybeUninit::<libc::statx>::zeroed();
@@ -543,7 +546,7 @@ mod linux {
         Ok(stream)
     }
 
-    /// Repeats a system call that a signal has interrupted.
+    /// Retries a system call that a signal has interrupted.
     fn retry_on_eintr(mut call: impl FnMut() -> c_int) -> io::Result<c_int> {
         loop {
             match call() {
@@ -730,7 +733,7 @@ pub(crate) mod unix {
         }
     }
 
-    /// Makes Linux kill the process of `command` when the thread that starts it ends.
+    /// Makes Linux kill the process of `command` when the thread that starts it exits.
     #[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has the call"))]
     pub(crate) fn die_with_parent(command: &mut Command) {
         #[cfg(target_os = "linux")]

@@ -1,8 +1,9 @@
 //! Caches the IP addresses to which a host name resolves.
 //!
-//! A lookup by the operating system cannot be interrupted, and takes 5 s or more if a name server is down. So it
-//! runs in the background, and the last known addresses are used while it is slow or fails. This module decides
-//! when to look a name up. Members and the proxy run the lookup, and wait for it, each in their own way.
+//! A lookup by the operating system cannot be interrupted, and takes 5 s or more if a name server is down. So
+//! lookups run in the background, and the last known addresses are used while a lookup is slow or fails. This
+//! module decides when to look a name up. Members and the proxy run the lookup, and wait for it, each in
+//! their own way.
 
 use std::io;
 use std::net::SocketAddr;
@@ -50,13 +51,13 @@ impl CachedName {
         self.is_in_progress
     }
 
-    /// Whether a lookup is in progress, and none has ended before.
+    /// Whether a lookup is in progress, and no earlier lookup has completed.
     pub(crate) fn is_first_in_progress(&self) -> bool {
         self.is_in_progress && self.ended_at.is_none()
     }
 
     /// Returns the last known addresses, even if they are stale. If there are none, returns the error of the
-    /// latest lookup, or `None` if that has not ended yet.
+    /// latest lookup, or `None` if that lookup is still in progress.
     pub(crate) fn result(&self) -> Option<Result<&[SocketAddr], &io::Error>> {
         if self.addresses.is_empty() { self.error.as_ref().map(Err) } else { Some(Ok(&self.addresses)) }
     }

@@ -3,7 +3,7 @@
 #[cfg(feature = "tracing")]
 use std::time::Duration;
 
-/// Time that a normal election or reconnect does not exceed.
+/// Upper bound for the duration of a normal election or reconnect.
 #[cfg(feature = "tracing")]
 const FAILOVER_TIME: Duration = Duration::from_secs(10);
 
@@ -29,9 +29,9 @@ pub(crate) enum ProblemKind {
     /// The keys and values have reached the memory limit `tree_bytes`.
     TreeFull,
     SnapshotFailed,
-    /// Syncs to disk are slow on average.
+    /// Fsyncs are slow on average.
     SlowDisk,
-    /// A sync to disk has been running for a long time, and has not finished.
+    /// An fsync has been running for a long time, and has not finished.
     StalledSync,
     /// The thread that processes this store's writes is making no progress.
     Stalled,
@@ -52,13 +52,13 @@ pub(crate) enum ProblemKind {
     MembershipChange,
     /// This member's clock differs noticeably from the leader's.
     ClockDiffers,
-    /// A peer has seen a newer process of this same member, and refuses this one.
+    /// A peer has seen a newer process of this same member, and refuses this process.
     LaterBoot,
     /// The member was removed from the cluster, and is joining again.
     Rejoining,
-    /// So many voters are absent that the cluster would lose its majority if one more failed.
+    /// So many voters are absent that the cluster would lose its quorum if one more failed.
     NoSpareVoter,
-    /// Another cluster with related data, or with the same peers, serves beside this one.
+    /// Split brain: another cluster with related data, or with the same peers, serves beside this one.
     SecondCluster,
 
     // Problems with a peer, which `HealthProblem::subject` names.
@@ -78,7 +78,7 @@ pub(crate) enum ProblemKind {
 
     /// The process is short of file descriptors for client connections.
     NoDescriptors,
-    /// This member's mirrors report on more directories of settings than it can track.
+    /// This member's mirrors report on more settings directories than it can track.
     #[cfg(feature = "http")]
     TooManySettings,
     /// The cache of a mirror cannot be written.
@@ -98,7 +98,7 @@ pub(crate) enum ProblemKind {
     SettingsRefused,
     /// A stored first value of some settings hides a different value in a file or a variable.
     SettingsHidden,
-    /// A run of a job has failed, and no replica has completed that period or a later one.
+    /// A run of a job has failed, and no service replica has completed that period or a later one.
     JobFailed,
     /// A job cannot run, because its requests to the store fail.
     JobBlocked,
@@ -112,9 +112,9 @@ impl ProblemKind {
         matches!(self, Self::LogFailed | Self::LogRemoved)
     }
 
-    /// Whether the store itself works despite this problem. Programs and alerts take
-    /// [`Status::problems`](crate::Status::problems) for the health of the store, so such a problem is listed in
-    /// [`Status::warnings`](crate::Status::warnings) instead.
+    /// Whether the store itself works despite this problem. Applications and alerts take
+    /// [`Status::problems`](crate::Status::problems) for the health of the store, so such a problem is listed
+    /// in [`Status::warnings`](crate::Status::warnings) instead.
     pub(crate) fn is_warning(self) -> bool {
         matches!(
             self,
@@ -130,8 +130,8 @@ impl ProblemKind {
         )
     }
 
-    /// Returns for how long this problem is a normal part of routine work, such as restarting the members one by
-    /// one. `tracing` hears of it only if it lasts longer.
+    /// Returns for how long this problem is a normal part of routine work, such as restarting the members one
+    /// by one. The problem is reported to `tracing` only if it lasts longer.
     #[cfg(feature = "tracing")]
     pub(super) fn normal_duration(self) -> Duration {
         match self {
@@ -147,7 +147,8 @@ impl ProblemKind {
             | Self::VotersDiffer => RESTART_TIME,
             // The files may have been renewed, and are being read again.
             Self::CertificateExpires | Self::CertificateExpired | Self::CertificateRefused => FAILOVER_TIME,
-            // A starting member has yet to learn log time, and a short lock should not begin and end this warning.
+            // A starting member has yet to learn log time, and a short lock should not begin and end this
+            // warning.
             Self::LogTimeDiffers => FAILOVER_TIME,
             _ => Duration::ZERO,
         }

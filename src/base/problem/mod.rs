@@ -1,7 +1,7 @@
 //! The problems of a store, such as a full disk, an unreachable peer or a failing job.
 //!
-//! A problem has a kind, a beginning and an end. `Engine::problems` returns all that a store has now, and each
-//! report is a view of that list:
+//! A problem has a kind, a beginning and an end. `Engine::problems` returns a store's current problems, and
+//! each report is a view of that list:
 //!
 //! ```text
 //!   found in the engine's state ──┐               ┌─► Status::problems, Status::warnings, metrics, the web page
@@ -9,11 +9,12 @@
 //!   posted through a ProblemSlot ─┘               └─► beginnings and ends ─► tracing, the log of `spinney serve`
 //! ```
 //!
-//! An engine finds its problems whenever it is asked, because one that has stalled could not post anything. The
-//! layers above it, such as jobs and settings, post theirs, or register a function that finds them.
+//! An engine is polled for its problems, because a stalled engine could not post anything. The layers above
+//! the engine, such as jobs and settings, post their problems, or register a function that finds them.
 //!
-//! To add a problem, add its kind in `kind.rs`. Then return it from the engine's `log_status`, or post it. All
-//! reports pick it up from there. Print a [notice](notices) as well only if the program's own work has silently stopped.
+//! To add a problem, add its kind in `kind.rs`. Then return it from the engine's `log_status`, or post it.
+//! All reports pick it up from there. Print a [notice](notices) as well only if the application's own work
+//! has silently stopped.
 
 mod kind;
 pub(crate) mod notices;
@@ -42,7 +43,8 @@ pub(crate) struct HealthProblem {
     /// Distinguishes problems of the same kind. It names the affected peer or file, and includes the cause if
     /// different causes need different fixes. Empty if the problem concerns this member itself.
     subject: String,
-    /// The message for people. It may change while the problem lasts, for example if it includes a duration.
+    /// The human-readable message. It may change while the problem lasts, for example if it includes a
+    /// duration.
     pub(crate) text: String,
 }
 

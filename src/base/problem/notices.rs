@@ -1,7 +1,7 @@
 //! The only place where the library writes to stderr.
 //!
-//! A *notice* is a line about something that no call could return as an error, such as a failed run of a job. A
-//! thread of its own prints the notices, because stderr can be a full pipe, and leases would expire if their
+//! A *notice* is a line about something that no call could return as an error, such as a failed run of a job.
+//! A dedicated thread prints the notices, because stderr can be a full pipe, and leases would expire if their
 //! renewer waited for it. That thread exists only while there is something to print.
 
 use std::collections::VecDeque;
@@ -26,14 +26,15 @@ type Handler = Arc<dyn Fn(&str) + Send + Sync>;
 static NOTICES: Mutex<Notices> =
     Mutex::new(Notices { waiting: VecDeque::new(), dropped: 0, printer: None, handler: None });
 
-/// Wakes those who wait for the end of the printing thread.
+/// Notified when the printing thread exits.
 static PRINTED: Condvar = Condvar::new();
 
 struct Notices {
     waiting: VecDeque<String>,
     /// The number of notices that did not fit into `waiting`.
     dropped: u64,
-    /// The process in which the printing thread runs, if it does. A forked child has to start its own.
+    /// The process in which the printing thread runs, if there is such a thread. A forked child has to start
+    /// its own thread.
     printer: Option<Process>,
     handler: Option<Handler>,
 }
@@ -44,8 +45,8 @@ struct Notices {
 /// registration cannot get its key, or a new member waits for its cluster. To see all problems of a store, use
 /// [`Store::status`](crate::Store::status), or the feature `tracing`.
 ///
-/// The handler runs on a thread of its own, so it delays no store. While it is busy, up to 256 lines wait. Further
-/// ones are dropped, and a later line says how many.
+/// The handler runs on a dedicated thread, so it delays no store. While it is busy, up to 256 lines wait.
+/// Further ones are dropped, and a later line says how many.
 ///
 /// ```
 /// spinney::set_notice_handler(|line| println!("config: {line}"));
@@ -74,13 +75,13 @@ pub(crate) fn print(notice: String) {
         notices.dropped += 1;
     }
 
-    // If no thread can be started, the notice waits for the next one.
+    // If no thread can be started, the notice stays queued until the next call.
     if notices.printer.is_none() && spawn("spinney-note", run_printer).is_ok() {
         notices.printer = Some(Process::current());
     }
 }
 
-/// Waits briefly until all notices are printed, so that a program that exits does not lose its last ones.
+/// Waits briefly until all notices are printed, so that a process that exits does not lose its last notices.
 pub(crate) fn flush() {
     let is_printing = |notices: &mut Notices| notices.printer.is_some_and(Process::is_current);
     PRINTED.wait_while_for(&mut NOTICES.lock(), is_printing, FLUSH_TIMEOUT);
@@ -97,7 +98,7 @@ fn run_printer() {
     }
 }
 
-/// Returns the next notice, and its handler. After `None`, the printing thread counts as ended.
+/// Returns the next notice, and its handler. After `None`, the printing thread counts as having exited.
 fn next_notice() -> Option<(String, Option<Handler>)> {
     let mut notices = NOTICES.lock();
     let notice = match notices.waiting.pop_front() {

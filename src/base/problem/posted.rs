@@ -1,5 +1,5 @@
-//! The problems of the layers above an engine. They post one through a [`ProblemSlot`], or register a function that
-//! finds it.
+//! The problems of the layers above an engine. A layer posts a problem through a [`ProblemSlot`], or register
+//! a function that finds it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ impl PostedProblems {
         self.post(self.next_number(), HealthProblem::new(kind, text));
     }
 
-    /// Calls `find` whenever the problems are listed, until the result is dropped. This is for a problem whose beginning
-    /// nobody notices, such as a certificate that expires.
+    /// Calls `find` whenever the problems are listed, until the result is dropped. This is for a problem
+    /// whose beginning nobody notices, such as a certificate that expires.
     #[cfg(feature = "http")]
     pub(crate) fn finder(self: &Arc<Self>, find: FindProblem) -> ProblemFinder {
         let number = self.next_number();
@@ -45,7 +45,7 @@ impl PostedProblems {
         // A finder may read files, so it runs without the lock.
         let finders: Vec<_> = self.finders.lock().values().cloned().collect();
         for problem in finders.iter().filter_map(|find| find()) {
-            // Several servers or listeners may find the same one.
+            // Several servers or listeners may find the same problem.
             if !problems.iter().any(|known| known.text == problem.text) {
                 problems.push(problem);
             }
@@ -83,7 +83,7 @@ impl Drop for ProblemFinder {
     }
 }
 
-/// The place of one problem in a store's list. Dropping the slot ends its problem.
+/// A handle through which one problem is posted to a store's list. Dropping the slot ends its problem.
 pub(crate) struct ProblemSlot {
     posted: Arc<PostedProblems>,
     number: u64,

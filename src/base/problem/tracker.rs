@@ -1,14 +1,16 @@
-//! [`ProblemTracker`] turns repeated looks at a list of problems into their beginnings and ends.
+//! [`ProblemTracker`] compares successive polls of a list of problems, and reports when each problem begins
+//! and ends.
 
 use std::time::Duration;
 
 use super::{HealthProblem, ProblemKind};
 
-/// A problem that was slow to begin must be absent for this long before it ends. Otherwise a peer whose connection
-/// keeps breaking would fill the log.
+/// A problem that is reported with a delay must be absent for this long before it ends. Otherwise a peer with
+/// a flapping connection would fill the log.
 const ABSENCE_MIN: Duration = Duration::from_secs(1);
 
-/// Remembers the problems of the last look. It reads no clock: all times are arguments, since any fixed moment.
+/// Remembers the problems of the last poll. The tracker reads no clock: all times are arguments, measured
+/// from any fixed moment.
 #[derive(Debug, Default)]
 pub(crate) struct ProblemTracker(Vec<TrackedProblem>);
 
@@ -30,8 +32,8 @@ pub(crate) enum ProblemEvent {
 }
 
 impl ProblemTracker {
-    /// Takes the problems that were `found` at the time `now`. A problem begins when each look has found it for the
-    /// `delay` of its kind. One that disappears sooner causes no event.
+    /// Takes the problems that were `found` at the time `now`. A problem begins when every poll has found it
+    /// for the `delay` of its kind. A problem that disappears sooner causes no event.
     pub(crate) fn update(
         &mut self,
         found: Vec<HealthProblem>,
@@ -96,7 +98,8 @@ mod tests {
         Duration::from_secs(if kind == ProblemKind::DiskFull { 0 } else { DELAY })
     }
 
-    /// Each second, each of three problems is present or not. The model decides from the whole past of each one.
+    /// Each second, each of three problems is present or not. The model decides from all samples of each
+    /// problem.
     #[test]
     fn beginnings_and_ends_follow_from_the_samples_of_each_problem() {
         let away = |peer| HealthProblem::new(ProblemKind::PeerUnreachable, "away").about(peer);

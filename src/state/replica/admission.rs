@@ -77,8 +77,8 @@ impl BlockedProposals {
 }
 
 impl Replica {
-    /// Passes a peer's message to the Raft core, after cutting off the entries or commands that do not fit
-    /// into the log. To the sender this looks like a lost message, so it sends them again.
+    /// Passes a peer's message to the Raft core, after dropping the entries or commands that do not fit into
+    /// the log. To the sender this looks like a lost message, so it sends them again.
     pub(super) fn receive(&mut self, now: Timestamp, mut envelope: Envelope, outputs: &mut dyn Outputs) {
         let mut class = WriteClass::Ordinary;
 
@@ -153,8 +153,8 @@ impl Replica {
 
     /// Refuses forwarded commands by replacing them with no-ops, except for commands that free space.
     ///
-    /// They cannot simply be dropped, because a member's proposal numbers must appear in the log without a
-    /// gap. The no-op also tells the forwarding member that its command was refused.
+    /// The commands cannot simply be dropped, because a member's proposal numbers must appear in the log
+    /// without a gap. The no-op also tells the forwarding member that its command was refused.
     fn withdraw_data(&self, commands: &mut [raft::Command]) {
         for command in commands.iter_mut().filter(|command| !is_freeing(&command.0)) {
             command.0 = Arc::clone(&self.config.raft.noop_command);
@@ -164,7 +164,8 @@ impl Replica {
     /// Whether the log has space for all entries or commands in `message`.
     fn has_space(&mut self, message: &Message, class: WriteClass) -> bool {
         match message {
-            // Without a new leader's first entry there are no reads, so even a log at its maximum size takes that.
+            // Without a new leader's first entry there are no reads, so even a log at its maximum size
+            // accepts that entry.
             Message::Append { entries, .. }
                 if matches!(entries[..], [Entry { payload: Payload::Noop, .. }]) =>
             {

@@ -44,7 +44,7 @@ pub(super) struct AppliedState {
     /// Reusable buffers for [`AppliedState::apply`]. They are boxed, because each call moves them out and
     /// back.
     applier: Option<Box<Applier>>,
-    /// Caches the signature that names a member as an author, so that all edits of that member share one
+    /// Caches the attribution that names a member as an author, so that all edits of that member share one
     /// allocation.
     attributions: SmallMap<Option<MemberId>, Arc<Signature>>,
     /// The author of edits if the member has no name: see
@@ -127,8 +127,8 @@ impl AppliedState {
         }
     }
 
-    /// Returns a signature that names the member that proposed `entry`. The name comes from the membership,
-    /// so that a write without a user does not have to store its author in the log.
+    /// Returns an attribution that names the member that proposed `entry`. The name comes from the
+    /// membership, so that a write without a user does not have to store its author in the log.
     pub(super) fn proposer(&mut self, entry: &Entry) -> Arc<Signature> {
         let member = entry.proposal_id.map(|id| id.member);
         let contacts = &self.membership.contacts;
@@ -194,7 +194,7 @@ pub enum WriteResult {
     One(Arc<Change>),
     /// The changes of a transaction, in order.
     Many(Vec<Arc<Change>>),
-    /// The reply to a command of etcd's v3 API, or the reason why the tree has refused it.
+    /// The output of a command of etcd's v3 API, or the reason why the tree has refused it.
     V3(Box<Result<v3::Reply, v3::Error>>),
 }
 
@@ -299,7 +299,7 @@ impl Applier {
     }
 
     /// Unlocks the tree, notifies watchers and callers, and locks the tree again after waiting readers have
-    /// had their turn.
+    /// run.
     fn end_batch<'a>(
         &mut self,
         state: &'a StateMachine,
@@ -341,7 +341,7 @@ impl Applier {
             outputs.catch_up_watchers(state.hub.skip_to(index));
         }
 
-        // Answer the callers last, so that a write returns only after its events were published.
+        // Respond to the callers last, so that a write returns only after its events were published.
         for (token, result) in self.results.drain(..) {
             let result = match result {
                 CommandResult::Changes(result) => result.map(|own| {

@@ -14,18 +14,18 @@ use crate::consensus::wal::{
 };
 use crate::state::revisions::RevisionEvents;
 
-/// Job that makes all log appends durable, and then sends the messages that wait for that.
+/// Job that makes all log appends durable, and then sends the messages that depend on these appends.
 pub struct SyncJob {
     pub(super) sequence: u64,
     pub(super) syncer: Syncer,
-    /// The file with the lag of log time, if that was raised since the last sync.
+    /// The file with the lag of log time, if the lag was raised since the last fsync.
     pub(super) lag_file: Option<Arc<dyn SyncRegion>>,
-    /// Messages to send after the sync.
+    /// Messages to send after the fsync.
     pub(super) messages: Vec<Envelope>,
 }
 
 impl SyncJob {
-    /// Syncs the log, then calls `send` for each message that was waiting for the sync. Sending from this
+    /// Fsyncs the log, then calls `send` for each message that was waiting for the fsync. Sending from this
     /// thread saves a round trip through the replica. Pass the result back as
     /// [`ReplicaInput::Synced`](super::ReplicaInput::Synced).
     ///
@@ -60,7 +60,7 @@ pub(super) enum JobKind {
 /// What happens to a snapshot that does not fit on the disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum OnFullDisk {
-    /// It is written again without the history and the edit log.
+    /// The snapshot is written again without the history and the edit log.
     DropHistory,
     Fail,
 }
@@ -68,7 +68,7 @@ pub(super) enum OnFullDisk {
 /// Job that writes a snapshot.
 pub(super) struct SnapshotJob {
     pub(super) disk: Arc<dyn Disk>,
-    /// If set, the log is synced with this before the snapshot is written.
+    /// If set, the log is fsynced through this handle before the snapshot is written.
     pub(super) syncer: Option<Syncer>,
     pub(super) header: SnapshotHeader,
     pub(super) content: SnapshotContent,

@@ -14,9 +14,9 @@
 //! holder. If the message was only delayed, the next one corrects the estimate.
 //!
 //! A member that has just started learns log time from the messages of its peers. The wall clock is used only
-//! if neither a new leader nor its voters know log time, because they were all down. Each of them subtracts the
-//! lag that it has recorded (`lag_file`), and the earliest result counts. Keys then expire as if the cluster had
-//! kept running.
+//! if neither a new leader nor its voters know log time, because they were all down. Each of these members
+//! subtracts the lag that it has recorded (`lag_file`), and the earliest result is used. Keys then expire as
+//! if the cluster had kept running.
 
 use std::time::Duration;
 
@@ -53,7 +53,8 @@ pub(super) struct LogClock {
     newest: Timestamp,
     /// How far log time was behind the wall clock before this process started.
     recorded_lag: Duration,
-    /// Time of the last entry at that moment, or zero for an empty log. It limits the lag of a damaged record.
+    /// Time of the last entry when this process started, or zero for an empty log. This bounds the lag if the
+    /// lag file is corrupt.
     last_entry: Timestamp,
 }
 
@@ -80,7 +81,8 @@ impl LogClock {
         self.known(reading).unwrap_or(reading.wall)
     }
 
-    /// Returns log time, if it is known. A recorded lag counts as knowledge, because a peer may lack the record.
+    /// Returns log time, if it is known. An estimate from the recorded lag counts as known, because a peer
+    /// may have no recorded lag.
     pub(super) fn known(&self, reading: ClockReading) -> Option<Timestamp> {
         match self.anchor {
             Some(anchor) => Some(anchor.time.after(reading.running.saturating_sub(anchor.at))),
@@ -110,7 +112,8 @@ impl LogClock {
     }
 
     /// Learns log time from any peer, as long as this member has not known a leader since it started. If
-    /// peers disagree, the earliest time wins, because a peer that was cut off from the cluster may be ahead.
+    /// peers disagree, the earliest time wins, because a peer that was partitioned from the cluster may be
+    /// ahead.
     pub(super) fn learn(&mut self, reading: ClockReading, time: Timestamp) {
         if self.term.is_none()
             && let Some(earlier) = self.correction(reading, time)
@@ -138,8 +141,8 @@ impl LogClock {
         }
     }
 
-    /// Returns the earlier of `time` and this member's estimate, or `None` if that estimate can stay. One from the
-    /// recorded lag cannot, because it would still move when the wall clock is set.
+    /// Returns the earlier of `time` and this member's estimate, or `None` if that estimate can stay. An
+    /// estimate from the recorded lag cannot stay, because it would still move when the wall clock is set.
     fn correction(&self, reading: ClockReading, time: Timestamp) -> Option<Timestamp> {
         let Some(estimate) = self.known(reading) else { return Some(time) };
         if time < estimate || self.anchor.is_none() { Some(time.min(estimate)) } else { None }
@@ -148,9 +151,9 @@ impl LogClock {
     /// Corrects the estimate after an entry with the log time `time` was applied.
     ///
     /// A snapshot can deliver entries that are newer than the last heartbeat. Their time is then the latest
-    /// news of the leader's clock, so an estimate that is ahead of it is set back.
+    /// information about the leader's clock, so an estimate that is ahead of it is set back.
     pub(super) fn note_applied(&mut self, reading: ClockReading, time: Timestamp) {
-        // Entries that a restarted member applies from its own log are no news.
+        // Entries that a restarted member applies from its own log say nothing about the leader's clock.
         let has_heard = self.anchor.is_some();
         if has_heard && time > self.newest && time < self.now(reading) {
             self.set(reading, time);

@@ -10,7 +10,7 @@ use crate::base::model::event::Change;
 use crate::state::tree::Tree;
 
 impl Replica {
-    /// Returns the table that detects repeated proposals.
+    /// Returns the table that detects duplicate proposals.
     #[must_use]
     pub fn applied_proposals(&self) -> &AppliedProposals {
         &self.replicated.applied_proposals

@@ -1,4 +1,5 @@
-//! Records how far log time is behind this machine's wall clock, so that a restart does not make it jump.
+//! Records how far log time is behind this machine's wall clock, so that a restart does not make log time
+//! jump.
 //!
 //! Log time loses the moments for which a leader's clock stands still, or its last message is delayed (see
 //! `clock`). The sum of these losses is the *lag*. After a restart, log time continues from the wall clock minus
@@ -7,9 +8,9 @@
 //! ```text
 //!   │ "SPINLAG1" │ lag in milliseconds u64 │ crc32 u32 │
 //! ```
-//! The file is separate from the log, so that versions before 0.6 ignore it. It is overwritten in place, which
-//! needs no free space, and synced before the entries whose time it explains. A recorded lag may be too large,
-//! which makes keys late, but never too small.
+//! The file is separate from the log, so that versions before 0.6 ignore it. It is overwritten in place,
+//! which needs no free space, and fsynced before the entries whose log time reflects the new lag. A recorded
+//! lag may be too large, which makes keys expire late, but never too small.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -24,20 +25,21 @@ const FILE_BYTES: usize = 20;
 /// Both clocks are read in whole milliseconds, so a lag may seem to change by this much although it has not.
 const ROUNDING: Duration = Duration::from_millis(2);
 
-/// A lag is recorded this much too large, so that the varying delays of a leader's messages rarely cost a sync.
+/// A lag is recorded this much too large, so that the varying delays of a leader's messages rarely cost an
+/// fsync.
 const MARGIN: Duration = Duration::from_millis(50);
 
 /// The open file.
 pub(super) struct LagFile {
     region: Box<dyn Region>,
     recorded: Duration,
-    /// Whether the lag was raised since the last sync began.
+    /// Whether the lag was raised since the last fsync began.
     needs_sync: bool,
 }
 
 impl LagFile {
-    /// Reads the lag on `disk`, which is zero without a file. A damaged file may have had any value, so it
-    /// yields the largest one, and log time continues from the last entry.
+    /// Reads the lag on `disk`, which is zero without a file. A corrupt file may have had any value, so it
+    /// yields the maximum lag, and log time continues from the last entry.
     pub(super) fn read(disk: &dyn Disk) -> Result<Duration, WalError> {
         Ok(content_of(disk)?.map_or(Duration::ZERO, |content| decode(&content).unwrap_or(Duration::MAX)))
     }
@@ -58,7 +60,7 @@ impl LagFile {
 
         let region = disk.map(LAG_FILE).map_err(io_error(disk, "map"))?;
         let mut file = Self { region, recorded, needs_sync: false };
-        // The previous process may have died before it could sync the value.
+        // The previous process may have died before it could fsync the value.
         if !recorded.is_zero() {
             file.write(recorded);
             file.sync(disk)?;
@@ -66,7 +68,7 @@ impl LagFile {
         Ok(Some(file))
     }
 
-    /// Records the current `lag`, unless the recorded one is close enough.
+    /// Records the current `lag`, unless the recorded lag is close enough.
     pub(super) fn update(&mut self, lag: Duration) {
         let is_too_small = lag > self.recorded.saturating_add(ROUNDING);
         let is_too_large = lag + 2 * MARGIN < self.recorded;
@@ -76,14 +78,14 @@ impl LagFile {
     }
 
     fn write(&mut self, lag: Duration) {
-        // The write can fail on a full copy-on-write disk. The next update then tries again.
+        // The write can fail on a full copy-on-write disk. The next update then retries.
         if self.region.write(0, &encode(lag)).is_ok() {
             self.needs_sync |= lag >= self.recorded;
             self.recorded = lag;
         }
     }
 
-    /// Returns a handle that the caller has to sync, if the lag was raised since the last call.
+    /// Returns a handle that the caller has to fsync, if the lag was raised since the last call.
     pub(super) fn take_unsynced(&mut self) -> Option<Arc<dyn SyncRegion>> {
         if std::mem::take(&mut self.needs_sync) { Some(self.region.syncer()) } else { None }
     }

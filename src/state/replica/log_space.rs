@@ -35,15 +35,15 @@ const NEW_TERM_BYTES: usize = 512;
 const BLOCKED_TIMEOUTS_MAX: u32 = 10;
 
 /// A log that was full is still reported as full until it has had space for this many ticks. Otherwise a disk
-/// that keeps filling up would move the leadership each time.
+/// that keeps filling up would cause a leadership transfer each time.
 const FULL_HYSTERESIS_TICKS: u32 = 100;
 
 /// A standalone store counts as full for at most this long after it has refused a write. Smaller writes may still
 /// fit, and one large write must not make the store unhealthy for ever.
 const REFUSAL_TIME: Duration = Duration::from_secs(5);
 
-/// Number of ticks between checks that the log's files still exist. A sync would notice that they were
-/// deleted, but an idle member does not sync.
+/// Number of ticks between checks that the log's files still exist. An fsync would notice that they were
+/// deleted, but an idle member does not fsync.
 const FILE_CHECK_TICKS: u32 = 100;
 
 /// Whether the log has space for a record.
@@ -80,7 +80,7 @@ impl Replica {
         match has_space {
             Ok(true) => SpaceAvailability::Ready,
             Ok(false) => SpaceAvailability::NotYet,
-            // An earlier sync has failed. Let the write through, so that its append reports that failure.
+            // An earlier fsync has failed. Let the write through, so that its append reports that failure.
             Err(WalError::Poisoned) => SpaceAvailability::Ready,
             Err(error) => SpaceAvailability::Full(error.to_string()),
         }
@@ -88,14 +88,14 @@ impl Replica {
 
     /// Whether this follower can store `bytes` bytes of the leader's entries.
     ///
-    /// They may use the disk space that is reserved for deletes, because they may contain deletes. But they
-    /// may not exceed the log's maximum size, because only a snapshot makes the log shorter.
+    /// The entries may use the disk space that is reserved for deletes, because they may contain deletes. But
+    /// they may not exceed the log's maximum size, because only a snapshot makes the log shorter.
     pub(super) fn has_space_to_follow(&mut self, bytes: usize) -> bool {
         !self.is_log_full() && self.has_space_to_free(bytes)
     }
 
     /// Whether the log can store `bytes` bytes of commands that free space, such as deletes. Even these must
-    /// leave room for Raft's votes and terms, because a member fails if it cannot record them.
+    /// leave space for Raft's votes and terms, because a member fails if it cannot record them.
     pub(super) fn has_space_to_free(&mut self, bytes: usize) -> bool {
         matches!(self.space(self.with_vote_reserve(bytes), WriteClass::Freeing), SpaceAvailability::Ready)
     }
@@ -146,7 +146,8 @@ impl Replica {
     }
 
     fn is_beyond(&self, bytes: u64, sizes: u64) -> bool {
-        // Count whole segments. After the small ones of a new log, the last would otherwise overshoot the limit.
+        // Count whole segments. After the small first segments of a new log, the last segment would otherwise
+        // overshoot the limit.
         let bytes = bytes.next_multiple_of(self.config.wal.segment_bytes.into());
         let limit = sizes.saturating_mul(self.config.log_bytes);
         bytes >= limit && bytes >= limit.saturating_add(self.log_growth())
@@ -197,8 +198,8 @@ impl Replica {
         self.drop_outdated_reports(now, outputs);
     }
 
-    /// Records that a standalone store has refused a write of `bytes` bytes. It has no ticks that would notice
-    /// the full log, or retry after a pause.
+    /// Records that a standalone store has refused a write of `bytes` bytes. It has no ticks that would
+    /// notice the full log, or retry after a backoff.
     pub(super) fn note_refusal(&mut self, bytes: usize) {
         if self.config.is_standalone {
             self.space_monitor.refused_bytes = bytes;
@@ -214,8 +215,8 @@ impl Replica {
         self.space_monitor.report.refusal.get_or_insert(why);
     }
 
-    /// Checks whether the log has space for the write or entry that did not fit, or at least for a small write, and
-    /// stores the result in `space_monitor`.
+    /// Checks whether the log has space for the write or entry that did not fit, or at least for a small
+    /// write, and stores the result in `space_monitor`.
     fn measure_space(&mut self) {
         if self.snapshots.now() > self.space_monitor.refused_at + REFUSAL_TIME {
             self.space_monitor.refused_bytes = 0;
@@ -229,8 +230,8 @@ impl Replica {
             Some(why) => SpaceAvailability::Full(why),
             None => self.space(needed.max(SMALL_WRITE_BYTES), WriteClass::Ordinary),
         };
-        // Room for a small write is of no use while all writes queue behind a large one. A slow disk needs seconds for
-        // the next segment, so another member should lead.
+        // Space for a small write is of no use while all writes queue behind a large one. A slow disk needs
+        // seconds for the next segment, so another member should lead.
         let space = match space {
             SpaceAvailability::Ready if self.is_blocked() && self.raft.is_disk_slow() => {
                 SpaceAvailability::NotYet
@@ -273,8 +274,8 @@ impl Replica {
         }
     }
 
-    /// Whether the log is full, or has failed to create a segment or a snapshot. The owner of a standalone store then
-    /// has to flush about once a second, so that the store notices free space without a write.
+    /// Whether the log is full, or has failed to create a segment or a snapshot. The owner of a standalone
+    /// store then has to flush about once a second, so that the store notices free space without a write.
     #[must_use]
     pub fn needs_retry(&self) -> bool {
         let Some(wal) = self.wal.as_ref().filter(|_| self.failure.is_none()) else { return false };
@@ -311,7 +312,8 @@ impl Replica {
         self.space_monitor.why_full.is_some()
     }
 
-    /// Whether the log waits for a new segment or a snapshot, and no longer than a slow but working disk needs for that.
+    /// Whether the log waits for a new segment or a snapshot, and has waited no longer than a slow but
+    /// working disk needs.
     pub(super) fn expects_space_soon(&self) -> bool {
         (1..=self.config.raft.store_ticks()).contains(&self.space_monitor.blocked_ticks)
     }
@@ -355,7 +357,8 @@ impl Replica {
             SpaceReport { is_waiting: true, .. } => LogSpace::Soon,
             _ => LogSpace::Enough,
         };
-        // Followers repeat the refusal of their leader, so it says nothing about them.
+        // Followers repeat the refusal of their leader, so a follower's refusal says nothing about that
+        // follower.
         let refuses = report.refusal.is_some() && self.raft.role() != Role::Leader;
         let is_stuck = refuses || report.stall != StallReport::default();
         if self.raft.is_reported_stuck(member) != is_stuck {
@@ -461,8 +464,8 @@ impl Replica {
 pub(super) struct SpaceMonitor {
     /// Number of ticks since the last check that the log's files still exist.
     unchecked_ticks: u32,
-    /// Size of the last write that a standalone store has refused, and the monotonic time of that. Reset to 0
-    /// once the log has space for it.
+    /// Size of the last write that a standalone store has refused, and the monotonic time of the refusal. The
+    /// size is reset to 0 once the log has space for that write.
     refused_bytes: usize,
     refused_at: Duration,
     /// Number of ticks for which writes have waited for space.

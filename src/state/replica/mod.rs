@@ -7,20 +7,20 @@
 //! ```text
 //!     ClockReading, Input ──► Replica::step ──► Output, Output, …      executed by the owner, in order
 //!
-//!   Propose, Read, Ask ─┐      ┌─► wal: append ……… sync ─► Persisted ─┐      ┌─► Send   after its sync
+//!   caller requests ────┐      ┌─► wal: append …… fsync ─► Persisted ─┐      ┌─► Send   after its fsync
 //!   Receive, Tick ──────┴► raft┤                                      ├► raft┤
-//!   Done, Synced ──────────────┴─► tree: apply ─► hub: publish ───────┘      └─► Answer, Applied
+//!   Done, Synced ──────────────┴─► tree: apply ─► hub: publish ───────┘      └─► Response, Applied
 //! ```
 //! The *owner* is the code that drives the replica: an engine, or a simulation in a test. It provides the
 //! threads, the clock and the sockets, but makes no decisions. It passes inputs as they arrive, executes the
-//! outputs, and calls [`Replica::flush`] when no more inputs are waiting, so that a single sync makes all new
-//! log appends durable.
+//! outputs, and calls [`Replica::flush`] when no more inputs are waiting, so that a single fsync makes all
+//! new log appends durable.
 //!
 //! The replica writes to the log itself, in the order that the Raft core requests, because an append only
 //! writes to memory. Work that waits for the disk is handed to the owner: a [`SyncJob`] runs on the sync
 //! thread, and a [`BackgroundJob`] on another thread. Their results come back as inputs.
 //!
-//! A *standalone* store, which belongs to no cluster, also uses a replica. Its owner runs the syncs on the
+//! A *standalone* store, which belongs to no cluster, also uses a replica. Its owner runs the fsyncs on the
 //! thread that writes. Three more things differ ([`ReplicaConfig::is_standalone`]):
 //!
 //! - A step may block until a new log segment is ready, because there are no heartbeats that this could
@@ -34,7 +34,7 @@
 //!
 //! - A *proposal* is a command that was submitted to Raft. Proposals are numbered, and the *applied
 //!   proposals* record which numbers have run, so that a retry does not run twice.
-//! - A *token* is a number that the owner chooses for a request, to match the answer with its caller.
+//! - A *token* is a number that the owner chooses for a request, to match the response with its caller.
 //! - A *boot* is one run of a member, from its start until it stops. Each boot gets a higher *boot id*.
 //! - *Log time* is the clock that all members share, and that decides when keys expire.
 //! - A *segment* is one file of the log. It is *sealed* when it is full.
@@ -63,7 +63,7 @@
 //! - Log appends are written in the order of their sequence numbers. Once the log has failed, nothing is
 //!   written.
 //! - A message that depends on a log append is never sent before that append is durable.
-//! - Each proposal, read and request is answered exactly once, unless the replica is dropped before.
+//! - Each proposal, read and request gets exactly one response, unless the replica is dropped before.
 //! - No code here reads a clock, sleeps, starts a thread, or depends on the order of a hash map.
 
 mod admission;
@@ -153,7 +153,7 @@ pub struct ReplicaConfig {
     pub boot_id_base: BootId,
     /// Whether the store belongs to no cluster, and will not gain peers while it is open. Default: false.
     pub is_standalone: bool,
-    /// Whether writes are acknowledged before the log is synced. Such writes survive a crash of the process,
+    /// Whether writes are acknowledged before the log is fsynced. Such writes survive a crash of the process,
     /// but not of the machine. Only for standalone stores. Default: false.
     pub defers_syncs: bool,
 }
@@ -220,14 +220,15 @@ pub enum ReplicaInput {
         report: SpaceReport,
     },
     /// A member with an empty disk asks the other initial members whether the cluster already exists. These
-    /// are the replies from one round, in which all [`Raft::bootstrap_peers`](raft::Raft::bootstrap_peers)
-    /// were asked.
+    /// are the responses from one round, in which all [`Raft::bootstrap_peers`](raft::Raft::bootstrap_peers)
+    /// were probed.
     BootstrapReplies(SmallMap<MemberId, raft::InitialMemberReply>),
     /// Stop, because the data of this member conflicts with that of a peer.
     Retire,
-    /// A [`SyncJob`] has ended. On success, this contains the sequence number of the last durable log append.
+    /// A [`SyncJob`] has finished. On success, this contains the sequence number of the last durable log
+    /// append.
     Synced(Result<u64, WalError>),
-    /// A [`BackgroundJob`] has ended.
+    /// A [`BackgroundJob`] has finished.
     Done(JobResult),
 }
 
@@ -239,8 +240,8 @@ pub struct CallerCommand {
     /// Encoded command of the tree.
     pub command: Arc<[u8]>,
     /// Time within which a leader has to append the command. No leader appends it later, so a delayed command
-    /// cannot overwrite newer values. Even if the answer is [`Unknown`](CallerAnswer::Unknown), the caller knows
-    /// that the command is either appended by then, or never runs.
+    /// cannot overwrite newer values. Even if the response is [`Unknown`](CallerAnswer::Unknown), the caller
+    /// knows that the command is either appended by then, or never runs.
     pub timeout: Duration,
 }
 
@@ -248,12 +249,12 @@ pub struct CallerCommand {
 pub enum ReplicaOutput {
     /// Send this message. It may be lost.
     Send(Envelope),
-    /// Run this job on the sync thread, and return the result in [`ReplicaInput::Synced`]. Only one sync is in
-    /// progress at a time.
+    /// Run this job on the sync thread, and return the result in [`ReplicaInput::Synced`]. Only one fsync is
+    /// in progress at a time.
     Sync(SyncJob),
-    /// Run this on a background thread, and return the result in [`ReplicaInput::Done`].
+    /// Run this job on a background thread, and return the result in [`ReplicaInput::Done`].
     Run(BackgroundJob),
-    /// Answer a caller.
+    /// Respond to a caller.
     Answer {
         /// Token of the caller's input.
         token: u64,
@@ -290,7 +291,8 @@ pub trait Outputs {
         self.push(ReplicaOutput::Applied(entries.into_owned()));
     }
 
-    /// Returns the command of the caller with this token, if the owner has kept it. That saves decoding the entry.
+    /// Returns the command of the caller with this token, if the owner has kept it. That saves decoding the
+    /// entry.
     fn take_command(&mut self, _token: u64) -> Option<Command> {
         None
     }
@@ -318,7 +320,7 @@ pub enum CallerAnswer {
     },
     /// The linearizable read can run on this member now.
     Readable,
-    /// Answer of the leader to a request. A change succeeds only once this member has applied its entry.
+    /// The leader's response to a request. A change succeeds only once this member has applied its entry.
     FromLeader(Result<LeaderResponse, LeaderError>),
     /// The command or the read was refused. It has no effect.
     Refused(ProposalError),
@@ -349,11 +351,12 @@ pub struct Replica {
     snapshots: snapshots::Snapshots,
     early_snapshots: snapshots::EarlySnapshots,
     blocked: admission::BlockedProposals,
-    /// The leader's entry that did not fit into this member's log. Until it does, the leader is asked to send no
-    /// entries.
+    /// The leader's entry that did not fit into this member's log. Until the entry fits, the leader is told
+    /// to send no entries.
     missing: Option<admission::MissingEntry>,
     space_monitor: log_space::SpaceMonitor,
-    /// The latest report of each peer that is short of log space or stalls. Peers that report no problem are left out.
+    /// The latest report of each peer that is short of log space or stalls. Peers that report no problem are
+    /// left out.
     reports: SmallMap<MemberId, SpaceReport>,
     /// The error with which the log has failed. Once it is set, nothing more is written.
     failure: Option<Arc<WalError>>,
@@ -397,7 +400,8 @@ impl Replica {
         self.replicated.applied
     }
 
-    /// Whether the log is being synced. Entries that are appended now become durable only with the next sync.
+    /// Whether the log is being fsynced. Entries that are appended now become durable only with the next
+    /// fsync.
     #[must_use]
     pub fn is_syncing(&self) -> bool {
         self.failure.is_none() && self.pending_syncs.is_syncing()
@@ -419,12 +423,12 @@ impl Replica {
         self.wal.as_ref().is_some_and(Wal::is_removed)
     }
 
-    /// Whether the log has appends that no sync has covered yet.
+    /// Whether the log has appends that no fsync has covered yet.
     pub(crate) fn has_unsynced(&self) -> bool {
         self.failure.is_none() && self.pending_syncs.has_unsynced()
     }
 
-    /// Whether a snapshot mark is waiting for its sync.
+    /// Whether a snapshot mark is waiting for its fsync.
     pub(crate) fn has_unsynced_mark(&self) -> bool {
         self.failure.is_none() && self.pending_syncs.has_mark()
     }
@@ -439,7 +443,7 @@ impl Replica {
         self.wal.as_ref().expect("the replica has a log").disk()
     }
 
-    /// Returns the number of proposals that wait for an answer.
+    /// Returns the number of proposals that wait for a response.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.proposals.len() + self.blocked.len()
@@ -498,7 +502,7 @@ impl Replica {
     }
 
     /// Captures the current state for a backup, which can then be written while the replica continues. The
-    /// record of applied proposals is left out, because restoring a backup starts a new cluster.
+    /// table of applied proposals is left out, because restoring a backup starts a new cluster.
     pub(crate) fn capture(&self) -> CapturedSnapshot {
         let mut content = self.state.capture(AppliedProposals::default(), self.replicated.time);
         // A restore starts at a new revision, and has no use for earlier ones.
@@ -508,8 +512,8 @@ impl Replica {
         (self.header(SnapshotKind::Backup, &content), content)
     }
 
-    /// Closes the log cleanly, so that the next start can tell damage to the last records from a write that a
-    /// crash interrupted.
+    /// Closes the log cleanly, so that the next start can distinguish corruption of the last records from a
+    /// torn write.
     ///
     /// The commit index is written first, so that the next start can apply all committed entries without
     /// waiting for a leader.
@@ -576,7 +580,7 @@ impl Replica {
         self.replicated.applied_proposals.newest_boot(member)
     }
 
-    /// Writes the commit index to the log, without a sync. The owner calls this when writes pause.
+    /// Writes the commit index to the log, without an fsync. The owner calls this when writes pause.
     ///
     /// Normally the commit index is stored only together with the next entry. Without this call, a member
     /// that crashes would not know that its last write was committed, and would not notice if a leader that

@@ -59,7 +59,7 @@ pub enum StartMode {
 /// Reason why a replica could not be opened.
 #[derive(Debug)]
 pub enum OpenError {
-    /// The disk is unusable or damaged. Nothing was changed.
+    /// The disk is unusable or corrupt. Nothing was changed.
     Log(WalError),
     /// The disk belongs to another member.
     OtherMember {
@@ -282,7 +282,7 @@ impl Replica {
     }
 
     /// Whether [`Replica::rejoin`] may be called: the replica has stopped, its log has not failed, and no
-    /// sync or background job is using its files.
+    /// fsync or background job is using its files.
     #[must_use]
     pub fn can_rejoin(&self) -> bool {
         self.raft.is_stopped() && self.failure.is_none() && !self.is_syncing() && self.snapshots.is_idle()
@@ -351,7 +351,7 @@ impl Replica {
 /// Entries up to `apply_to` must be committed, and are applied to the tree. Later entries are only made known
 /// to Raft, which needs their membership changes.
 ///
-/// Fails if the disk cannot be read or its data is damaged.
+/// Fails if the disk cannot be read or its data is corrupt.
 pub(crate) fn recover(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,
@@ -428,11 +428,11 @@ impl Recovered {
 
     /// Returns how far log time has to stay behind the wall clock.
     ///
-    /// If no deadline is near, a jump of log time harms nothing. So log time then catches up, and jobs and the times
-    /// that users see are right again.
+    /// If no deadline is near, a jump of log time harms nothing. So log time then catches up, and jobs and
+    /// the times that users see are right again.
     pub(crate) fn lag(&self) -> Duration {
-        /// Later deadlines may become early by the lag. Each job's record has a TTL of ten years, so a store with a job
-        /// could otherwise never catch up.
+        /// Later deadlines may become early by the lag. Each job's record has a TTL of ten years, so a store
+        /// with a job could otherwise never catch up.
         const HORIZON: Duration = Duration::from_secs(365 * 24 * 3600);
 
         let is_all_applied = self.raft_state.applied == self.raft_state.last();

@@ -11,14 +11,14 @@ use crate::consensus::raft::Envelope;
 pub(super) struct PendingSyncs {
     /// Sequence number of the last log append.
     appended: u64,
-    /// Sequence number of the last append that the running sync covers. `None` if no sync is running.
+    /// Sequence number of the last append that the running fsync covers. `None` if no fsync is running.
     syncing: Option<u64>,
     /// Sequence number of the last append that is known to be on disk.
     durable: u64,
     /// Messages that are held back, each with the sequence number of the append that must be durable first.
     /// Sorted by that number.
     waiting: VecDeque<(u64, Envelope)>,
-    /// Appends that mark a snapshot as complete and still wait for a sync: the sequence number, and the
+    /// Appends that mark a snapshot as complete and still wait for an fsync: the sequence number, and the
     /// snapshot's last entry.
     marks: VecDeque<(u64, EntryId)>,
 }
@@ -47,8 +47,8 @@ impl PendingSyncs {
         None
     }
 
-    /// Records the start of a sync. Returns the sequence number of the last append that it covers, and the
-    /// messages to send after it. Returns `None` if a sync is already running or there is nothing to sync.
+    /// Records the start of an fsync. Returns the sequence number of the last append that it covers, and the
+    /// messages to send after it. Returns `None` if an fsync is already running or there is nothing to fsync.
     pub(super) fn begin_sync(&mut self) -> Option<(u64, Vec<Envelope>)> {
         if self.syncing.is_some() || self.appended == self.durable {
             return None;
@@ -62,17 +62,17 @@ impl PendingSyncs {
         self.syncing.is_some()
     }
 
-    /// Whether there is an append that no finished sync has covered.
+    /// Whether there is an append that no finished fsync has covered.
     pub(super) fn has_unsynced(&self) -> bool {
         self.appended > self.durable
     }
 
-    /// Whether a log record that marks a snapshot as complete is still waiting for a sync.
+    /// Whether a log record that marks a snapshot as complete is still waiting for an fsync.
     pub(super) fn has_mark(&self) -> bool {
         !self.marks.is_empty()
     }
 
-    /// Records that the running sync has finished, and that all appends up to `sequence` are durable.
+    /// Records that the running fsync has finished, and that all appends up to `sequence` are durable.
     pub(super) fn finish_sync(&mut self, sequence: u64) {
         self.syncing = None;
         self.durable = self.durable.max(sequence);

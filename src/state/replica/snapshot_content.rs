@@ -110,9 +110,9 @@ impl SnapshotContent {
         last: EntryId,
         membership: Membership,
     ) -> SnapshotHeader {
-        // Versions before 0.4 would lose the stamp that identifies the cluster's history, and the state of
-        // grace periods. A snapshot with either uses a format that they refuse. A backup does not need this,
-        // because a restore keeps neither.
+        // Versions before 0.4 would lose the incarnation id that identifies the cluster's data, and the state
+        // of grace periods. A snapshot with either uses a format that they refuse. A backup does not need
+        // this, because a restore keeps neither.
         let has_required_blocks = self.lineage.is_stamped() || self.grace.is_some();
         let format = if has_required_blocks && kind == SnapshotKind::Snapshot {
             SnapshotFormat::WithRequiredBlocks
@@ -137,8 +137,8 @@ impl SnapshotContent {
         if let Some(edits) = &self.edits {
             write_blocks(writer, EDITS_KEY, &edits.encode())?;
         }
-        // A lineage without a stamp or ancestors is not stored, because the reader can derive it from the
-        // cluster id in the header.
+        // A lineage without an incarnation id or ancestors is not stored, because the reader can derive it
+        // from the cluster id in the header.
         if self.lineage.is_stamped() || self.lineage.has_ancestors() {
             write_blocks(writer, LINEAGE_KEY, &codec::encode(&self.lineage))?;
         }

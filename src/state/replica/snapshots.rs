@@ -5,8 +5,8 @@
 //!
 //! A small standalone store takes a snapshot before its log is large.
 //!
-//! A start replays the log after the last snapshot. With the default limit of 64 MiB, that can take a second,
-//! although a snapshot of a hundred keys loads in milliseconds.
+//! A start replays the log after the last snapshot. With the default limit of 64 MiB, the replay can take a
+//! second, although a snapshot of a hundred keys loads in milliseconds.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,10 +31,11 @@ const ENTRY_BYTES_MIN: u64 = 64;
 /// Maximum size of the log record that marks a snapshot as complete, including Raft's term and vote.
 const MARK_BYTES: usize = 256;
 
-/// Pause before a failed snapshot or log segment is tried again.
+/// Backoff before a failed snapshot or log segment is retried.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// A store is small up to this much memory, including its histories. The limit bounds the time that closing takes.
+/// A store is small up to this much memory, including its histories. The limit bounds the time that closing
+/// takes.
 const EARLY_STATE_BYTES_MAX: u64 = 16 << 20;
 
 /// Fewer entries and changes than this replay in a few milliseconds. A few large values thus cause no snapshot.
@@ -48,10 +49,10 @@ pub(super) struct Snapshots {
     /// Last entry that the newest snapshot covers.
     last_snapshot: EntryId,
     is_taking_snapshot: bool,
-    /// Whether the file of the newest snapshot seems damaged. It is then written again from memory.
+    /// Whether the file of the newest snapshot seems corrupt. It is then written again from memory.
     is_corrupt: bool,
-    /// Which members were sent the last chunk of which snapshot. If one of them asks for the start again, the
-    /// file is assumed to be damaged.
+    /// Which members were sent the last chunk of which snapshot. If one of these members requests offset 0
+    /// again, the file is assumed to be corrupt.
     sent: BTreeSet<(MemberId, EntryId)>,
     /// Whether a background job is creating, recycling or removing a log segment.
     is_preparing_segment: bool,
@@ -69,8 +70,8 @@ pub(super) struct Snapshots {
     is_cancelled: Arc<AtomicBool>,
     /// The snapshot that is arriving from the leader: its last entry, and the partly written file.
     receiving: Option<(EntryId, SnapshotReceiver)>,
-    /// Why the leader's snapshot could not be stored, and the last applied entry at that time. The error holds until
-    /// more is applied.
+    /// Why the leader's snapshot could not be stored, and the last applied entry at that time. The error
+    /// holds until more is applied.
     receive_error: Option<(EntryId, String)>,
     /// Whether a received snapshot is being checked. Its file must not be changed then.
     is_checking: bool,
@@ -127,7 +128,7 @@ impl Snapshots {
         self.now
     }
 
-    /// Lets the next attempt to prepare a segment start without a pause.
+    /// Lets the next attempt to prepare a segment start without a backoff.
     pub(super) fn retry_segment(&mut self) {
         self.retry_segment_at = Duration::ZERO;
     }
@@ -178,7 +179,8 @@ impl Replica {
 
     /// Starts a background job if the log needs a segment to be created, recycled or removed.
     fn prepare_segment_if_needed(&mut self, outputs: &mut dyn Outputs) {
-        // On a full disk, a new segment could take the space that a snapshot needs, so the two take turns.
+        // On a full disk, a new segment could take the space that a snapshot needs, so the two jobs never run
+        // together.
         let waits_for_snapshot = self.lacks_space() && self.snapshots.is_taking_snapshot;
         let is_backing_off = self.snapshots.now < self.snapshots.retry_segment_at;
         if self.snapshots.is_preparing_segment || waits_for_snapshot || is_backing_off {
@@ -191,7 +193,7 @@ impl Replica {
         }
     }
 
-    /// Whether a new snapshot should be written, either to shorten the log or to replace a damaged one.
+    /// Whether a new snapshot should be written, either to shorten the log or to replace a corrupt one.
     fn needs_snapshot(&self) -> bool {
         if self.snapshots.is_corrupt {
             return true;
@@ -210,7 +212,7 @@ impl Replica {
         self.is_snapshot_due() || would_free_space || last_attempt_failed || has_many_entries
     }
 
-    /// Whether a snapshot can start now: no conflicting job is running, and any retry pause is over.
+    /// Whether a snapshot can start now: no conflicting job is running, and any retry backoff is over.
     fn may_start_snapshot(&self) -> bool {
         let waits_for_segment = self.lacks_space() && self.snapshots.is_preparing_segment;
         let is_backing_off = self.snapshots.now < self.snapshots.retry_at;
@@ -224,7 +226,7 @@ impl Replica {
         self.snapshots.is_taking_snapshot = true;
         self.early_snapshots = EarlySnapshots::after(content.meta.index);
 
-        // If syncs are deferred, sync the log before the snapshot is written. Otherwise a crash could lose
+        // If fsyncs are deferred, fsync the log before the snapshot is written. Otherwise a crash could lose
         // the end of the log, and leave a gap between the log and the snapshot.
         let syncer = if self.config.defers_syncs { Some(wal.syncer()) } else { None };
         let disk = Arc::clone(wal.disk());
@@ -245,7 +247,8 @@ impl Replica {
         }
     }
 
-    /// Like [`Replica::snapshot_now`], but a full disk makes the snapshot fail instead of costing the history.
+    /// Like [`Replica::snapshot_now`], but a full disk makes the snapshot fail instead of dropping the
+    /// history.
     pub(crate) fn snapshot_if_it_fits(&mut self, outputs: &mut dyn Outputs) {
         if !self.snapshots.is_taking_snapshot {
             self.write_snapshot(OnFullDisk::Fail, outputs);
@@ -301,7 +304,8 @@ impl Replica {
         self.snapshots.is_taking_snapshot = false;
         self.snapshots.error = result.as_ref().err().map(ToString::to_string);
 
-        // On a full disk, pause even after a success. Otherwise every delete could trigger another snapshot.
+        // On a full disk, back off even after a success. Otherwise every delete could trigger another
+        // snapshot.
         if result.is_err() || (self.lacks_space() && !self.config.is_standalone) {
             self.snapshots.retry_at = self.snapshots.now + RETRY_BACKOFF;
         }
@@ -322,8 +326,8 @@ impl Replica {
             Err(error) => {
                 outputs.push(ReplicaOutput::SnapshotWritten(Err(error.to_string())));
 
-                // With deferred syncs, the job syncs the log first. If that sync caused the error, the
-                // log itself has failed.
+                // With deferred fsyncs, the job fsyncs the log first. If that fsync caused the error, the log
+                // itself has failed.
                 let is_log_failure = self.config.defers_syncs
                     && self.wal.as_ref().is_some_and(Wal::is_poisoned)
                     && !matches!(error, WalError::Poisoned);
@@ -378,7 +382,7 @@ impl Replica {
         let wal = self.wal.as_mut()?;
         let before = wal.first_index();
 
-        // `Wal::release` takes effect only when everything appended before the call is synced. Repeating the
+        // `Wal::release` takes effect only when everything appended before the call is fsynced. Repeating the
         // call for the same index would postpone it again and again.
         if upto != self.snapshots.released {
             self.snapshots.released = upto;
@@ -398,8 +402,8 @@ impl Replica {
     /// Sends up to `bytes` bytes of a snapshot file to `member`, starting at `offset`. On failure, returns
     /// the input that tells the Raft core.
     ///
-    /// The receiver verifies the file once it is complete. If it then asks for the start again, or if the
-    /// file cannot be read, the file is assumed to be damaged.
+    /// The receiver verifies the file once it is complete. If the receiver then requests offset 0 again, or
+    /// if the file cannot be read, the file is assumed to be corrupt.
     pub(super) fn send_chunk(
         &mut self,
         member: MemberId,
@@ -560,7 +564,7 @@ impl Replica {
     }
 }
 
-/// What a replica remembers between two decisions.
+/// State for deciding when to take an early snapshot.
 pub(super) struct EarlySnapshots {
     /// Index of the tree in the newest snapshot.
     snapshot_index: Index,

@@ -1,5 +1,5 @@
-//! Explains why writes wait in vain, although they are not refused: a disk stalls, the leader cannot commit, or both
-//! are too slow.
+//! Explains why writes time out, although they are not refused: a disk stalls, the leader cannot commit, or
+//! both are too slow.
 
 use super::Replica;
 use super::wire::StallReport;
@@ -28,7 +28,7 @@ impl Replica {
         is_full || self.raft.is_disk_unfit() || self.failure.is_some()
     }
 
-    /// If writes have just timed out although they make progress, says who is too slow.
+    /// If writes have just timed out although they make progress, names the member that is too slow.
     fn why_late(&self, leader: MemberId) -> Option<String> {
         if !self.raft.are_writes_late() {
             return None;

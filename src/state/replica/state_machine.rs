@@ -95,7 +95,8 @@ impl StateMachine {
         parts.into_iter().map(|bytes| bytes as u64).sum()
     }
 
-    /// Whether entries are being applied, timers sorted or the state captured. That can take long, but never waits for the disk.
+    /// Whether entries are being applied, timers sorted or the state captured. This work can take long, but
+    /// never waits for the disk.
     pub(crate) fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Relaxed)
     }

@@ -100,8 +100,9 @@ impl Replica {
         }
     }
 
-    /// Starts a sync of the new log appends, retries proposals that wait for space, and starts a snapshot if
-    /// one is due. The owner calls this when no more inputs are waiting, so that one sync covers many writes.
+    /// Starts an fsync of the new log appends, retries proposals that wait for space, and starts a snapshot
+    /// if one is due. The owner calls this when no more inputs are waiting, so that one fsync covers many
+    /// writes.
     pub fn flush(&mut self, reading: ClockReading, outputs: &mut dyn Outputs) {
         let now = self.read_clocks(reading);
 
@@ -109,8 +110,8 @@ impl Replica {
             self.retry_blocked(now, outputs);
         }
 
-        // A snapshot mark is synced even if syncs are deferred, because the log cannot shrink until the mark
-        // is durable.
+        // A snapshot mark is fsynced even if fsyncs are deferred, because the log cannot shrink until the
+        // mark is durable.
         let needs_sync = !self.config.defers_syncs || self.pending_syncs.has_mark();
         if needs_sync && let Some(job) = self.begin_sync() {
             outputs.push(ReplicaOutput::Sync(job));
@@ -127,7 +128,8 @@ impl Replica {
         self.maintain_log(outputs);
     }
 
-    /// Records how far log time is behind the wall clock. That becomes durable with the next sync of the log.
+    /// Records how far log time is behind the wall clock. The lag becomes durable with the next fsync of the
+    /// log.
     pub(crate) fn record_lag(&mut self, reading: ClockReading) {
         if let Some(file) = &mut self.lag_file
             && let Some(lag) = self.clock.lag(reading)
@@ -136,8 +138,8 @@ impl Replica {
         }
     }
 
-    /// Returns a job that syncs the new log appends. Pass its result back as [`ReplicaInput::Synced`]. Returns
-    /// `None` if there is nothing to sync, a sync is in progress, or the log has failed.
+    /// Returns a job that fsyncs the new log appends. Pass its result back as [`ReplicaInput::Synced`].
+    /// Returns `None` if there is nothing to fsync, an fsync is in progress, or the log has failed.
     pub fn begin_sync(&mut self) -> Option<SyncJob> {
         if self.failure.is_some() {
             return None;
@@ -211,7 +213,7 @@ impl Replica {
         }
     }
 
-    /// Handles a finished sync, which has made all log appends up to `sequence` durable.
+    /// Handles a finished fsync, which has made all log appends up to `sequence` durable.
     fn handle_synced(&mut self, now: Timestamp, sequence: u64, outputs: &mut dyn Outputs) {
         self.pending_syncs.finish_sync(sequence);
         while let Some(envelope) = self.pending_syncs.take_sendable() {
@@ -223,8 +225,8 @@ impl Replica {
         }
     }
 
-    /// Marks the log as failed, so that nothing more is written, and answers all waiting writers. Appends
-    /// that were not synced may or may not survive.
+    /// Marks the log as failed, so that nothing more is written, and responds to all waiting writers. Appends
+    /// that were not fsynced may or may not survive.
     ///
     /// Returns the input that tells the Raft core about the failure, or `None` if the log had already failed.
     pub(super) fn fail(&mut self, error: WalError, outputs: &mut dyn Outputs) -> Option<raft::Input> {
@@ -245,7 +247,7 @@ impl Replica {
     }
 
     /// Appends `write` to the log. Returns an input for the Raft core if the outcome is already known, or
-    /// `None` if the core has to wait for a sync or the log had already failed.
+    /// `None` if the core has to wait for an fsync or the log had already failed.
     fn persist(
         &mut self,
         sequence: u64,
@@ -259,7 +261,7 @@ impl Replica {
         match wal.append(write) {
             Ok(()) => {
                 self.pending_syncs.record_append(sequence, write.snapshot);
-                // With deferred syncs, an append is reported as durable at once. A snapshot mark is the
+                // With deferred fsyncs, an append is reported as durable at once. A snapshot mark is the
                 // exception, because the entries before the snapshot may be deleted only when the mark really
                 // is on disk.
                 let is_deferred = self.config.defers_syncs && write.snapshot.is_none();
@@ -269,7 +271,7 @@ impl Replica {
         }
     }
 
-    /// Applies committed entries, notifies watchers, and answers callers. If an entry cannot be decoded,
+    /// Applies committed entries, notifies watchers, and responds to callers. If an entry cannot be decoded,
     /// returns the input that reports the failure to the Raft core.
     fn apply(&mut self, entries: Cow<'_, [Entry]>, outputs: &mut dyn Outputs) -> Option<raft::Input> {
         let Self { state, replicated, proposals, config, .. } = self;
@@ -294,9 +296,9 @@ impl Replica {
         None
     }
 
-    /// Returns the response for a command that was replaced by a no-op. The entry does not record the cause, but there are
-    /// only three: the leader's log was full, which the leader reports; this member's Raft core saw `deadline` pass;
-    /// or the leader's tree was full.
+    /// Returns the response for a command that was replaced by a no-op. The entry does not record the cause,
+    /// but there are only three causes: the leader's log was full, which the leader reports; this member's
+    /// Raft core saw `deadline` pass; or the leader's tree was full.
     fn why_withdrawn(&self, deadline: Option<Timestamp>) -> CallerAnswer {
         if let Some(why) = self.why_refused() {
             return CallerAnswer::NoSpace(why);
@@ -410,7 +412,7 @@ impl Replica {
             }
             RaftOutput::Refuse { commands, reason } => {
                 let mut refused: Vec<_> = commands.iter().map(|_| self.proposals.take_newest()).collect();
-                // Answer the oldest proposal first, so that callers retry in the original order.
+                // Respond to the oldest proposal first, so that callers retry in the original order.
                 refused.reverse();
                 for token in refused {
                     respond(token, CallerAnswer::Refused(reason), outputs);
@@ -430,7 +432,7 @@ impl Replica {
                 return match self.stored_entries(first, last, bytes) {
                     Ok(entries) => Some(raft::Input::Loaded { member, entries }),
                     Err(error) if error.is_damage() => self.fail(error, outputs),
-                    // The read error may be transient. Return no entries, and the Raft core will ask again.
+                    // The read error may be transient. Return no entries, and the Raft core will retry.
                     Err(_) => Some(raft::Input::Loaded { member, entries: Vec::new() }),
                 };
             }
@@ -456,7 +458,8 @@ impl Replica {
         None
     }
 
-    /// Answers the changes whose entries were applied or replaced, and all others if this member has stopped.
+    /// Responds to the membership changes whose entries were applied or replaced, or to all pending changes
+    /// if this member has stopped.
     fn complete_pending_changes(&mut self, outputs: &mut dyn Outputs) {
         let applied = self.replicated.applied;
         let raft = &self.raft;
@@ -466,7 +469,7 @@ impl Replica {
                 return true;
             }
 
-            // A snapshot may have replaced the entry, so that only the term of a later one is known.
+            // A snapshot may have replaced the entry, so that only the term of a later entry is known.
             let term = raft.term_at(entry.index).unwrap_or(applied.term);
             let result = if is_passed && term == entry.term {
                 Ok(LeaderResponse::Change { entry, added })
@@ -494,11 +497,12 @@ pub(super) fn respond(token: Option<u64>, answer: CallerAnswer, outputs: &mut dy
     }
 }
 
-/// A change that a leader has appended for a caller of this member. There are few, because a leader makes only one
-/// change at a time.
+/// A membership change that a leader has appended for a caller of this member. There are few, because a
+/// leader makes only one change at a time.
 ///
-/// The leader answers as soon as it has appended the change. But the next leader may put another entry at that index,
-/// even one that gives the same id to another server.
+/// The response to the caller is held back until the change's own entry is applied. The leader responds as
+/// soon as it has appended the change. But the next leader may put another entry at that index, even an entry
+/// that gives the same id to another server.
 pub(super) struct PendingChange {
     token: u64,
     entry: EntryId,

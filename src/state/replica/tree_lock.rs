@@ -35,8 +35,8 @@ impl TreeLock {
 
     /// Returns [`Tree::file`] of the locked tree. This is the whole work of most reads.
     pub(crate) fn file(&self, path: &str) -> Option<Node> {
-        // Use the guard where it is, instead of having `read` return it. Moving it can make the processor wait for
-        // the cache misses of the previous read, which halves the speed of a loop of reads.
+        // Use the guard where it is, instead of having `read` return it. Moving the guard can make the CPU
+        // wait for the cache misses of the previous read, which halves the speed of a loop of reads.
         if let Ok(tree) = &self.tree.try_read() {
             return tree.file(path).cloned();
         }
@@ -98,7 +98,7 @@ mod tests {
                 drop(tree);
                 tree = lock.write_after_readers();
                 tree.expire_due(Timestamp::new(round), 1, &mut Vec::new());
-                // The writer holds the lock again. If the reader did not get its turn before, this times out.
+                // The writer holds the lock again. If the reader did not get the lock first, this times out.
                 let time = sees.recv_timeout(TIMEOUT);
                 assert_eq!(
                     time,

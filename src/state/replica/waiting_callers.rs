@@ -1,4 +1,4 @@
-//! Remembers which caller waits for which proposal, so that the caller can be answered when the entry is
+//! Remembers which caller waits for which proposal, so that the caller gets its response when the entry is
 //! applied.
 //!
 //! Raft normally numbers a member's proposals to detect retries, and the number identifies the caller. A
@@ -95,8 +95,8 @@ impl WaitingCallers {
             return self.take_numbered(entry)?.token;
         }
 
-        // An entry without a proposal id may date from before a restart. It then has an earlier term, and does not
-        // belong to the first waiting caller.
+        // An entry without a proposal id may date from before a restart. It then has an earlier term, and
+        // does not belong to the first waiting caller.
         let (term, _) = self.unnumbered.front()?;
         if *term != entry.id.term {
             return None;
@@ -104,7 +104,8 @@ impl WaitingCallers {
         self.unnumbered.pop_front().and_then(|(_, token)| token)
     }
 
-    /// Removes and returns the proposal of `entry`, if this member has proposed it with a number since it started.
+    /// Removes and returns the proposal of `entry`, if this member has proposed it with a number since it
+    /// started.
     pub(super) fn take_numbered(&mut self, entry: &Entry) -> Option<NumberedProposal> {
         let id = entry.proposal_id.filter(|id| id.member == self.member && id.boot == self.boot)?;
         self.numbered.remove(&id.sequence)

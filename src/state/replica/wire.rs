@@ -47,7 +47,7 @@ pub struct SpaceReport {
 /// What a member tells its peers if its writes make no progress. The default value means that all is well.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StallReport {
-    /// Whether the sender's syncs take too long.
+    /// Whether the sender's fsyncs take too long.
     pub is_disk_stalled: bool,
     /// If the sender is the leader and cannot commit, the reason that it gives.
     pub why_no_commit: Option<String>,

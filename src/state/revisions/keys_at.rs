@@ -120,8 +120,8 @@ impl<'a> KeysAt<'a> {
             return Ok(bookmark.count);
         }
 
-        // Another client may have left the bookmark millions of keys earlier. Do not count those, because a
-        // short range is read on a thread that also serves other connections.
+        // Another client may have left the bookmark millions of keys earlier. Do not count the keys in
+        // between, because a short range is read on a thread that also serves other connections.
         let gap = KeyRange::new(bookmark.range.key, &*range.key);
         if v3::range(self.root, &gap).nth(GAP_KEYS_MAX).is_some() {
             return self.count(range);
@@ -172,8 +172,9 @@ struct Section {
 /// The index holds no nodes, so it keeps no dropped value in memory.
 ///
 /// Readers build the index on demand, and only for the revisions that they need. It has a lock of its own,
-/// which writers never take. So a store in which no client reads the past spends neither time nor memory on
-/// it, and otherwise the cost of indexing a revision is shared by all reads that go back beyond it.
+/// which writers never take. So a store in which no client reads earlier revisions spends neither time nor
+/// memory on the index, and otherwise the cost of indexing a revision is shared by all reads that go back
+/// beyond it.
 #[derive(Debug, Default)]
 pub(super) struct KeyIndex {
     /// The events of each key, oldest first.
@@ -312,7 +313,8 @@ impl Bookmarks {
     }
 
     /// Removes and returns the bookmark that has the same end as `range`, and begins closest before it.
-    /// Because each page replaces its bookmark, a fast client does not push out those of slower ones.
+    /// Because each page replaces its bookmark, a fast client does not push out the bookmarks of slower
+    /// clients.
     fn take(&mut self, revision: Revision, range: &KeyRange) -> Option<Bookmark> {
         let usable = self.0.iter().enumerate().filter(|(_, bookmark)| {
             bookmark.revision == revision

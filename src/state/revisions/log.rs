@@ -17,8 +17,8 @@ const BATCH_REVISIONS_MAX: usize = 1_000;
 /// still returned whole. The limit exists because gRPC clients refuse messages over 4 MiB by default.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// The values that one revision deletes or overwrites count for at most one in this many bytes of the log's
-/// limit. See [`RevisionLog::weight_of`].
+/// The values that one revision deletes or overwrites count for at most the log's limit divided by this
+/// number. See [`RevisionLog::weight_of`].
 const REMOVED_SHARE: usize = 16;
 
 /// The last revisions, oldest first and without a gap.
@@ -33,7 +33,7 @@ pub struct RevisionLog {
     weight: usize,
     /// Rises whenever the content is replaced, after which a number may stand for a different revision.
     epoch: u64,
-    /// These refer to revisions by number, so they are discarded whenever the content is replaced.
+    /// Bookmarks refer to revisions by number, so they are discarded whenever the content is replaced.
     pub(super) bookmarks: Bookmarks,
 }
 
@@ -118,8 +118,8 @@ impl RevisionLog {
         self.from(number).next().ok_or(HistoryError::Future)
     }
 
-    /// Loads the nodes that will be dropped next into the processor's cache. Loading them together is
-    /// faster than taking one cache miss for each.
+    /// Loads the nodes that will be dropped next into the CPU cache. Loading them together is faster than
+    /// taking one cache miss for each.
     fn prefetch_oldest(&self) {
         for revision in self.revisions.iter().take(PREFETCHED) {
             if let Some(event) = revision.events().first() {

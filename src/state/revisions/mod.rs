@@ -26,7 +26,7 @@
 //! - **No gap.** While a cursor is parked, none of the new revisions changes a key in its range. So it misses
 //!   nothing if the log drops these revisions.
 //! - **The log may be behind the tree.** A command is first applied to the tree, then added to the log, and
-//!   only then answered. The locks of the tree and the log are never held together.
+//!   only then acknowledged. The locks of the tree and the log are never held together.
 
 mod cursor;
 mod event;

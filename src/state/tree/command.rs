@@ -33,8 +33,9 @@ pub const VERSION_WITH_KEPT_LEASES: u16 = 6;
 /// The first version of the protocol between members that supports [`Command::EnableGrace`].
 pub const VERSION_WITH_GRACE: u16 = 6;
 
-/// The value of a refresh that renews a registration. Every version ignores the value when it refreshes a file,
-/// so a mirror can send this mark to any member. It is not valid UTF-8, so that no text is mistaken for it.
+/// The value of a refresh that renews a registration. Every version ignores the value when it refreshes a
+/// file, so a mirror can send this marker to any member. It is not valid UTF-8, so that no text is mistaken
+/// for it.
 const REGISTRATION_MARKER: [u8; 1] = [0xff];
 
 /// A request to change the tree. It is applied either completely or not at all.
@@ -64,7 +65,7 @@ pub enum Command {
     /// data keeps its lineage.
     BeginLineage(Lineage),
     /// From this command on, registrations and v3 leases that are written or renewed get extra time after an
-    /// outage. The log before it runs as in earlier versions. Repeating the command has no effect.
+    /// outage. The log before it runs as in earlier versions. The command is idempotent.
     EnableGrace,
 }
 
@@ -390,8 +391,8 @@ impl Command {
         }
     }
 
-    /// Returns a command that has the same effect if all `conditions` hold, and fails otherwise. They are
-    /// evaluated before the command's own conditions, so that its error reveals nothing about those.
+    /// Returns a command that has the same effect if all `conditions` hold, and fails otherwise. `conditions`
+    /// are evaluated first, so that their failure reveals nothing about the command's own conditions.
     pub(crate) fn only_if(self, mut conditions: Vec<Check>) -> Self {
         if conditions.is_empty() {
             return self;
@@ -412,8 +413,8 @@ impl Command {
 
     /// Whether the command writes or renews a registration or a v3 lease, which get extra time after an outage.
     ///
-    /// A write that keeps a lease counts, too. Version 0.3 cannot read it, and enabled grace periods are the sign
-    /// by which a member reports that.
+    /// A write that keeps a lease counts, too. Version 0.3 cannot read such a write, and a member reports
+    /// this incompatibility when it sees that grace periods are enabled.
     pub(crate) fn needs_grace(&self) -> bool {
         match self {
             Self::Put(put) => put.renews_registration() || OperationRef::Put(put).keeps_lease(),
@@ -436,8 +437,8 @@ impl Command {
     }
 
     /// Moves the author and the note out of the command, so that they can be recorded in the edit log. If the
-    /// command names no author, the author is taken from `member`, the signature of the member that proposed
-    /// it.
+    /// command names no author, the author is taken from `member`, the attribution of the member that
+    /// proposed it.
     ///
     /// Returns `None` if the command only deletes the empty directory of a lock, because the edit log does
     /// not record such housekeeping.

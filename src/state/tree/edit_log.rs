@@ -16,8 +16,8 @@
 //! # Serialised form (format 1)
 //!
 //! ```text
-//!   log      │ oldest │ was signed │ edit │ edit │ …                oldest edit first
-//!   edit     │ signature │ number of changes │ change │ change │ …
+//!   log      │ oldest │ was attributed │ edit │ edit │ …            oldest edit first
+//!   edit     │ attribution │ number of changes │ change │ change │ …
 //!   change   │ bytes of the change │ chunk │ chunk │ … │ empty chunk │
 //! ```
 //! If a change deleted a directory, the chunks store its content, in the same form as a serialised tree.
@@ -69,7 +69,7 @@ pub struct EditLog {
     bytes: usize,
     /// The earliest index whose state can be reconstructed, by undoing all records.
     oldest: Index,
-    /// Whether any edit has ever come from a [`Signed`](super::Signed) command. If so, all members supported
+    /// Whether any edit has ever come from an [`Signed`](super::Signed) command. If so, all members supported
     /// that command at the time.
     pub(crate) was_signed: bool,
 }

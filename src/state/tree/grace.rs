@@ -9,9 +9,10 @@
 //!      ├────────────────┼─────────────┼─────────────┼──────────────┤
 //!      0               1/3           1/2           3/4            TTL
 //! ```
-//! A store that works appends an entry as soon as a timer fires. If the first entry after a timer is much later,
-//! the store could not write at that time, for whatever reason, and so the file gets a grace period. That period
-//! has checks of its own, which detect the next outage. A holder that renews in time never reaches a check.
+//! A healthy store appends an entry as soon as a timer fires. If the first entry after a timer is much later,
+//! the store could not write at that time, for whatever reason, and so the file gets a grace period. That
+//! period has checks of its own, which detect the next outage. A holder that renews in time never reaches a
+//! check.
 //!
 //! `docs/design/expiry.md` gives the reasons for the rules.
 
@@ -29,12 +30,13 @@ use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 
-/// If a timer is handled later than this, the store counts as having been unavailable. A store that works needs
-/// only a tick and a sync.
+/// If a timer is handled later than this, the store counts as having been unavailable. A healthy store needs
+/// only a tick and an fsync.
 const TIMER_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// A grace period is longer than the TTL by this many milliseconds, so that the holder can reconnect first. A
-/// mirror may need 8 s to give up on a connection attempt, and pauses for up to 0.5 s before the next one.
+/// mirror may need 8 s to give up on a connection attempt, and backs off for up to 0.5 s before the next
+/// attempt.
 const RECONNECT_MS: u64 = 10_000;
 
 /// Maximum number of grace periods between two renewals. Without a limit, a store that keeps failing would keep
@@ -143,8 +145,8 @@ impl Tree {
         self.timers.set(file.key(), Some(protection.next_timer(deadline)));
     }
 
-    /// Decides about a node whose timer has fired. Returns false if the node must expire. Returns true if it
-    /// stays, because it has received a grace period, or because the timer was only a check.
+    /// Handles a node whose timer has fired. Returns false if the node must expire. Returns true if it stays,
+    /// because it has received a grace period, or because the timer was only a check.
     pub(super) fn postpone_expiry(&mut self, due: &DueNode, effects: &mut Vec<Effect>) -> bool {
         let Some(mut protection) = self.protected.by_key.get(&due.key).copied() else { return false };
         let file = self.get(&due.key).expect("a protected file exists").clone();
@@ -164,14 +166,14 @@ impl Tree {
         if next > self.time {
             self.timers.set(&due.key, Some(next));
         } else {
-            // That time has passed as well, so the file takes its place among the nodes that are due.
+            // That time has passed as well, so the file joins the heap of nodes that are due.
             self.due.push(Reverse(DueNode { deadline: next, created: due.created, key: due.key.clone() }));
         }
         true
     }
 
-    /// Moves the deadline of `file` to the end of a grace period that begins now. Like a renewal, the change takes
-    /// an index, and watchers get no event.
+    /// Moves the deadline of `file` to the end of a grace period that begins now. Like a renewal, the change
+    /// takes an index, and watchers get no event.
     fn begin_grace_period(&mut self, file: Node, mut protection: Protection) -> Effect {
         protection.grace_periods += 1;
         protection.checks_left = CHECKS;

@@ -46,7 +46,7 @@ struct PreorderNode<'a> {
     content: ContentImage<'a>,
 }
 
-/// The serialised content of a node, with its v3 metadata ([`Stamp`]) if it carries any. The stamped variants
+/// The serialised content of a node, with its v3 metadata ([`Stamp`]) if it carries any. The `V3` variants
 /// occur only in stores that have enabled the v3 API.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 enum ContentImage<'a> {
@@ -211,7 +211,7 @@ impl Loader {
         let misplaced = || ImageError::Misplaced { name: image.name.to_owned() };
         let depth = usize::from(image.depth);
 
-        // The root already exists. Its record only supplies the stamp that stores the v3 revision.
+        // The root already exists. Its record only supplies the metadata that stores the v3 revision.
         if let (0, "", ContentImage::V3Directory(v3)) = (depth, image.name, image.content)
             && (1..=REVISION_MAX).contains(&v3.mod_revision)
         {

@@ -198,8 +198,8 @@ impl Tree {
     /// size. The caller can do that in small steps with [`Tree::update_derived`]. Otherwise the next command
     /// does it first.
     ///
-    /// For a command of the v3 API, this function and [`Tree::apply`] discard the reply, even if it is an
-    /// error. Use [`Tree::apply_v3`] to get the reply.
+    /// For a command of the v3 API, this function and [`Tree::apply`] discard the output, even if it is an
+    /// error. Use [`Tree::apply_v3`] to get the output.
     ///
     /// # Errors
     ///
@@ -336,8 +336,8 @@ impl Tree {
         }
     }
 
-    /// Returns the oldest version of the protocol between members that supports all features that this tree has
-    /// enabled for good.
+    /// Returns the oldest version of the protocol between members that supports all features that this tree
+    /// has irreversibly enabled.
     pub fn required_version(&self) -> u16 {
         if self.is_grace_enabled() {
             VERSION_WITH_GRACE
@@ -383,7 +383,8 @@ impl Tree {
         if self.due.is_empty() { self.timers.next_wake() } else { Some(self.time) }
     }
 
-    /// Whether any node has a timer at or before `time`. Unlike [`Tree::next_wake`], this is exact, and takes linear time.
+    /// Whether any node has a timer at or before `time`. Unlike [`Tree::next_wake`], this is exact, and takes
+    /// linear time.
     pub(crate) fn has_timer_by(&self, time: Timestamp) -> bool {
         !self.due.is_empty() || self.timers.any_fires_by(time)
     }

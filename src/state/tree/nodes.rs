@@ -153,13 +153,13 @@ impl Nodes {
         self.changes.push_back(NodeChange::DeadlineChanged(key, deadline));
     }
 
-    /// Records that `file` is to get a grace period after an outage. This is queued like any other change, so that
-    /// a rollback discards it.
+    /// Records that `file` is to get a grace period after an outage. This is queued like any other change, so
+    /// that a rollback discards it.
     pub(super) fn protect(&mut self, file: Node, protection: Protection) {
         self.changes.push_back(NodeChange::Protected(file, protection));
     }
 
-    /// Sets the root's stamp, which stores the v3 revision.
+    /// Sets the root's v3 metadata, which stores the revision.
     pub(super) fn set_root_metadata(&mut self, v3: Stamp) {
         self.root.make_mut().metadata.set_v3(v3);
     }

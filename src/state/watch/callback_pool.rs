@@ -1,8 +1,8 @@
 //! The threads that run the callbacks of a store's subscriptions.
 //!
-//! An idle subscription needs no thread. But a callback may block for as long as it likes, and must not delay the
-//! others. So the pool keeps one thread free: if the last free thread takes a task, it starts another, unless
-//! there is only one subscription. The writer, which wakes the tasks, never starts one.
+//! An idle subscription needs no thread. But a callback may block for as long as it likes, and must not delay
+//! the others. So the pool keeps one thread idle: if the last idle thread takes a task, it starts another,
+//! unless there is only one subscription. The writer, which wakes the tasks, never starts a thread.
 
 use std::collections::VecDeque;
 use std::io;
@@ -14,10 +14,11 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use crate::base::os::calls::Process;
 use crate::base::os::threads::spawn;
 
-/// Number of free threads that stay for good: one for the next event, and one that is free while it is handled.
+/// Number of idle threads that never time out: one for the next event, and one that stays idle while that
+/// event is handled.
 const IDLE_THREADS_KEPT: usize = 2;
 
-/// Further threads end after they have had no work for this long.
+/// Further threads exit after they have been idle for this long.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// The work of one subscription. It is queued whenever it has events, and never runs on two threads at once.
@@ -28,7 +29,8 @@ pub(super) trait PoolTask: Send + Sync {
 
 pub(super) struct CallbackPool {
     state: Mutex<PoolState>,
-    /// The free threads that stay wait here, and get the work first. So the others run out of work, and end.
+    /// The idle threads that never time out wait here, and get work first. So surplus threads stay idle, and
+    /// exit.
     kept: Condvar,
     lingering: Condvar,
     /// The process that has the threads. A forked child must not use the pool.
@@ -40,9 +42,9 @@ struct PoolState {
     queue: VecDeque<Arc<dyn PoolTask>>,
     /// Number of tasks that have joined the pool, and not left it.
     tasks: usize,
-    /// Number of threads that run no task. Each looks at the queue before it waits or ends.
+    /// Number of threads that run no task. Each checks the queue before it waits or exits.
     idle_threads: usize,
-    /// Number of those that wait at [`CallbackPool::kept`].
+    /// Number of idle threads that wait at [`CallbackPool::kept`].
     kept_threads: usize,
 }
 
@@ -56,7 +58,7 @@ impl CallbackPool {
         })
     }
 
-    /// Makes room for one more task. Fails if that needs a thread which cannot be started.
+    /// Registers one more task. Fails if that needs a thread which cannot be started.
     pub(super) fn join(self: &Arc<Self>) -> io::Result<()> {
         let mut state = self.state.lock();
         if state.idle_threads == 0 {
@@ -67,7 +69,7 @@ impl CallbackPool {
         Ok(())
     }
 
-    /// Notes that a task has ended for good. The threads end with the last one.
+    /// Unregisters a finished task. The threads exit when the last task has left.
     pub(super) fn leave(&self) {
         let mut state = self.state.lock();
         state.tasks -= 1;
@@ -79,7 +81,8 @@ impl CallbackPool {
 
     pub(super) fn push(&self, task: Arc<dyn PoolTask>) {
         let mut state = self.state.lock();
-        // A task may be woken while it leaves. If it was the last, no thread would take it out of the queue again.
+        // A task may be woken while it leaves. If it was the last, no thread would take it out of the queue
+        // again.
         if state.tasks > 0 {
             state.queue.push_back(task);
             drop(state);
@@ -97,8 +100,8 @@ impl CallbackPool {
     fn work(self: &Arc<Self>) {
         let mut state = self.state.lock();
         while let Some(task) = self.next_task(&mut state) {
-            // A new thread takes the place of the last free one. It starts without the lock, which the writer needs. If
-            // the system has no more threads, the other tasks have to wait for a callback to return.
+            // A new thread replaces the last idle thread. It starts without the lock, which the writer needs.
+            // If the system has no more threads, the other tasks have to wait for a callback to return.
             let needs_successor = state.idle_threads == 1 && state.tasks > 1;
             if !needs_successor || MutexGuard::unlocked(&mut state, || self.start_thread()).is_err() {
                 state.idle_threads -= 1;

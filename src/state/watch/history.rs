@@ -180,8 +180,8 @@ impl History {
             self.bytes -= size;
             self.first = oldest.next();
 
-            // Load the changes that will be dropped next into the processor's cache together, which is faster
-            // than one cache miss for each.
+            // Load the changes that will be dropped next into the CPU cache together, which is faster than
+            // one cache miss for each.
             if self.first.get().is_multiple_of(PREFETCHED as u64) {
                 self.changes.iter().take(PREFETCHED).for_each(Change::prefetch);
             }

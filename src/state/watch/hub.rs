@@ -482,7 +482,7 @@ fn hand_to_catch_up(watcher: &Watcher, to_catch_up: &Option<Sender<CatchUpMessag
 
 fn send(to_catch_up: &Option<Sender<CatchUpMessage>>, message: CatchUpMessage) {
     if let Some(to_catch_up) = to_catch_up {
-        // Sending fails only if the catch-up thread has ended, which means that the hub is closed.
+        // Sending fails only if the catch-up thread has exited, which means that the hub is closed.
         let _ = to_catch_up.send(message);
     }
 }

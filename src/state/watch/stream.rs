@@ -41,7 +41,7 @@ use crate::base::os::calls::Process;
 /// # Ok::<(), spinney::Error>(())
 /// ```
 ///
-/// A watch can also start in the past. This one resumes right after a change that the program has already
+/// A watch can also start in the past. This one resumes right after a change that the application has already
 /// seen:
 ///
 /// ```
@@ -193,8 +193,8 @@ impl Watch {
     /// Calls `callback` with each event on a background thread, until the returned [`Subscription`] is dropped
     /// or the store is closed.
     ///
-    /// The calls come one at a time and in order, but not always on the same thread, because the subscriptions of a
-    /// store share their threads. A callback that blocks does not delay the others.
+    /// The calls come one at a time and in order, but not always on the same thread, because the
+    /// subscriptions of a store share their threads. A callback that blocks does not delay the others.
     ///
     /// If the callback panics, only its own subscription ends. If the callback owns a handle of the store, it
     /// keeps the store open.

@@ -150,7 +150,8 @@ impl Drop for Subscription {
 
         task.is_cancelled.store(true, Ordering::Release);
 
-        // A callback that drops its own subscription cannot wait for itself. Its thread finishes the task afterwards.
+        // A callback that drops its own subscription cannot wait for itself. Its thread finishes the task
+        // afterwards.
         let phase = *task.phase.lock();
         let is_own_callback =
             matches!(phase, TaskPhase::Running { thread, .. } if thread == thread::current().id());

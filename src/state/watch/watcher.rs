@@ -65,8 +65,9 @@ impl Watcher {
     /// Sends a newly published `change` that matches the filter, unless the watcher is lagging or already
     /// past it. If a task waits for the event, adds its waker to `wakers`.
     ///
-    /// `index` is the index of the change. The caller reads it once for all watchers, because the way to it
-    /// shares a cache line with the change's reference count, which each send increments.
+    /// `index` is the index of the change. The caller reads it once for all watchers, because the pointer
+    /// that leads to the index shares a cache line with the change's reference count, which each send
+    /// increments.
     ///
     /// Returns false only if this call finds the channel full. The watcher is then marked as lagging, and
     /// will resume at this change.

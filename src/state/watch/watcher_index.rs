@@ -160,7 +160,7 @@ impl WatcherIndex {
 
 /// Calls `visitor`, which is about to send an event, for each watcher in `list`.
 ///
-/// In a program that has run for a while, the channels are scattered over the heap, and sending to each one
+/// In a process that has run for a while, the channels are scattered over the heap, and sending to each one
 /// mostly waits for memory. A long list is therefore loaded in groups, so that those waits overlap.
 fn visit_list(list: &mut VecDeque<Watcher>, visitor: &mut impl FnMut(&mut Watcher)) {
     let (front, back) = list.as_mut_slices();

@@ -168,7 +168,7 @@ fn memory_is_freed_when_the_wheel_is_empty() {
         wheel.reschedule(id, at(7));
         wheel.cancel(id);
     }
-    // The places in the arena are reused.
+    // The positions in the arena are reused.
     for deadline in 1..=990 {
         wheel.insert(at(deadline), ());
     }

@@ -19,7 +19,7 @@ use crate::state::tree::{Effect, Tree};
 const COMPARED_KEYS_MAX: usize = 1_000_000;
 
 /// Runs `txn` on a copy of the tree with the given `root`, `index` and `time`, and returns the resulting root
-/// and the reply. Calls `on_effect` for each change. The store itself is not changed.
+/// and the command's output. Calls `on_effect` for each change. The store itself is not changed.
 ///
 /// # Errors
 ///
@@ -39,7 +39,7 @@ pub fn preview(
 }
 
 impl Tree {
-    /// Applies a command of the v3 API as [`Tree::apply_to_nodes`] does, and returns its reply.
+    /// Applies a command of the v3 API as [`Tree::apply_to_nodes`] does, and returns its output.
     ///
     /// # Errors
     ///
@@ -158,7 +158,8 @@ impl RunningTxn<'_> {
 ///
 /// # Errors
 ///
-/// [`Error::NotEnabled`], [`Error::TooManyOps`], and [`Error::Compacted`] or [`Error::FutureRevision`] for a read.
+/// [`Error::NotEnabled`], [`Error::TooManyOps`], and [`Error::Compacted`] or [`Error::FutureRevision`] for a
+/// read.
 ///
 /// # Panics
 ///

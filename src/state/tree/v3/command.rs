@@ -34,11 +34,12 @@ pub struct Command {
     pub action: Action,
     /// Who made the request. It is recorded in the edit log.
     pub author: Option<Author>,
-    /// Conditions that ensure that the nodes have not changed since the client's rights were checked, and since
-    /// the guards (the validators of writes) approved the request. If one fails, the command is refused as stale.
+    /// Conditions that ensure that the nodes have not changed since the client's permissions were checked,
+    /// and since the guards (the validators of writes) approved the request. If one fails, the command is
+    /// refused as stale.
     pub checks: Vec<Check>,
     /// The [`branches`](super::branches) that the transaction took when the guards (the validators of writes)
-    /// approved it. If it would now take others, the command is refused as stale.
+    /// approved it. If it would now take other branches, the command is refused as stale.
     pub branches: Option<Vec<bool>>,
 }
 
@@ -64,7 +65,7 @@ pub enum Action {
         /// Time to live in seconds.
         ttl_s: u64,
     },
-    /// Restarts the TTL of a lease. If the lease does not exist, the reply reports a TTL of 0 rather than an
+    /// Restarts the TTL of a lease. If the lease does not exist, the output reports a TTL of 0 rather than an
     /// error.
     Renew {
         /// Id of the lease.

@@ -1,8 +1,8 @@
 //! The leases of the v3 API. Each lease is stored as an ordinary file with a TTL, so that expiry, snapshots
 //! and backups work for leases, too.
 //!
-//! The name of the file is the id in 16 hexadecimal digits, and its value is the granted TTL in seconds. The lease ends
-//! when the file is removed, by any means.
+//! The name of the file is the id in 16 hexadecimal digits, and its value is the granted TTL in seconds. The
+//! lease ends when the file is removed, by any means.
 
 use std::collections::BTreeSet;
 

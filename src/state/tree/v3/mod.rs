@@ -10,13 +10,12 @@
 //!   /app        /app/_%value                         a directory occupies the key's path
 //!   lease 26    /_spinney/leases/000000000000001a
 //! ```
-//! The *revision* counts the commands that have changed v3 keys. A node stores its v3 metadata in a
-//! [`Stamp`]:
+//! The *revision* counts the commands that have changed v3 keys. A node can store [`Stamp`]:
 //!
-//! - The stamp of a file contains the revisions, the version and the lease of its key.
-//! - A stamp on a directory marks it as *implicit*: a v3 put created it as a parent, and it is removed when
-//!   v3 deletes its last key.
-//! - The stamp of the root contains the current revision and the revision of the last compaction.
+//! - The metadata of a file contains the revisions, the version and the lease of its key.
+//! - Metadata on a directory marks the directory as *implicit*: a v3 put created it as a parent, and it is
+//!   removed when v3 deletes its last key.
+//! - The metadata of the root contains the current revision and the revision of the last compaction.
 //!
 //! Because all state is in the nodes, a clone of the root is a consistent view for v3, too. Snapshots,
 //! backups and previews need nothing else, and the functions that read take a root and need no lock.

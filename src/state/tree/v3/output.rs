@@ -1,4 +1,4 @@
-//! The replies and errors of v3 commands. Every member must compute the same result for a command, so they
+//! The outputs and errors of v3 commands. Every member must compute the same result for a command, so they
 //! contain nothing that is specific to one member.
 
 use std::fmt;

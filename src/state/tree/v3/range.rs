@@ -6,7 +6,7 @@
 //!   children by name    a           a-b    a0           a is a directory
 //!   keys in order       a    a-b    a/x    a0           a/x comes after a-b, because `-` < `/` < `0`
 //! ```
-//! A *part* is the piece of a key between two slashes. Within a directory, a child's own key sorts by its
+//! A *part* is the text of a key between two slashes. Within a directory, a child's own key sorts by its
 //! part, whereas the keys below the child sort by its part followed by a slash. The walk therefore postpones
 //! each subdirectory until it has returned the siblings that sort before the subdirectory's content.
 //!

@@ -1,5 +1,5 @@
 //! Maintains the v3 revision. Expiries and writes through the Rust API or the v2 API can change v3 keys, too,
-//! so this file also assigns their revisions and stamps.
+//! so this file also assigns their revisions and v3 metadata.
 //!
 //! The root's [`Stamp`] stores the current revision in `mod_revision`, and the revision of the last
 //! compaction in `create_revision`.
@@ -75,8 +75,8 @@ impl Tree {
     }
 
     /// Returns the v3 metadata for a file that is written at `path` through the Rust API or the v2 API.
-    /// `previous` is the file that it replaces, whose stamp a `refresh` keeps. Returns `None` if the file
-    /// needs no stamp, for example because v3 is not enabled.
+    /// `previous` is the file that it replaces, whose metadata a `refresh` keeps. Returns `None` if the file
+    /// needs no metadata, for example because v3 is not enabled.
     #[inline]
     pub(in crate::state::tree) fn v3_metadata_of_write(
         &self,
@@ -93,14 +93,14 @@ impl Tree {
             return metadata;
         }
 
-        // A file that is invisible to v3 gets no stamp. If the previous file was stamped, the path is known
-        // to be visible, so most writes need not parse it.
+        // A file that is invisible to v3 gets no metadata. If the previous file had v3 metadata, the path is
+        // known to be visible, so most writes need not parse it.
         if metadata.is_none() && key_of(path).is_none() {
             return None;
         }
 
-        // Build on the stamp from before the transaction, because v3 sees the whole transaction as one put,
-        // even if it writes the key twice or deletes it first.
+        // Build on the metadata from before the transaction, because v3 sees the whole transaction as one
+        // put, even if it writes the key twice or deletes it first.
         let earlier = self.root_before.as_ref().map_or(previous, |root| file_at(root, path));
         Some(earlier.map_or(Stamp::MISSING, Node::stamp).after_put(self.revision() + 1, 0))
     }
@@ -118,7 +118,7 @@ impl Tree {
     ) {
         let revision = self.revision() + 1;
 
-        // Fast path: most commands put a single key. Only such a put stamps its file with the next revision.
+        // Fast path: most commands put a single key. Only such a put gives its file the next revision.
         if let [only] = &mut effects[command_start..]
             && only.change.node.stamp().mod_revision == revision
         {

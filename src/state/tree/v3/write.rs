@@ -8,8 +8,8 @@
 //!   /a = 1    ── put /a/b ──►    /a/_%value = 1    ── delete /a/b ──►    /a = 1
 //!                                /a/b
 //! ```
-//! A file that moves keeps its value, TTL and stamp, so v3 clients notice nothing. Users of the Rust API and
-//! the v2 API see a deletion and a creation.
+//! A file that moves keeps its value, TTL and v3 metadata, so v3 clients notice nothing. Users of the Rust
+//! API and the v2 API see a deletion and a creation.
 
 use super::mapping::{self, OWN_VALUE, RELATIVE};
 use super::{Error, Put, Revision, Stamp, get, key_of, lease, path_of};
@@ -119,7 +119,7 @@ impl Tree {
     /// Deletes `files`, and the directories that v3 puts created for them and that are no longer needed.
     ///
     /// The files must be sorted by their v3 keys. Removing a directory can move another file, but only one
-    /// with a smaller key, so each file is still at its path when its turn comes.
+    /// with a smaller key, so each file is still at its path when it is deleted.
     pub(super) fn delete_keys(
         &mut self,
         files: &[Node],

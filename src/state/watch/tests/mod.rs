@@ -74,7 +74,7 @@ fn queued(watch: &Watch) -> Vec<u64> {
     watch.try_iter().map(|event| event.index().get()).collect()
 }
 
-/// Waits for the end of `thread`.
+/// Waits for `thread` to exit.
 fn join(thread: JoinHandle<()>) {
     let (sender, ended) = crossbeam_channel::bounded(1);
     let waiter = thread::spawn(move || sender.send(thread.join().is_ok()));
