@@ -38,6 +38,7 @@ pub(crate) mod rfc3339;
 pub(crate) mod settings_fallback;
 pub(crate) mod settings_problem;
 pub(crate) mod spelling;
+#[path = "v3_metadata.rs"]
 pub(crate) mod stamp;
 pub(crate) mod term_history;
 pub(crate) mod url;
