@@ -317,6 +317,8 @@ pub mod internals {
     pub use crate::base::collections::SmallMap;
     /// Seeded random numbers.
     pub use crate::base::model::random::Random;
+    /// Kinds of the problems that a store reports.
+    pub use crate::base::problem::ProblemKind;
     /// Encoding of stored and sent data.
     pub mod codec {
         pub use crate::base::model::codec::*;

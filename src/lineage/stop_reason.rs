@@ -80,6 +80,13 @@ impl StopReason {
         self.known_at.as_deref()
     }
 
+    /// Whether a restored or recovered directory was refused because its former cluster served.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_refused_restore(&self) -> bool {
+        self.refusal_file.is_some()
+    }
+
     /// Creates a reason with the standard text for `kind`, which describes only this member and mentions no
     /// peer.
     #[doc(hidden)]

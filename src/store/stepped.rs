@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::builder::start_member;
 use super::{Builder, Cluster, ClusterRecovery, Store};
 use crate::base::model::ids::MemberId;
+use crate::base::problem::ProblemKind;
 use crate::consensus::raft::Change;
 use crate::consensus::wal::Disk;
 use crate::engine::host::Host;
@@ -72,6 +73,13 @@ pub fn adjust_limits(mut builder: Builder, adjust: fn(&mut ReplicaConfig)) -> Bu
 #[must_use]
 pub fn why_writes_fail(store: &Store) -> Option<String> {
     store.engine().why_read_only().or_else(|| store.engine().why_stalled())
+}
+
+/// Returns the problems and warnings of [`Store::status`], each with its kind.
+#[must_use]
+pub fn problems(store: &Store) -> Vec<(ProblemKind, String)> {
+    let (_, problems) = store.engine().log_status();
+    problems.into_iter().map(|problem| (problem.kind, problem.text)).collect()
 }
 
 /// Like [`Store::recover_cluster`].

@@ -13,7 +13,8 @@ const RESTART_TIME: Duration = Duration::from_secs(60);
 
 /// The category of a [`HealthProblem`](super::HealthProblem).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ProblemKind {
+#[doc(hidden)]
+pub enum ProblemKind {
     // Disk and memory.
     /// The log cannot be written any more, and may lack the newest writes.
     LogFailed,

@@ -26,7 +26,7 @@ pub(crate) mod tracker;
 
 use std::fmt;
 
-pub(crate) use kind::ProblemKind;
+pub use kind::ProblemKind;
 #[cfg(feature = "http")]
 pub(crate) use posted::ProblemFinder;
 pub(crate) use posted::{PostedProblems, ProblemSlot};

@@ -15,6 +15,7 @@ use crate::consensus::net::{
     DialError, Event, LocalIdentity, NetConfig, NetError, PeerTls, Priority, RefusedConnection,
     RejectedConnections, Responder as RemoteIdentity, Secret, SendError,
 };
+use crate::lineage::StopReason;
 
 /// A boxed future whose `poll` may block the thread, as the module `blocking` explains.
 pub type Task<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -43,6 +44,9 @@ pub trait Host: Send + Sync {
 
     /// Runs `task` in the background. The task is detached, so it must have timeouts of its own.
     fn spawn(&self, name: &str, task: Task<'static, ()>) -> io::Result<()>;
+
+    /// Tells a simulation why the member may not start, because the error of `open` has the reason only as text.
+    fn note_refused_start(&self, _reason: &StopReason) {}
 }
 
 /// Bound sockets that queue connections, but do not serve them yet.

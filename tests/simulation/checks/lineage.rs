@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use spinney::internals::Random;
-use spinney::internals::lineage::{Conflict, DataSummary, StopKind, log_proves_divergence};
+use spinney::internals::lineage::{Conflict, DataSummary, StopKind, StopReason, log_proves_divergence};
 use spinney::internals::member::SteppedMember;
 use spinney::internals::raft::is_initial_member;
 use spinney::internals::replica::Replica;
@@ -15,20 +15,6 @@ use crate::world::{Exit, World};
 
 /// Number of states of other members that a process remembers, as possible causes of a stop.
 const KNOWN_PEERS_MAX: usize = 32;
-
-/// The words by which an operator recognizes why a start has failed.
-const STOP_TEXTS: [(&str, StopKind); 8] = [
-    ("has been removed from the cluster", StopKind::Removed),
-    ("has lost data that it had acknowledged", StopKind::LostData),
-    ("has an empty data directory, but", StopKind::MustRejoin),
-    ("has found one of its peers in another cluster", StopKind::OtherCluster),
-    (REFUSED_RESTORE, StopKind::OtherCluster),
-    ("a restore or a recovery has replaced", StopKind::Superseded),
-    ("has writes that its cluster has lost", StopKind::Forked),
-    ("runs elsewhere", StopKind::RunsElsewhere),
-];
-
-const REFUSED_RESTORE: &str = "its former cluster still runs";
 
 impl World {
     /// Notes that the process on a machine is about to learn of a member in this state.
@@ -99,11 +85,7 @@ impl World {
             self.check_leader(&facts, !before.has_leader);
         }
         if let (Some(reason), true) = (stop, is_new_stop) {
-            self.check_stop(
-                reason.kind(),
-                &reason.to_string(),
-                &MemberFacts { has_leader: before.has_leader, ..facts },
-            );
+            self.check_stop(&reason, &MemberFacts { has_leader: before.has_leader, ..facts });
         }
     }
 
@@ -197,13 +179,14 @@ impl World {
 
     pub(crate) fn handle_failed_open(&mut self, at: usize, error: &Error) {
         let text = error.to_string();
-        let known = STOP_TEXTS.iter().find(|(words, _)| text.contains(words)).map(|(_, kind)| *kind);
-        let kind = if matches!(error, Error::Forgotten { .. }) { Some(StopKind::MustRejoin) } else { known };
-        if text.contains("stop-reason cannot be read") && self.machines[at].may_be_removed {
+        let reason = self.process(at).sockets.0.lock().refused_start.take();
+        if reason.as_ref().is_some_and(|it| it.kind() == StopKind::Unknown)
+            && self.machines[at].may_be_removed
+        {
             // A fault has hit the member while it stored the reason.
             return self.exit(at, Exit::Stopped(StopKind::Removed));
         }
-        let Some(kind) = kind else {
+        let Some(reason) = reason.filter(|it| it.kind() != StopKind::Unknown) else {
             if matches!(error.root_cause(), Error::Log(error) if error.is_damage()) {
                 check!(
                     no_false_alarms,
@@ -216,12 +199,16 @@ impl World {
             return self.exit(at, Exit::Failed(text));
         };
 
+        let kind = reason.kind();
+        let is_explained = matches!(error, Error::Forgotten { .. }) || text.contains(&reason.to_string());
+        check!(waiting_member_says_why, is_explained, "m{at} has stopped with {kind:?}, but says: {text}");
+
         let own = self.facts(at);
         let machine = &self.machines[at];
         if machine.directory.final_stop == Some(kind) && !machine.process.as_ref().unwrap().has_started {
             self.oracle.reach(CoveragePoint::StayedOut);
         } else if machine.process.as_ref().unwrap().stop.is_none() {
-            self.check_stop(kind, &text, &own);
+            self.check_stop(&reason, &own);
             check_eq!(
                 applied_writes_are_kept,
                 self.stored_facts(at).writes,
@@ -233,10 +220,11 @@ impl World {
     }
 
     /// Checks that the member `own` has a true reason to stop.
-    fn check_stop(&mut self, kind: StopKind, text: &str, own: &MemberFacts) {
+    fn check_stop(&mut self, reason: &StopReason, own: &MemberFacts) {
+        let kind = reason.kind();
         let machine = &mut self.machines[own.machine];
         if machine.exit != Some(Exit::Stopped(kind)) {
-            self.oracle.log(format!("m{} stops: {text}", own.machine));
+            self.oracle.log(format!("m{} stops: {reason}", own.machine));
         }
         self.oracle.reach(CoveragePoint::Stopped(kind));
         let process = machine.process.as_ref().unwrap();
@@ -247,7 +235,7 @@ impl World {
         let is_final = match kind {
             StopKind::Removed => self.options.voters.is_none(),
             StopKind::LostData | StopKind::Superseded | StopKind::Forked => true,
-            _ => text.contains(REFUSED_RESTORE),
+            _ => reason.is_refused_restore(),
         };
         if is_final && machine.capacity.is_none() && !machine.has_bad_sync {
             machine.directory.final_stop = Some(kind);
@@ -283,7 +271,7 @@ impl World {
         );
         let is_cause = |peer: &MemberFacts| match (peer.timeline, kind) {
             (None, _) => false,
-            (Some(theirs), _) if text.contains(REFUSED_RESTORE) => {
+            (Some(theirs), _) if reason.is_refused_restore() => {
                 own.restore_stage != RestoreStage::Used && timeline.supersedes(theirs)
             }
             (Some(theirs), StopKind::Superseded) => theirs.supersedes(timeline),
@@ -291,7 +279,7 @@ impl World {
             (Some(theirs), _) => theirs.origin != timeline.origin,
         };
         require(known_peers.iter().any(is_cause), Invariant::stops_are_justified);
-        if text.contains(REFUSED_RESTORE) {
+        if reason.is_refused_restore() {
             self.oracle.reach(CoveragePoint::RefusedRestore);
         }
         if kind == StopKind::Forked && known_peers.iter().any(|peer| is_cause(peer) && !own.agrees_with(peer))

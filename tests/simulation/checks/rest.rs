@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use spinney::internals::member::{SteppedMember, offer_client_urls};
+use spinney::internals::ProblemKind;
+use spinney::internals::member::{self, SteppedMember, offer_client_urls};
 use spinney::internals::raft::Message;
 use spinney::internals::tree::{Command, Put};
 
@@ -189,18 +190,19 @@ impl World {
             expected.push("one more failure stops the cluster".to_owned());
         }
 
+        let problems = member::problems(&self.store(at).unwrap());
+        let mut ignore = |kind| reported.retain(|text| !problems.contains(&(kind, text.clone())));
         let difference_ms = self.wall(at).get().abs_diff(self.wall(leader).get());
         if CLOCK_DIFFERENCE_MS.contains(&difference_ms) {
-            reported.retain(|text| !text.contains("member's clock"));
+            ignore(ProblemKind::ClockDiffers);
         } else if difference_ms >= CLOCK_DIFFERENCE_MS.end {
             let direction = if self.wall(at) > self.wall(leader) { "ahead of" } else { "behind" };
             expected.push(format!("{direction} the leader's"));
         }
 
         // These problems describe the recent past.
-        reported.retain(|text| {
-            !text.starts_with("the disk is slow") && !text.starts_with("the last snapshot failed")
-        });
+        ignore(ProblemKind::SlowDisk);
+        ignore(ProblemKind::SnapshotFailed);
         let has_all = expected.iter().all(|words| reported.iter().any(|text| text.contains(words)));
         check!(
             status_is_accurate,

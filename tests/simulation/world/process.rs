@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
+use spinney::internals::ProblemKind;
 use spinney::internals::entry::{EntryId, Membership};
 use spinney::internals::lineage::{StopKind, WaitReason};
 use spinney::internals::member::{self, SteppedMember, Task};
@@ -100,9 +101,12 @@ impl Process {
                 check!(waiting_member_says_why, has_reason, "a member waits without a reason");
                 has_reported_wait.store(true, Ordering::Relaxed);
             };
-            let store = member::start(host, disk, builder, run, on_wait).await?;
+            let store = member::start(host.clone(), disk, builder, run, on_wait).await?;
             let cluster = store.cluster().unwrap();
             if let Err(error) = member::catch_up(&cluster).await {
+                if matches!(error, Error::Stopped { .. } | Error::InvalidSetting { .. }) {
+                    host.0.lock().refused_start = cluster.stop_reason();
+                }
                 member::close(&cluster).await;
                 return Err(error);
             }
@@ -176,16 +180,15 @@ impl Process {
         let is_opening = self.store.is_none();
         self.member(SteppedMember::wait_reason).flatten().is_some()
             || is_opening && self.has_reported_wait.load(Ordering::Relaxed)
-            || self.reports(|text| text.contains("joins it anew") && text.contains("refuses"))
+            || self.reports(|kind, text| kind == ProblemKind::Rejoining && text.contains("refuses"))
     }
 
     pub(crate) fn reports_split_brain(&self) -> bool {
-        self.reports(|text| text.starts_with("two clusters serve"))
+        self.reports(|kind, _| kind == ProblemKind::SecondCluster)
     }
 
-    fn reports(&self, is_meant: impl Fn(&str) -> bool) -> bool {
-        let Some(status) = self.store.as_ref().map(Store::status) else { return false };
-        status.problems.iter().chain(&status.warnings).any(|text| is_meant(text))
+    fn reports(&self, is_meant: impl Fn(ProblemKind, &str) -> bool) -> bool {
+        self.store.iter().flat_map(member::problems).any(|(kind, text)| is_meant(kind, &text))
     }
 }
 

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use spinney::MemberId;
 use spinney::internals::BootId;
 use spinney::internals::SmallMap;
+use spinney::internals::lineage::StopReason;
 use spinney::internals::member::{Host, Listener, Network, Question, Task};
 use spinney::internals::net::wire::VERSION_MAX;
 use spinney::internals::net::{
@@ -37,6 +38,8 @@ pub(crate) struct SocketState {
     pub(crate) outbox: Vec<Sent>,
     /// The first violation of the protocol that the member has noticed.
     pub(crate) bad_message: Option<String>,
+    /// The reason to stop that has made `open` fail.
+    pub(crate) refused_start: Option<StopReason>,
 }
 
 impl SocketState {
@@ -120,6 +123,10 @@ impl Host for Sockets {
         let (result, receiver) = bounded(1);
         self.0.lock().new_rpcs.push(Rpc { to: question.candidate, request, config: question.config, result });
         Box::pin(poll_fn(move |_| receiver.try_recv().map_or(Poll::Pending, Poll::Ready)))
+    }
+
+    fn note_refused_start(&self, reason: &StopReason) {
+        self.0.lock().refused_start = Some(reason.clone());
     }
 
     fn spawn(&self, _name: &str, task: Task<'static, ()>) -> io::Result<()> {

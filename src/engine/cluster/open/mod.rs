@@ -342,6 +342,7 @@ impl MemberOpener<'_> {
     }
 
     fn error_for(&self, reason: &StopReason) -> Error {
+        self.host.note_refused_start(reason);
         if reason.kind() == StopKind::MustRejoin {
             let known_at = reason.known_at().unwrap_or("another member").to_owned();
             return Error::Forgotten { member: self.cluster.name.clone(), known_at };
