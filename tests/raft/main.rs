@@ -6,15 +6,20 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+#[cfg(feature = "testing")]
 mod changes;
 mod cores;
 mod exhaustive;
 mod lineage;
+#[cfg(feature = "testing")]
 mod log_time;
+#[cfg(feature = "testing")]
 mod outages;
 mod partial_graphs;
 mod random;
+#[cfg(feature = "testing")]
 mod replica;
+#[cfg(feature = "testing")]
 mod replicas;
 mod scripts;
 #[path = "../support/mod.rs"]

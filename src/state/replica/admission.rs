@@ -139,8 +139,7 @@ impl Replica {
     /// space again. Otherwise the leader would resend the same entry after every reply.
     fn set_missing(&mut self, now: Timestamp, missing: Option<MissingEntry>, outputs: &mut dyn Outputs) {
         self.missing = missing;
-        let backlog = if missing.is_some() { u64::MAX } else { 0 };
-        self.step_raft(now, raft::Input::Backlog(backlog), outputs);
+        self.step_raft(now, raft::Input::AppendBlocked(missing.is_some()), outputs);
     }
 
     /// Lets the leader send entries again if the missing one fits now, or its leader is gone.

@@ -3,6 +3,7 @@
 mod decisions;
 mod divergence;
 mod encoding;
+#[cfg(feature = "testing")]
 mod gate;
 
 use spinney::internals::entry::EntryId;

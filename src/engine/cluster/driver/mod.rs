@@ -555,9 +555,6 @@ impl Driver {
             net::Event::Join(request) => {
                 self.join.handle_request(&mut self.local, &mut self.discovery, request)
             }
-            // The connection that carries snapshots has room again. Nothing needs to be resent, because the
-            // receiver of a snapshot asks again for any chunks that it missed.
-            net::Event::BulkWritable { .. } => {}
         }
     }
 
