@@ -350,7 +350,7 @@ pub mod internals {
     pub mod lineage {
         pub use crate::base::model::lineage::*;
         pub use crate::base::model::term_history::*;
-        pub use crate::engine::{NewHistory, backup_of};
+        pub use crate::engine::{NewTimeline, backup_of};
         pub use crate::lineage::*;
     }
     /// Identifies one run of a member, from its start until it stops.

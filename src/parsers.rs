@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::http::EventDecoder;
 use crate::settings;
 use crate::tls::certificate::Certificate;
-use crate::tls::{pem, subject};
+use crate::tls::{certificate, pem};
 
 /// Deserializes `text` as `T`, in the way that typed settings read the value of a key.
 ///
@@ -53,7 +53,7 @@ pub fn read_private_key(path: &Path) -> io::Result<Vec<u8>> {
 /// Parses a DER-encoded certificate. Returns its raw subject and its common name, each if it can be read.
 #[must_use]
 pub fn read_subject(der: &[u8]) -> (Option<&[u8]>, Option<String>) {
-    (Certificate::parse(der).map(|certificate| certificate.subject), subject::common_name(&der.into()))
+    (Certificate::parse(der).map(|certificate| certificate.subject), certificate::common_name(&der.into()))
 }
 
 /// Splits the chunks of a streamed watch response into events, as the proxy does.

@@ -9,11 +9,11 @@ use std::time::Duration;
 use spinney::internals::SmallMap;
 use spinney::internals::codec;
 use spinney::internals::entry::Membership;
-use spinney::internals::joining::{JoinMessage, JoinQuestion, JoinResponse};
+use spinney::internals::joining::{JoinMessage, JoinRequestBody, JoinResponse};
 use spinney::internals::lineage::{
-    Decision, JoinConfig, OwnState, Phase, Profile, Reply, decide, log_proves_divergence,
+    Decision, JoinConfig, OwnState, Phase, Probe, Profile, decide, log_proves_divergence,
 };
-use spinney::internals::raft::{Change, InitialMemberReply, Request};
+use spinney::internals::raft::{BootstrapResponse, Change, Request};
 use spinney::internals::replica::{
     ClockReading, Replica, ReplicaConfig, ReplicaInput, ReplicaOutput, StartMode,
 };
@@ -25,7 +25,7 @@ const ME: MemberId = MemberId::new(1);
 pub(crate) fn run(bytes: &[u8]) {
     // The first member leads a cluster of its own, and gets join requests. The second member is an initial
     // member that bootstraps, and gets responses.
-    let mut asked = Member::open(StartMode::Found(founders(1)));
+    let mut asked = Member::open(StartMode::NewCluster(founders(1)));
     let mut asker = Member::open(StartMode::Bootstrap(founders(3)));
     (0..1000).for_each(|_| asked.step(ReplicaInput::Tick));
     let mut answers = SmallMap::new();
@@ -37,33 +37,33 @@ pub(crate) fn run(bytes: &[u8]) {
         if what & 1 == 0 {
             let Ok(ask) = codec::decode::<JoinMessage>(words) else { continue };
             assert_eq!(codec::decode(&codec::encode(&ask)), Ok(ask.clone()));
-            if let JoinQuestion::Join(contact) = ask.question {
+            if let JoinRequestBody::Join(contact) = ask.body {
                 let changes = vec![Change::Add(contact)];
                 let request = Request::Change { changes, expected: None };
-                asked.step(ReplicaInput::Ask { token: 1, request });
+                asked.step(ReplicaInput::LeaderRequest { token: 1, request });
             }
             continue;
         }
         let Ok(answer) = codec::decode::<JoinResponse>(words) else { continue };
         assert_eq!(codec::decode(&codec::encode(&answer)), Ok(answer.clone()));
         let witness = match answer {
-            JoinResponse::NotSeen { position, .. } => InitialMemberReply::Position(position),
+            JoinResponse::NotSeen { position, .. } => BootstrapResponse::Position(position),
             JoinResponse::Refused(_)
             | JoinResponse::Welcome { .. }
             | JoinResponse::Members(_)
             | JoinResponse::HasToken(_)
-            | JoinResponse::CommitIndex(_) => InitialMemberReply::NoPosition,
-            JoinResponse::WrongMember => InitialMemberReply::Unreachable,
-            JoinResponse::AlreadyMember => InitialMemberReply::MustRejoin,
+            | JoinResponse::CommitIndex(_) => BootstrapResponse::NoPosition,
+            JoinResponse::WrongMember => BootstrapResponse::Unreachable,
+            JoinResponse::AlreadyMember => BootstrapResponse::MustRejoin,
             JoinResponse::Profile(profile) => {
                 asked.judge(&profile);
                 asker.judge(&profile);
-                profile.bootstrap.unwrap_or(InitialMemberReply::NoPosition)
+                profile.bootstrap.unwrap_or(BootstrapResponse::NoPosition)
             }
         };
         answers.insert(MemberId::new(2 + u64::from(what >> 1 & 1)), witness);
         if what & 4 == 0 {
-            asker.step(ReplicaInput::BootstrapReplies(std::mem::take(&mut answers)));
+            asker.step(ReplicaInput::BootstrapResponses(std::mem::take(&mut answers)));
         }
     }
     asked.close();
@@ -106,7 +106,7 @@ impl Member {
             for output in outputs {
                 match output {
                     ReplicaOutput::Sync(job) => inputs.push(ReplicaInput::Synced(job.run(|_| {}))),
-                    ReplicaOutput::Run(job) => inputs.push(ReplicaInput::Done(job.run())),
+                    ReplicaOutput::Run(job) => inputs.push(ReplicaInput::JobDone(job.run())),
                     _ => {}
                 }
             }
@@ -126,8 +126,8 @@ impl Member {
             ..OwnState::default()
         };
         let peer =
-            Profile { is_log_disputed: log_proves_divergence(&self.replica, &peer.data), ..peer.clone() };
-        if let Decision::Retire(reason) = decide(&own, &config, &[Reply::told(peer)]) {
+            Profile { has_log_diverged: log_proves_divergence(&self.replica, &peer.data), ..peer.clone() };
+        if let Decision::Stop(reason) = decide(&own, &config, &[Probe::incoming(peer)]) {
             assert!(!reason.to_string().contains('\n'), "a peer can forge lines in the log");
         }
     }

@@ -74,7 +74,7 @@ fn open(disk: &SimulatedDisk) -> Replica {
         wal: WalConfig { segment_bytes: 64 << 10, salt_seed: 1 },
         ..ReplicaConfig::default()
     };
-    let replica = Replica::open(disk, settings, identity, StartMode::Found(founders), 1);
+    let replica = Replica::open(disk, settings, identity, StartMode::NewCluster(founders), 1);
     replica.expect("a disk on which nothing failed can be opened")
 }
 
@@ -111,7 +111,7 @@ impl Member {
                         let synced = job.run(check);
                         self.step(ReplicaInput::Synced(synced));
                     }
-                    ReplicaOutput::Run(job) => self.step(ReplicaInput::Done(job.run())),
+                    ReplicaOutput::Run(job) => self.step(ReplicaInput::JobDone(job.run())),
                     ReplicaOutput::Send(envelope) => check(envelope),
                     _ => {}
                 }

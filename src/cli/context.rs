@@ -88,7 +88,7 @@ impl CommandContext {
             // same errors as in other commands.
             self.transport()?;
             let own = non_empty(cert_file).zip(non_empty(key_file));
-            connector = connector.tls(ClientTls::of_program(non_empty(ca_file), own)?);
+            connector = connector.tls(ClientTls::from_cli_flags(non_empty(ca_file), own)?);
         }
         Ok(match self.user()? {
             Some(Credentials { user, password }) => connector.user(user, &password.0),

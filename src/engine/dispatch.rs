@@ -22,7 +22,7 @@ use super::clock::Moment;
 use super::guards::{self, GuardedDirectory, Guards};
 #[cfg(feature = "connect")]
 use super::result::pending;
-use super::result::pending::{Outcome, Pending, WriteAnswer};
+use super::result::pending::{Outcome, Pending, WriteResponse};
 use super::shared::{Deadline, Shared, SubmitMode};
 use super::timers::TimerThread;
 use super::{BackupSummary, LogStats, StandaloneEngine, StoreConfig};
@@ -176,7 +176,7 @@ impl Engine {
         match &self.kind {
             EngineKind::Standalone(_) => Ok(()),
             #[cfg(feature = "cluster")]
-            EngineKind::Cluster(engine) => super::run_blocking(engine.catch_up()),
+            EngineKind::Cluster(engine) => super::block_on(engine.catch_up_blocking()),
             #[cfg(feature = "connect")]
             EngineKind::Mirror(_) => Ok(()),
         }
@@ -294,12 +294,12 @@ impl Engine {
     }
 
     /// Writes and waits for the result.
-    pub(crate) fn write(&self, command: Command) -> WriteAnswer {
+    pub(crate) fn write(&self, command: Command) -> WriteResponse {
         self.write_until(command, self.deadline())
     }
 
     /// Like [`Engine::write`], but uses the `deadline` of a larger request that this write is part of.
-    pub(super) fn write_until(&self, command: Command, deadline: Deadline) -> WriteAnswer {
+    pub(super) fn write_until(&self, command: Command, deadline: Deadline) -> WriteResponse {
         let (guards, _reservations) = self.admit(&command, false)?;
         if !guards.is_empty() {
             return self.guards.write(command, guards, deadline);
@@ -433,7 +433,7 @@ impl Engine {
     }
 
     /// Returns true if this open store has timed out waiting for a leader, and has had no leader since.
-    pub(crate) fn has_only_old_content(&self) -> bool {
+    pub(crate) fn has_only_stale_content(&self) -> bool {
         #[cfg(feature = "cluster")]
         if let EngineKind::Cluster(engine) = &self.kind {
             return self.process.is_current() && engine.still_misses_leader();
@@ -522,7 +522,7 @@ impl Engine {
     }
 
     /// Returns the timers that the higher layers share.
-    pub(crate) fn alarms(&self) -> &Arc<TimerThread> {
+    pub(crate) fn timers(&self) -> &Arc<TimerThread> {
         &self.shared.timers
     }
 

@@ -34,7 +34,7 @@ use parking_lot::{Mutex, ReentrantMutex, RwLock};
 use super::Engine;
 use super::admission::WriteReservations;
 use super::dispatch::Preview;
-use super::result::pending::{self, Queued, WriteAnswer};
+use super::result::pending::{self, Queued, WriteResponse};
 use super::result::responder::Responder;
 use super::shared::Deadline;
 use crate::base::model::ids::Index;
@@ -45,7 +45,7 @@ use crate::error::Error;
 use crate::state::replica::{StateMachine, WriteResult};
 use crate::state::tree::v3::{self, Action, Txn};
 use crate::state::tree::{
-    Check, Command, Effect, Expect, OperationRef, Signed, Transaction, newest_and_count,
+    AttributedTransaction, Check, Command, Effect, Expect, OperationRef, Transaction, newest_and_count,
 };
 
 /// A write to a guarded directory is validated before it is stored. If another member changes the directory
@@ -116,8 +116,8 @@ struct GuardedWriter {
 
 /// A write that is queued for the guard thread, and the sender of its result.
 struct GuardedJob {
-    write: Box<dyn FnOnce(&Engine) -> WriteAnswer + Send>,
-    responder: Responder<WriteAnswer>,
+    write: Box<dyn FnOnce(&Engine) -> WriteResponse + Send>,
+    responder: Responder<WriteResponse>,
 }
 
 impl Guards {
@@ -184,7 +184,7 @@ impl Guards {
         command: Command,
         directories: Vec<Arc<GuardedDirectory>>,
         deadline: Deadline,
-    ) -> WriteAnswer {
+    ) -> WriteResponse {
         let writer = self.worker.lock().as_ref().map(|worker| Arc::clone(&worker.writer));
         let writer = writer.ok_or(Error::Closed)?;
 
@@ -243,7 +243,7 @@ impl Guards {
 
     fn queue(
         &self,
-        write: impl FnOnce(&Engine) -> WriteAnswer + Send + 'static,
+        write: impl FnOnce(&Engine) -> WriteResponse + Send + 'static,
         reservations: WriteReservations,
     ) -> Queued {
         let worker = self.worker.lock();
@@ -313,7 +313,7 @@ impl GuardedWriter {
 }
 
 /// Result of a write that a panic has interrupted.
-fn interrupted_by_panic() -> WriteAnswer {
+fn interrupted_by_panic() -> WriteResponse {
     let cause =
         Arc::new(Error::InvalidRequest { reason: "the application's code panicked during the write" });
     Err(Error::Unavailable { may_have_applied: true, cause })
@@ -326,7 +326,7 @@ fn write(
     command: Command,
     directories: &[Arc<GuardedDirectory>],
     deadline: Deadline,
-) -> WriteAnswer {
+) -> WriteResponse {
     if engine.has_passed(deadline) {
         return Err(Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::TimedOut) });
     }
@@ -342,7 +342,7 @@ fn write(
         return write_v3(engine, command, txn, &directories, deadline);
     }
 
-    let Signed { transaction, advance_to, signature } = command.into();
+    let AttributedTransaction { transaction, advance_to, attribution } = command.into();
     let mut has_caught_up = false;
     for _ in 0..ATTEMPTS_MAX {
         let validated = match check(engine, transaction.clone(), &directories) {
@@ -362,7 +362,9 @@ fn write(
         if engine.knows_version(VERSION_WITH_UNCHANGED) {
             conditional.checks.extend(validated.conditions(&directories));
         }
-        let command = Signed { transaction: conditional, advance_to, signature: signature.clone() }.into();
+        let command =
+            AttributedTransaction { transaction: conditional, advance_to, attribution: attribution.clone() }
+                .into();
 
         match engine.write_until(command, deadline) {
             // If the condition failed because a directory changed after the write was validated, validate it
@@ -475,7 +477,7 @@ fn write_v3(
     txn: &Txn,
     directories: &[Arc<GuardedDirectory>],
     deadline: Deadline,
-) -> WriteAnswer {
+) -> WriteResponse {
     let mut has_caught_up = false;
     for _ in 0..ATTEMPTS_MAX {
         let verdict = check_v3(engine, txn, directories);

@@ -51,7 +51,7 @@ pub(crate) use clock::{ClockControl, ClockFaults};
 pub use cluster::SteppedMember;
 #[cfg(feature = "cluster")]
 pub(crate) use cluster::{
-    ClusterConfig, ClusterEngine, ClusterStatus, PeerStatus, RunMember, System, run_blocking, start_threads,
+    ClusterConfig, ClusterEngine, ClusterStatus, PeerStatus, RunMember, System, block_on, start_threads,
 };
 #[cfg(feature = "cluster")]
 pub use cluster::{Flow, Follower, Latency, Traffic};
@@ -64,16 +64,16 @@ pub(crate) use guards::{GuardedDirectory, OWN_DIRECTORY, Refusal, VERSION_WITH_U
 #[cfg(feature = "connect")]
 pub(crate) use mirror::client::{Address, Credentials, MirrorConfig, MirrorEngine};
 pub(crate) use offline::backup::{BackupSummary, read_backup, restore, verify_backup, verify_directory};
-pub use offline::new_history::{NewHistory, backup_of};
 pub(crate) use offline::recover::RecoverableDirectory;
-pub use offline::restored_index::RESTORE_INDEX_JUMP;
+pub use offline::timeline::RESTORE_INDEX_JUMP;
+pub use offline::timeline::{NewTimeline, backup_of};
 pub(crate) use result::oneshot::Oneshot;
 pub(crate) use result::pending::sealed::FromWriteResult;
 pub use result::pending::{Outcome, Pending};
 pub(crate) use shared::{Deadline, SubmitMode};
 pub(crate) use standalone::StandaloneEngine;
-pub(crate) use stats::{LogStats, SyncTimes};
-pub(crate) use timers::Alarm;
+pub(crate) use stats::{LatencyHistogram, LogStats};
+pub(crate) use timers::TimerHandle;
 
 /// The approximate memory that a queued write uses in addition to its payload. This is more than the overhead
 /// of a log entry, so a batch whose size is estimated with it is sure to fit into a log record.

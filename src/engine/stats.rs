@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::base::model::entry::EntryId;
 
-/// The number of buckets in a [`SyncTimes`] histogram. As in etcd's metrics, the first bucket's upper bound
+/// The number of buckets in a [`LatencyHistogram`] histogram. As in etcd's metrics, the first bucket's upper bound
 /// is one millisecond, and each further bound is twice the previous one. Durations beyond the last bound
 /// count only in `sum` and `count`.
 pub(crate) const BUCKETS: usize = 14;
@@ -17,21 +17,21 @@ pub(crate) struct LogStats {
     /// Last entry that the newest snapshot covers.
     pub(crate) snapshot: EntryId,
     pub(crate) is_taking_snapshot: bool,
-    pub(crate) syncs: SyncTimes,
+    pub(crate) syncs: LatencyHistogram,
     /// Durations from the arrival of writes until they are applied.
-    pub(crate) commits: SyncTimes,
+    pub(crate) commits: LatencyHistogram,
 }
 
 /// Histogram of fsync or commit latencies.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct SyncTimes {
+pub(crate) struct LatencyHistogram {
     /// Number of samples in each bucket.
     pub(crate) buckets: [u64; BUCKETS],
     pub(crate) count: u64,
     pub(crate) sum: Duration,
 }
 
-impl SyncTimes {
+impl LatencyHistogram {
     pub(crate) fn add(&mut self, duration: Duration) {
         let bucket = (0..BUCKETS).find(|bucket| duration <= Self::upper_bound(*bucket));
         if let Some(bucket) = bucket {
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn each_sync_counts_in_the_first_bucket_that_reaches_as_far() {
-        let mut times = SyncTimes::default();
+        let mut times = LatencyHistogram::default();
         for millis in [0, 1, 2, 3, 8192, 8193] {
             times.add(Duration::from_millis(millis));
         }

@@ -36,7 +36,7 @@ struct TimerQueue {
 }
 
 /// Dropping the handle cancels the timer, unless its action has begun.
-pub(crate) struct Alarm {
+pub(crate) struct TimerHandle {
     timers: Arc<TimerThread>,
     id: TimerId,
 }
@@ -51,7 +51,7 @@ impl TimerThread {
         self: &Arc<Self>,
         delay: Duration,
         action: impl FnOnce() + Send + 'static,
-    ) -> Result<Alarm, Error> {
+    ) -> Result<TimerHandle, Error> {
         if !self.process.is_current() {
             return Err(Error::Forked);
         }
@@ -69,7 +69,7 @@ impl TimerThread {
         if state.earliest() == Some(id) {
             self.changed.notify_one();
         }
-        Ok(Alarm { timers: Arc::clone(self), id })
+        Ok(TimerHandle { timers: Arc::clone(self), id })
     }
 
     /// Waits for `duration` without blocking the calling thread.
@@ -103,7 +103,7 @@ impl TimerQueue {
     }
 }
 
-impl Drop for Alarm {
+impl Drop for TimerHandle {
     fn drop(&mut self) {
         let TimerThread { state, changed, process } = &*self.timers;
         if !process.is_current() {

@@ -191,7 +191,7 @@ mod tests {
         assert_eq!(printed(Loss::Expired), "the lease is lost: it was not renewed in time");
         assert_eq!(printed(KeyError::Empty), Error::from(KeyError::Empty).to_string());
 
-        let corruption = || WalError::damaged(std::path::PathBuf::from("log"), 0_u64, "a bad checksum");
+        let corruption = || WalError::corrupt(std::path::PathBuf::from("log"), 0_u64, "a bad checksum");
         assert_eq!(printed(corruption()), corruption().to_string());
 
         let problem =

@@ -16,7 +16,7 @@ use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::http::{Method, Response, StatusCode};
 
 use super::transport::response::ApiResponse;
-use crate::engine::SyncTimes;
+use crate::engine::LatencyHistogram;
 #[cfg(feature = "tls")]
 use crate::tls::validity::Expiry;
 
@@ -108,9 +108,9 @@ impl MetricsText {
     }
 
     /// Writes a histogram of fsync or commit durations.
-    pub(super) fn sync_times(&mut self, name: &str, help: &str, times: &SyncTimes) {
+    pub(super) fn sync_times(&mut self, name: &str, help: &str, times: &LatencyHistogram) {
         self.write_header(name, help, "histogram");
-        let bounds = (0..).map(|bucket| SyncTimes::upper_bound(bucket).as_secs_f64());
+        let bounds = (0..).map(|bucket| LatencyHistogram::upper_bound(bucket).as_secs_f64());
         let buckets = bounds.zip(times.buckets);
         self.write_histogram(name, None, buckets, times.sum.as_secs_f64(), times.count);
     }

@@ -1,12 +1,12 @@
 //! Detects whether the data of two members conflicts, by comparing first their lineages and then their logs.
-//! A conflict between two serving clusters is reported as a [`SecondCluster`].
+//! A conflict between two serving clusters is reported as a [`SplitBrain`].
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::phase::Phase;
-use super::probe::Reply;
+use super::probe::Probe;
 use super::profile::Profile;
 use crate::base::collections::SmallMap;
 use crate::base::model::entry::EntryId;
@@ -84,7 +84,7 @@ impl DataSummary {
         match self.lineage.relation_to(&other.lineage) {
             Relation::Ancestor | Relation::EarlierSibling => Some(Conflict::Superseded),
             Relation::Descendant | Relation::LaterSibling => Some(Conflict::Supersedes),
-            Relation::Stranger => Some(Conflict::Foreign),
+            Relation::Foreign => Some(Conflict::Foreign),
             Relation::Unknown if self.cluster != other.cluster => Some(Conflict::Foreign),
             Relation::Same | Relation::Unknown => {
                 let has_diverged = self.has_term_with_two_leaders(other)
@@ -173,17 +173,17 @@ pub fn log_proves_divergence(replica: &Replica, other: &DataSummary) -> bool {
 /// clients could mistake one for the other. Only an operator can know which cluster is right, so both keep
 /// serving, and report the `Display` text as a problem.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SecondCluster {
+pub struct SplitBrain {
     /// The id of the other cluster.
     pub id: ClusterId,
     /// Describes the data of both sides.
     finding: String,
 }
 
-impl SecondCluster {
+impl SplitBrain {
     /// Returns the split brain that `probe` reveals to the member `own`, if any.
     #[must_use]
-    pub fn find(own: &Profile, probe: &Reply) -> Option<Self> {
+    pub fn find(own: &Profile, probe: &Probe) -> Option<Self> {
         let peer = probe.profile()?;
         if own.phase != Phase::Serving || peer.phase != Phase::Serving {
             return None;
@@ -206,7 +206,7 @@ impl SecondCluster {
     }
 }
 
-impl fmt::Display for SecondCluster {
+impl fmt::Display for SplitBrain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,

@@ -6,22 +6,22 @@
 //! `consensus/raft/bootstrap.rs` explains.
 
 use super::conflict::{Conflict, is_meant_as_one_cluster};
-use super::phase::{Phase, RivalClaim};
-use super::probe::{JoinConfig, ProbeResponse, Reply};
+use super::phase::{ConflictSighting, Phase};
+use super::probe::{JoinConfig, Probe, ProbeResponse};
 use super::profile::Profile;
 use super::stop_reason::{StopKind, StopReason};
 use super::wait_reason::WaitReason;
 use crate::base::collections::SmallMap;
 use crate::base::model::entry::LogPosition;
 use crate::base::model::ids::{BootId, ClusterId, Index, MemberId};
-use crate::consensus::raft::InitialMemberReply;
+use crate::consensus::raft::BootstrapResponse;
 
 /// What a member does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
     /// Start as an initial member, and pass these responses of the other initial members to Raft. Raft takes
     /// part once the responses show that this member cannot have lost a vote or an entry that matters.
-    Bootstrap(SmallMap<MemberId, InitialMemberReply>),
+    Bootstrap(SmallMap<MemberId, BootstrapResponse>),
     /// Send a join request to the members at these addresses.
     Join(Vec<String>),
     /// Take part in the cluster normally, using the data in the data directory.
@@ -30,7 +30,7 @@ pub enum Decision {
     /// with data still takes part in elections.
     Wait(WaitReason),
     /// Stop taking part in the cluster, for the given reason.
-    Retire(StopReason),
+    Stop(StopReason),
 }
 
 /// What a member knows about itself.
@@ -48,15 +48,15 @@ pub struct OwnState {
     /// True while this is an initial member that started with an empty directory, and may not take part yet.
     pub is_bootstrapping: bool,
     /// True if the cluster removed this member after a long absence, so that it has to rejoin.
-    pub is_forgotten: bool,
+    pub is_rejoining: bool,
     /// True if this member has had no leader for longer than an election takes. This is needed for a member
     /// without data, whose phase is `Empty` with or without a leader.
     pub is_leader_overdue: bool,
     /// True if another member of this cluster has recently reported that it has a leader.
     pub is_leader_reported: bool,
     /// The first sighting of each peer process that serves conflicting data, from
-    /// [`PhaseTracker::rival_claims`](super::PhaseTracker::rival_claims).
-    pub rival_claims: Vec<RivalClaim>,
+    /// [`PhaseTracker::first_sightings`](super::PhaseTracker::first_sightings).
+    pub first_sightings: Vec<ConflictSighting>,
     /// A restore derives the store's new index from the current time. This is the index that a restore would
     /// have produced at the time of this member's last change. Versions before 0.4 do not record what a store
     /// was restored from, so a greater index is the only sign that a peer's data was restored later.
@@ -73,7 +73,7 @@ impl OwnState {
 /// Decides whether a member bootstraps, joins, serves, waits or stops. `probes` contains either the results
 /// of probing all known addresses once, or a single profile that a peer has just sent.
 #[must_use]
-pub fn decide(own: &OwnState, config: &JoinConfig, probes: &[Reply]) -> Decision {
+pub fn decide(own: &OwnState, config: &JoinConfig, probes: &[Probe]) -> Decision {
     if own.is_bootstrapping {
         return decide_without_data(own, config, probes);
     }
@@ -82,9 +82,9 @@ pub fn decide(own: &OwnState, config: &JoinConfig, probes: &[Reply]) -> Decision
     let mut contested = None;
     for probe in probes {
         match stop_decision(own, config, probe) {
-            Some(StopDecision::Now(reason)) => return Decision::Retire(reason),
+            Some(StopDecision::Now(reason)) => return Decision::Stop(reason),
             Some(StopDecision::IfConfirmed(sighting)) => {
-                contested = Some(WaitReason::Contested { sighting, peer: probe.describe_sender() });
+                contested = Some(WaitReason::UnconfirmedConflict { sighting, peer: probe.describe_sender() });
             }
             None => {}
         }
@@ -94,7 +94,7 @@ pub fn decide(own: &OwnState, config: &JoinConfig, probes: &[Reply]) -> Decision
         return Decision::Wait(reason);
     }
 
-    if own.is_forgotten {
+    if own.is_rejoining {
         return decide_rejoin(own, probes);
     }
     if own.profile.phase == Phase::Leaderless {
@@ -107,7 +107,7 @@ pub fn decide(own: &OwnState, config: &JoinConfig, probes: &[Reply]) -> Decision
 }
 
 /// Decides for an initial member with an empty directory, which may be new or may have lost its disk.
-fn decide_without_data(own: &OwnState, config: &JoinConfig, probes: &[Reply]) -> Decision {
+fn decide_without_data(own: &OwnState, config: &JoinConfig, probes: &[Probe]) -> Decision {
     let existing: Vec<_> =
         probes.iter().filter(|probe| shows_existing_cluster(&own.profile, config, probe)).collect();
     let Some(first) = existing.first() else {
@@ -118,7 +118,7 @@ fn decide_without_data(own: &OwnState, config: &JoinConfig, probes: &[Reply]) ->
     // it has to stop first. With `waits_for_peers` it is then reopened and joins; otherwise the operator has
     // to make it join.
     if !config.waits_for_peers || own.profile.is_listening() {
-        return Decision::Retire(StopReason::because_of(
+        return Decision::Stop(StopReason::because_of(
             StopKind::MustRejoin,
             config,
             &own.profile.data,
@@ -148,8 +148,8 @@ fn decide_without_data(own: &OwnState, config: &JoinConfig, probes: &[Reply]) ->
 
 /// Decides for a member that was removed after a long absence. It rejoins through a peer that has a leader,
 /// and whose data does not conflict with its own.
-fn decide_rejoin(own: &OwnState, probes: &[Reply]) -> Decision {
-    for peer in probes.iter().filter_map(Reply::profile) {
+fn decide_rejoin(own: &OwnState, probes: &[Probe]) -> Decision {
+    for peer in probes.iter().filter_map(Probe::profile) {
         if peer.phase == Phase::Serving && peer.conflict_for(&own.profile.data).is_none() {
             return Decision::Join(peer.running_members().into_values().flatten().collect());
         }
@@ -159,7 +159,7 @@ fn decide_rejoin(own: &OwnState, probes: &[Reply]) -> Decision {
 
 /// Explains why this member has no leader: either a peer's data conflicts with its own, or voters are
 /// missing.
-fn why_no_leader(own: &OwnState, config: &JoinConfig, probes: &[Reply]) -> WaitReason {
+fn why_no_leader(own: &OwnState, config: &JoinConfig, probes: &[Probe]) -> WaitReason {
     let own = &own.profile;
     for probe in probes {
         if let Some(peer) = probe.profile()
@@ -175,7 +175,7 @@ fn why_no_leader(own: &OwnState, config: &JoinConfig, probes: &[Reply]) -> WaitR
     }
 
     let is_empty = |member| {
-        let mut peers = probes.iter().filter_map(Reply::profile);
+        let mut peers = probes.iter().filter_map(Probe::profile);
         peers.any(|peer| peer.member == member && !peer.runs_with_data())
     };
 
@@ -192,14 +192,14 @@ fn why_no_leader(own: &OwnState, config: &JoinConfig, probes: &[Reply]) -> WaitR
 enum StopDecision {
     Now(StopReason),
     /// This member stops only if the conflict outlasts the time that an election may take.
-    IfConfirmed(RivalClaim),
+    IfConfirmed(ConflictSighting),
 }
 
 /// Decides whether the local member `own` has to stop because of `probe`. Returns `None` if it may continue.
 ///
 /// A cluster that has a leader keeps serving, whatever other data appears beside it. So these rules stop only
 /// a member whose cluster has no leader, or whose directory is a copy.
-fn stop_decision(own: &OwnState, config: &JoinConfig, probe: &Reply) -> Option<StopDecision> {
+fn stop_decision(own: &OwnState, config: &JoinConfig, probe: &Probe) -> Option<StopDecision> {
     let peer = probe.profile()?;
     let data = &own.profile.data;
     let is_starting = own.profile.phase == Phase::Starting;
@@ -242,9 +242,9 @@ fn stop_decision(own: &OwnState, config: &JoinConfig, probe: &Reply) -> Option<S
 
     // Two members that were both running meet when a partition or a pause ends. What they know about their
     // leaders is stale then, so a later sighting has to confirm the conflict.
-    let sighting = RivalClaim { boot: peer.boot, at: peer.running_time };
+    let sighting = ConflictSighting { boot: peer.boot, at: peer.running_time };
     let is_either_starting = is_starting || peer.phase == Phase::Starting;
-    if is_either_starting || own.rival_claims.iter().any(|earlier| sighting.confirms(*earlier)) {
+    if is_either_starting || own.first_sightings.iter().any(|earlier| sighting.confirms(*earlier)) {
         return stop_now(kind);
     }
     Some(StopDecision::IfConfirmed(sighting))
@@ -284,7 +284,7 @@ enum Precedence {
 }
 
 /// Decides which side continues when this member meets a peer from a foreign cluster with a different id.
-fn precedence_of_clusters(state: &OwnState, peer: &Profile, probe: &Reply) -> Precedence {
+fn precedence_of_clusters(state: &OwnState, peer: &Profile, probe: &Probe) -> Precedence {
     let own = &state.profile;
 
     // A member that has run alone never stops for a cluster without keys. So the empty cluster has to stop.
@@ -344,7 +344,7 @@ pub fn bootstrap_response_from(
     peer: &Profile,
     requester: MemberId,
     expected: (ClusterId, MemberId),
-) -> Option<InitialMemberReply> {
+) -> Option<BootstrapResponse> {
     let (cluster, _) = expected;
     if (peer.data.cluster, peer.member) != expected {
         // If the peer is configured as the expected member but its data has another identity, it has run
@@ -352,40 +352,40 @@ pub fn bootstrap_response_from(
         // cluster without its data.
         let has_expected_options = peer.configured == Some(expected);
         let is_in_changed_cluster = peer.data.cluster == cluster && peer.has_membership_changed;
-        return (has_expected_options || is_in_changed_cluster).then_some(InitialMemberReply::MustRejoin);
+        return (has_expected_options || is_in_changed_cluster).then_some(BootstrapResponse::MustRejoin);
     }
 
     // A peer that has stopped reports no log position, because it may lack entries that it has acknowledged.
-    let Some(response) = peer.bootstrap else { return Some(InitialMemberReply::NoPosition) };
+    let Some(response) = peer.bootstrap else { return Some(BootstrapResponse::NoPosition) };
 
     // If the requester has taken part before and is empty now, it has lost its disk.
     if peer.members.get(&requester).is_some_and(|known| known.was_seen) {
-        return Some(InitialMemberReply::MustRejoin);
+        return Some(BootstrapResponse::MustRejoin);
     }
     Some(response)
 }
 
 /// Whether `probe` shows that the cluster already exists, so that the empty member `own` must join it as a
 /// new member.
-fn shows_existing_cluster(own: &Profile, config: &JoinConfig, probe: &Reply) -> bool {
+fn shows_existing_cluster(own: &Profile, config: &JoinConfig, probe: &Probe) -> bool {
     let Some(peer) = probe.profile() else { return false };
-    if let Some(initial_member) = probe.target().and_then(|target| target.founder)
+    if let Some(initial_member) = probe.target().and_then(|target| target.initial_member)
         && bootstrap_response_from(peer, own.member, (own.data.cluster, initial_member))
-            == Some(InitialMemberReply::MustRejoin)
+            == Some(BootstrapResponse::MustRejoin)
     {
         return true;
     }
 
     // A list that has grown or changed since the cluster was formed gives another cluster id. The name must
     // match too, because an unrelated cluster with the default token may have reused the address.
-    let listed_name = probe.target().and_then(|target| config.name_of(target.founder?));
+    let listed_name = probe.target().and_then(|target| config.name_of(target.initial_member?));
     if config.waits_for_peers && peer.has_same_token && listed_name == Some(peer.name.as_str()) {
         return true;
     }
 
     // The cluster may also exist under a different id, for example if a backup was restored on a machine that
     // is not among the configured peers.
-    let has_heard_of_no_cluster = own.bootstrap == Some(InitialMemberReply::Position(LogPosition::default()));
+    let has_heard_of_no_cluster = own.bootstrap == Some(BootstrapResponse::Position(LogPosition::default()));
     (has_heard_of_no_cluster || peer.data.lineage.includes_cluster(own.data.cluster))
         && peer.runs_with_data()
         && peer.data.cluster != own.data.cluster
@@ -397,22 +397,22 @@ fn shows_existing_cluster(own: &Profile, config: &JoinConfig, probe: &Reply) -> 
 pub fn bootstrap_responses(
     own: &Profile,
     config: &JoinConfig,
-    probes: &[Reply],
-) -> SmallMap<MemberId, InitialMemberReply> {
+    probes: &[Probe],
+) -> SmallMap<MemberId, BootstrapResponse> {
     let mut by_member = SmallMap::new();
     for probe in probes {
-        let Some(initial_member) = probe.target().and_then(|target| target.founder) else { continue };
+        let Some(initial_member) = probe.target().and_then(|target| target.initial_member) else { continue };
         let mut new = match &probe.response {
-            ProbeResponse::Absent | ProbeResponse::TimedOut => InitialMemberReply::Unreachable,
-            ProbeResponse::NotSent | ProbeResponse::Silent => InitialMemberReply::NoPosition,
+            ProbeResponse::Absent | ProbeResponse::TimedOut => BootstrapResponse::Unreachable,
+            ProbeResponse::NotSent | ProbeResponse::Silent => BootstrapResponse::NoPosition,
             ProbeResponse::Member(peer) => {
                 match bootstrap_response_from(peer, own.member, (own.data.cluster, initial_member)) {
                     Some(response) => response,
                     // Another member of the cluster uses this address now.
-                    None if peer.data.cluster == own.data.cluster => InitialMemberReply::Unreachable,
+                    None if peer.data.cluster == own.data.cluster => BootstrapResponse::Unreachable,
                     // The member at this address belongs to another cluster, but may hold the real data. Counting
                     // it as unreachable could cause a split brain.
-                    None => InitialMemberReply::NoPosition,
+                    None => BootstrapResponse::NoPosition,
                 }
             }
         };
@@ -420,8 +420,8 @@ pub fn bootstrap_responses(
         // Two members that both probe before they listen would each think that the other is down. So a peer
         // counts as unreachable only once this member listens, and never if this member must wait for all
         // peers.
-        if new == InitialMemberReply::Unreachable && (config.waits_for_peers || !own.is_listening()) {
-            new = InitialMemberReply::NoPosition;
+        if new == BootstrapResponse::Unreachable && (config.waits_for_peers || !own.is_listening()) {
+            new = BootstrapResponse::NoPosition;
         }
         let known = by_member.get_or_insert_with(initial_member, || new);
         if rank(new) > rank(*known) {
@@ -433,11 +433,11 @@ pub fn bootstrap_responses(
 
 /// Ranks responses by how informative they are. If a member was probed at several addresses, the highest rank
 /// wins.
-fn rank(response: InitialMemberReply) -> u8 {
+fn rank(response: BootstrapResponse) -> u8 {
     match response {
-        InitialMemberReply::Unreachable => 0,
-        InitialMemberReply::NoPosition => 1,
-        InitialMemberReply::Position(_) => 2,
-        InitialMemberReply::MustRejoin => 3,
+        BootstrapResponse::Unreachable => 0,
+        BootstrapResponse::NoPosition => 1,
+        BootstrapResponse::Position(_) => 2,
+        BootstrapResponse::MustRejoin => 3,
     }
 }

@@ -60,7 +60,7 @@ struct GatePeer {
     /// True if the peer's messages may reach Raft.
     is_admitted: bool,
     /// True if the local log has proved that the peer's log has diverged from it.
-    is_log_disputed: bool,
+    has_log_diverged: bool,
     is_greeting_due: bool,
     /// If this member was the leader when it last greeted the peer, the term in which it led.
     greeted_as_leader: Option<Term>,
@@ -147,7 +147,7 @@ impl Gate {
         let Some(peer) = self.peers.get_mut(&member) else { return };
         let led_term = if profile.data.is_leader { Some(profile.data.term) } else { None };
         profile.members.retain(|known, _| *known == member || *known == profile.member);
-        profile.is_log_disputed = peer.is_log_disputed;
+        profile.has_log_diverged = peer.has_log_diverged;
         if send(Greeting { profile, is_in_conflict: peer.is_in_conflict() }) {
             peer.is_greeting_due = false;
             peer.greeted_as_leader = led_term;
@@ -166,12 +166,12 @@ impl Gate {
 
         // Remember a divergence for as long as the connection lasts, because the entries that prove it may be
         // compacted later.
-        if !peer.is_log_disputed && log_proves_divergence(replica, &greeting.profile.data) {
-            peer.is_log_disputed = true;
+        if !peer.has_log_diverged && log_proves_divergence(replica, &greeting.profile.data) {
+            peer.has_log_diverged = true;
             peer.is_greeting_due = true;
         }
 
-        greeting.profile.is_log_disputed |= peer.is_log_disputed;
+        greeting.profile.has_log_diverged |= peer.has_log_diverged;
         let profile = greeting.profile.clone();
         peer.greeting = Some(greeting);
         peer.compare(replica);
@@ -180,7 +180,7 @@ impl Gate {
 
     /// Returns whether this message may be passed to Raft. Some messages cause the sender's data to be
     /// compared again, and if that finds a conflict, the sender's later messages are blocked too.
-    pub fn lets_pass(&mut self, replica: &Replica, envelope: &Envelope) -> bool {
+    pub fn allows(&mut self, replica: &Replica, envelope: &Envelope) -> bool {
         let Envelope { from, term, message, .. } = envelope;
         let Some(peer) = self.peers.get_mut(from) else { return false };
         if !peer.is_admitted {
@@ -223,7 +223,7 @@ impl Gate {
                 peer.is_admitted
                     && (is_removed || !would_be_refused && !self.would_lose_entries(replica.raft(), *last))
             }
-            Message::PreVoteAnswer { granted: true, .. } => {
+            Message::PreVoteResponse { granted: true, .. } => {
                 // This member must not win an election either if it lacks entries that another voter has
                 // applied.
                 !self.would_lose_entries(replica.raft(), replica.raft().last())

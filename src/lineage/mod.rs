@@ -52,11 +52,11 @@ pub mod stop_file;
 mod stop_reason;
 mod wait_reason;
 
-pub use conflict::{Conflict, DataSummary, SecondCluster, is_meant_as_one_cluster, log_proves_divergence};
+pub use conflict::{Conflict, DataSummary, SplitBrain, is_meant_as_one_cluster, log_proves_divergence};
 pub use decide::{Decision, OwnState, bootstrap_response_from, bootstrap_responses, decide};
 pub use gate::{Gate, Greeting};
-pub use phase::{Phase, PhaseTracker, RivalClaim, RunningTime};
-pub use probe::{JoinConfig, ProbeResponse, Reply, ReplySource, Target};
+pub use phase::{ConflictSighting, Phase, PhaseTracker, RunningTime};
+pub use probe::{JoinConfig, Probe, ProbeResponse, ProbeSource, Target};
 pub use profile::{KnownMember, Profile};
 pub use stop_reason::{StopKind, StopReason};
 pub use wait_reason::WaitReason;

@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::conflict::SecondCluster;
-use super::probe::Reply;
+use super::conflict::SplitBrain;
+use super::probe::Probe;
 use super::profile::Profile;
 use crate::base::collections::SmallMap;
 use crate::base::model::ids::{BootId, ClusterId, Index};
@@ -57,14 +57,14 @@ pub struct RunningTime(pub u64);
 
 /// One observation of a peer process with conflicting data, because of which this member may have to stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RivalClaim {
+pub struct ConflictSighting {
     /// Identifies the peer's process.
     pub boot: BootId,
     /// How long the peer's process had been running when it was observed.
     pub at: RunningTime,
 }
 
-impl RivalClaim {
+impl ConflictSighting {
     /// Whether this sighting is of the same process as `earlier`, and so much later that both sides have
     /// found out in between whether their clusters have a leader.
     #[must_use]
@@ -85,13 +85,13 @@ pub struct PhaseTracker {
     /// The processes that currently claim to serve conflicting data.
     conflicting_peers: SmallMap<BootId, ConflictingPeer>,
     /// The split brains by the id of the other cluster, each with the tick at which it was last observed.
-    split_brains: SmallMap<ClusterId, (SecondCluster, u64)>,
+    split_brains: SmallMap<ClusterId, (SplitBrain, u64)>,
 }
 
 /// A process that claims to serve data which conflicts with the local data.
 #[derive(Clone, Debug)]
 struct ConflictingPeer {
-    first_sighting: RivalClaim,
+    first_sighting: ConflictSighting,
     /// The tick of the latest sighting.
     last_heard_at: u64,
 }
@@ -124,12 +124,12 @@ impl PhaseTracker {
     }
 
     /// Records what `probe` shows about the leaders of this cluster and of others. Call it before deciding.
-    pub fn note_probe(&mut self, own: &Profile, probe: &Reply) {
+    pub fn note_probe(&mut self, own: &Profile, probe: &Probe) {
         let Some(peer) = probe.profile() else { return };
         if own.runs_with_data() && peer.phase.has_leader() && peer.conflict_for(&own.data).is_none() {
             self.leader_reported_at = Some(self.now);
         }
-        if let Some(split_brain) = SecondCluster::find(own, probe)
+        if let Some(split_brain) = SplitBrain::find(own, probe)
             && self.split_brains.len() < TRACKED_MAX
         {
             self.split_brains.insert(split_brain.id, (split_brain, self.now));
@@ -143,7 +143,7 @@ impl PhaseTracker {
     }
 
     /// Returns the split brains that were recently observed.
-    pub fn split_brains(&self) -> impl Iterator<Item = &SecondCluster> {
+    pub fn split_brains(&self) -> impl Iterator<Item = &SplitBrain> {
         self.split_brains.values().map(|(split_brain, _)| split_brain)
     }
 
@@ -193,7 +193,7 @@ impl PhaseTracker {
 
     /// Records a sighting of a process that serves conflicting data. This member will have to stop if a later
     /// sighting confirms the conflict.
-    pub fn note_conflict(&mut self, sighting: RivalClaim) {
+    pub fn note_conflict(&mut self, sighting: ConflictSighting) {
         if let Some(peer) = self.conflicting_peers.get_mut(&sighting.boot) {
             peer.last_heard_at = self.now;
         } else if self.conflicting_peers.len() < TRACKED_MAX {
@@ -210,7 +210,7 @@ impl PhaseTracker {
 
     /// Returns the first sighting of each process that currently serves conflicting data.
     #[must_use]
-    pub fn rival_claims(&self) -> Vec<RivalClaim> {
+    pub fn first_sightings(&self) -> Vec<ConflictSighting> {
         self.conflicting_peers.values().map(|peer| peer.first_sighting).collect()
     }
 }

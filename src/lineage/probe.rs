@@ -10,20 +10,20 @@ use crate::consensus::wal::Identity;
 
 /// A finished attempt to exchange profiles with one server.
 #[derive(Clone, Debug)]
-pub struct Reply {
+pub struct Probe {
     /// Which side began the exchange.
-    pub source: ReplySource,
+    pub source: ProbeSource,
     /// The other member's profile, or the reason why none was received.
     pub response: ProbeResponse,
 }
 
 /// Which side began an exchange of profiles.
 #[derive(Clone, Debug)]
-pub enum ReplySource {
+pub enum ProbeSource {
     /// This member probed the given target.
-    Asked(Target),
+    Outgoing(Target),
     /// The other member sent its profile unsolicited, in a probe or a greeting.
-    Told,
+    Incoming,
 }
 
 /// The result of probing one address.
@@ -41,11 +41,11 @@ pub enum ProbeResponse {
     Member(Box<Profile>),
 }
 
-impl Reply {
+impl Probe {
     /// Wraps a profile that another member has sent unsolicited.
     #[must_use]
-    pub fn told(profile: Profile) -> Self {
-        Self { source: ReplySource::Told, response: ProbeResponse::Member(Box::new(profile)) }
+    pub fn incoming(profile: Profile) -> Self {
+        Self { source: ProbeSource::Incoming, response: ProbeResponse::Member(Box::new(profile)) }
     }
 
     /// The profile of the other member, if it has sent one.
@@ -61,8 +61,8 @@ impl Reply {
     #[must_use]
     pub fn target(&self) -> Option<&Target> {
         match &self.source {
-            ReplySource::Asked(target) => Some(target),
-            ReplySource::Told => None,
+            ProbeSource::Outgoing(target) => Some(target),
+            ProbeSource::Incoming => None,
         }
     }
 
@@ -112,7 +112,7 @@ pub struct Target {
     /// `HOST:PORT`. A host name may stand for several servers.
     pub address: String,
     /// The initial member that should listen at this address, according to the option `peers`.
-    pub founder: Option<MemberId>,
+    pub initial_member: Option<MemberId>,
     /// Whether the address is in the options. Otherwise it comes from the data directory, or from another
     /// member.
     pub is_configured: bool,
@@ -122,7 +122,7 @@ impl Target {
     /// Creates a target that is not in the options.
     #[must_use]
     pub fn at(address: &str) -> Self {
-        Self { address: address.to_owned(), founder: None, is_configured: false }
+        Self { address: address.to_owned(), initial_member: None, is_configured: false }
     }
 
     /// Adds a target for each of `addresses` that `targets` does not contain yet.
@@ -151,7 +151,7 @@ impl JoinConfig {
                 for address in &peer.peer_addresses {
                     targets.push(Target {
                         address: address.clone(),
-                        founder: Some(initial_member),
+                        initial_member: Some(initial_member),
                         is_configured: true,
                     });
                 }
@@ -159,7 +159,7 @@ impl JoinConfig {
         }
 
         for address in &self.join {
-            targets.push(Target { address: address.clone(), founder: None, is_configured: true });
+            targets.push(Target { address: address.clone(), initial_member: None, is_configured: true });
         }
 
         for (&member, stored) in &membership.contacts {

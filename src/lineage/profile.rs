@@ -9,7 +9,7 @@ use super::probe::JoinConfig;
 use crate::base::collections::SmallMap;
 use crate::base::model::ids::{BootId, ClusterId, MemberId};
 use crate::base::model::lineage::Lineage;
-use crate::consensus::raft::InitialMemberReply;
+use crate::consensus::raft::BootstrapResponse;
 use crate::state::replica::Replica;
 
 /// What a member tells the others about itself.
@@ -37,7 +37,7 @@ pub struct Profile {
     pub data: DataSummary,
     /// True if the sender or the receiver of this profile has found, with
     /// [`log_proves_divergence`](super::log_proves_divergence), that their logs have diverged.
-    pub is_log_disputed: bool,
+    pub has_log_diverged: bool,
     /// Ignored, and only here to keep the encoding. With this field, a member of 0.4 tells its peers to stop
     /// for a restored cluster.
     pub successor: Option<Lineage>,
@@ -47,7 +47,7 @@ pub struct Profile {
     pub has_same_token: bool,
     /// The member's response when an initial member with an empty directory requests its log position. `None`
     /// if the member takes no part in Raft.
-    pub bootstrap: Option<InitialMemberReply>,
+    pub bootstrap: Option<BootstrapResponse>,
     /// Whether any member was added, removed, promoted or demoted since the cluster was formed.
     pub has_membership_changed: bool,
     /// The members of the sender's cluster, including the sender. In a [`Greeting`](super::Greeting), only
@@ -107,10 +107,10 @@ impl Profile {
             phase,
             running_time: RunningTime::default(),
             data: DataSummary::of(replica),
-            is_log_disputed: false,
+            has_log_diverged: false,
             successor: None,
             has_same_token: false,
-            bootstrap: if raft.is_stopped() { None } else { Some(raft.bootstrap_reply()) },
+            bootstrap: if raft.is_stopped() { None } else { Some(raft.bootstrap_response()) },
             has_membership_changed: membership.was_changed,
             members,
         }
@@ -121,7 +121,7 @@ impl Profile {
     #[must_use]
     pub fn conflict_for(&self, own: &DataSummary) -> Option<Conflict> {
         match own.conflict_with(&self.data) {
-            None if self.is_log_disputed => Some(Conflict::Diverged),
+            None if self.has_log_diverged => Some(Conflict::Diverged),
             conflict => conflict,
         }
     }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use super::conflict::DataSummary;
-use super::probe::{JoinConfig, Reply};
+use super::probe::{JoinConfig, Probe};
 use crate::base::options::{JOINING, PEERS};
 use crate::consensus::wal::STOP_FILE;
 
@@ -107,12 +107,12 @@ impl StopReason {
     }
 
     /// Creates the reason for a stop that the profile in `probe` has caused.
-    pub(super) fn because_of(kind: StopKind, config: &JoinConfig, own: &DataSummary, probe: &Reply) -> Self {
+    pub(super) fn because_of(kind: StopKind, config: &JoinConfig, own: &DataSummary, probe: &Probe) -> Self {
         Self::of_kind(kind, config, own).with_peer(probe)
     }
 
     /// Creates the reason why a restored or recovered directory may not start beside the sender of `probe`.
-    pub(super) fn former_cluster_serves(config: &JoinConfig, own: &DataSummary, probe: &Reply) -> Self {
+    pub(super) fn former_cluster_serves(config: &JoinConfig, own: &DataSummary, probe: &Probe) -> Self {
         let finding = format!(
             "member {} was restored or recovered, but its former cluster still runs: its directory has {}",
             config.name,
@@ -121,7 +121,7 @@ impl StopReason {
         Self::refused_restore(finding, &config.directory, STOP_FILE).with_peer(probe)
     }
 
-    fn with_peer(mut self, probe: &Reply) -> Self {
+    fn with_peer(mut self, probe: &Probe) -> Self {
         self.known_at = probe.address().map(str::to_owned);
         if let Some(peer) = probe.profile() {
             self.finding += &format!(", and {} has {}", probe.describe_sender(), peer.data.describe());

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use super::phase::RivalClaim;
+use super::phase::ConflictSighting;
 use super::stop_reason::shell_word;
 use crate::base::options::{CLUSTER_TOKEN, JOINING, PEERS};
 
@@ -44,9 +44,9 @@ pub enum WaitReason {
     },
     /// This member has no leader, and a peer serves conflicting data. This member will stop if both remain
     /// true.
-    Contested {
+    UnconfirmedConflict {
         /// Identifies the peer's process, and the time at which it was observed.
-        sighting: RivalClaim,
+        sighting: ConflictSighting,
         /// The name and address of the peer whose data conflicts.
         peer: String,
     },
@@ -111,7 +111,7 @@ impl fmt::Display for WaitReason {
                  right data; then let the others join with new directories, and keep their old ones, which may hold \
                  the only copy of some writes"
             ),
-            Self::Contested { peer, .. } => {
+            Self::UnconfirmedConflict { peer, .. } => {
                 write!(f, "{peer} serves different data; this member will stop unless its own cluster finds a leader")
             }
             Self::UnresolvedVoters(peers) => write!(

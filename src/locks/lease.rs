@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::Loss;
 use super::ledger::{self, LeaseKind, LeaseStatus, Target};
-use super::renewer::{LeaseListener, Ticket};
+use super::renewer::{LeaseListener, RenewerHandle};
 use super::service::{self, StoreBackend};
 use crate::base::model::event::Change;
 use crate::base::model::key::Key;
@@ -46,7 +46,7 @@ pub struct Lease(Arc<LeaseOwner>);
 
 /// The state that all clones of a [`Lease`] share. Dropping it deletes the lease's keys.
 struct LeaseOwner {
-    ticket: Arc<Ticket<StoreBackend>>,
+    handle: Arc<RenewerHandle<StoreBackend>>,
     store: Store,
 }
 
@@ -59,8 +59,8 @@ impl Lease {
         key: Option<&Key>,
     ) -> Result<Self, Error> {
         service::check_ttl(store, ttl, key)?;
-        let ticket = service::renewer(store)?.open(kind, ttl);
-        Ok(Self(Arc::new(LeaseOwner { ticket, store: store.clone() })))
+        let handle = service::renewer(store)?.open(kind, ttl);
+        Ok(Self(Arc::new(LeaseOwner { handle, store: store.clone() })))
     }
 
     /// Writes the file at `key`, which belongs to this lease from then on, and expires with its other keys.
@@ -90,7 +90,7 @@ impl Lease {
     /// Writes a key of the lease.
     pub(super) async fn write(&self, target: Target, value: Vec<u8>) -> Result<Arc<Change>, Error> {
         self.check_write(&target, &value)?;
-        Ok(self.0.ticket()?.put(target, value).await?.expect("a put makes a change"))
+        Ok(self.0.handle()?.put(target, value).await?.expect("a put makes a change"))
     }
 
     /// Checks the key and value of a new registration, and leaves it to the background thread to write them.
@@ -103,21 +103,21 @@ impl Lease {
         self.check_write(&target, &value)?;
         ledger::check_first_put(&target, &value, store.engine().config().transaction_bytes)?;
 
-        self.0.ticket()?.announce(key.clone(), value);
+        self.0.handle()?.announce(key.clone(), value);
         if self.status().loss == Some(Loss::Closed) { Err(Error::Closed) } else { Ok(()) }
     }
 
     /// Returns why the registration that owns this lease is not certain to have its `key`.
     pub(super) fn problem(&self, key: &Key) -> Option<String> {
-        match self.0.ticket() {
-            Ok(ticket) => ticket.problem(key),
+        match self.0.handle() {
+            Ok(handle) => handle.problem(key),
             Err(error) => Some(format!("{key} is not registered by this process: {error:#}")),
         }
     }
 
     /// Keeps a closing store from releasing this lease.
     pub(super) fn begin_work(&self, thread: Option<ThreadId>) -> Result<(), Error> {
-        self.0.ticket()?.begin_work(thread);
+        self.0.handle()?.begin_work(thread);
         Ok(())
     }
 
@@ -156,13 +156,13 @@ impl Lease {
     }
 
     pub(super) fn listen(&self) -> Result<LossListener, Error> {
-        Ok(LossListener { listener: self.0.ticket()?.listen(), watches: BTreeMap::new() })
+        Ok(LossListener { listener: self.0.handle()?.listen(), watches: BTreeMap::new() })
     }
 
     /// Checks whether the lease has expired or lost a key, and returns its status.
     pub(super) fn status(&self) -> LeaseStatus {
-        match self.0.ticket() {
-            Ok(ticket) => ticket.status(),
+        match self.0.handle() {
+            Ok(handle) => handle.status(),
             Err(_) => LeaseStatus { loss: Some(Loss::Closed), remaining: Duration::ZERO },
         }
     }
@@ -173,13 +173,13 @@ impl Lease {
         if self.status().loss.is_some() {
             return None;
         }
-        self.0.ticket.keys().pop()
+        self.0.handle.keys().pop()
     }
 
     /// Ends the lease for all its handles, and deletes its keys without waiting.
     pub(super) fn release_in_background(&self) {
-        if let Ok(ticket) = self.0.ticket() {
-            ticket.release();
+        if let Ok(handle) = self.0.handle() {
+            handle.release();
         }
     }
 
@@ -190,24 +190,24 @@ impl Lease {
     /// Any error of [`Store::delete`]. If the store was busy or unavailable, the deletion is retried in the
     /// background. After other errors, the keys remain until their TTL expires.
     pub fn revoke(self) -> Waiter<()> {
-        Waiter::new(async move { self.0.ticket()?.revoke().await.map(drop) })
+        Waiter::new(async move { self.0.handle()?.revoke().await.map(drop) })
     }
 }
 
 impl LeaseOwner {
     /// Returns the handle through which the lease is used. Fails in a forked child process, because the child
     /// does not hold the lease and must not delete its keys.
-    fn ticket(&self) -> Result<&Arc<Ticket<StoreBackend>>, Error> {
-        if self.ticket.renewer.backend.process.is_current() { Ok(&self.ticket) } else { Err(Error::Forked) }
+    fn handle(&self) -> Result<&Arc<RenewerHandle<StoreBackend>>, Error> {
+        if self.handle.renewer.backend.process.is_current() { Ok(&self.handle) } else { Err(Error::Forked) }
     }
 }
 
 impl Drop for LeaseOwner {
     fn drop(&mut self) {
-        match self.ticket() {
-            Ok(ticket) => ticket.release(),
-            // In a forked child, leak the ticket, because dropping it would release the parent's lease.
-            Err(_) => std::mem::forget(Arc::clone(&self.ticket)),
+        match self.handle() {
+            Ok(handle) => handle.release(),
+            // In a forked child, leak the handle, because dropping it would release the parent's lease.
+            Err(_) => std::mem::forget(Arc::clone(&self.handle)),
         }
     }
 }
@@ -229,14 +229,14 @@ impl LossListener {
     /// woken when a loss may have occurred.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Loss> {
         self.listener.register(context.waker());
-        let ticket = &self.listener.ticket;
+        let handle = &self.listener.handle;
 
         // Keep exactly one watch for each current key of the lease.
-        let keys = ticket.keys();
+        let keys = handle.keys();
         self.watches.retain(|key, _| keys.binary_search(key).is_ok());
         for key in keys {
             if !self.watches.contains_key(&key)
-                && let Ok(watch) = ticket.renewer.backend.store.watch(&key).buffer(1).start()
+                && let Ok(watch) = handle.renewer.backend.store.watch(&key).buffer(1).start()
             {
                 self.watches.insert(key, watch);
             }
@@ -246,13 +246,13 @@ impl LossListener {
         for watch in self.watches.values() {
             while let Poll::Ready(event) = watch.poll_recv(context) {
                 if event.is_none() {
-                    ticket.stop();
+                    handle.stop();
                     break;
                 }
             }
         }
 
         // The watches were started before this check, so no deletion is missed.
-        ticket.status().loss.map_or(Poll::Pending, Poll::Ready)
+        handle.status().loss.map_or(Poll::Pending, Poll::Ready)
     }
 }

@@ -104,13 +104,13 @@ pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<LockListEntry> {
 
     // In v3, the oldest key holds the lock. An election is the same queue, but its candidates publish a value.
     let mut v3_queue: Vec<_> = node.children().filter(|file| is_v3_contender(file)).collect();
-    sort::by_key(&mut v3_queue, |file| file.stamp().create_revision);
+    sort::by_key(&mut v3_queue, |file| file.v3_metadata().create_revision);
     for (position, file) in v3_queue.into_iter().enumerate() {
         entries.push(LockListEntry {
             key: node.key().clone(),
             state: if position == 0 { LockRole::Holds } else { LockRole::Waits },
             mode: Some(if file.value().is_empty() { "v3-lock" } else { "v3-election" }.to_owned()),
-            token: Some(Index::new(file.stamp().create_revision.unsigned_abs())),
+            token: Some(Index::new(file.v3_metadata().create_revision.unsigned_abs())),
             ..entry(file)
         });
     }

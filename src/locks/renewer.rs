@@ -118,11 +118,11 @@ impl<B: Backend> Renewer<B> {
     }
 
     /// Starts a lease without keys.
-    pub(super) fn open(self: &Arc<Self>, kind: LeaseKind, ttl: Duration) -> Arc<Ticket<B>> {
+    pub(super) fn open(self: &Arc<Self>, kind: LeaseKind, ttl: Duration) -> Arc<RenewerHandle<B>> {
         self.with_state(|state| {
             let lease = LeaseId(state.next_id());
             state.step(&self.backend, Input::Open(lease, kind, ttl));
-            Arc::new(Ticket { renewer: Arc::clone(self), lease })
+            Arc::new(RenewerHandle { renewer: Arc::clone(self), lease })
         })
     }
 
@@ -178,7 +178,7 @@ impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
         let mut responses = Vec::new();
         self.writes.retain_mut(|(id, write)| match poll(write, &self.thread) {
             Poll::Ready(response) => {
-                responses.push(Input::Answer(*id, response));
+                responses.push(Input::Response(*id, response));
                 false
             }
             Poll::Pending => true,
@@ -229,7 +229,7 @@ impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
             Output::Write(id, transaction) => {
                 let mut write = backend.submit(transaction);
                 match poll(&mut write, &self.thread) {
-                    Poll::Ready(response) => return Some(Input::Answer(id, response)),
+                    Poll::Ready(response) => return Some(Input::Response(id, response)),
                     Poll::Pending => self.writes.push((id, write)),
                 }
             }
@@ -262,12 +262,12 @@ fn poll<W: Future + Unpin>(write: &mut W, waker: &Waker) -> Poll<W::Output> {
 }
 
 /// A handle for one lease of a [`Renewer`]. Dropping it releases the lease and lets the renewer forget it.
-pub(super) struct Ticket<B: Backend> {
+pub(super) struct RenewerHandle<B: Backend> {
     pub(super) renewer: Arc<Renewer<B>>,
     lease: LeaseId,
 }
 
-impl<B: Backend> Ticket<B> {
+impl<B: Backend> RenewerHandle<B> {
     /// Writes a key of the lease, once the lease's earlier puts are done.
     pub(super) fn put(self: &Arc<Self>, target: Target, value: Vec<u8>) -> CallFuture<B> {
         self.call(|call| Input::Put(self.lease, call, target, value))
@@ -305,7 +305,7 @@ impl<B: Backend> Ticket<B> {
         });
     }
 
-    /// Like [`Ticket::release`], but returns a future that completes when the keys are deleted.
+    /// Like [`RenewerHandle::release`], but returns a future that completes when the keys are deleted.
     pub(super) fn revoke(self: &Arc<Self>) -> CallFuture<B> {
         self.call(|call| Input::Release(self.lease, Some(call)))
     }
@@ -329,7 +329,7 @@ impl<B: Backend> Ticket<B> {
     }
 
     pub(super) fn listen(self: &Arc<Self>) -> LeaseListener<B> {
-        LeaseListener { ticket: Arc::clone(self), number: self.renewer.with_state(RenewerState::next_id) }
+        LeaseListener { handle: Arc::clone(self), number: self.renewer.with_state(RenewerState::next_id) }
     }
 
     fn call(self: &Arc<Self>, input: impl FnOnce(CallId) -> Input) -> CallFuture<B> {
@@ -337,12 +337,12 @@ impl<B: Backend> Ticket<B> {
             let id = CallId(state.next_id());
             state.calls.insert(id, CallState::Waiting(None));
             state.step(&self.renewer.backend, input(id));
-            CallFuture { ticket: Arc::clone(self), id }
+            CallFuture { handle: Arc::clone(self), id }
         })
     }
 }
 
-impl<B: Backend> Drop for Ticket<B> {
+impl<B: Backend> Drop for RenewerHandle<B> {
     fn drop(&mut self) {
         self.renewer.step(Input::Forget(self.lease));
     }
@@ -350,7 +350,7 @@ impl<B: Backend> Drop for Ticket<B> {
 
 /// A future for the result of a put or release. Dropping it cancels a put that was not sent yet.
 pub(super) struct CallFuture<B: Backend> {
-    ticket: Arc<Ticket<B>>,
+    handle: Arc<RenewerHandle<B>>,
     id: CallId,
 }
 
@@ -359,7 +359,7 @@ impl<B: Backend> Future for CallFuture<B> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<CallResult> {
         let waiting = CallState::Waiting(Some(context.waker().clone()));
-        match self.ticket.renewer.with_state(|state| state.calls.insert(self.id, waiting)) {
+        match self.handle.renewer.with_state(|state| state.calls.insert(self.id, waiting)) {
             Some(CallState::Done(result)) => Poll::Ready(result),
             _ => Poll::Pending,
         }
@@ -368,7 +368,7 @@ impl<B: Backend> Future for CallFuture<B> {
 
 impl<B: Backend> Drop for CallFuture<B> {
     fn drop(&mut self) {
-        let Ticket { renewer, lease } = &*self.ticket;
+        let RenewerHandle { renewer, lease } = &*self.handle;
 
         // The removed entry may contain a waker, which must be dropped outside the mutex.
         drop(renewer.with_state(|state| {
@@ -380,7 +380,7 @@ impl<B: Backend> Drop for CallFuture<B> {
 
 /// A subscription that wakes a task when a lease is lost, or loses or gains a key.
 pub(super) struct LeaseListener<B: Backend> {
-    pub(super) ticket: Arc<Ticket<B>>,
+    pub(super) handle: Arc<RenewerHandle<B>>,
     number: u64,
 }
 
@@ -388,15 +388,15 @@ impl<B: Backend> LeaseListener<B> {
     /// Arranges for `waker` to be woken once, at the next loss or new key. Read the lease's status after
     /// this call, because earlier changes do not cause a wakeup.
     pub(super) fn register(&self, waker: &Waker) {
-        let listener = (self.ticket.lease, self.number);
+        let listener = (self.handle.lease, self.number);
         let waker = waker.clone();
-        drop(self.ticket.renewer.with_state(|state| state.listeners.insert(listener, waker)));
+        drop(self.handle.renewer.with_state(|state| state.listeners.insert(listener, waker)));
     }
 }
 
 impl<B: Backend> Drop for LeaseListener<B> {
     fn drop(&mut self) {
-        let listener = (self.ticket.lease, self.number);
-        drop(self.ticket.renewer.with_state(|state| state.listeners.remove(&listener)));
+        let listener = (self.handle.lease, self.number);
+        drop(self.handle.renewer.with_state(|state| state.listeners.remove(&listener)));
     }
 }

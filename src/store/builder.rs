@@ -10,9 +10,7 @@ use crate::consensus::wal::{Disk, FileDisk};
 #[cfg(feature = "testing")]
 use crate::engine::ClockFaults;
 #[cfg(feature = "cluster")]
-use crate::engine::{
-    ClusterConfig, ClusterEngine, RunMember, System, host::Host, run_blocking, start_threads,
-};
+use crate::engine::{ClusterConfig, ClusterEngine, RunMember, System, block_on, host::Host, start_threads};
 use crate::engine::{Durability, Engine, StandaloneEngine, StoreConfig};
 use crate::error::Error;
 use crate::state::tree::Command;
@@ -258,7 +256,7 @@ fn start_on(disk: Arc<dyn Disk>, builder: Builder) -> Result<Store, Error> {
     #[cfg(feature = "cluster")]
     if builder.cluster.is_wanted() {
         let host: Arc<dyn Host> = Arc::new(System);
-        return run_blocking(start_member(&host, &start_threads, disk, builder));
+        return block_on(start_member_blocking(&host, &start_threads, disk, builder));
     }
 
     let warning = disk.warning();
@@ -268,7 +266,7 @@ fn start_on(disk: Arc<dyn Disk>, builder: Builder) -> Result<Store, Error> {
 }
 
 #[cfg(feature = "cluster")]
-pub(super) async fn start_member(
+pub(super) async fn start_member_blocking(
     host: &Arc<dyn Host>,
     run: &RunMember<'_>,
     disk: Arc<dyn Disk>,
@@ -276,7 +274,7 @@ pub(super) async fn start_member(
 ) -> Result<Store, Error> {
     let warning = disk.warning();
     let opened = Arc::downgrade(&disk);
-    let engine = ClusterEngine::open_on(host, run, disk, builder.config, &builder.cluster).await?;
+    let engine = ClusterEngine::open_on_blocking(host, run, disk, builder.config, &builder.cluster).await?;
     let engine = Engine::from(engine).with_warning(warning).on_disk(opened);
     Ok(Store::with_election_timeout(engine, builder.cluster.election.1))
 }

@@ -11,7 +11,7 @@ use crate::base::model::ids::{ClusterId, LogIndex, MemberId, Term};
 use crate::consensus::net::PeerTls;
 use crate::consensus::net::RejectedConnections;
 use crate::consensus::raft::Role;
-use crate::engine::{ClusterEngine, ClusterStatus, Engine, PeerStatus, Traffic, run_blocking};
+use crate::engine::{ClusterEngine, ClusterStatus, Engine, PeerStatus, Traffic, block_on};
 use crate::error::Error;
 use crate::lineage::{StopKind, StopReason};
 
@@ -314,7 +314,7 @@ impl Cluster {
     ///
     /// [`Error::TimedOut`] after `timeout`.
     pub fn wait_for_leader(&self, timeout: Duration) -> Result<MemberId, Error> {
-        run_blocking(self.engine.wait_for(timeout, |status| status.leader.is_some()))?;
+        block_on(self.engine.wait_for_blocking(timeout, |status| status.leader.is_some()))?;
         self.leader().ok_or(Error::NoLeader)
     }
 
@@ -350,7 +350,7 @@ impl Cluster {
 
     /// True while this member cannot vote but is about to be promoted, because the cluster is short of the
     /// number set with [`Builder::voters`](super::Builder::voters).
-    pub(crate) fn is_due_a_vote(&self) -> bool {
+    pub(crate) fn awaits_promotion(&self) -> bool {
         self.engine_status().votes.awaits_vote
     }
 

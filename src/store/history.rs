@@ -18,7 +18,7 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
-use crate::state::tree::{Command, Operation, Signed, Transaction, undo, undo_edits};
+use crate::state::tree::{AttributedTransaction, Command, Operation, Transaction, undo, undo_edits};
 use crate::state::watch::{Filter, UndoableHistory};
 
 /// Maximum number of attempts that [`Store::revert`] makes while other writers keep changing the directory.
@@ -149,7 +149,7 @@ impl Store {
     /// Returns the index just before the history begins, and the changes.
     pub(crate) fn recorded_changes(&self, key: &Key, recursive: bool) -> (Index, Vec<Arc<Change>>) {
         let filter = Filter { key: key.clone(), recursive, hidden: false };
-        let recorded = self.engine().state().recorded(Index::default());
+        let recorded = self.engine().state().undoable_from(Index::default());
         let changes = recorded.changes.into_iter().map(|recorded| recorded.change);
         (before(recorded.first), changes.filter(|change| filter.matches(change)).collect())
     }
@@ -250,12 +250,12 @@ impl Store {
     pub(crate) fn view_with_history(&self, from: Index) -> (View, UndoableHistory) {
         let view = self.view();
         let state = self.engine().state();
-        let mut recorded = state.recorded(from);
+        let mut recorded = state.undoable_from(from);
         // A writer applies a change to the tree first, and adds it to the history right afterwards. If the
         // view was taken in between, wait for that writer.
         while recorded.last < view.index() {
             std::thread::yield_now();
-            recorded = state.recorded(from);
+            recorded = state.undoable_from(from);
         }
         recorded.changes.retain(|effect| effect.change.index() <= view.index());
         (view, recorded)
@@ -444,7 +444,7 @@ impl Store {
         // Do not start a revert that a guard or a lack of space would stop halfway. An error that a
         // concurrent write has caused is ignored here, because the conditions of the parts detect such
         // writes.
-        let operations = Signed::from(whole).transaction.operations;
+        let operations = AttributedTransaction::from(whole).transaction.operations;
         let trial = Command::Transaction(Transaction { checks: Vec::new(), operations: operations.clone() });
         if let Err(error) = self.engine().check(&trial)
             && error.index().is_none_or(|index| index == view.index())

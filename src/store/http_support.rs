@@ -12,10 +12,11 @@ use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::base::node::Node;
 use crate::consensus::wal::Identity;
-use crate::engine::{Deadline, Outcome, Pending, SubmitMode, SyncTimes};
+use crate::engine::{Deadline, LatencyHistogram, Outcome, Pending, SubmitMode};
 use crate::error::Error;
 use crate::state::tree::{
-    self, Check, Command, OperationRef, Signature, Signed, TreeError, VERSION_WITH_SIGNATURES,
+    self, AttributedTransaction, Attribution, Check, Command, OperationRef, TreeError,
+    VERSION_WITH_ATTRIBUTION,
 };
 use crate::state::watch::{HistoryExcerpt, Watch, WatchRequest};
 
@@ -92,17 +93,26 @@ impl Store {
     ///
     /// The author is left out if the write touches only keys with a TTL, because such writes are not listed,
     /// and while any member runs a version that cannot decode authors.
-    pub(crate) fn sign(&self, command: Command, author: Option<Author>, note: Option<String>) -> Command {
+    pub(crate) fn attribute(
+        &self,
+        command: Command,
+        author: Option<Author>,
+        note: Option<String>,
+    ) -> Command {
         let records_author = author.is_some()
             && command.operations().any(|operation| self.may_edit(operation))
-            && self.engine().knows_version(VERSION_WITH_SIGNATURES);
+            && self.engine().knows_version(VERSION_WITH_ATTRIBUTION);
         let author = if records_author { author } else { None };
-        if author.is_none() && note.is_none() && !matches!(command, Command::Signed(_)) {
+        if author.is_none() && note.is_none() && !matches!(command, Command::Attributed(_)) {
             return command;
         }
 
-        let signed = Signed::from(command);
-        Signed { signature: Signature { author, note: note.or(signed.signature.note) }, ..signed }.into()
+        let attributed = AttributedTransaction::from(command);
+        AttributedTransaction {
+            attribution: Attribution { author, note: note.or(attributed.attribution.note) },
+            ..attributed
+        }
+        .into()
     }
 
     /// Whether `operation` may create, change or delete a key without a TTL, which would make it an edit.
@@ -125,7 +135,7 @@ impl Store {
         self.engine().check(&command)?;
         let view = self.view();
         let mut changes = Vec::new();
-        let transaction = Signed::from(command).transaction;
+        let transaction = AttributedTransaction::from(command).transaction;
         tree::preview(view.root().clone(), view.index(), self.now(), transaction, |one| {
             changes.push(one.change)
         })?;
@@ -177,7 +187,7 @@ impl Store {
             let status = engine.status().get();
             return (status.works_with_leader(), status.common_version());
         }
-        (true, VERSION_WITH_SIGNATURES)
+        (true, VERSION_WITH_ATTRIBUTION)
     }
 
     /// Whether this member's disk keeps it from following a healthy cluster, so that its clients should fail
@@ -215,8 +225,8 @@ impl Store {
     }
 
     /// Returns up to `count` changes of the history from `index` on.
-    pub(crate) fn past(&self, index: Index, count: usize) -> HistoryExcerpt {
-        self.engine().state().past(index, count)
+    pub(crate) fn history_from(&self, index: Index, count: usize) -> HistoryExcerpt {
+        self.engine().state().history_from(index, count)
     }
 
     /// Returns why a write that adds data would fail now, or `None` if it would be accepted. This can block
@@ -292,7 +302,7 @@ impl Store {
 
     /// Returns two latency statistics: how long fsyncs take, and how long writes take from their arrival
     /// until they are applied. `None` for an in-memory store. This can block while the log is fsynced.
-    pub(crate) fn log_times(&self) -> Option<(SyncTimes, SyncTimes)> {
+    pub(crate) fn log_times(&self) -> Option<(LatencyHistogram, LatencyHistogram)> {
         self.engine().log_status().0.map(|stats| (stats.syncs, stats.commits))
     }
 

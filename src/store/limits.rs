@@ -90,8 +90,8 @@ impl Limits<'_> {
     pub(super) fn operations(self, command: &Command) -> Result<(), Error> {
         use crate::state::tree::{OperationRef, PutMode};
 
-        if let Command::Signed(signed) = command {
-            self.note(signed.signature.note.as_deref().unwrap_or_default())?;
+        if let Command::Attributed(attributed) = command {
+            self.note(attributed.attribution.note.as_deref().unwrap_or_default())?;
         }
         command.operations().try_for_each(|operation| match operation {
             OperationRef::Put(put) => {

@@ -9,7 +9,7 @@ use crate::base::model::ids::MemberId;
 use crate::base::options::{LEARNER, VOTERS};
 use crate::consensus::raft::{Change, LeaderError, LeaderResponse, Request, Role};
 use crate::consensus::voters::Intent;
-use crate::engine::{ClusterStatus, run_blocking};
+use crate::engine::{ClusterStatus, block_on};
 use crate::error::Error;
 use crate::lineage::StopKind;
 
@@ -38,7 +38,7 @@ impl Cluster {
             peer_addresses: addresses.into_iter().map(Into::into).collect(),
             client_addresses: Vec::new(),
         };
-        let added = run_blocking(self.change_blocking(Change::Add(contact)))?;
+        let added = block_on(self.change_blocking(Change::Add(contact)))?;
         added.ok_or_else(|| Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::NoLeader) })
     }
 
@@ -48,7 +48,7 @@ impl Cluster {
     ///
     /// [`Error::Denied`] if it has not caught up, and the errors of [`Cluster::remove`].
     pub fn promote(&self, member: MemberId) -> Result<(), Error> {
-        run_blocking(self.change_blocking(Change::Promote(member))).map(drop)
+        block_on(self.change_blocking(Change::Promote(member))).map(drop)
     }
 
     /// Turns a voter into a learner, which receives all data but does not vote. It stays a learner, even
@@ -59,7 +59,7 @@ impl Cluster {
     /// [`Error::InvalidSetting`] with [`Builder::voters`](super::Builder::voters), because the leader then
     /// chooses who votes. [`Error::Denied`] if no voter would be left, and the errors of [`Cluster::remove`].
     pub fn demote(&self, member: MemberId) -> Result<(), Error> {
-        run_blocking(self.change_blocking(Change::Demote(member))).map(drop)
+        block_on(self.change_blocking(Change::Demote(member))).map(drop)
     }
 
     /// Removes a member permanently. Its id is never reused.
@@ -72,7 +72,7 @@ impl Cluster {
     /// - [`Error::Unavailable`] if the leader did not confirm the change. Check [`members`](Cluster::members)
     ///   for the result.
     pub fn remove(&self, member: MemberId) -> Result<(), Error> {
-        run_blocking(self.change_blocking(Change::Remove(member))).map(drop)
+        block_on(self.change_blocking(Change::Remove(member))).map(drop)
     }
 
     /// Removes this member from the cluster permanently. Call this before you close the store if its data
@@ -103,7 +103,7 @@ impl Cluster {
     /// [`Error::Denied`] if this is the last voter, and the errors of [`Cluster::remove`]. The member then
     /// takes part as before.
     pub fn leave(&self) -> Result<(), Error> {
-        run_blocking(self.leave_blocking())
+        block_on(self.leave_blocking())
     }
 
     pub(super) async fn leave_blocking(&self) -> Result<(), Error> {
@@ -119,7 +119,7 @@ impl Cluster {
             if self.engine.call_leader_blocking(Request::Transfer(None), deadline).await.is_ok() {
                 let _ = self
                     .engine
-                    .wait_for(self.engine.until(deadline), |status| status.role != Role::Leader)
+                    .wait_for_blocking(self.engine.until(deadline), |status| status.role != Role::Leader)
                     .await;
             }
         }
@@ -147,7 +147,7 @@ impl Cluster {
         let status = self.engine_status();
         let mut contact = status.membership.contacts.get(&member).cloned().unwrap_or_default();
         contact.peer_addresses = addresses.into_iter().map(Into::into).collect();
-        run_blocking(self.change_blocking(Change::Update(member, contact))).map(drop)
+        block_on(self.change_blocking(Change::Update(member, contact))).map(drop)
     }
 
     /// Transfers leadership to another member, or to the member with the most complete log if `to` is `None`.
@@ -158,7 +158,7 @@ impl Cluster {
     /// [`Error::Denied`] if the member is not a voter. [`Error::TimedOut`] if leadership was not transferred
     /// in time.
     pub fn transfer(&self, to: Option<MemberId>) -> Result<(), Error> {
-        run_blocking(self.transfer_blocking(to))
+        block_on(self.transfer_blocking(to))
     }
 
     pub(super) async fn transfer_blocking(&self, to: Option<MemberId>) -> Result<(), Error> {
@@ -177,7 +177,7 @@ impl Cluster {
         let is_done = |status: &ClusterStatus| {
             status.leader.is_some() && (status.leader == wanted || to.is_none() && status.leader != before)
         };
-        self.engine.wait_for(self.engine.until(deadline), is_done).await
+        self.engine.wait_for_blocking(self.engine.until(deadline), is_done).await
     }
 
     /// Makes one membership change, and waits until it is complete. Returns the id of an added member.
@@ -190,7 +190,10 @@ impl Cluster {
             Ok(LeaderResponse::Transfer { .. }) => return Ok(None),
             // A member that removes itself may learn of its removal without applying the change.
             Err(unknown @ Error::Unavailable { .. }) if change == Change::Remove(self.member_id()) => {
-                self.engine.wait_for(self.engine.until(deadline), is_removed).await.map_err(|_| unknown)?;
+                self.engine
+                    .wait_for_blocking(self.engine.until(deadline), is_removed)
+                    .await
+                    .map_err(|_| unknown)?;
                 return Ok(None);
             }
             Err(error) => return Err(error),
@@ -201,7 +204,7 @@ impl Cluster {
             let is_settled = status.is_membership_committed && !status.membership.is_joint();
             is_removed(status) || (is_settled && status.membership_index >= entry.index)
         };
-        match self.engine.wait_for(self.engine.until(deadline), is_complete).await {
+        match self.engine.wait_for_blocking(self.engine.until(deadline), is_complete).await {
             Ok(()) => Ok(added),
             Err(cause) => Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(cause) }),
         }

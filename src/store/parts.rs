@@ -14,8 +14,8 @@ use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::error::Error;
 use crate::state::tree::{
-    Check, Command, Expect, Operation, PutMode, Signature, Signed, Transaction, Value, is_permanent,
-    newest_and_count,
+    AttributedTransaction, Attribution, Check, Command, Expect, Operation, PutMode, Transaction, Value,
+    is_permanent, newest_and_count,
 };
 
 /// An upper bound for the tags and lengths that a command needs besides its conditions, operations and note.
@@ -100,7 +100,8 @@ pub(crate) fn interrupted(error: Error) -> Error {
 /// Converts `transaction` to a command with `note`, which may be empty.
 pub(super) fn with_note(transaction: Transaction, note: &str) -> Command {
     let note = if note.is_empty() { None } else { Some(note.to_owned()) };
-    Signed { transaction, advance_to: None, signature: Signature { author: None, note } }.into()
+    AttributedTransaction { transaction, advance_to: None, attribution: Attribution { author: None, note } }
+        .into()
 }
 
 /// Returns the condition that nothing at or below `key` has changed since `view`, not even by a renewal.

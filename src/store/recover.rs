@@ -130,7 +130,7 @@ impl ClusterRecovery {
     ///
     /// Errors of the disk. In any case, the directory is either unchanged or completely recovered.
     pub fn recover(self) -> Result<BackupInfo, Error> {
-        Ok(self.directory.recover(engine::NewHistory::generate())?.into())
+        Ok(self.directory.recover(engine::NewTimeline::generate())?.into())
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::builder::start_member;
+use super::builder::start_member_blocking;
 use super::{Builder, Cluster, ClusterRecovery, Store};
 use crate::base::model::ids::MemberId;
 use crate::base::problem::ProblemKind;
@@ -30,12 +30,12 @@ pub async fn start(
         run(SteppedMember::new(member));
         Ok(Vec::new())
     };
-    start_member(&host, &run, disk, builder.on_wait(on_wait)).await
+    start_member_blocking(&host, &run, disk, builder.on_wait(on_wait)).await
 }
 
 /// The rest of [`Builder::open`].
 pub async fn catch_up(cluster: &Cluster) -> Result<(), Error> {
-    cluster.engine.catch_up().await
+    cluster.engine.catch_up_blocking().await
 }
 
 /// Like [`Cluster::add`] and its siblings. Returns the id of an added member.

@@ -11,7 +11,7 @@ use crate::base::node::Node;
 use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
 use crate::state::tree::{
-    ADVANCED_INDEX_MAX, Check, Command, Expect, Operation, Signature, Signed,
+    ADVANCED_INDEX_MAX, AttributedTransaction, Attribution, Check, Command, Expect, Operation,
     Transaction as TransactionCommand,
 };
 
@@ -98,9 +98,9 @@ impl<'a> Transaction<'a> {
     }
 
     /// Continues a transaction that was put aside with [`Transaction::into_command`].
-    pub(crate) fn resume(store: &'a Store, signed: Signed) -> Self {
-        let Signed { transaction, advance_to, signature } = signed;
-        Self { store, command: Ok(transaction), advance_to, note: signature.note }
+    pub(crate) fn resume(store: &'a Store, attributed: AttributedTransaction) -> Self {
+        let AttributedTransaction { transaction, advance_to, attribution } = attributed;
+        Self { store, command: Ok(transaction), advance_to, note: attribution.note }
     }
 
     /// Adds a condition on the node at `key`. It applies to the state before the first operation.
@@ -268,8 +268,10 @@ impl<'a> Transaction<'a> {
     /// Converts the transaction to a command for the engine. Fails if one of its parts was invalid, or if it
     /// is too large.
     pub(crate) fn into_command(self) -> Result<Command, Error> {
-        let signature = Signature { author: None, note: self.note };
-        let command = Signed { transaction: self.command?, advance_to: self.advance_to, signature }.into();
+        let attribution = Attribution { author: None, note: self.note };
+        let command =
+            AttributedTransaction { transaction: self.command?, advance_to: self.advance_to, attribution }
+                .into();
         self.store.limits().transaction(&command)?;
         Ok(command)
     }

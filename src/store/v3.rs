@@ -23,7 +23,7 @@ use crate::state::tree::v3::{KeyRange, Revision};
 
 /// Result of a v3 write. The outer error is a general failure, such as a missing leader. The inner error
 /// means that the request was evaluated and refused under the rules of v3.
-pub type PendingV3 = Pending<Result<v3::Reply, v3::Error>>;
+pub type PendingV3 = Pending<Result<v3::CommandOutput, v3::Error>>;
 
 /// Consistent, read-only view of all keys at one revision of etcd's v3 API.
 #[cfg(feature = "v3")]

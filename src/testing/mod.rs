@@ -395,7 +395,7 @@ impl Cluster {
 /// Waits until `condition` holds for the status of a member.
 fn wait_for(store: &Store, condition: impl Fn(&ClusterStatus) -> bool) -> Result<(), Error> {
     let Some(engine) = store.engine().cluster() else { return Ok(()) };
-    let waited = crate::engine::run_blocking(engine.wait_for(START_TIMEOUT, condition));
+    let waited = crate::engine::block_on(engine.wait_for_blocking(START_TIMEOUT, condition));
     if waited.is_err() {
         check_spare_sockets()?;
     }

@@ -58,7 +58,7 @@ impl TlsClient {
 
         let builder = ClientConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-        let builder = match verifier::of_servers(trusted) {
+        let builder = match verifier::server_cert_verifier(trusted) {
             Ok(verifier) => builder.dangerous().with_custom_certificate_verifier(verifier),
             // Without CAs, the client trusts no server.
             Err(_) => builder.with_root_certificates(RootCertStore::empty()),
@@ -73,7 +73,7 @@ impl TlsClient {
                 match builder.clone().with_client_auth_cert(chain.clone(), private_key.clone_key()) {
                     // etcd accepts X.509 version 1 certificates, but rustls cannot parse them. Present such a
                     // certificate without checking that it matches the key.
-                    Err(error) if verifier::is_old_version(&error) => {
+                    Err(error) if verifier::is_x509_v1(&error) => {
                         let signer = any_supported_type(&private_key).map_err(io::Error::other)?;
                         let unchecked = SingleCertAndKey::from(CertifiedKey::new(chain, signer));
                         builder.with_client_cert_resolver(Arc::new(unchecked))

@@ -74,7 +74,7 @@ impl ClientTls {
     /// Creates the options from the command-line flags of `spinney`. The paths may stay relative, because
     /// the CLI never changes its working directory.
     #[cfg(feature = "client")]
-    pub(crate) fn of_program(ca: Option<PathBuf>, own: Option<(PathBuf, PathBuf)>) -> io::Result<Self> {
+    pub(crate) fn from_cli_flags(ca: Option<PathBuf>, own: Option<(PathBuf, PathBuf)>) -> io::Result<Self> {
         Self::from_files(ClientFiles { ca, own })
     }
 

@@ -351,13 +351,15 @@ fn read(certificate: &Path, key: &Path, ca_file: Option<&Path>) -> io::Result<Lo
     // `servers` verifies the other end of outgoing connections, and `members` the other end of incoming ones.
     let (servers, members) = match ca_file {
         Some(path) => {
-            let as_client = verifier::of_clients(trusted.clone()).map_err(|error| unusable(path, error))?;
-            let as_server = verifier::of_servers(trusted.clone()).map_err(|error| unusable(path, error))?;
+            let as_client =
+                verifier::client_cert_verifier(trusted.clone()).map_err(|error| unusable(path, error))?;
+            let as_server =
+                verifier::server_cert_verifier(trusted.clone()).map_err(|error| unusable(path, error))?;
             (Arc::clone(&as_server), Some(Arc::new(MemberVerifier { as_client, as_server })))
         }
         None => {
             let none = |error| io::Error::other(format!("the system trusts no CAs: {error}"));
-            (verifier::of_servers(system_cas()).map_err(none)?, None)
+            (verifier::server_cert_verifier(system_cas()).map_err(none)?, None)
         }
     };
 

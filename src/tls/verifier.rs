@@ -22,7 +22,7 @@ use super::provider;
 use crate::base::model::ids::Timestamp;
 
 /// Creates a verifier of server certificates, for a client.
-pub(crate) fn of_servers(
+pub(crate) fn server_cert_verifier(
     trusted: Vec<CertificateDer<'static>>,
 ) -> Result<Arc<dyn ServerCertVerifier>, VerifierBuilderError> {
     let verifier = WebPkiServerVerifier::builder_with_provider(roots(&trusted), provider()).build()?;
@@ -31,7 +31,7 @@ pub(crate) fn of_servers(
 
 /// Creates a verifier of client certificates, for a server.
 #[cfg(feature = "tls")]
-pub(crate) fn of_clients(
+pub(crate) fn client_cert_verifier(
     trusted: Vec<CertificateDer<'static>>,
 ) -> Result<Arc<dyn ClientCertVerifier>, VerifierBuilderError> {
     let verifier = WebPkiClientVerifier::builder_with_provider(roots(&trusted), provider()).build()?;
@@ -60,7 +60,7 @@ pub(super) fn verify_for_any_host(
 /// Returns an explanation if the extended key usage of `certificate` excludes servers, whoever has issued it.
 #[cfg(feature = "tls")]
 pub(crate) fn why_unsuitable_for_server(certificate: &CertificateDer<'static>) -> Option<String> {
-    let verifier = of_servers(vec![certificate.clone()]).ok()?;
+    let verifier = server_cert_verifier(vec![certificate.clone()]).ok()?;
     match verify_for_any_host(&*verifier, certificate, &[], UnixTime::now()) {
         Err(Error::InvalidCertificate(
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
@@ -106,7 +106,7 @@ pub(crate) fn is_ca_certificate(error: &Error) -> bool {
 }
 
 /// Returns true if a certificate was rejected because it uses X.509 version 1.
-pub(crate) fn is_old_version(error: &Error) -> bool {
+pub(crate) fn is_x509_v1(error: &Error) -> bool {
     is_webpki(error, "UnsupportedCertVersion")
 }
 
@@ -115,7 +115,7 @@ pub(crate) fn is_old_version(error: &Error) -> bool {
 pub(crate) fn explain(error: &Error) -> String {
     let what = if is_ca_certificate(error) {
         "it is a CA's own certificate, which is not among the trusted ones"
-    } else if is_old_version(error) {
+    } else if is_x509_v1(error) {
         "it is of version 1, which cannot contain host names"
     } else {
         return message(error);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use spinney::internals::raft::{Change, LeaderError, LeaderResponse, Request};
-use spinney::internals::replica::{CallerAnswer, ReplicaInput};
+use spinney::internals::replica::{CallerResponse, ReplicaInput};
 use spinney::{LogIndex, MemberId};
 
 use crate::replicas::{FIRST, Replicas, contact, three_voters};
@@ -11,7 +11,7 @@ use crate::replicas::{FIRST, Replicas, contact, three_voters};
 fn request_add(replicas: &mut Replicas, member: MemberId, name: &str, expected: Option<LogIndex>) -> u64 {
     let token = replicas.token();
     let request = Request::Change { changes: vec![Change::Add(contact(name))], expected };
-    replicas.step(member, ReplicaInput::Ask { token, request });
+    replicas.step(member, ReplicaInput::LeaderRequest { token, request });
     token
 }
 
@@ -21,7 +21,7 @@ fn response(
     token: u64,
 ) -> Option<Result<LeaderResponse, LeaderError>> {
     match replicas.members[&member].responses.get(&token)? {
-        CallerAnswer::FromLeader(result) => Some(result.clone()),
+        CallerResponse::FromLeader(result) => Some(result.clone()),
         other => panic!("{other:?}"),
     }
 }

@@ -6,7 +6,7 @@ use crate::replicas::{FIRST, Replicas, three_voters};
 use spinney::MemberId;
 use spinney::internals::codec;
 use spinney::internals::raft::{Envelope, Message, Role};
-use spinney::internals::replica::{CallerAnswer, ReplicaConfig, ReplicaInput};
+use spinney::internals::replica::{CallerResponse, ReplicaConfig, ReplicaInput};
 use spinney::internals::tree::Command;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -133,7 +133,7 @@ fn a_write_succeeds_at_a_member_that_gets_late_messages_of_a_new_leader() {
     replicas.pass(100);
     assert_eq!(ahead_ms(&replicas, FIRST), 0);
     let response = &replicas.member(FIRST).responses[&token];
-    assert!(matches!(response, CallerAnswer::Written { .. }), "{response:?}");
+    assert!(matches!(response, CallerResponse::Written { .. }), "{response:?}");
 }
 
 /// The entry may be one of an earlier leader whose clock was ahead, and the next leader may not have it.

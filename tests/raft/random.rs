@@ -116,11 +116,11 @@ fn random_step(cluster: &mut Cluster, (kind, a, b, number): Draw, events: &mut V
                 _ => Change::Remove(other),
             };
             let request = Request::Change { changes: vec![change], expected: None };
-            cluster.step(leader, Input::Ask { token: number, request }, events);
+            cluster.step(leader, Input::LeaderRequest { token: number, request }, events);
         }
         30 => {
             let request = Request::Transfer((b < 128).then_some(other));
-            cluster.step(member, Input::Ask { token: number, request }, events);
+            cluster.step(member, Input::LeaderRequest { token: number, request }, events);
         }
         32..=33 => {
             // Some time without faults, in which members can exchange messages.
@@ -136,7 +136,7 @@ fn random_step(cluster: &mut Cluster, (kind, a, b, number): Draw, events: &mut V
             let spaces = [LogSpace::Full, LogSpace::Soon, LogSpace::Enough];
             let space = *pick(&spaces, number).unwrap();
             cluster.step(member, Input::Space { member: other, space }, events);
-            cluster.step(member, Input::Stuck { member: other, is_stuck: number % 2 == 0 }, events);
+            cluster.step(member, Input::Stalled { member: other, is_stalled: number % 2 == 0 }, events);
         }
         _ => {
             // Starts a member that was added.
@@ -161,7 +161,7 @@ fn heal(cluster: &mut Cluster, events: &mut Vec<Event>) {
         cluster.machine(member).syncs_at_once = true;
         for other in cluster.members.keys().copied().collect::<Vec<_>>() {
             cluster.step(other, Input::Space { member, space: LogSpace::Enough }, events);
-            cluster.step(other, Input::Stuck { member, is_stuck: false }, events);
+            cluster.step(other, Input::Stalled { member, is_stalled: false }, events);
         }
         cluster.sync(member, usize::MAX, events);
     }
@@ -291,9 +291,9 @@ fn any_input(me: MemberId, (kind, a, b, number): Draw) -> Input {
     };
     let message = match kind % 24 {
         0 => Message::PreVote { term: Term::new(value(0)), last: id(8) },
-        1 => Message::PreVoteAnswer { term: Term::new(value(0)), granted: b % 2 > 0 },
+        1 => Message::PreVoteResponse { term: Term::new(value(0)), granted: b % 2 > 0 },
         2 => Message::Vote { boot, last: id(0), is_transfer: b % 2 > 0 },
-        3 => Message::VoteAnswer { boot, granted: b % 2 > 0 },
+        3 => Message::VoteResponse { boot, granted: b % 2 > 0 },
         4..=9 => Message::Append {
             prev: EntryId { term: Term::new(value(0)), index: LogIndex::new(value(4)) },
             entries: entries(b),
@@ -302,7 +302,7 @@ fn any_input(me: MemberId, (kind, a, b, number): Draw) -> Input {
             round: value(36),
             clock: Timestamp::new(value(40)),
         },
-        10..=12 => Message::AppendAnswer {
+        10..=12 => Message::AppendResponse {
             outcome: match b % 2 {
                 0 => AppendOutcome::Matched(LogIndex::new(value(0))),
                 _ => AppendOutcome::Missing { prev: LogIndex::new(value(0)), hint: id(8) },
@@ -318,9 +318,9 @@ fn any_input(me: MemberId, (kind, a, b, number): Draw) -> Input {
             commands: vec![Command(vec![b; usize::from(b)].into()); usize::from(b % 4)],
             deadline: (b % 3 == 0).then_some(Timestamp::new(value(8))),
         },
-        14 => Message::ForwardAnswer { boot, next: (b % 2 > 0).then_some(value(0)) },
+        14 => Message::ForwardResponse { boot, next: (b % 2 > 0).then_some(value(0)) },
         15 => Message::ReadIndex { boot, number: value(0) },
-        16 => Message::ReadIndexAnswer { boot, number: value(0), index: LogIndex::new(value(4)) },
+        16 => Message::ReadIndexResponse { boot, number: value(0), index: LogIndex::new(value(4)) },
         17 => Message::SnapshotOffer { snapshot: id(0) },
         18 => Message::SnapshotRequest { snapshot: id(0), offset: value(8) },
         19 => Message::SnapshotChunk {
@@ -330,7 +330,7 @@ fn any_input(me: MemberId, (kind, a, b, number): Draw) -> Input {
             is_last: b % 2 > 0,
         },
         20 => Message::TimeoutNow { last: id(0) },
-        21 => Message::Ask {
+        21 => Message::LeaderRequest {
             token: value(0),
             request: match b % 3 {
                 0 => Request::Transfer(Some(MemberId::new(value(4)))),
@@ -339,7 +339,7 @@ fn any_input(me: MemberId, (kind, a, b, number): Draw) -> Input {
                 }
             },
         },
-        22 => Message::Answer {
+        22 => Message::LeaderResponse {
             token: value(0),
             result: match b % 2 {
                 0 => Err(LeaderError::NotNow),

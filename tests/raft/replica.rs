@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::replicas::{Replicas, VALUE_BYTES, key_of, three_voters};
 use spinney::internals::raft::{self, Change, Envelope, Message, ProposalError, Request};
 use spinney::internals::replica::{
-    BackgroundJob, CallerAnswer, JobResult, Replica, ReplicaConfig, ReplicaInput, StartMode,
+    BackgroundJob, CallerResponse, JobResult, Replica, ReplicaConfig, ReplicaInput, StartMode,
 };
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, SnapshotReader, WalConfig, WalError};
 use spinney::{LogIndex, MemberId, Term};
@@ -78,14 +78,14 @@ fn a_snapshot_that_cannot_be_renamed_is_sent_again_and_a_read_waits_for_it() {
         it.disk.names().unwrap().iter().any(|name| name.ends_with(".snap")),
         "the check failed too early"
     );
-    replicas.step(learner, ReplicaInput::Done(checked));
+    replicas.step(learner, ReplicaInput::JobDone(checked));
     let it = replicas.member(learner);
     assert_eq!(it.replica.applied().index, LogIndex::default());
     assert!(!it.responses.contains_key(&token), "the read is served from an empty tree");
     replicas.pass(400);
     assert_eq!(replicas.applied(learner), replicas.applied(LEADER));
     let response = replicas.member(learner).responses.get(&token);
-    assert!(matches!(response, Some(CallerAnswer::Readable)), "{response:?}");
+    assert!(matches!(response, Some(CallerResponse::Readable)), "{response:?}");
 }
 
 #[test]
@@ -93,13 +93,13 @@ fn a_read_that_waits_for_a_snapshot_is_refused_when_nothing_can_be_written() {
     let (mut replicas, learner, token) = with_waiting_read();
     replicas.step(learner, ReplicaInput::Synced(Err(WalError::Poisoned)));
     let checked = replicas.member(learner).jobs.pop_front().unwrap().run();
-    replicas.step(learner, ReplicaInput::Done(checked));
+    replicas.step(learner, ReplicaInput::JobDone(checked));
     let it = replicas.member(learner);
     assert!(it.failure.is_some(), "the disk did not fail");
     assert_eq!(it.replica.applied().index, LogIndex::default());
     let response = it.responses.get(&token);
     assert!(
-        matches!(response, Some(CallerAnswer::Refused(ProposalError::Stopped))),
+        matches!(response, Some(CallerResponse::Refused(ProposalError::Stopped))),
         "the response is {response:?} from an empty tree"
     );
 }
@@ -133,7 +133,7 @@ fn a_read_that_waits_for_an_unreadable_entry_is_refused() {
     assert!(matches!(it.failure.as_deref(), Some(WalError::Damaged { .. })), "{:?}", it.failure);
     let response = it.responses.get(&token);
     assert!(
-        matches!(response, Some(CallerAnswer::Refused(ProposalError::Stopped))),
+        matches!(response, Some(CallerResponse::Refused(ProposalError::Stopped))),
         "the response is {response:?} without the entry"
     );
 }
@@ -191,7 +191,7 @@ fn a_snapshot_of_another_leader_does_not_overwrite_one_that_is_being_checked() {
             let envelope = Envelope { from: MemberId::new(2), to: learner, term, message };
             replicas.step(learner, ReplicaInput::Receive(envelope));
         }
-        replicas.step(learner, ReplicaInput::Done(check.unwrap_or_else(BackgroundJob::run)));
+        replicas.step(learner, ReplicaInput::JobDone(check.unwrap_or_else(BackgroundJob::run)));
 
         assert_eq!(replicas.applied(learner), snapshot.index, "{is_checked_before}");
         let installed = replicas.member(learner).disk.content(&name);
@@ -235,7 +235,7 @@ fn a_missing_snapshot_is_saved_again_and_not_requested_all_the_time() {
     assert_eq!(replicas.applied(learner), LogIndex::default());
     replicas.member(LEADER).held = None;
     let saved = replicas.member(LEADER).jobs.pop_front().expect("the snapshot is saved again").run();
-    replicas.step(LEADER, ReplicaInput::Done(saved));
+    replicas.step(LEADER, ReplicaInput::JobDone(saved));
     replicas.pass(200);
     assert_eq!(replicas.applied(learner), replicas.applied(LEADER));
 }
@@ -287,7 +287,10 @@ fn the_only_member_that_is_left_responds_to_each_caller_with_its_own_write() {
     let mut tokens = replicas.write(LEADER, 2);
     let changes = vec![Change::Remove(learner)];
     let token = replicas.token();
-    replicas.step(LEADER, ReplicaInput::Ask { token, request: Request::Change { changes, expected: None } });
+    replicas.step(
+        LEADER,
+        ReplicaInput::LeaderRequest { token, request: Request::Change { changes, expected: None } },
+    );
     assert!(replicas.member(LEADER).replica.raft().membership().is_alone(LEADER), "there are other members");
     tokens.extend(replicas.write(LEADER, 1));
     replicas.resume_syncs(LEADER);
@@ -297,7 +300,7 @@ fn the_only_member_that_is_left_responds_to_each_caller_with_its_own_write() {
 
     for token in tokens {
         let response = replicas.member(LEADER).responses.get(&token);
-        let Some(CallerAnswer::Written { result: Ok(changes), .. }) = response else {
+        let Some(CallerResponse::Written { result: Ok(changes), .. }) = response else {
             panic!("{token}: {response:?}")
         };
         assert_eq!(changes[0].key(), &key_of(token), "the response to {token}");
@@ -309,7 +312,7 @@ fn a_batch_of_proposals_may_be_larger_than_a_log_record() {
     let mut replicas = Replicas::alone(options());
     let followers = [(); 2].map(|()| replicas.add_voter(LEADER));
     let leader = replicas.member(LEADER).replica.raft();
-    assert!(leader.membership().voters.len() == 3 && leader.can_hand_over());
+    assert!(leader.membership().voters.len() == 3 && leader.has_healthy_peer_quorum());
 
     for member in [LEADER, followers[0]] {
         let tokens = replicas.write_together(member, 3 * options().wal.segment_bytes as usize / VALUE_BYTES);
@@ -317,7 +320,7 @@ fn a_batch_of_proposals_may_be_larger_than_a_log_record() {
         for token in tokens {
             let response = replicas.member(member).responses.get(&token);
             assert!(
-                matches!(response, Some(CallerAnswer::Written { result: Ok(_), .. })),
+                matches!(response, Some(CallerResponse::Written { result: Ok(_), .. })),
                 "{member}: {response:?}"
             );
         }

@@ -8,7 +8,7 @@ use spinney::internals::codec;
 use spinney::internals::entry::{MemberAddresses, Membership};
 use spinney::internals::raft::{Change, Envelope, Request};
 use spinney::internals::replica::{
-    BackgroundJob, CallerAnswer, CallerCommand, ClockReading, Replica, ReplicaConfig, ReplicaInput,
+    BackgroundJob, CallerCommand, CallerResponse, ClockReading, Replica, ReplicaConfig, ReplicaInput,
     ReplicaOutput, StartMode, SyncJob,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
@@ -27,7 +27,7 @@ pub(crate) struct Member {
     pub(crate) replica: Replica,
     pub(crate) disk: SimulatedDisk,
     /// Responses by the token of the call.
-    pub(crate) responses: BTreeMap<u64, CallerAnswer>,
+    pub(crate) responses: BTreeMap<u64, CallerResponse>,
     /// Error after which the replica has stopped writing.
     pub(crate) failure: Option<Arc<WalError>>,
     /// Name of the jobs that wait until the test runs them.
@@ -89,7 +89,7 @@ impl Replicas {
         let first = MemberId::new(1);
         let mut replicas =
             Self { members: BTreeMap::new(), wire: VecDeque::new(), options, now: 1_000, next_token: 1 };
-        replicas.open(first, StartMode::Found(Membership::initial([(first, contact("first"))])));
+        replicas.open(first, StartMode::NewCluster(Membership::initial([(first, contact("first"))])));
         replicas.step(first, ReplicaInput::Campaign);
         replicas
     }
@@ -137,7 +137,10 @@ impl Replicas {
         self.open(learner, StartMode::Join);
         let changes = vec![Change::Add(contact(&format!("learner {learner}")))];
         let token = self.token();
-        self.step(leader, ReplicaInput::Ask { token, request: Request::Change { changes, expected: None } });
+        self.step(
+            leader,
+            ReplicaInput::LeaderRequest { token, request: Request::Change { changes, expected: None } },
+        );
         assert!(self.member(leader).replica.raft().membership().learners.contains(&learner));
         learner
     }
@@ -147,7 +150,10 @@ impl Replicas {
         let voter = self.add_learner(leader);
         self.pass(100);
         let (token, changes) = (self.token(), vec![Change::Promote(voter)]);
-        self.step(leader, ReplicaInput::Ask { token, request: Request::Change { changes, expected: None } });
+        self.step(
+            leader,
+            ReplicaInput::LeaderRequest { token, request: Request::Change { changes, expected: None } },
+        );
         self.pass(100);
         voter
     }
@@ -254,8 +260,8 @@ impl Replicas {
                     self.step(member, ReplicaInput::Synced(synced));
                 }
                 ReplicaOutput::Run(job) if it.held == Some(job.name()) => it.jobs.push_back(job),
-                ReplicaOutput::Run(job) => self.step(member, ReplicaInput::Done(job.run())),
-                ReplicaOutput::Answer { token, answer } => drop(it.responses.insert(token, answer)),
+                ReplicaOutput::Run(job) => self.step(member, ReplicaInput::JobDone(job.run())),
+                ReplicaOutput::Response { token, response } => drop(it.responses.insert(token, response)),
                 ReplicaOutput::Failed(error) => it.failure = Some(error),
                 ReplicaOutput::Fault { member: peer, what } => panic!("{peer}: {what}"),
                 _ => {}

@@ -93,7 +93,7 @@ impl Runner {
         self.token += 1;
         let request = Request::Change { changes, expected: expected.map(LogIndex::new) };
         if self.checks_voters {
-            return self.step(member, Input::Ask { token: self.token, request });
+            return self.step(member, Input::LeaderRequest { token: self.token, request });
         }
         let mut events = Vec::new();
         self.cluster.request_with_instant_check(member, self.token, request, &mut events);
@@ -242,7 +242,7 @@ impl goldenscript::Runner for Runner {
                 let to = args.next_pos().map(|arg| parse(arg)).transpose()?;
                 self.token += 1;
                 let request = Request::Transfer(to);
-                events = self.step(via, Input::Ask { token: self.token, request });
+                events = self.step(via, Input::LeaderRequest { token: self.token, request });
             }
             "tick" => {
                 let count = key(&mut args, "for")?.unwrap_or(1);
@@ -324,7 +324,7 @@ impl goldenscript::Runner for Runner {
                 for other in
                     self.cluster.members.keys().copied().filter(|other| *other != member).collect::<Vec<_>>()
                 {
-                    self.cluster.step(other, Input::Stuck { member, is_stuck: true }, &mut events);
+                    self.cluster.step(other, Input::Stalled { member, is_stalled: true }, &mut events);
                 }
             }
             "crash" => {

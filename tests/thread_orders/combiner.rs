@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::test_sizes::quick_and_long;
-use subject::{Combiner, TurnResult};
+use subject::{Combiner, RunOutcome};
 
 /// Replaces `src/engine/cluster/driver/sync_primitives.rs`. As there, a panic does not poison the lock.
 mod sync_primitives {
@@ -98,7 +98,7 @@ fn push_events(threads: usize, events: usize, events_per_iteration: usize) {
             shuttle::thread::spawn(move || {
                 for n in 0..events {
                     queue.events.lock().unwrap().push(thread * events + n);
-                    if combiner.run(State::iteration) == TurnResult::MoreEvents {
+                    if combiner.run(State::iteration) == RunOutcome::MoreEvents {
                         wake_ups.fetch_add(1, Ordering::SeqCst);
                     }
                 }
@@ -112,7 +112,7 @@ fn push_events(threads: usize, events: usize, events_per_iteration: usize) {
     // test.
     while wake_ups.swap(0, Ordering::SeqCst) > 0 {
         combiner.wait_and_run(State::iteration).unwrap();
-        if combiner.run(State::iteration) == TurnResult::MoreEvents {
+        if combiner.run(State::iteration) == RunOutcome::MoreEvents {
             wake_ups.fetch_add(1, Ordering::SeqCst);
         }
     }
@@ -141,7 +141,7 @@ fn no_iteration_runs_after_a_panic() {
             combiner.start(Box::new(7));
             let ran = catch_unwind(AssertUnwindSafe(|| combiner.run(|_| panic!("half done"))));
             assert!(ran.is_err());
-            assert_eq!(combiner.run(|_| true), TurnResult::Done);
+            assert_eq!(combiner.run(|_| true), RunOutcome::Done);
             assert!(combiner.wait_and_run(|_| true).is_none() && combiner.stop().is_none());
         },
         1,

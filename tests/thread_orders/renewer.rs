@@ -23,7 +23,7 @@ use spinney::internals::tree::{Command, Transaction, Tree};
 use spinney::{Error, Key, Loss, Timestamp};
 
 use crate::test_sizes::quick_and_long;
-use subject::{Backend, Renewer, Ticket};
+use subject::{Backend, Renewer, RenewerHandle};
 
 const TTL: Duration = Duration::from_secs(10);
 
@@ -122,10 +122,10 @@ impl Backend for Arc<Store> {
     type Write = Write;
 
     fn now(&self) -> Now {
-        let running = Duration::from_millis(self.time_ms.load(Ordering::SeqCst));
+        let monotonic = Duration::from_millis(self.time_ms.load(Ordering::SeqCst));
         let tree = &self.state.lock().unwrap().tree;
         Now {
-            time: Time { running, ..Time::default() },
+            time: Time { monotonic, ..Time::default() },
             root: tree.root().clone(),
             index: tree.index(),
             cluster: Default::default(),
@@ -162,7 +162,7 @@ impl Wake for Unpark {
     }
 }
 
-type Lease = Arc<Ticket<Arc<Store>>>;
+type Lease = Arc<RenewerHandle<Arc<Store>>>;
 
 /// Runs `test` in many interleavings, beside the threads of the renewer and of the store. Time passes up to
 /// `end`.

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use crate::test_sizes::quick_and_long;
-use latch::{NextLatch, Opener};
+use latch::{LatchOpener, NextLatch};
 use oneshot::Oneshot;
 use subject::WriteQueue;
 
@@ -122,7 +122,7 @@ struct Write {
     /// `None` if the caller writes on its own thread.
     result: Option<Arc<Oneshot<usize>>>,
     /// `Some` if the caller waits at a latch.
-    opener: Option<Opener>,
+    opener: Option<LatchOpener>,
 }
 
 /// Engine of the test.
@@ -178,7 +178,7 @@ fn push(
     engine: &Engine,
     caller: usize,
     number: usize,
-    opener: Option<Opener>,
+    opener: Option<LatchOpener>,
 ) -> Option<Arc<Oneshot<usize>>> {
     let result = Oneshot::new();
     engine.queue.push(Write { caller, number, result: Some(Arc::clone(&result)), opener }, 1).ok()?;

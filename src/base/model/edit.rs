@@ -76,7 +76,7 @@ impl fmt::Display for Author {
 
 /// Author and note of a write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Signature {
+pub struct Attribution {
     /// Who made the write. In a command of the log, `None` means that the author is the member that proposed
     /// the command.
     pub author: Option<Author>,

@@ -119,7 +119,7 @@ pub struct LogPosition {
 impl LogPosition {
     /// Combines two positions by taking the maximum of each field separately.
     #[must_use]
-    pub fn later_of_each(self, other: Self) -> Self {
+    pub fn fieldwise_max(self, other: Self) -> Self {
         Self { term: self.term.max(other.term), last: self.last.max(other.last) }
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::ids::{Index, Timestamp};
 use super::key::Key;
-use super::stamp::Revision;
+use super::v3_metadata::Revision;
 use crate::base::node::Node;
 
 /// How many changes, nodes or watchers are prefetched into the CPU cache as a group, before they are handled

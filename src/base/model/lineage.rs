@@ -39,13 +39,13 @@ pub const TIMELINES_MAX: usize = 16;
 ///
 /// The text form is a single word of ASCII, which fits into an HTTP header or a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Vec<HistoryId>", into = "Vec<HistoryId>")]
-pub struct Lineage(Vec<HistoryId>);
+#[serde(try_from = "Vec<TimelineId>", into = "Vec<TimelineId>")]
+pub struct Lineage(Vec<TimelineId>);
 
 /// Identifies one timeline, which is the life of a store from its creation, restore or recovery onwards. Ids
 /// are ordered by the time at which their timelines began.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct HistoryId {
+pub struct TimelineId {
     /// When the timeline began. Zero if the time was not recorded.
     began: Timestamp,
     cluster: ClusterId,
@@ -53,7 +53,7 @@ pub struct HistoryId {
     incarnation: u64,
 }
 
-impl HistoryId {
+impl TimelineId {
     /// Returns whether both ids name the same timeline. `began` is ignored, because it is lost when an older
     /// version of Spinney writes a snapshot.
     fn is_same(&self, other: &Self) -> bool {
@@ -75,7 +75,7 @@ pub enum Relation {
     /// Both were restored or recovered from a common ancestor, and this store last.
     LaterSibling,
     /// The two stores are unrelated: they share no ancestor.
-    Stranger,
+    Foreign,
     /// At least one of the two lineages is unknown, so they cannot be compared.
     Unknown,
 }
@@ -84,13 +84,13 @@ impl Lineage {
     /// Returns the lineage of a store that has no ancestors, and is identified by its cluster id alone.
     #[must_use]
     pub fn of_cluster(cluster: ClusterId) -> Self {
-        Self(vec![HistoryId { began: Timestamp::default(), cluster, incarnation: 0 }])
+        Self(vec![TimelineId { began: Timestamp::default(), cluster, incarnation: 0 }])
     }
 
     /// Returns the lineage of a new cluster whose id is not unique. `incarnation` must be random.
     #[must_use]
-    pub fn stamped(cluster: ClusterId, incarnation: u64, now: Timestamp) -> Self {
-        Self(vec![HistoryId { began: now, cluster, incarnation: incarnation.max(1) }])
+    pub fn with_incarnation(cluster: ClusterId, incarnation: u64, now: Timestamp) -> Self {
+        Self(vec![TimelineId { began: now, cluster, incarnation: incarnation.max(1) }])
     }
 
     /// Returns the lineage that this data gets when it is restored or recovered under the new id `cluster`.
@@ -100,7 +100,7 @@ impl Lineage {
         // related lineages could supersede each other in a cycle.
         let earliest = self.0.last().map_or(0, |parent| parent.began.get().saturating_add(1));
         let mut timelines = self.0.clone();
-        timelines.push(HistoryId { began: now.max(Timestamp::new(earliest)), cluster, incarnation: 0 });
+        timelines.push(TimelineId { began: now.max(Timestamp::new(earliest)), cluster, incarnation: 0 });
         if timelines.len() > TIMELINES_MAX {
             timelines.remove(1);
         }
@@ -121,7 +121,7 @@ impl Lineage {
         } else if self.contains(theirs) {
             Relation::Descendant
         } else if !self.0.iter().any(|timeline| other.contains(timeline)) {
-            Relation::Stranger
+            Relation::Foreign
         } else if own < theirs {
             Relation::EarlierSibling
         } else {
@@ -129,7 +129,7 @@ impl Lineage {
         }
     }
 
-    fn contains(&self, timeline: &HistoryId) -> bool {
+    fn contains(&self, timeline: &TimelineId) -> bool {
         self.0.iter().any(|own| own.is_same(timeline))
     }
 
@@ -149,7 +149,7 @@ impl Lineage {
     /// cluster id. Versions before 0.4 cannot be members of such a cluster, because their snapshots would
     /// drop the incarnation id.
     #[must_use]
-    pub fn is_stamped(&self) -> bool {
+    pub fn has_incarnation(&self) -> bool {
         self.0.last().is_some_and(|current| current.incarnation != 0)
     }
 
@@ -162,19 +162,19 @@ impl Lineage {
     /// Returns the oldest timeline, which began when the store was first created. `None` if the lineage is
     /// unknown.
     #[must_use]
-    pub fn origin(&self) -> Option<HistoryId> {
+    pub fn origin(&self) -> Option<TimelineId> {
         self.0.first().copied()
     }
 
     /// Describes the data for people, such as `cluster 6f1c… (restored or recovered at 2026-03-01T10:00:00Z)`.
     #[must_use]
     pub fn describe(&self) -> String {
-        let Some(HistoryId { began, cluster, .. }) = self.0.last() else {
+        let Some(TimelineId { began, cluster, .. }) = self.0.last() else {
             return "an unknown cluster".to_owned();
         };
         if self.has_ancestors() {
             format!("cluster {cluster} (restored or recovered at {began})")
-        } else if self.is_stamped() {
+        } else if self.has_incarnation() {
             format!("cluster {cluster} (created at {began})")
         } else {
             format!("cluster {cluster}")
@@ -194,10 +194,10 @@ impl fmt::Display for InvalidLineage {
 
 impl std::error::Error for InvalidLineage {}
 
-impl TryFrom<Vec<HistoryId>> for Lineage {
+impl TryFrom<Vec<TimelineId>> for Lineage {
     type Error = InvalidLineage;
 
-    fn try_from(timelines: Vec<HistoryId>) -> Result<Self, InvalidLineage> {
+    fn try_from(timelines: Vec<TimelineId>) -> Result<Self, InvalidLineage> {
         if timelines.len() > TIMELINES_MAX {
             return Err(InvalidLineage);
         }
@@ -205,7 +205,7 @@ impl TryFrom<Vec<HistoryId>> for Lineage {
     }
 }
 
-impl From<Lineage> for Vec<HistoryId> {
+impl From<Lineage> for Vec<TimelineId> {
     fn from(lineage: Lineage) -> Self {
         lineage.0
     }
@@ -215,7 +215,7 @@ impl From<Lineage> for Vec<HistoryId> {
 /// lineage is empty.
 impl fmt::Display for Lineage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (position, HistoryId { began, cluster, incarnation }) in self.0.iter().enumerate() {
+        for (position, TimelineId { began, cluster, incarnation }) in self.0.iter().enumerate() {
             let separator = if position == 0 { "" } else { "." };
             write!(f, "{separator}{cluster}-{incarnation:x}-{:x}", began.get())?;
         }
@@ -235,10 +235,10 @@ impl FromStr for Lineage {
     }
 }
 
-fn parse_timeline(text: &str) -> Option<HistoryId> {
+fn parse_timeline(text: &str) -> Option<TimelineId> {
     let (cluster, rest) = text.split_once('-')?;
     let (incarnation, began) = rest.split_once('-')?;
-    Some(HistoryId {
+    Some(TimelineId {
         began: Timestamp::new(u64::from_str_radix(began, 16).ok()?),
         cluster: ClusterId::new(u128::from_str_radix(cluster, 16).ok()?),
         incarnation: u64::from_str_radix(incarnation, 16).ok()?,
@@ -251,7 +251,7 @@ mod tests {
     use crate::base::model::codec;
 
     fn created(incarnation: u64) -> Lineage {
-        Lineage::stamped(ClusterId::new(1), incarnation, Timestamp::new(100))
+        Lineage::with_incarnation(ClusterId::new(1), incarnation, Timestamp::new(100))
     }
 
     fn restored(from: &Lineage, cluster: u128, time: u64) -> Lineage {
@@ -269,8 +269,8 @@ mod tests {
             (&first, &friday, Relation::Ancestor, Relation::Descendant),
             (&monday, &tuesday, Relation::EarlierSibling, Relation::LaterSibling),
             (&tuesday, &friday, Relation::EarlierSibling, Relation::LaterSibling),
-            (&first, &created(8), Relation::Stranger, Relation::Stranger),
-            (&first, &Lineage::of_cluster(ClusterId::new(1)), Relation::Stranger, Relation::Stranger),
+            (&first, &created(8), Relation::Foreign, Relation::Foreign),
+            (&first, &Lineage::of_cluster(ClusterId::new(1)), Relation::Foreign, Relation::Foreign),
             (&monday, &Lineage::of_cluster(ClusterId::new(2)), Relation::Same, Relation::Same),
             (&first, &Lineage::default(), Relation::Unknown, Relation::Unknown),
         ] {

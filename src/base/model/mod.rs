@@ -38,7 +38,6 @@ pub(crate) mod rfc3339;
 pub(crate) mod settings_fallback;
 pub(crate) mod settings_problem;
 pub(crate) mod spelling;
-#[path = "v3_metadata.rs"]
-pub(crate) mod stamp;
 pub(crate) mod term_history;
 pub(crate) mod url;
+pub(crate) mod v3_metadata;

@@ -14,7 +14,7 @@ use super::settings_problem::Problem;
 /// The request of a starting process whose settings directory contains invalid values. It asks which earlier
 /// states of the directory the process may start with instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FallbackQuestion {
+pub struct FallbackRequest {
     /// Directory of the settings.
     pub directory: Key,
     /// Why the process cannot use the directory's content as of `problem.index`.
@@ -47,7 +47,7 @@ impl SettingsProgress {
     }
 }
 
-/// The response to a [`FallbackQuestion`].
+/// The response to a [`FallbackRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FallbackPlan {
     /// The process must not start with settings that are older than this index. `None` if no process is known
@@ -77,7 +77,7 @@ pub struct Candidate {
 pub enum StateSource {
     /// The store's edit log or watch history.
     History,
-    /// The mirror's cache. The number is a position in [`FallbackQuestion::cached`].
+    /// The mirror's cache. The number is a position in [`FallbackRequest::cached`].
     Cache(usize),
     /// An internal key in which a member has saved the state.
     Saved(SavedState),

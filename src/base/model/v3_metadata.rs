@@ -1,4 +1,4 @@
-//! [`Stamp`]: the metadata that etcd's v3 API keeps for each key.
+//! [`V3Metadata`]: the metadata that etcd's v3 API keeps for each key.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ pub type LeaseId = i64;
 
 /// The metadata of a key in etcd's v3 API: its revisions, version and lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stamp {
+pub struct V3Metadata {
     /// Revision that created the key.
     pub create_revision: Revision,
     /// Revision of the last put.
@@ -22,7 +22,7 @@ pub struct Stamp {
     pub lease: LeaseId,
 }
 
-impl Stamp {
+impl V3Metadata {
     /// The metadata of a file that was written before v3 was enabled.
     pub const INITIAL: Self = Self { create_revision: 1, mod_revision: 1, version: 1, lease: 0 };
 

@@ -1,11 +1,11 @@
 //! Stores a node's deadline and its v3 metadata together in two words.
 //!
-//! A [`Stamp`] alone takes four words, which a store that does not use v3 should not pay for. But a separate
+//! A [`V3Metadata`] alone takes four words, which a store that does not use v3 should not pay for. But a separate
 //! allocation would add a quarter to the memory of a small key. Most v3 keys have no deadline, no lease and a
 //! small version, so their metadata is packed into the node. Only the metadata of other keys is boxed.
 
 use crate::base::model::ids::Timestamp;
-use crate::base::model::stamp::{Revision, Stamp};
+use crate::base::model::v3_metadata::{Revision, V3Metadata};
 
 /// The deadline that stands for "never". It takes eight bytes less than an `Option<Timestamp>`.
 const NEVER: Timestamp = Timestamp::new(u64::MAX);
@@ -34,13 +34,13 @@ enum MetadataLayout {
 #[derive(Clone, PartialEq, Eq)]
 struct BoxedMetadata {
     deadline: Timestamp,
-    v3: Stamp,
+    v3: V3Metadata,
 }
 
 impl NodeMetadata {
     /// Combines a deadline and v3 metadata. The maximum timestamp counts as no deadline.
     #[inline]
-    pub(crate) fn new(deadline: Option<Timestamp>, v3: Option<Stamp>) -> Self {
+    pub(crate) fn new(deadline: Option<Timestamp>, v3: Option<V3Metadata>) -> Self {
         let deadline = deadline.unwrap_or(NEVER);
         let Some(v3) = v3 else { return Self(MetadataLayout::DeadlineOnly { deadline }) };
 
@@ -66,12 +66,12 @@ impl NodeMetadata {
     }
 
     #[inline]
-    pub(crate) fn v3(&self) -> Option<Stamp> {
+    pub(crate) fn v3(&self) -> Option<V3Metadata> {
         match &self.0 {
             MetadataLayout::DeadlineOnly { .. } => None,
             &MetadataLayout::Packed { mod_revision, age, version } => {
                 let create_revision = mod_revision - Revision::from(age);
-                Some(Stamp { create_revision, mod_revision, version: version.into(), lease: 0 })
+                Some(V3Metadata { create_revision, mod_revision, version: version.into(), lease: 0 })
             }
             MetadataLayout::Boxed(boxed) => Some(boxed.v3),
         }
@@ -81,7 +81,7 @@ impl NodeMetadata {
         *self = Self::new(deadline, self.v3());
     }
 
-    pub(crate) fn set_v3(&mut self, v3: Stamp) {
+    pub(crate) fn set_v3(&mut self, v3: V3Metadata) {
         *self = Self::new(self.deadline(), Some(v3));
     }
 }
@@ -94,7 +94,7 @@ mod tests {
     const EDGES: [i64; 9] = [i64::MIN, -1, 0, 1, (1 << 16) - 1, 1 << 16, (1 << 32) - 1, 1 << 32, i64::MAX];
 
     /// Stores `v3` with and without a deadline, and in either order.
-    fn assert_is_kept(v3: Stamp) {
+    fn assert_is_kept(v3: V3Metadata) {
         let deadline = Some(Timestamp::new(7));
         let mut metadata = NodeMetadata::new(deadline, None);
         assert_eq!((metadata.deadline(), metadata.v3()), (deadline, None));
@@ -114,7 +114,7 @@ mod tests {
             for mod_revision in EDGES {
                 for version in EDGES {
                     for lease in [-1, 0, 1] {
-                        assert_is_kept(Stamp { create_revision, mod_revision, version, lease });
+                        assert_is_kept(V3Metadata { create_revision, mod_revision, version, lease });
                     }
                 }
             }
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn an_ordinary_key_needs_no_allocation_even_in_an_old_store() {
-        let v3 = Stamp::MISSING.after_put(1 << 40, 0).after_put((1 << 40) + 1_000_000, 0);
+        let v3 = V3Metadata::MISSING.after_put(1 << 40, 0).after_put((1 << 40) + 1_000_000, 0);
         assert!(matches!(NodeMetadata::new(None, Some(v3)).0, MetadataLayout::Packed { .. }));
     }
 }

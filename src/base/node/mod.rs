@@ -33,7 +33,7 @@ use metadata::NodeMetadata;
 
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::{self, Key};
-use crate::base::model::stamp::{LeaseId, Stamp};
+use crate::base::model::v3_metadata::{LeaseId, V3Metadata};
 
 /// A file or directory, as it was when it was read. Later writes do not change it, and cloning it is cheap,
 /// because the value is shared.
@@ -96,7 +96,7 @@ impl Node {
         modified: Index,
         deadline: Option<Timestamp>,
         value: Box<[u8]>,
-        v3: Option<Stamp>,
+        v3: Option<V3Metadata>,
     ) -> Self {
         let content = Content::File(value);
         Self::new(NodeData { key, created, modified, metadata: NodeMetadata::new(deadline, v3), content })
@@ -109,22 +109,22 @@ impl Node {
     }
 
     /// Returns the node with its v3 metadata set to `v3`.
-    pub(crate) fn with_v3_metadata(mut self, v3: Stamp) -> Self {
+    pub(crate) fn with_v3_metadata(mut self, v3: V3Metadata) -> Self {
         self.make_mut().metadata.set_v3(v3);
         self
     }
 
-    /// Returns the v3 metadata that is stored in the node, if any. Unlike [`Node::stamp`], this supplies no
+    /// Returns the v3 metadata that is stored in the node, if any. Unlike [`Node::v3_metadata`], this supplies no
     /// default.
     #[inline]
-    pub(crate) fn stored_v3_metadata(&self) -> Option<Stamp> {
+    pub(crate) fn stored_v3_metadata(&self) -> Option<V3Metadata> {
         self.0.metadata.v3()
     }
 
     /// Returns the revisions, version and lease that the v3 API reports for this file. For a file that was
-    /// written before v3 was enabled, this is [`Stamp::INITIAL`].
-    pub(crate) fn stamp(&self) -> Stamp {
-        self.stored_v3_metadata().unwrap_or(Stamp::INITIAL)
+    /// written before v3 was enabled, this is [`V3Metadata::INITIAL`].
+    pub(crate) fn v3_metadata(&self) -> V3Metadata {
+        self.stored_v3_metadata().unwrap_or(V3Metadata::INITIAL)
     }
 
     /// Lease of the v3 API that the file is attached to.
@@ -135,12 +135,12 @@ impl Node {
     /// Marks this directory as implicit: a v3 put created it as the parent of a key, so it can be removed
     /// with its last key.
     pub(crate) fn into_implicit_dir(self) -> Self {
-        self.with_v3_metadata(Stamp::MISSING)
+        self.with_v3_metadata(V3Metadata::MISSING)
     }
 
     /// Whether this is a directory that a v3 put created implicitly, as the parent of a key.
     pub(crate) fn is_implicit_dir(&self) -> bool {
-        self.stored_v3_metadata() == Some(Stamp::MISSING)
+        self.stored_v3_metadata() == Some(V3Metadata::MISSING)
     }
 
     /// Returns mutable access to the node's data. If the node is shared, it is copied first. The copy is

@@ -2,7 +2,7 @@
 //! functions.
 //!
 //! - [`MappedFile`]: a file that is written with system calls and read through a memory map
-//! - [`Folder`]: an open directory whose files stay reachable if its path changes
+//! - [`DirHandle`]: an open directory whose files stay reachable if its path changes
 //! - [`rename`]: a rename that is durable on Windows
 //! - [`Process`]: distinguishes a process from its forks
 //! - `unix`: signals and file descriptors, for the CLI commands that run a child process
@@ -157,7 +157,7 @@ fn sync_directory(directory: &File) -> io::Result<()> {
 #[cfg(not(windows))]
 #[cfg_attr(
     all(target_os = "linux", not(feature = "connect")),
-    expect(dead_code, reason = "`Folder` has its own")
+    expect(dead_code, reason = "`DirHandle` has its own")
 )]
 pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::rename(from, to)
@@ -281,9 +281,9 @@ pub(crate) fn inherit_owner(file: &File, directory: &Metadata) -> io::Result<()>
 }
 
 #[cfg(target_os = "linux")]
-pub(crate) use linux::Folder;
+pub(crate) use linux::DirHandle;
 #[cfg(not(target_os = "linux"))]
-pub(crate) use portable::Folder;
+pub(crate) use portable::DirHandle;
 
 #[cfg(target_os = "linux")]
 mod linux {
@@ -300,9 +300,9 @@ mod linux {
     /// directory even if its path is renamed or replaced, or the process changes its working directory or
     /// root.
     #[derive(Debug)]
-    pub(crate) struct Folder(File);
+    pub(crate) struct DirHandle(File);
 
-    impl Folder {
+    impl DirHandle {
         pub(crate) fn open(path: &Path) -> io::Result<Self> {
             OpenOptions::new().read(true).custom_flags(libc::O_DIRECTORY).open(path).map(Self)
         }
@@ -573,9 +573,9 @@ mod portable {
     /// Directory with its absolute path, so that it stays the same if the process changes its working
     /// directory.
     #[derive(Debug)]
-    pub(crate) struct Folder(PathBuf);
+    pub(crate) struct DirHandle(PathBuf);
 
-    impl Folder {
+    impl DirHandle {
         pub(crate) fn open(path: &Path) -> io::Result<Self> {
             // `canonicalize` fails on some RAM disks of Windows.
             fs::metadata(path)?;

@@ -65,7 +65,7 @@ pub(super) fn client(files: &ClientTlsFiles) -> Result<TlsClient, String> {
 /// that we can translate.
 pub(super) fn handshake_error(error: &io::Error) -> Option<String> {
     match error.get_ref()?.downcast_ref::<Error>()? {
-        error if verifier::is_ca_certificate(error) || verifier::is_old_version(error) => {
+        error if verifier::is_ca_certificate(error) || verifier::is_x509_v1(error) => {
             Some(format!("x509: the server's certificate cannot be used: {}", verifier::explain(error)))
         }
         Error::InvalidCertificate(error) => certificate_error(error).map(|why| format!("x509: {why}")),

@@ -167,7 +167,7 @@ fn keep_unless_continued(target: &Path, new: &BackupInfo, lineage: &Lineage) -> 
             let what = match lineage.relation_to(&old_lineage) {
                 Relation::Same | Relation::Unknown if new.index >= old.index => return Ok(()),
                 Relation::Same | Relation::Unknown => "newer data than the server",
-                Relation::Stranger => "the data of another store",
+                Relation::Foreign => "the data of another store",
                 _ => "data from the other side of a restore or a recovery",
             };
             (format!("has {what} ({})", count(old.files, "key", "keys")), old.time)

@@ -19,7 +19,7 @@ use crate::cli::failure::{CommandFailure, explain};
 use crate::consensus::net::{self, Secret};
 use crate::consensus::wal::{Disk, FORCED_FILE, FileDisk, REFUSED_FILE, STOP_FILE};
 use crate::engine::Clock;
-use crate::engine::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
+use crate::engine::join_protocol::{JoinMessage, JoinRequestBody, JoinResponse};
 use crate::error::Error;
 use crate::store::{ClusterRecovery, LostMember, Store};
 
@@ -152,12 +152,15 @@ fn cluster_of(
     secret: Option<&Secret>,
     config: &net::NetConfig,
 ) -> Option<ClusterId> {
-    let request =
-        JoinQuestion::CheckInitialMember { cluster: recovery.cluster, from: recovery.member, to: member.id };
+    let request = JoinRequestBody::CheckInitialMember {
+        cluster: recovery.cluster,
+        from: recovery.member,
+        to: member.id,
+    };
     let request = codec::encode(&JoinMessage::new(request));
     member.peer_addresses.iter().find_map(|address| {
-        let (net::Responder { cluster, .. }, response) =
-            net::ask(address, &|_| request.clone(), secret, config).ok()?;
+        let (net::RemoteIdentity { cluster, .. }, response) =
+            net::send_request(address, &|_| request.clone(), secret, config).ok()?;
         match codec::decode(&response).ok()? {
             JoinResponse::AlreadyMember => Some(cluster),
             JoinResponse::NotSeen { position, .. } if position != LogPosition::default() => Some(cluster),

@@ -74,7 +74,7 @@ pub(super) async fn until_log_fails(store: &Store) -> String {
 /// could never be downgraded to 0.3.
 fn is_downgrade_blocked(store: &Store) -> bool {
     let tree = store.engine().tree();
-    tree.is_grace_enabled() && !tree.lineage().is_stamped()
+    tree.is_grace_enabled() && !tree.lineage().has_incarnation()
 }
 
 /// Whether a problem is logged without the usual delay. This applies to a peer with conflicting data, which

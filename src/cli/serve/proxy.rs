@@ -14,7 +14,7 @@ use crate::cli::args::{Proxy, non_empty};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
 use crate::http::{HostWhitelist, Limits, ProxyConfig, parse_url, run_proxy};
-use crate::tls::member_tls::ProxyTls;
+use crate::tls::proxy::ProxyTls;
 
 pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), CommandFailure> {
     let buffer_bytes = usize::try_from(proxy.buffer_bytes).unwrap_or(usize::MAX);

@@ -65,7 +65,7 @@ pub(super) async fn until_ready(cluster: Option<Cluster>, wait_log: &WaitLog) {
 
     // If this member is about to become a voter, wait for the promotion. A rolling deployment stops the next
     // member as soon as this member is ready, which could otherwise cost the quorum.
-    until(cluster.vote_timeout(), || !cluster.is_due_a_vote()).await;
+    until(cluster.vote_timeout(), || !cluster.awaits_promotion()).await;
     until(URLS_TIMEOUT, || cluster.knows_client_urls()).await;
 }
 

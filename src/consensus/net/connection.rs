@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
 
 #[cfg(feature = "tls")]
-pub(crate) use crate::tls::peer_certificate::PeerCertificate;
+pub(crate) use crate::tls::peers::PeerCertificate;
 #[cfg(feature = "tls")]
 pub use crate::tls::peers::PeerTls;
 #[cfg(feature = "tls")]

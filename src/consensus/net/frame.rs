@@ -33,7 +33,7 @@ pub enum Kind {
     /// Request to join.
     JoinRequest = 5,
     /// Response to a request to join.
-    JoinAnswer = 6,
+    JoinResponse = 6,
     /// A part of a large message, other than the last. The last part is sent as a [`Data`](Self::Data) frame.
     /// Urgent messages may come between the parts.
     Part = 7,

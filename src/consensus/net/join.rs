@@ -28,7 +28,7 @@ const READ_BYTES: usize = 4 << 10;
 
 /// The member that responds to a join request, as it identified itself in the handshake.
 #[derive(Clone, Copy, Debug)]
-pub struct Responder {
+pub struct RemoteIdentity {
     /// The cluster that the responding member belongs to.
     pub cluster: ClusterId,
     /// The id of the responding member.
@@ -60,17 +60,17 @@ pub fn join(
     if request.len() > JOIN_BYTES_MAX {
         return Err(NetError::TooLarge { bytes: request.len(), limit: JOIN_BYTES_MAX });
     }
-    ask(address, &|_| request.to_vec(), secret, config).map(|(_, response)| response)
+    send_request(address, &|_| request.to_vec(), secret, config).map(|(_, response)| response)
 }
 
 /// Like [`join`], but builds the request after the handshake: `request_for` is told which member has accepted
 /// the connection, and returns the bytes to send. Returns that member and its response.
-pub fn ask(
+pub fn send_request(
     address: &str,
-    request_for: &dyn Fn(Responder) -> Vec<u8>,
+    request_for: &dyn Fn(RemoteIdentity) -> Vec<u8>,
     secret: Option<&Secret>,
     config: &NetConfig,
-) -> Result<(Responder, Vec<u8>), NetError> {
+) -> Result<(RemoteIdentity, Vec<u8>), NetError> {
     config.check()?;
 
     // The request is built only after a handshake. A server that falls silent during the handshake has not
@@ -83,7 +83,7 @@ pub fn ask(
 
     let mut failed = None;
     for candidate in config.resolver.resolve(address, config.connect_timeout, config.clock)? {
-        let error = match ask_at(address, candidate, &build_request, secret, config) {
+        let error = match send_request_at(address, candidate, &build_request, secret, config) {
             // The member may have received the request, so do not send it to another address.
             Err(error) if may_be_sent.get() => return Err(error),
             Err(error) => error,
@@ -96,14 +96,14 @@ pub fn ask(
     Err(failed.unwrap_or(NetError::Broken { problem: "the host name has no address" }))
 }
 
-/// Like [`ask`], but only tries `candidate`, which is one of the IP addresses that `address` resolves to.
-pub(crate) fn ask_at(
+/// Like [`send_request`], but only tries `candidate`, which is one of the IP addresses that `address` resolves to.
+pub(crate) fn send_request_at(
     address: &str,
     candidate: SocketAddr,
-    request_for: &dyn Fn(Responder) -> Vec<u8>,
+    request_for: &dyn Fn(RemoteIdentity) -> Vec<u8>,
     secret: Option<&Secret>,
     config: &NetConfig,
-) -> Result<(Responder, Vec<u8>), NetError> {
+) -> Result<(RemoteIdentity, Vec<u8>), NetError> {
     let is_refused = |error: &NetError| matches!(error, NetError::Refused(Refusal::SecretDiffers));
     Secret::dial_with_each(secret, is_refused, |secret| {
         let socket = TcpStream::connect_timeout(&candidate, config.connect_timeout)
@@ -147,14 +147,14 @@ pub fn is_family_unsupported(error: &io::Error) -> bool {
 /// Runs the handshake on an open connection, sends the request, and waits for the response.
 fn send_request_on(
     connection: &Connection,
-    request_for: &dyn Fn(Responder) -> Vec<u8>,
+    request_for: &dyn Fn(RemoteIdentity) -> Vec<u8>,
     secret: Option<&Secret>,
     config: &NetConfig,
-) -> Result<(Responder, Vec<u8>), NetError> {
+) -> Result<(RemoteIdentity, Vec<u8>), NetError> {
     let mut stream = DeadlineStream::new(connection, config.handshake_timeout, config.clock)?;
     let handshake = handshake_io::dial(&mut stream, secret, DialTarget::Any, 0)?;
     let responder =
-        Responder { cluster: handshake.cluster, member: handshake.member, version: handshake.version };
+        RemoteIdentity { cluster: handshake.cluster, member: handshake.member, version: handshake.version };
 
     match exchange(&mut stream, handshake, &request_for(responder), config) {
         Ok(response) => Ok((responder, response)),
@@ -174,7 +174,7 @@ fn exchange(
     Encoder::new(handshake.outgoing).encode(Kind::JoinRequest, request, &mut bytes);
     stream.write(&bytes)?;
     stream.extend(config.join_timeout)?;
-    read_one(stream, Decoder::new(handshake.incoming, &[Kind::JoinAnswer], JOIN_BYTES_MAX))
+    read_one(stream, Decoder::new(handshake.incoming, &[Kind::JoinResponse], JOIN_BYTES_MAX))
 }
 
 /// Serves an incoming join connection after its handshake. Reads the request, delivers it as an
@@ -209,7 +209,7 @@ pub(super) fn serve(
     };
 
     let mut bytes = Vec::new();
-    Encoder::new(handshake.outgoing).encode(Kind::JoinAnswer, &response, &mut bytes);
+    Encoder::new(handshake.outgoing).encode(Kind::JoinResponse, &response, &mut bytes);
     stream.write(&bytes)
 }
 

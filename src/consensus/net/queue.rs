@@ -36,7 +36,7 @@ impl Priority {
             Kind::Urgent => Some(Self::Urgent),
             Kind::Data => Some(Self::Data),
             Kind::Bulk => Some(Self::Bulk),
-            Kind::Ping | Kind::Part | Kind::JoinRequest | Kind::JoinAnswer => None,
+            Kind::Ping | Kind::Part | Kind::JoinRequest | Kind::JoinResponse => None,
         }
     }
 }

@@ -12,7 +12,7 @@ use super::secret::{FrameMac, HandshakeSide, Secret, Transcript};
 use crate::base::model::ids::{BootId, ClusterId, MemberId};
 
 const ALL_KINDS: &[Kind] =
-    &[Kind::Urgent, Kind::Data, Kind::Bulk, Kind::Ping, Kind::JoinRequest, Kind::JoinAnswer];
+    &[Kind::Urgent, Kind::Data, Kind::Bulk, Kind::Ping, Kind::JoinRequest, Kind::JoinResponse];
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -119,7 +119,7 @@ fn frame_golden_bytes() {
     let pinned = "02000000 02 ce74ba 6162 5ae1464581b822db5bb5368c76b5f4a5   00000000 03 bdceeb 74fb43cd7f8317cf1b9743b2606e944e";
     assert_eq!(hex(&bytes), without_whitespace(pinned));
     assert_eq!(Kind::JoinRequest as u8, 5);
-    assert_eq!(Kind::JoinAnswer as u8, 6);
+    assert_eq!(Kind::JoinResponse as u8, 6);
 }
 
 #[test]

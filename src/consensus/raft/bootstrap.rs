@@ -29,7 +29,7 @@
 //! Storage", 2017).
 //!
 //! A member that was added later may also have received such a message, and it is not asked. So an initial
-//! member that knows of any change of the membership responds with [`InitialMemberReply::MustRejoin`], and
+//! member that knows of any change of the membership responds with [`BootstrapResponse::MustRejoin`], and
 //! the requester can only join as a new member. One such response is enough. A quorum of the initial members
 //! commits the first change before an added member can vote, so a few that lag behind do no harm.
 //!
@@ -67,7 +67,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{COUNTER_MAX, Output, Raft, StopReason, is_initial_member};
+use super::{COUNTER_MAX, Output, Raft, StopCause, is_initial_member};
 use crate::base::collections::SmallMap;
 use crate::base::model::entry::{EntryId, HardState, LogPosition, Membership};
 use crate::base::model::ids::{MemberId, Term};
@@ -91,7 +91,7 @@ impl LogPosition {
 
 /// An initial member's response to a request for its log position, or the reason why there is none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum InitialMemberReply {
+pub enum BootstrapResponse {
     /// The member has reported its position.
     Position(LogPosition),
     /// The member is up, or was a moment ago, and has reported no position.
@@ -124,10 +124,10 @@ impl BootstrapCheck {
     }
 
     /// Records the positions of one round of responses.
-    fn record(&mut self, responses: &SmallMap<MemberId, InitialMemberReply>) {
+    fn record(&mut self, responses: &SmallMap<MemberId, BootstrapResponse>) {
         for (member, newest) in self.positions.iter_mut() {
-            if let Some(InitialMemberReply::Position(position)) = responses.get(member) {
-                *newest = Some(newest.unwrap_or_default().later_of_each(*position));
+            if let Some(BootstrapResponse::Position(position)) = responses.get(member) {
+                *newest = Some(newest.unwrap_or_default().fieldwise_max(*position));
             }
         }
     }
@@ -139,18 +139,17 @@ impl BootstrapCheck {
     fn decide(
         &self,
         own: LogPosition,
-        responses: &SmallMap<MemberId, InitialMemberReply>,
+        responses: &SmallMap<MemberId, BootstrapResponse>,
     ) -> Option<LogPosition> {
         let have_all_responded = self.positions.values().all(Option::is_some);
-        let newest = self.newest().later_of_each(own);
+        let newest = self.newest().fieldwise_max(own);
 
         // Only the last round can show that the cluster is new: a peer that was empty or unreachable earlier
         // may have received entries since.
         let responses = || self.positions.keys().filter_map(|member| responses.get(member));
         let responded =
-            responses().filter(|response| matches!(response, InitialMemberReply::Position(_))).count();
-        let unreachable =
-            responses().filter(|response| **response == InitialMemberReply::Unreachable).count();
+            responses().filter(|response| matches!(response, BootstrapResponse::Position(_))).count();
+        let unreachable = responses().filter(|response| **response == BootstrapResponse::Unreachable).count();
         let is_new_cluster = responded + 1 >= self.quorum_size
             && responded + unreachable == self.positions.len()
             && newest.is_initial();
@@ -160,7 +159,7 @@ impl BootstrapCheck {
 
     /// Returns the newest term and the newest entry of all responses so far.
     fn newest(&self) -> LogPosition {
-        self.positions.values().flatten().copied().fold(LogPosition::default(), LogPosition::later_of_each)
+        self.positions.values().flatten().copied().fold(LogPosition::default(), LogPosition::fieldwise_max)
     }
 
     fn has_ended(&self) -> bool {
@@ -197,13 +196,13 @@ impl Raft {
 
     /// Returns this member's response to an initial member that runs its bootstrap check.
     #[must_use]
-    pub fn bootstrap_reply(&self) -> InitialMemberReply {
+    pub fn bootstrap_response(&self) -> BootstrapResponse {
         let (_, committed) = self.memberships.as_of(self.committed);
         match (committed.was_changed, self.memberships.current().was_changed) {
-            (true, _) => InitialMemberReply::MustRejoin,
+            (true, _) => BootstrapResponse::MustRejoin,
             // The membership change is not committed, so it may still be undone.
-            (false, true) => InitialMemberReply::NoPosition,
-            (false, false) => InitialMemberReply::Position(self.log_position()),
+            (false, true) => BootstrapResponse::NoPosition,
+            (false, false) => BootstrapResponse::Position(self.log_position()),
         }
     }
 
@@ -212,26 +211,26 @@ impl Raft {
     #[must_use]
     pub fn log_position(&self) -> LogPosition {
         let HardState { term, min_log_position, .. } = self.hard_state;
-        LogPosition { term, last: self.log.last() }.later_of_each(min_log_position)
+        LogPosition { term, last: self.log.last() }.fieldwise_max(min_log_position)
     }
 
     /// Handles one round of responses, and ends the bootstrap check if they decide it.
     pub(super) fn handle_bootstrap_responses(
         &mut self,
-        mut responses: SmallMap<MemberId, InitialMemberReply>,
+        mut responses: SmallMap<MemberId, BootstrapResponse>,
         outputs: &mut Vec<Output>,
     ) {
         let Some(check) = self.bootstrap_check.as_mut().filter(|check| !check.has_ended()) else { return };
         for response in responses.values_mut() {
-            if matches!(response, InitialMemberReply::Position(position) if !position.is_valid()) {
-                *response = InitialMemberReply::NoPosition;
+            if matches!(response, BootstrapResponse::Position(position) if !position.is_valid()) {
+                *response = BootstrapResponse::NoPosition;
             }
         }
 
         check.record(&responses);
         let newest = check.newest();
         self.raise_min_log_position(newest);
-        if responses.values().any(|response| *response == InitialMemberReply::MustRejoin) {
+        if responses.values().any(|response| *response == BootstrapResponse::MustRejoin) {
             return self.abort_bootstrap(outputs);
         }
 
@@ -261,7 +260,7 @@ impl Raft {
     }
 
     fn raise_min_log_position(&mut self, position: LogPosition) {
-        let raised = self.hard_state.min_log_position.later_of_each(position);
+        let raised = self.hard_state.min_log_position.fieldwise_max(position);
         self.is_hard_state_dirty |= raised != self.hard_state.min_log_position;
         self.hard_state.min_log_position = raised;
     }
@@ -274,7 +273,7 @@ impl Raft {
         self.raise_min_log_position(LogPosition { term: FIRST_TERM.next(), ..LogPosition::default() });
         self.is_hard_state_dirty = true;
         self.write_hard_state(outputs);
-        self.stop(Some(StopReason::MustRejoin), outputs);
+        self.stop(Some(StopCause::MustRejoin), outputs);
     }
 
     /// Stores the result of a successful bootstrap check. The member continues in the term of `position`, as
@@ -308,14 +307,14 @@ impl Raft {
 
 #[cfg(test)]
 mod tests {
-    use super::InitialMemberReply::{NoPosition, Position, Unreachable};
+    use super::BootstrapResponse::{NoPosition, Position, Unreachable};
     use super::*;
     use crate::base::model::ids::LogIndex;
 
     const NOTHING: LogPosition =
         LogPosition { term: Term::new(0), last: EntryId { term: Term::new(0), index: LogIndex::new(0) } };
-    const EMPTY: Option<InitialMemberReply> = Some(Position(NOTHING));
-    const GONE: Option<InitialMemberReply> = Some(Unreachable);
+    const EMPTY: Option<BootstrapResponse> = Some(Position(NOTHING));
+    const GONE: Option<BootstrapResponse> = Some(Unreachable);
 
     fn position(term: u64, last: (u64, u64)) -> LogPosition {
         let last = EntryId { term: Term::new(last.0), index: LogIndex::new(last.1) };
@@ -323,11 +322,11 @@ mod tests {
     }
 
     /// Returns the decision of m1, whose own log is empty, after one round of these responses.
-    fn decide(others: &[Option<InitialMemberReply>]) -> Option<LogPosition> {
+    fn decide(others: &[Option<BootstrapResponse>]) -> Option<LogPosition> {
         decide_with(NOTHING, others)
     }
 
-    fn decide_with(own: LogPosition, others: &[Option<InitialMemberReply>]) -> Option<LogPosition> {
+    fn decide_with(own: LogPosition, others: &[Option<BootstrapResponse>]) -> Option<LogPosition> {
         next_round(&mut check(others.len()), own, others)
     }
 
@@ -341,7 +340,7 @@ mod tests {
     fn next_round(
         check: &mut BootstrapCheck,
         own: LogPosition,
-        others: &[Option<InitialMemberReply>],
+        others: &[Option<BootstrapResponse>],
     ) -> Option<LogPosition> {
         let responses =
             (2..).zip(others).filter_map(|(member, response)| Some((MemberId::new(member), (*response)?)));

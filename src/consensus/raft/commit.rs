@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::quorum::quorum_value;
-use super::{Output, Raft, RoleState, StopReason};
+use super::{Output, Raft, RoleState, StopCause};
 use crate::base::model::entry::{Entry, EntryId, Membership, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Timestamp};
 
@@ -87,7 +87,7 @@ impl Raft {
         // Check for a removal even if no entry was applied just now: it may have arrived in a snapshot, or
         // have been applied before a restart.
         if !self.memberships.current().contains(self.id) && self.is_removed(self.id) {
-            self.stop(Some(StopReason::Removed), outputs);
+            self.stop(Some(StopCause::Removed), outputs);
         }
     }
 

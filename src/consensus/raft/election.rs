@@ -223,8 +223,8 @@ impl Raft {
         if std::mem::take(&mut self.election.has_heard_stalled_leader)
             && let Some(leader) = self.leader
         {
-            if self.seeks_better_leader() && self.is_promotable() {
-                self.request_pre_votes(CampaignCause::LeaderStuck(leader), outputs);
+            if self.should_replace_leader() && self.is_promotable() {
+                self.request_pre_votes(CampaignCause::LeaderStalled(leader), outputs);
             }
             return;
         }
@@ -337,7 +337,7 @@ impl Raft {
     /// then, so it expires for the leader before this member considers itself free to vote.
     pub(super) fn grant_lease(&self, sent: Timestamp) -> Timestamp {
         let duration = |lease: Lease| Duration::from_millis(lease.duration_ms(&self.config));
-        let lease = self.config.lease.filter(|_| !self.seeks_better_leader());
+        let lease = self.config.lease.filter(|_| !self.should_replace_leader());
         lease.map_or(Timestamp::default(), |lease| sent.after(duration(lease)))
     }
 
@@ -417,7 +417,7 @@ impl Raft {
 
         // Echo the proposed term, because the candidate counts only responses for the term that it wants to
         // start.
-        self.message_sender().send(from, Message::PreVoteAnswer { term, granted }, outputs);
+        self.message_sender().send(from, Message::PreVoteResponse { term, granted }, outputs);
     }
 
     pub(super) fn handle_pre_vote_response(
@@ -525,7 +525,7 @@ impl Raft {
         };
         self.record(RaftEvent::VoteDecided { ballot: Ballot::Vote, candidate: from, decision });
         if decision.is_err() {
-            return self.message_sender().send(from, Message::VoteAnswer { boot, granted: false }, outputs);
+            return self.message_sender().send(from, Message::VoteResponse { boot, granted: false }, outputs);
         }
 
         if vote.is_none() {
@@ -539,7 +539,7 @@ impl Raft {
             self.become_follower(term, None);
             self.election.wait_for_votes(&self.config, &mut self.random);
         }
-        self.send_when_durable(from, Message::VoteAnswer { boot, granted: true }, outputs);
+        self.send_when_durable(from, Message::VoteResponse { boot, granted: true }, outputs);
     }
 
     pub(super) fn handle_vote_response(

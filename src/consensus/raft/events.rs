@@ -51,7 +51,7 @@ pub(crate) enum CampaignCause {
     NoLeader,
     LeaderSilent(MemberId),
     LeaderDisconnected(MemberId),
-    LeaderStuck(MemberId),
+    LeaderStalled(MemberId),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -67,7 +67,7 @@ pub(crate) enum VoteRefusal {
 pub(crate) enum StepDownReason {
     NewerTerm { member: MemberId, term: Term },
     NoQuorum,
-    Unfit,
+    Unhealthy,
     FollowersFull,
     NoLongerVoter,
     Stopped,

@@ -1,6 +1,6 @@
 //! The follower's side of replication: it appends the leader's entries to its log, and acknowledges them.
 
-use super::{AppendOutcome, COUNTER_MAX, Message, Output, Raft, RoleState, StopReason};
+use super::{AppendOutcome, COUNTER_MAX, Message, Output, Raft, RoleState, StopCause};
 use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 
@@ -21,7 +21,7 @@ pub(super) fn append_rejection(
     space: u64,
 ) -> Message {
     let HeartbeatAck { round, lease_until } = heartbeat;
-    Message::AppendAnswer { outcome: AppendOutcome::Missing { prev, hint }, round, lease_until, space }
+    Message::AppendResponse { outcome: AppendOutcome::Missing { prev, hint }, round, lease_until, space }
 }
 
 /// Checks that a correct leader of `term` could have sent these entries: they follow `prev` without gaps,
@@ -55,7 +55,7 @@ impl Raft {
         if self.leader.is_none() || !matches!(self.state, RoleState::Follower) {
             self.become_follower(self.hard_state.term, Some(leader));
         }
-        if self.seeks_better_leader() {
+        if self.should_replace_leader() {
             self.election.note_stalled_leader(&self.config, &mut self.random);
         } else {
             self.election.note_leader(&self.config, &mut self.random);
@@ -79,7 +79,7 @@ impl Raft {
         if matched > self.log.last().index {
             // The log lacks entries that this member acknowledged in this term. No leader can have truncated
             // them since, so the disk must have lost them.
-            return self.stop(Some(StopReason::LostData), outputs);
+            return self.stop(Some(StopCause::LostData), outputs);
         }
 
         let before = self.log.before().index;
@@ -166,7 +166,7 @@ impl Raft {
         let durable = self.writes.durable();
         let matched = if waits_for_sync { upto } else { upto.min(durable) };
         let outcome = AppendOutcome::Matched(matched);
-        let response = Message::AppendAnswer { outcome, round, lease_until, space: self.space() };
+        let response = Message::AppendResponse { outcome, round, lease_until, space: self.space() };
         self.respond(leader, response, matched <= durable, outputs);
     }
 
@@ -185,7 +185,7 @@ impl Raft {
     pub(super) fn empty_append_response(&self) -> Message {
         let HeartbeatAck { round, lease_until } = HeartbeatAck::default();
         let outcome = AppendOutcome::Matched(LogIndex::default());
-        Message::AppendAnswer { outcome, round, lease_until, space: self.space() }
+        Message::AppendResponse { outcome, round, lease_until, space: self.space() }
     }
 
     /// Returns how many more bytes of entries this follower is ready to receive. Uncommitted entries do not

@@ -28,8 +28,8 @@ impl Raft {
         }
     }
 
-    pub(super) fn set_stalled(&mut self, member: MemberId, is_stuck: bool) {
-        if is_stuck {
+    pub(super) fn set_stalled(&mut self, member: MemberId, is_stalled: bool) {
+        if is_stalled {
             self.stalled_peers.insert(member);
         } else {
             self.stalled_peers.remove(&member);
@@ -42,9 +42,9 @@ impl Raft {
         self.spaces.get(&member).copied().unwrap_or_default()
     }
 
-    /// Whether the peer `member` was [reported as stalled](super::Input::Stuck).
+    /// Whether the peer `member` was [reported as stalled](super::Input::Stalled).
     #[must_use]
-    pub fn is_reported_stuck(&self, member: MemberId) -> bool {
+    pub fn is_reported_stalled(&self, member: MemberId) -> bool {
         self.stalled_peers.contains(&member)
     }
 
@@ -57,7 +57,7 @@ impl Raft {
 
     /// Whether this member's disk stalls, or is too slow for a write that has to wait for two fsyncs.
     #[must_use]
-    pub fn is_disk_unfit(&self) -> bool {
+    pub fn is_disk_unhealthy(&self) -> bool {
         self.is_disk_stalled() || self.writes.has_queued_too_long(self.config.stall_ticks)
     }
 
@@ -75,17 +75,17 @@ impl Raft {
 
     /// Whether `member` is healthy, as far as this member knows. For a peer that leads, this also means that
     /// it can commit.
-    pub(crate) fn is_fit(&self, member: MemberId) -> bool {
+    pub(crate) fn is_healthy(&self, member: MemberId) -> bool {
         let is_stalled =
-            if member == self.id { self.is_disk_unfit() } else { self.is_reported_stuck(member) };
+            if member == self.id { self.is_disk_unhealthy() } else { self.is_reported_stalled(member) };
         !is_stalled && self.space_of(member) != LogSpace::Full
     }
 
     /// Whether this member knows that it has a leader that can commit. An unhealthy member cannot know,
     /// because it does not campaign, and so does not notice that its leader is gone.
-    pub(crate) fn has_fit_leader(&self) -> bool {
-        self.is_fit(self.id)
-            && self.leader.is_some_and(|leader| self.is_fit(leader))
+    pub(crate) fn has_healthy_leader(&self) -> bool {
+        self.is_healthy(self.id)
+            && self.leader.is_some_and(|leader| self.is_healthy(leader))
             && !self.is_commit_overdue()
     }
 
@@ -94,9 +94,9 @@ impl Raft {
     /// A member that receives a snapshot first finishes the transfer. The leader may be waiting for this very
     /// member, and each new leader would start the transfer again.
     #[must_use]
-    pub fn seeks_better_leader(&self) -> bool {
-        self.leader.is_some_and(|leader| !self.is_fit(leader))
-            && self.is_fit(self.id)
+    pub fn should_replace_leader(&self) -> bool {
+        self.leader.is_some_and(|leader| !self.is_healthy(leader))
+            && self.is_healthy(self.id)
             && !self.is_receiving_snapshot()
             && self.memberships.current().is_voter(self.id)
     }
@@ -111,10 +111,10 @@ impl Raft {
     /// Whether this member leads, and the peers that respond to it include a quorum of healthy voters. They
     /// would then replace it if its log were full.
     #[must_use]
-    pub fn can_hand_over(&self) -> bool {
+    pub fn has_healthy_peer_quorum(&self) -> bool {
         let RoleState::Leader(leader) = &self.state else { return false };
         is_quorum(self.memberships.current(), |member| {
-            member != self.id && self.is_reached(leader, member) && self.is_fit(member)
+            member != self.id && self.is_reached(leader, member) && self.is_healthy(member)
         })
     }
 
@@ -141,7 +141,7 @@ impl Raft {
     /// Counts for how long this leader has been stalled.
     pub(super) fn tick_health(&mut self) {
         let is_waiting = self.committed < self.log.last().index;
-        let is_replaceable = !self.is_fit(self.id) && self.can_hand_over();
+        let is_replaceable = !self.is_healthy(self.id) && self.has_healthy_peer_quorum();
         let RoleState::Leader(leader) = &mut self.state else { return };
         let count = |ticks: u32, persists| if persists { ticks.saturating_add(1) } else { 0 };
         leader.ticks_without_commit = count(leader.ticks_without_commit, is_waiting);

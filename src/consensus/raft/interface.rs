@@ -36,7 +36,7 @@
 use std::sync::Arc;
 
 use super::COUNTER_MAX;
-use super::bootstrap::InitialMemberReply;
+use super::bootstrap::BootstrapResponse;
 use super::message::{Envelope, LeaderError, LeaderResponse, Request};
 use super::terms::Terms;
 use crate::base::collections::SmallMap;
@@ -73,8 +73,8 @@ pub enum Input {
         token: u64,
     },
     /// Have the leader execute a membership change or a leadership transfer. A follower forwards the request.
-    Ask {
-        /// Identifies the request in the resulting [`Output::Answer`].
+    LeaderRequest {
+        /// Identifies the request in the resulting [`Output::LeaderResponse`].
         token: u64,
         /// Request for the leader.
         request: Request,
@@ -86,7 +86,7 @@ pub enum Input {
     /// This member started with an empty disk, and has polled the other initial members for their log
     /// positions (see [`Raft::bootstrap_peers`](super::Raft::bootstrap_peers)). These are the responses of
     /// one round, in which all of them were polled together.
-    BootstrapReplies(SmallMap<MemberId, InitialMemberReply>),
+    BootstrapResponses(SmallMap<MemberId, BootstrapResponse>),
     /// The replicated log records a later start of this member than its own disk does. The disk must be an
     /// old copy, so the member stops.
     LaterBootFound,
@@ -114,11 +114,11 @@ pub enum Input {
         space: LogSpace,
     },
     /// Passes on a peer's report of whether its disk is stalled or, if it leads, it cannot commit new data.
-    Stuck {
+    Stalled {
         /// The peer that the report is about.
         member: MemberId,
         /// Whether the peer reports such a stall.
-        is_stuck: bool,
+        is_stalled: bool,
     },
     /// This member has durably written a snapshot that covers the log up to and including the given entry.
     SnapshotWritten(EntryId),
@@ -239,9 +239,9 @@ pub enum Output {
         /// Why the read was refused.
         reason: ProposalError,
     },
-    /// Result of [`Input::Ask`].
-    Answer {
-        /// Token of [`Input::Ask`].
+    /// Result of [`Input::LeaderRequest`].
+    LeaderResponse {
+        /// Token of [`Input::LeaderRequest`].
         token: u64,
         /// Response of the leader, or an error.
         result: Result<LeaderResponse, LeaderError>,
@@ -297,7 +297,7 @@ pub enum Output {
     },
     /// This member has stopped taking part. Proposals that it had accepted may or may not be applied by the
     /// cluster.
-    Stopped(StopReason),
+    Stopped(StopCause),
     /// A peer has sent a message that violates the protocol. The message was dropped, and the connection
     /// should be closed.
     Fault {
@@ -325,7 +325,7 @@ pub enum ProposalError {
 /// Why the Raft state machine has stopped taking part in its cluster. This type is internal: users get a more
 /// detailed reason, which the module `lineage` defines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum StopReason {
+pub enum StopCause {
     /// The member was removed. Its id is never reused.
     Removed,
     /// The member lacks entries that it had acknowledged, because its disk lost them or was replaced by an
@@ -450,7 +450,7 @@ impl InitialState {
     /// Checks that the recovered state is consistent. Returns a description of the problem, or `None` if
     /// there is none.
     #[must_use]
-    pub fn contradiction(&self) -> Option<&'static str> {
+    pub fn inconsistency(&self) -> Option<&'static str> {
         let EntryId { term, index } = self.last;
         let current_term = self.hard_state.term;
         if index.get() > COUNTER_MAX || term.max(current_term).get() > COUNTER_MAX {

@@ -106,12 +106,12 @@ impl Raft {
                 hard_state("a member asks for votes");
                 log(last.index, "a member asks for votes with a log");
             }
-            Message::VoteAnswer { granted: true, .. } => hard_state("a member votes"),
-            Message::AppendAnswer { outcome: AppendOutcome::Matched(upto), .. } => {
+            Message::VoteResponse { granted: true, .. } => hard_state("a member votes"),
+            Message::AppendResponse { outcome: AppendOutcome::Matched(upto), .. } => {
                 hard_state("a member acknowledges entries");
                 log(*upto, "a member acknowledges entries");
             }
-            Message::AppendAnswer { lease_until, .. } if *lease_until > Timestamp::default() => {
+            Message::AppendResponse { lease_until, .. } if *lease_until > Timestamp::default() => {
                 hard_state("a member grants a lease");
             }
             Message::Forward { .. } | Message::ReadIndex { .. } => {
@@ -129,7 +129,7 @@ impl StateBefore {
         let was = self.hard_state;
         assert!(term >= was.term, "the term goes back");
         assert!(boot == was.boot, "the boot id changes");
-        assert!(floor == floor.later_of_each(was.min_log_position), "the minimum log position goes back");
+        assert!(floor == floor.fieldwise_max(was.min_log_position), "the minimum log position goes back");
         let is_same = term == was.term && was.vote.is_some();
         assert!(!is_same || vote == was.vote, "the vote changes within a term");
         assert!(raft.committed >= self.committed, "the commit index goes back");

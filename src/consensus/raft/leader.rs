@@ -136,7 +136,7 @@ impl Raft {
             return self.step_down_and_truncate(StepDownReason::NoQuorum, outputs);
         }
         if self.is_replacement_overdue() {
-            return self.step_down_and_truncate(StepDownReason::Unfit, outputs);
+            return self.step_down_and_truncate(StepDownReason::Unhealthy, outputs);
         }
         if self.can_unblock_log() {
             if !self.has_committed_in_term() {

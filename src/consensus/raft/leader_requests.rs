@@ -60,9 +60,9 @@ impl Raft {
             }
             (_, Some(leader)) if !self.is_stopped && self.requests.forwarded.len() < REQUESTS_MAX => {
                 self.requests.forwarded.insert(token, PendingRequest { leader, term, age: 0 });
-                self.message_sender().send(leader, Message::Ask { token, request }, outputs);
+                self.message_sender().send(leader, Message::LeaderRequest { token, request }, outputs);
             }
-            _ => outputs.push(Output::Answer { token, result: Err(LeaderError::NoLeader) }),
+            _ => outputs.push(Output::LeaderResponse { token, result: Err(LeaderError::NoLeader) }),
         }
     }
 
@@ -95,7 +95,7 @@ impl Raft {
     ) {
         if self.requests.forwarded.get(&token).is_some_and(|pending| pending.leader == from) {
             self.requests.forwarded.remove(&token);
-            outputs.push(Output::Answer { token, result });
+            outputs.push(Output::LeaderResponse { token, result });
         }
     }
 
@@ -112,7 +112,7 @@ impl Raft {
         self.requests.forwarded.retain(|&token, pending| {
             let is_open = pending.term == term && leader == Some(pending.leader) && pending.age <= timeout;
             if !is_open {
-                outputs.push(Output::Answer { token, result: Err(LeaderError::Unanswered) });
+                outputs.push(Output::LeaderResponse { token, result: Err(LeaderError::Unanswered) });
             }
             is_open
         });
@@ -147,9 +147,9 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) {
         if member == self.id {
-            outputs.push(Output::Answer { token, result });
+            outputs.push(Output::LeaderResponse { token, result });
         } else if !self.is_stopped {
-            self.message_sender().send(member, Message::Answer { token, result }, outputs);
+            self.message_sender().send(member, Message::LeaderResponse { token, result }, outputs);
         }
     }
 }

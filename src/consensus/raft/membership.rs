@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::commit::{added_member_id, joined_at};
 use super::progress::Progress;
-use super::{LeaderError, LeaderResponse, Message, Output, Raft, RoleState, StopReason};
+use super::{LeaderError, LeaderResponse, Message, Output, Raft, RoleState, StopCause};
 use crate::base::model::entry::{EntryId, MemberAddresses, Membership, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Timestamp};
 
@@ -264,7 +264,7 @@ impl Raft {
         // Ignore a sender whose membership dates from before this member was added, because it cannot know of
         // a removal.
         if joined_at(self.id) <= committed {
-            self.stop(Some(StopReason::Removed), outputs);
+            self.stop(Some(StopCause::Removed), outputs);
         }
     }
 }

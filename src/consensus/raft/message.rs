@@ -1,13 +1,13 @@
 //! Messages between members.
 //!
 //! ```text
-//!   candidate ──► PreVote, Vote             ◄── PreVoteAnswer, VoteAnswer
-//!   leader    ──► Append (empty: heartbeat) ◄── AppendAnswer: matched, or an entry that both logs may share
+//!   candidate ──► PreVote, Vote             ◄── PreVoteResponse, VoteResponse
+//!   leader    ──► Append (empty: heartbeat) ◄── AppendResponse: matched, or an entry that both logs may share
 //!             ──► Committed                 no response: the next Append repeats the commit index
 //!   leader    ──► SnapshotOffer             ◄── SnapshotRequest {offset}
-//!             ──► SnapshotChunk             ◄── SnapshotRequest {next offset}, finally AppendAnswer
+//!             ──► SnapshotChunk             ◄── SnapshotRequest {next offset}, finally AppendResponse
 //!   leader    ──► TimeoutNow, Removed
-//!   member    ──► Forward, ReadIndex        ◄── ForwardAnswer, ReadIndexAnswer, from the leader
+//!   member    ──► Forward, ReadIndex        ◄── ForwardResponse, ReadIndexResponse, from the leader
 //!             ──► LeaderRequest             ◄── LeaderResponse
 //! ```
 //! Messages may be lost, duplicated, delayed or reordered. The protocol recovers with the next message of the
@@ -47,7 +47,7 @@ pub enum Message {
     },
     /// Response to [`Message::PreVote`]. The envelope carries the voter's current term, so that a candidate
     /// with a stale term can catch up.
-    PreVoteAnswer {
+    PreVoteResponse {
         /// The proposed term, copied from the request.
         term: Term,
         /// Whether the responding member would vote for the candidate.
@@ -66,7 +66,7 @@ pub enum Message {
         is_transfer: bool,
     },
     /// Response to [`Message::Vote`]. A granted vote is sent only after it is durable.
-    VoteAnswer {
+    VoteResponse {
         /// The candidate's boot id, copied from the request.
         boot: BootId,
         /// Whether the responding member votes for the candidate.
@@ -92,7 +92,7 @@ pub enum Message {
         clock: Timestamp,
     },
     /// Response to [`Message::Append`]. Sent when the reported entries are durable.
-    AppendAnswer {
+    AppendResponse {
         /// Whether the follower accepted the entries.
         outcome: AppendOutcome,
         /// The number of the heartbeat round, copied from the leader's message.
@@ -121,7 +121,7 @@ pub enum Message {
     },
     /// Tells a follower that the leader did not accept all proposals of a [`Message::Forward`]. The leader
     /// may be busy, an earlier proposal may be missing, or the deadline may have passed.
-    ForwardAnswer {
+    ForwardResponse {
         /// The follower's boot id, copied from the request.
         boot: BootId,
         /// The sequence number from which the follower should resend. `None` if the leader has accepted
@@ -136,7 +136,7 @@ pub enum Message {
         number: u64,
     },
     /// Response to [`Message::ReadIndex`]. Sent when a quorum has confirmed the leader.
-    ReadIndexAnswer {
+    ReadIndexResponse {
         /// The follower's boot id, copied from the request.
         boot: BootId,
         /// Number of the request.
@@ -175,14 +175,14 @@ pub enum Message {
         last: EntryId,
     },
     /// Forwards a request that only the leader can execute.
-    Ask {
+    LeaderRequest {
         /// Identifies the request. The leader copies it into its response.
         token: u64,
         /// Request of a caller.
         request: Request,
     },
-    /// Response to [`Message::Ask`].
-    Answer {
+    /// Response to [`Message::LeaderRequest`].
+    LeaderResponse {
         /// The token, copied from the request.
         token: u64,
         /// Result of the request.

@@ -8,7 +8,7 @@
 //!
 //!   leader     Propose ──► Send(Append) ──────────────────────────┐
 //!                    └───► Persist{7} ··· Persisted{7} ──► commit ─┴─► Apply ··· Flush ──► Send(Committed)
-//!   follower   Receive(Append) ──► Persist{4}, Send{AppendAnswer, after: 4} ··· ──► Apply
+//!   follower   Receive(Append) ──► Persist{4}, Send{AppendResponse, after: 4} ··· ──► Apply
 //!
 //!                ┌──── the election is lost, or a leader is heard ────┐
 //!                ▼                                                    │
@@ -112,13 +112,13 @@ mod tests;
 use std::collections::BTreeSet;
 
 use bootstrap::BootstrapCheck;
-pub use bootstrap::InitialMemberReply;
+pub use bootstrap::BootstrapResponse;
 pub use commit::is_initial_member;
 pub use config::{BadOption, Lease, RaftConfig};
 use election::ElectionTimer;
 use events::{RaftEvent, StepDownReason};
 pub use interface::{
-    DeadlineClock, InitialState, Input, LogSpace, Output, Proposal, ProposalError, Role, StopReason,
+    DeadlineClock, InitialState, Input, LogSpace, Output, Proposal, ProposalError, Role, StopCause,
 };
 use leader::Leader;
 use leader_requests::LeaderRequests;
@@ -300,16 +300,16 @@ impl Raft {
             Input::Disconnected(member) => self.disconnected(member),
             Input::Propose(commands) => self.propose(now, commands, outputs),
             Input::Read { token } => self.read(token, outputs),
-            Input::Ask { token, request } => self.handle_request(now, token, request, outputs),
+            Input::LeaderRequest { token, request } => self.handle_request(now, token, request, outputs),
             Input::Persisted(sequence) => self.persisted(now, sequence, outputs),
             Input::PersistFailed => self.stop(None, outputs),
-            Input::BootstrapReplies(responses) => self.handle_bootstrap_responses(responses, outputs),
-            Input::LaterBootFound => self.stop(Some(StopReason::LostData), outputs),
-            Input::Retire => self.stop(Some(StopReason::Retired), outputs),
+            Input::BootstrapResponses(responses) => self.handle_bootstrap_responses(responses, outputs),
+            Input::LaterBootFound => self.stop(Some(StopCause::LostData), outputs),
+            Input::Retire => self.stop(Some(StopCause::Retired), outputs),
             Input::Loaded { member, entries } => self.loaded(now, member, entries, outputs),
             Input::AppendBlocked(is_blocked) => self.is_append_blocked = is_blocked,
             Input::Space { member, space } => self.set_space(member, space),
-            Input::Stuck { member, is_stuck } => self.set_stalled(member, is_stuck),
+            Input::Stalled { member, is_stalled } => self.set_stalled(member, is_stalled),
             Input::Flush => self.send_commit_index(now, outputs),
             Input::SnapshotWritten(snapshot) => self.snapshot_written(snapshot, outputs),
             Input::Released(upto) => self.log.release(upto.min(self.last_snapshot.index)),
@@ -423,7 +423,7 @@ impl Raft {
 
     /// Stops taking part: this member no longer leads, votes or responds. If `why` is given, it is reported
     /// in an [`Output::Stopped`].
-    fn stop(&mut self, why: Option<StopReason>, outputs: &mut Vec<Output>) {
+    fn stop(&mut self, why: Option<StopCause>, outputs: &mut Vec<Output>) {
         if self.is_stopped {
             return;
         }
@@ -552,7 +552,7 @@ impl Raft {
 
     /// Whether this member leads, and `member` has responded to it within an election timeout.
     #[must_use]
-    pub fn is_answered_by(&self, member: MemberId) -> bool {
+    pub fn is_peer_active(&self, member: MemberId) -> bool {
         self.progress_of(member).is_some_and(|progress| progress.is_active(&self.config))
     }
 

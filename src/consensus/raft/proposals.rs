@@ -319,7 +319,7 @@ impl Raft {
         // proposals with no-ops, and retries.
         let is_late = deadline.is_some_and(|deadline| deadline < self.log_time(now));
         if first > next || is_late || !self.accepts_proposals() {
-            return self.message_sender().send(from, Message::ForwardAnswer { boot, next: known }, outputs);
+            return self.message_sender().send(from, Message::ForwardResponse { boot, next: known }, outputs);
         }
 
         // Accept as many new proposals as fit. If nothing is uncommitted, accept the first one whatever its
@@ -342,7 +342,7 @@ impl Raft {
         let RoleState::Leader(leader) = &mut self.state else { return };
         leader.accepted.insert(from, AcceptedProposals { boot, next });
         if is_full {
-            self.message_sender().send(from, Message::ForwardAnswer { boot, next: Some(next) }, outputs);
+            self.message_sender().send(from, Message::ForwardResponse { boot, next: Some(next) }, outputs);
         }
 
         if !taken.is_empty() {

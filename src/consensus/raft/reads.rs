@@ -8,7 +8,7 @@
 //! ```text
 //!   caller ─► unsent ─► requested {number} ── ReadIndex ──► leader: waiting ─► round {number, index}
 //!                                                                                   │ a quorum responds
-//!   ReadReady ◄─ applied ◄─ confirmed {index} ◄── ReadIndexAnswer ────────────────┘
+//!   ReadReady ◄─ applied ◄─ confirmed {index} ◄── ReadIndexResponse ────────────────┘
 //! ```
 //! The leader numbers the rounds, and each member numbers its requests. So a late response never confirms a
 //! newer read. A request that is retried because of a slow response keeps its number, and either response is
@@ -279,7 +279,7 @@ impl Raft {
                 Reader::Peer { member, boot, number } => {
                     self.message_sender().send(
                         member,
-                        Message::ReadIndexAnswer { boot, number, index },
+                        Message::ReadIndexResponse { boot, number, index },
                         outputs,
                     );
                 }

@@ -24,7 +24,8 @@ impl Raft {
 
         // Two messages are valid even from an older term: the response to a pre-vote, because a voter that is
         // behind responds in its own term, and the notice of a removal, because a removal is final.
-        let is_valid_in_any_term = matches!(message, Message::PreVoteAnswer { .. } | Message::Removed { .. });
+        let is_valid_in_any_term =
+            matches!(message, Message::PreVoteResponse { .. } | Message::Removed { .. });
         if term < self.hard_state.term && !is_valid_in_any_term {
             return self.reject_stale_message(from, message, outputs);
         }
@@ -35,13 +36,13 @@ impl Raft {
         // From here on the terms are equal, or the message does not depend on them.
         match message {
             Message::PreVote { term, last } => self.handle_pre_vote_request(from, term, last, outputs),
-            Message::PreVoteAnswer { term, granted } => {
+            Message::PreVoteResponse { term, granted } => {
                 self.handle_pre_vote_response(from, term, granted, outputs)
             }
             Message::Vote { boot, last, is_transfer } => {
                 self.handle_vote_request(from, boot, last, is_transfer, outputs);
             }
-            Message::VoteAnswer { boot, granted } => {
+            Message::VoteResponse { boot, granted } => {
                 self.handle_vote_response(now, from, boot, granted, outputs)
             }
             Message::Append { prev, entries, committed, matched, round, clock } => {
@@ -50,16 +51,16 @@ impl Raft {
                     self.handle_append(from, prev, entries, committed, matched, heartbeat, outputs);
                 }
             }
-            Message::AppendAnswer { outcome, round, lease_until, space } => {
+            Message::AppendResponse { outcome, round, lease_until, space } => {
                 let heartbeat = follower::HeartbeatAck { round, lease_until };
                 self.handle_append_response(now, from, outcome, heartbeat, space, outputs);
             }
             Message::Forward { boot, first, applied_sequence, commands, deadline } => {
                 self.handle_forward(now, from, boot, first, applied_sequence, commands, deadline, outputs);
             }
-            Message::ForwardAnswer { boot, next } => self.handle_forward_response(from, boot, next),
+            Message::ForwardResponse { boot, next } => self.handle_forward_response(from, boot, next),
             Message::ReadIndex { boot, number } => self.handle_read_index(from, boot, number),
-            Message::ReadIndexAnswer { boot, number, index } => {
+            Message::ReadIndexResponse { boot, number, index } => {
                 self.handle_read_index_response(from, boot, number, index, outputs);
             }
             Message::SnapshotOffer { snapshot } => {
@@ -80,10 +81,12 @@ impl Raft {
                     self.campaign_after_transfer(last, outputs);
                 }
             }
-            Message::Ask { token, request } => {
+            Message::LeaderRequest { token, request } => {
                 self.handle_forwarded_request(now, from, token, request, outputs)
             }
-            Message::Answer { token, result } => self.handle_leader_response(from, token, result, outputs),
+            Message::LeaderResponse { token, result } => {
+                self.handle_leader_response(from, token, result, outputs)
+            }
             Message::Removed { committed } => self.handle_removal(committed, outputs),
             Message::Committed { upto } => {
                 if self.follow_leader(from, outputs) {
@@ -102,7 +105,7 @@ impl Raft {
         term: Term,
         message: &Message,
     ) -> Result<(), &'static str> {
-        let is_forwarding = matches!(message, Message::Forward { .. } | Message::ForwardAnswer { .. });
+        let is_forwarding = matches!(message, Message::Forward { .. } | Message::ForwardResponse { .. });
         if to != self.id || (from == self.id && !is_forwarding) {
             return Err("the message is for another member");
         }
@@ -157,8 +160,8 @@ impl Raft {
     /// Rejects a message from an older term, so that a stale leader steps down and a candidate catches up.
     fn reject_stale_message(&self, from: MemberId, message: Message, outputs: &mut Vec<Output>) {
         let response = match message {
-            Message::PreVote { term, .. } => Message::PreVoteAnswer { term, granted: false },
-            Message::Vote { boot, .. } => Message::VoteAnswer { boot, granted: false },
+            Message::PreVote { term, .. } => Message::PreVoteResponse { term, granted: false },
+            Message::Vote { boot, .. } => Message::VoteResponse { boot, granted: false },
             Message::Append { .. } | Message::SnapshotOffer { .. } | Message::SnapshotChunk { .. } => {
                 follower::append_rejection(
                     LogIndex::default(),

@@ -3,11 +3,11 @@
 //!
 //! ```text
 //!   leader                                   follower
-//!   SnapshotOffer {snapshot}          ──►    not beyond its commit index? AppendAnswer: no need for it
+//!   SnapshotOffer {snapshot}          ──►    not beyond its commit index? AppendResponse: no need for it
 //!   SendChunk ◄──                     ◄──    SnapshotRequest {offset}      bytes that it has already
 //!   SnapshotChunk {offset, bytes}     ──►    StoreChunk ··· ChunkStored, and so on
 //!                                            the last: SnapshotStored ─► Install, Persist {mark}
-//!   Probe ◄──                         ◄──    AppendAnswer {matched: snapshot}, once the mark is durable
+//!   Probe ◄──                         ◄──    AppendResponse {matched: snapshot}, once the mark is durable
 //! ```
 //! The core decides, and the owner stores the bytes. Each request has an offset, so a transfer continues
 //! after a lost message or on a new connection. After a restart it continues only if the owner has kept the
@@ -76,7 +76,7 @@ impl Raft {
     }
 
     /// Returns the snapshots that are being sent. The owner keeps their files, even if there are newer ones.
-    pub fn snapshots_under_way(&self) -> impl Iterator<Item = EntryId> + '_ {
+    pub fn snapshots_in_flight(&self) -> impl Iterator<Item = EntryId> + '_ {
         let leader = if let RoleState::Leader(leader) = &self.state { Some(leader) } else { None };
         leader.into_iter().flat_map(|leader| leader.peers.values()).filter_map(|peer| match peer.state {
             ProgressState::Snapshot { snapshot, .. } => Some(snapshot),

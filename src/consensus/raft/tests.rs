@@ -136,7 +136,7 @@ fn votes_of_others_do_not_replace_its_own_durable_vote() {
     step(&mut raft, 10, Input::Campaign);
     let boot = raft.boot();
     for from in &voters[1..] {
-        let message = Message::VoteAnswer { boot, granted: true };
+        let message = Message::VoteResponse { boot, granted: true };
         let vote = Envelope { from: *from, to: ME, term: Term::new(1), message };
         assert_eq!(step(&mut raft, 10, Input::Receive(vote)), []);
     }
@@ -169,7 +169,7 @@ fn from_other(message: Message) -> Input {
 fn matched(index: u64) -> Input {
     let outcome = AppendOutcome::Matched(LogIndex::new(index));
     let lease_until = Timestamp::default();
-    from_other(Message::AppendAnswer { outcome, round: 0, lease_until, space: u64::MAX })
+    from_other(Message::AppendResponse { outcome, round: 0, lease_until, space: u64::MAX })
 }
 
 #[test]

@@ -27,7 +27,7 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) -> Result<MemberId, LeaderError> {
         // A successor whose disk is full or stalls would be replaced at once.
-        let would_be_replaced = to.is_some_and(|to| !self.is_fit(to)) && self.is_fit(self.id);
+        let would_be_replaced = to.is_some_and(|to| !self.is_healthy(to)) && self.is_healthy(self.id);
         let to = to.or_else(|| self.best_successor()).ok_or(LeaderError::NoSuchMember)?;
         let is_voter = self.memberships.current().voters.contains(&to);
         let RoleState::Leader(leader) = &mut self.state else { return Err(LeaderError::NoLeader) };
@@ -57,7 +57,7 @@ impl Raft {
         let candidates = leader.peers.iter().filter(is_candidate);
         let active = candidates.filter(|(_, peer)| peer.is_active(&self.config));
         let rank = |(member, peer): &(&MemberId, &Progress)| {
-            (self.is_fit(**member), self.space_of(**member), peer.matched)
+            (self.is_healthy(**member), self.space_of(**member), peer.matched)
         };
         active.max_by_key(rank).map(|(member, _)| *member)
     }

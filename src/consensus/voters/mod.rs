@@ -251,7 +251,7 @@ impl Voters {
             // A frozen process keeps its connections open for a while. Only the leader can detect that,
             // because it gets no responses.
             let is_present = self.peers.contains_key(&member)
-                && (raft.role() != Role::Leader || raft.is_answered_by(member));
+                && (raft.role() != Role::Leader || raft.is_peer_active(member));
             let absence = self.absences.get_or_default(member);
             absence.was_seen |= is_present;
             absence.ticks = if is_present { 0 } else { absence.ticks.saturating_add(elapsed) };

@@ -183,7 +183,7 @@ impl WalError {
         }
     }
 
-    pub(crate) fn damaged(path: PathBuf, offset: impl Into<u64>, what: &'static str) -> Self {
+    pub(crate) fn corrupt(path: PathBuf, offset: impl Into<u64>, what: &'static str) -> Self {
         Self::Damaged { path, offset: offset.into(), what }
     }
 }

@@ -174,7 +174,7 @@ pub(super) fn scan(files: &Files, headers: &[SegmentHeader]) -> Result<Option<Sc
     // Entries may be missing from the front of the log only if the snapshot covers them.
     if found.state.first_index() > found.state.covered().index.next() {
         let what = "the log does not begin where its snapshot ends";
-        return Err(WalError::damaged(files.path(&name_of(first.sequence)), RECORDS_START, what));
+        return Err(WalError::corrupt(files.path(&name_of(first.sequence)), RECORDS_START, what));
     }
     Ok(Some(found))
 }
@@ -369,7 +369,7 @@ fn corrupt_end(files: &Files, end: Position, watermark: Position, later: &[Segme
     {
         return segment.corrupt(files, RECORDS_START, what);
     }
-    WalError::damaged(files.path(&name_of(end.sequence)), end.offset, what)
+    WalError::corrupt(files.path(&name_of(end.sequence)), end.offset, what)
 }
 
 /// Positions at which a replay can begin, so that it skips most of the records that a snapshot covers.

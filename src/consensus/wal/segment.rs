@@ -172,14 +172,14 @@ impl SegmentHeader {
             BadCopy::Version(found) => {
                 WalError::UnknownVersion { path: files.path(name), found, known: VERSION }
             }
-            BadCopy::Checksum => WalError::damaged(files.path(name), 0_u64, "wrong checksum of the header"),
+            BadCopy::Checksum => WalError::corrupt(files.path(name), 0_u64, "wrong checksum of the header"),
         })?;
 
         if found != u64::from(header.bytes) {
             return Err(wrong_length(u64::from(header.bytes)));
         }
         if name_of(header.sequence) != name {
-            return Err(WalError::damaged(
+            return Err(WalError::corrupt(
                 files.path(name),
                 0_u64,
                 "the header has the number of another segment",

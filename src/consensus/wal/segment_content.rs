@@ -153,7 +153,7 @@ impl<'a> Segment<'a> {
     }
 
     pub(super) fn corrupt(&self, files: &Files, offset: u32, what: &'static str) -> WalError {
-        WalError::damaged(files.path(&name_of(self.header.sequence)), offset, what)
+        WalError::corrupt(files.path(&name_of(self.header.sequence)), offset, what)
     }
 }
 

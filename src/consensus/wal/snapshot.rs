@@ -322,14 +322,14 @@ impl<R: Read> SnapshotReader<R> {
         }
 
         if length > CHUNK_BYTES_MAX {
-            return Err(WalError::damaged(self.path.clone(), start, "a chunk is too long"));
+            return Err(WalError::corrupt(self.path.clone(), start, "a chunk is too long"));
         }
         self.chunk.resize(length as usize, 0);
         self.taken = 0;
         input.fill(&mut self.chunk)?;
         self.offset = input.offset;
         if crc != crc_of(&[&self.chunks.to_le_bytes(), &length.to_le_bytes(), &self.chunk]) {
-            return Err(WalError::damaged(self.path.clone(), start, "wrong checksum of a chunk"));
+            return Err(WalError::corrupt(self.path.clone(), start, "wrong checksum of a chunk"));
         }
 
         self.crc.update(&self.chunk);
@@ -340,7 +340,7 @@ impl<R: Read> SnapshotReader<R> {
 
     /// Checks that the totals in `end`, the last bytes of the snapshot, match the chunks that were read.
     fn check_end(&self, start: u64, crc: u32, end: &[u8; END_BYTES]) -> Result<(), WalError> {
-        let corrupt = |what| Err(WalError::damaged(self.path.clone(), start, what));
+        let corrupt = |what| Err(WalError::corrupt(self.path.clone(), start, what));
         if crc != crc_of(&[end]) {
             return corrupt("wrong checksum of the end");
         }
@@ -389,14 +389,14 @@ impl<R: Read> SnapshotInput<'_, R> {
             return Err(WalError::UnknownVersion { path: self.path.clone(), found: version, known });
         };
 
-        let corrupt = |what| WalError::damaged(self.path.clone(), 0_u64, what);
+        let corrupt = |what| WalError::corrupt(self.path.clone(), 0_u64, what);
         let length = u32::from_le_bytes(field(&prefix, 16));
         if length > HEADER_BYTES_MAX {
             return Err(corrupt("the header is too long"));
         }
         let mut encoded = vec![0; length as usize];
         self.fill(&mut encoded)?;
-        let corrupt = |what| WalError::damaged(self.path.clone(), 0_u64, what);
+        let corrupt = |what| WalError::corrupt(self.path.clone(), 0_u64, what);
         if u32::from_le_bytes(field(&prefix, 20)) != crc_of(&[&prefix[8..20], &encoded]) {
             return Err(corrupt("wrong checksum of the header"));
         }
@@ -424,7 +424,7 @@ impl<R: Read> SnapshotInput<'_, R> {
     fn fill(&mut self, bytes: &mut [u8]) -> Result<(), WalError> {
         self.reader.read_exact(bytes).map_err(|source| match source.kind() {
             io::ErrorKind::UnexpectedEof => {
-                WalError::damaged(self.path.clone(), self.offset, "the file ends before the snapshot does")
+                WalError::corrupt(self.path.clone(), self.offset, "the file ends before the snapshot does")
             }
             _ => WalError::io("read", self.path.clone(), source),
         })?;

@@ -5,7 +5,7 @@
 //! interleave. In a real process, each wait blocks its thread, and the future completes in its first poll.
 //!
 //! **The name of every such `async fn` ends in `_blocking`.** Await one only from another, or run it with
-//! [`run_blocking`] or [`Host::spawn`](super::host::Host::spawn). On an async runtime, it would stall the
+//! [`block_on`] or [`Host::spawn`](super::host::Host::spawn). On an async runtime, it would stall the
 //! executor. The primitives below are called with their module's name, as in `blocking::sleep`.
 
 use std::future::poll_fn;
@@ -19,7 +19,7 @@ use crate::engine::clock::{Clock, simulated};
 
 /// Runs a `_blocking` future to completion on this thread. Panics if the future yields, as it may in a
 /// simulation.
-pub(crate) fn run_blocking<T>(steps: impl Future<Output = T>) -> T {
+pub(crate) fn block_on<T>(steps: impl Future<Output = T>) -> T {
     match pin!(steps).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
         Poll::Pending => panic!("a simulation must poll a call that waits"),

@@ -13,7 +13,7 @@ use crate::base::collections::SmallMap;
 use crate::base::model::ids::MemberId;
 use crate::consensus::net::{
     DialError, Event, LocalIdentity, NetConfig, NetError, PeerTls, Priority, RefusedConnection,
-    RejectedConnections, Responder as RemoteIdentity, Secret, SendError,
+    RejectedConnections, RemoteIdentity, Secret, SendError,
 };
 use crate::lineage::StopReason;
 
@@ -21,7 +21,7 @@ use crate::lineage::StopReason;
 pub type Task<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A request to a server that need not be a peer.
-pub struct Question<'a> {
+pub struct RpcRequest<'a> {
     /// The server's address, as it was configured or published.
     pub address: &'a str,
     /// The IP address to connect to, which `address` resolves to.
@@ -40,7 +40,10 @@ pub trait Host: Send + Sync {
     fn listen(&self, addresses: &[&str]) -> Result<Box<dyn Listener>, (String, io::Error)>;
 
     /// Sends a request, and returns the identity of the server and its encoded response.
-    fn ask<'a>(&'a self, request: Question<'a>) -> Task<'a, Result<(RemoteIdentity, Vec<u8>), NetError>>;
+    fn call_blocking<'a>(
+        &'a self,
+        request: RpcRequest<'a>,
+    ) -> Task<'a, Result<(RemoteIdentity, Vec<u8>), NetError>>;
 
     /// Runs `task` in the background. The task is detached, so it must have timeouts of its own.
     fn spawn(&self, name: &str, task: Task<'static, ()>) -> io::Result<()>;

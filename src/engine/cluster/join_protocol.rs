@@ -19,7 +19,7 @@ pub const VERSION: u16 = 4;
 /// sender id says that the sender's data belongs to another cluster: see [`foreign_sender_id`].
 pub const FOREIGN_SENDER: MemberId = MemberId::new(1 << 63);
 
-/// Returns the pseudo id that a server uses as the sender of a [`JoinQuestion::CheckInitialMember`] when its
+/// Returns the pseudo id that a server uses as the sender of a [`JoinRequestBody::CheckInitialMember`] when its
 /// data belongs to a different cluster than the recipient's. The id encodes `index`, the change counter of
 /// the sender's tree. A version that does not know such ids responds as it would to any new member.
 #[must_use]
@@ -43,12 +43,12 @@ pub struct JoinMessage {
     /// Version of the protocol.
     pub version: u16,
     /// The request.
-    pub question: JoinQuestion,
+    pub body: JoinRequestBody,
 }
 
 /// Content of a [`JoinMessage`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum JoinQuestion {
+pub enum JoinRequestBody {
     /// Add a member with this name and these addresses.
     Join(MemberAddresses),
     /// Sent by an initial member that starts with an empty directory. It asks whether it may help to form the
@@ -108,9 +108,9 @@ pub enum JoinResponse {
     Members(Addresses),
     /// The responder's profile.
     Profile(Box<Profile>),
-    /// The response to [`JoinQuestion::CheckToken`].
+    /// The response to [`JoinRequestBody::CheckToken`].
     HasToken(bool),
-    /// The response to [`JoinQuestion::CommitIndex`]. `None` unless the responder and its leader are both
+    /// The response to [`JoinRequestBody::CommitIndex`]. `None` unless the responder and its leader are both
     /// healthy.
     CommitIndex(Option<LogIndex>),
 }
@@ -125,8 +125,8 @@ impl JoinResponse {
 impl JoinMessage {
     /// Creates a message of this version.
     #[must_use]
-    pub fn new(question: JoinQuestion) -> Self {
-        Self { version: VERSION, question }
+    pub fn new(body: JoinRequestBody) -> Self {
+        Self { version: VERSION, body }
     }
 }
 
@@ -145,12 +145,12 @@ mod tests {
             peer_addresses: vec!["h:7".to_owned()],
             client_addresses: vec!["c".to_owned()],
         };
-        let message = |question| hex(codec::encode(&JoinMessage::new(question)));
-        assert_eq!(message(JoinQuestion::Join(addresses)), "0400026e340103683a37010163");
+        let message = |body| hex(codec::encode(&JoinMessage::new(body)));
+        assert_eq!(message(JoinRequestBody::Join(addresses)), "0400026e340103683a37010163");
         let cluster = ClusterId::new(7);
         let member = MemberId::new(2);
         assert_eq!(
-            message(JoinQuestion::CheckInitialMember { cluster, from: MemberId::new(1), to: member }),
+            message(JoinRequestBody::CheckInitialMember { cluster, from: MemberId::new(1), to: member }),
             "0401070102"
         );
         let response = |response: JoinResponse| hex(codec::encode(&response));
@@ -162,11 +162,11 @@ mod tests {
         let addresses = [(member, vec!["h:7".to_owned()])].into();
         assert_eq!(response(JoinResponse::NotSeen { position, addresses }), "0304030901020103683a37");
         assert_eq!(response(JoinResponse::WrongMember), "04");
-        assert_eq!(message(JoinQuestion::CheckToken("t".to_owned())), "04040174");
+        assert_eq!(message(JoinRequestBody::CheckToken("t".to_owned())), "04040174");
         assert_eq!(response(JoinResponse::HasToken(true)), "0701");
-        assert_eq!(message(JoinQuestion::CommitIndex), "0405");
+        assert_eq!(message(JoinRequestBody::CommitIndex), "0405");
         assert_eq!(response(JoinResponse::CommitIndex(Some(last.index))), "080109");
-        assert_eq!(message(JoinQuestion::FindMembers { cluster }), "040207");
+        assert_eq!(message(JoinRequestBody::FindMembers { cluster }), "040207");
         assert_eq!(
             response(JoinResponse::Members([(member, vec!["h:7".to_owned()])].into())),
             "0501020103683a37"

@@ -21,7 +21,7 @@ pub(super) struct Lifecycle {
     /// Where other members reach this member. Empty until it listens.
     pub(super) addresses: Vec<String>,
     /// True while this member is rejoining, after the cluster removed it during its absence.
-    pub(super) is_forgotten: bool,
+    pub(super) is_rejoining: bool,
     pub(super) waiting: Option<WaitReason>,
     /// The members whose committed log entries contradict this member's. They are reported as a problem.
     pub(super) diverged_members: BTreeSet<MemberId>,
@@ -47,7 +47,7 @@ impl Lifecycle {
             token: cluster.token.clone(),
             phases: PhaseTracker::new(&cluster.raft()),
             addresses: Vec::new(),
-            is_forgotten: false,
+            is_rejoining: false,
             waiting: None,
             diverged_members: BTreeSet::new(),
             has_stopped: false,
@@ -73,7 +73,7 @@ impl Lifecycle {
     /// returns.
     pub(super) fn stop(&mut self, reason: &StopReason) -> Result<(), WalError> {
         self.has_stopped = true;
-        self.is_forgotten = false;
+        self.is_rejoining = false;
         self.waiting = None;
         if reason.kind() == StopKind::Removed && self.rejoins_after_removal {
             return Ok(());
@@ -107,10 +107,10 @@ impl Lifecycle {
             // have shown whether it may take part. This becomes false as soon as Raft has decided, even
             // before the outcome is on disk, so that late responses are ignored.
             is_bootstrapping: !replica.raft().bootstrap_peers().is_empty(),
-            is_forgotten: self.is_forgotten,
+            is_rejoining: self.is_rejoining,
             is_leader_overdue: self.phases.is_leader_overdue(),
             is_leader_reported: self.phases.is_leader_reported(),
-            rival_claims: self.phases.rival_claims(),
+            first_sightings: self.phases.first_sightings(),
         }
     }
 }

@@ -96,7 +96,7 @@ use parking_lot::Mutex;
 use super::admission::WriteReservations;
 use super::clock::{Clock, TIMEOUT_MAX};
 use super::result::latch::NextLatch;
-use super::result::pending::{self, Outcome, Pending, Queued, WriteAnswer};
+use super::result::pending::{self, Outcome, Pending, Queued, WriteResponse};
 use super::result::responder::{Responder, ResultIfDropped};
 use super::shared::{Deadline, Shared, SubmitMode};
 use super::{BackupSummary, LogStats};
@@ -113,9 +113,9 @@ use crate::consensus::voters::Intent;
 use crate::consensus::wal::Identity;
 use crate::error::Error;
 use crate::lineage::{StopKind, StopReason};
-use crate::state::tree::{Command, VERSION_WITH_SIGNATURES};
+use crate::state::tree::{Command, VERSION_WITH_ATTRIBUTION};
 use crate::state::watch::{Watch, WatchRequest};
-pub(crate) use blocking::run_blocking;
+pub(crate) use blocking::block_on;
 pub(crate) use config::ClusterConfig;
 #[cfg(feature = "testing")]
 pub use driver::stepped::SteppedMember;
@@ -166,7 +166,7 @@ pub(crate) struct ClusterEngine {
 
 impl ClusterEngine {
     /// Replicates `command`, and blocks until it is applied on this member or has failed.
-    pub(super) fn write(&self, command: &Command, deadline: Deadline) -> WriteAnswer {
+    pub(super) fn write(&self, command: &Command, deadline: Deadline) -> WriteResponse {
         let (latch, opener) = self.next_latch.join();
         let (responder, result) = Responder::with_opener(Some(opener));
         self.queue_write(command, responder, deadline, SubmitMode::Normal)?;
@@ -189,7 +189,7 @@ impl ClusterEngine {
     fn queue_write(
         &self,
         command: &Command,
-        responder: Responder<WriteAnswer>,
+        responder: Responder<WriteResponse>,
         deadline: Deadline,
         mode: SubmitMode,
     ) -> Result<(), Error> {
@@ -228,12 +228,12 @@ impl ClusterEngine {
         let status = self.status.lock();
         // A peer's version is 0 (unknown) if we have never been connected to it. But attributed writes, which
         // record their author, are only made once all voters support them. So if the log contains one, such a
-        // voter supports at least `VERSION_WITH_SIGNATURES`. This proves nothing about later versions.
+        // voter supports at least `VERSION_WITH_ATTRIBUTION`. This proves nothing about later versions.
         let is_known_to_support = |peer: &PeerStatus| {
             peer.version == 0
-                && version <= VERSION_WITH_SIGNATURES
+                && version <= VERSION_WITH_ATTRIBUTION
                 && status.membership.is_voter(peer.member)
-                && self.shared.state.edits().was_signed
+                && self.shared.state.edits().was_attributed
         };
         let older =
             status.peers_with_versions().find(|peer| peer.version < version && !is_known_to_support(peer));
@@ -392,7 +392,7 @@ impl ClusterEngine {
     }
 
     /// Waits until `condition` holds for the published status.
-    pub(crate) async fn wait_for(
+    pub(crate) async fn wait_for_blocking(
         &self,
         timeout: Duration,
         condition: impl Fn(&ClusterStatus) -> bool,
@@ -430,17 +430,19 @@ impl ClusterEngine {
     /// Giving up is usually not an error, but the data may then be stale. Fails with [`Error::NoDataYet`] if
     /// a newly joined member has received nothing at all, because an empty store is not even a stale copy.
     /// Fails with [`open_error`] if the member's data conflicts with a peer's.
-    pub(crate) async fn catch_up(&self) -> Result<(), Error> {
+    pub(crate) async fn catch_up_blocking(&self) -> Result<(), Error> {
         // Wait until the member has checked that its data belongs to the same cluster and timeline as its
         // peers' data. This needs no timeout, because each request to a peer has its own.
-        let _ = self.wait_for(Duration::MAX, |status| !status.is_checking_peers).await;
+        let _ = self.wait_for_blocking(Duration::MAX, |status| !status.is_checking_peers).await;
         self.wait_for_data_blocking().await?;
 
         // If the cluster needs this member as a voter, wait for the promotion. In a rolling deploy, the next
         // old server is stopped as soon as this member is open, which could otherwise cost the cluster its
         // quorum.
         let _ = self
-            .wait_for(self.vote_timeout(), |status| !status.is_caught_up || !status.votes.awaits_vote)
+            .wait_for_blocking(self.vote_timeout(), |status| {
+                !status.is_caught_up || !status.votes.awaits_vote
+            })
             .await;
 
         let Some(reason) = self.status.get().stopped else { return Ok(()) };
@@ -463,7 +465,7 @@ impl ClusterEngine {
             status.is_caught_up || status.stopped.is_some() || status.failure.is_some()
         };
         let mut before = self.status.progress();
-        while self.cluster_existed && self.wait_for(self.request_timeout, is_over).await.is_err() {
+        while self.cluster_existed && self.wait_for_blocking(self.request_timeout, is_over).await.is_err() {
             let progress = self.status.progress();
             if progress == before {
                 self.note_missing_leader();
@@ -497,14 +499,13 @@ impl ClusterEngine {
     /// Takes a snapshot and returns when it is on disk.
     pub(crate) fn take_snapshot(&self) -> Result<(), Error> {
         let result =
-            run_blocking(self.call_driver_blocking(|responder| HandleRequest::TakeSnapshot { responder }))?;
+            block_on(self.call_driver_blocking(|responder| HandleRequest::TakeSnapshot { responder }))?;
         result.map_err(|why| Error::NotSaved { why })
     }
 
     /// Writes a backup of this member's current content to `writer`.
     pub(crate) fn backup(&self, writer: impl Write) -> Result<BackupSummary, Error> {
-        let captured =
-            run_blocking(self.call_driver_blocking(|responder| HandleRequest::Capture { responder }))?;
+        let captured = block_on(self.call_driver_blocking(|responder| HandleRequest::Capture { responder }))?;
         let (header, content) = captured.ok_or(Error::Closed)?;
         super::offline::backup::write(header, content, self.now(), writer)
     }
@@ -541,13 +542,13 @@ impl ClusterEngine {
         }
 
         let is_over = |status: &ClusterStatus| status.votes.intent >= intent && !status.votes.is_handing_over;
-        let _ = self.wait_for(self.until(deadline), is_over).await;
+        let _ = self.wait_for_blocking(self.until(deadline), is_over).await;
     }
 
     /// Closes the store: transfers vote and leadership if this member has them, completes all requests,
     /// closes all watches and connections, and joins the threads. Further calls do nothing.
     pub(crate) fn close(&self) {
-        run_blocking(self.close_blocking());
+        block_on(self.close_blocking());
     }
 
     pub(crate) async fn close_blocking(&self) {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::config::{ClusterConfig, without_scheme};
-use super::host::{Host, Question};
-use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse};
+use super::host::{Host, RpcRequest};
+use super::join_protocol::{JoinMessage, JoinRequestBody, JoinResponse};
 use crate::base::model::codec;
-use crate::consensus::net::{NetConfig, NetError, Responder as RemoteIdentity, Secret};
+use crate::consensus::net::{NetConfig, NetError, RemoteIdentity, Secret};
 
 /// The identity of the server, and its response if this version can decode it.
 pub(super) type RpcResponse = (RemoteIdentity, Option<JoinResponse>);
@@ -50,10 +50,10 @@ impl RpcClient {
         address: &str,
         candidate: SocketAddr,
         timeouts: RpcTimeouts,
-        body_for: &(dyn Fn(RemoteIdentity) -> JoinQuestion + Sync),
+        body_for: &(dyn Fn(RemoteIdentity) -> JoinRequestBody + Sync),
     ) -> Result<RpcResponse, NetError> {
         let request_for = |remote| codec::encode(&JoinMessage::new(body_for(remote)));
-        let request = Question {
+        let request = RpcRequest {
             address: without_scheme(address),
             candidate,
             request_for: &request_for,
@@ -64,7 +64,7 @@ impl RpcClient {
                 ..self.config.clone()
             },
         };
-        let (remote, response) = self.host.ask(request).await?;
+        let (remote, response) = self.host.call_blocking(request).await?;
         Ok((remote, codec::decode(&response).ok()))
     }
 

@@ -9,14 +9,14 @@ use std::time::Duration;
 use crossbeam_channel::Receiver;
 use socket2::{Domain, Socket, Type};
 
-use super::blocking::run_blocking;
-use super::host::{Host, Listener, Network, Question, Task};
+use super::blocking::block_on;
+use super::host::{Host, Listener, Network, RpcRequest, Task};
 use crate::base::collections::SmallMap;
 use crate::base::model::ids::MemberId;
 use crate::base::os::threads::spawn;
 use crate::consensus::net::{
     self, DialError, Endpoint, Event, LocalIdentity, NetConfig, NetError, PeerTls, Priority,
-    RefusedConnection, RejectedConnections, Responder as RemoteIdentity, Secret, SendError,
+    RefusedConnection, RejectedConnections, RemoteIdentity, Secret, SendError,
 };
 
 /// Maximum number of further attempts to listen at an address that is in use.
@@ -45,13 +45,16 @@ impl Host for System {
         Ok(Box::new(sockets))
     }
 
-    fn ask<'a>(&'a self, request: Question<'a>) -> Task<'a, Result<(RemoteIdentity, Vec<u8>), NetError>> {
-        let Question { address, candidate, request_for, secret, config } = request;
-        Box::pin(async move { net::ask_at(address, candidate, request_for, secret, &config) })
+    fn call_blocking<'a>(
+        &'a self,
+        request: RpcRequest<'a>,
+    ) -> Task<'a, Result<(RemoteIdentity, Vec<u8>), NetError>> {
+        let RpcRequest { address, candidate, request_for, secret, config } = request;
+        Box::pin(async move { net::send_request_at(address, candidate, request_for, secret, &config) })
     }
 
     fn spawn(&self, name: &str, task: Task<'static, ()>) -> io::Result<()> {
-        spawn(name, move || run_blocking(task)).map(drop)
+        spawn(name, move || block_on(task)).map(drop)
     }
 }
 

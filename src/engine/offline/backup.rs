@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::load::recover_committed;
-use super::timeline::{NewHistory, restored_index, restored_revision};
+use super::timeline::{NewTimeline, restored_index, restored_revision};
 use crate::base::model::codec;
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::{EntryId, Membership};
@@ -72,21 +72,21 @@ pub(crate) fn read_backup(reader: impl Read) -> Result<(LoadedSnapshot, Timestam
 /// The log is created last. A directory without a log does not count as a data directory, so an interrupted
 /// restore can be retried.
 pub(crate) fn restore(reader: impl Read, path: &Path) -> Result<BackupSummary, Error> {
-    restore_as(NewHistory::generate(), reader, || Ok(Arc::new(FileDisk::open(path, true)?)))
+    restore_as(NewTimeline::generate(), reader, || Ok(Arc::new(FileDisk::open(path, true)?)))
 }
 
 /// Does the work of [`restore`]. The disk is opened only after the backup was read, so that a corrupt backup
 /// creates no directory.
 pub(super) fn restore_as(
-    new: NewHistory,
+    new: NewTimeline,
     reader: impl Read,
     open_disk: impl FnOnce() -> Result<Arc<dyn Disk>, WalError>,
 ) -> Result<BackupSummary, Error> {
     let (LoadedSnapshot { mut tree, mut edits, .. }, backed_up) =
         snapshot_content::open_with_shifted_deadlines(SnapshotReader::new(reader, "backup")?, new.now)?;
-    // `was_signed` says that a write has recorded its author, which is taken as proof that all voters support
+    // `was_attributed` says that a write has recorded its author, which is taken as proof that all voters support
     // such writes. Reset it, because members of earlier versions may join the new cluster.
-    edits.was_signed = false;
+    edits.was_attributed = false;
 
     // The restored data is stored as a Raft snapshot, which must name the last log entry that it covers. Make
     // up an entry at index 1 for that. The new log begins after it.

@@ -75,7 +75,7 @@ fn check_unmarked_snapshot(disk: &Arc<dyn Disk>, index: LogIndex, recovery: &Rec
     let snapshot = wal::open_snapshot(disk, index)?;
     let SnapshotHeader { identity, last, .. } = snapshot.header();
     if recovery.identity() == Some(*identity) && *last > recovery.last() {
-        return Err(damaged(
+        return Err(corruption_error(
             wal::snapshot_path(disk, index),
             "the log ends before the snapshot's last entry",
         ));
@@ -83,8 +83,8 @@ fn check_unmarked_snapshot(disk: &Arc<dyn Disk>, index: LogIndex, recovery: &Rec
     Ok(())
 }
 
-pub(in crate::engine) fn damaged(path: PathBuf, what: &'static str) -> Error {
-    Error::Log(WalError::damaged(path, 0_u64, what))
+pub(in crate::engine) fn corruption_error(path: PathBuf, what: &'static str) -> Error {
+    Error::Log(WalError::corrupt(path, 0_u64, what))
 }
 
 pub(in crate::engine) fn wal_config(config: &StoreConfig) -> WalConfig {

@@ -15,7 +15,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::backup::BackupSummary;
 use super::load::recover;
-use super::timeline::{NewHistory, restored_index, restored_revision};
+use super::timeline::{NewTimeline, restored_index, restored_revision};
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::{EntryId, HardState, LogPosition, Membership};
 use crate::base::model::ids::{MemberId, Term};
@@ -102,7 +102,7 @@ impl RecoverableDirectory {
     }
 
     /// Turns the directory into a new cluster of one, with a new id. The tree's index jumps ahead.
-    pub(crate) fn recover(self, new: NewHistory) -> Result<BackupSummary, Error> {
+    pub(crate) fn recover(self, new: NewTimeline) -> Result<BackupSummary, Error> {
         let Self {
             disk,
             recovery,

@@ -1,4 +1,4 @@
-//! The timeline that a restore or a recovery starts: its cluster id ([`NewHistory`]) and its first index.
+//! The timeline that a restore or a recovery starts: its cluster id ([`NewTimeline`]) and its first index.
 //!
 //! The new index must be higher than any that clients have seen, either from the lost store or from an
 //! earlier attempt to restore it. No file records those indexes, so the new one is derived from the wall
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use super::backup;
 use super::recover::RecoverableDirectory;
 use crate::base::model::ids::{ClusterId, Index, Timestamp};
-use crate::base::model::stamp::Revision;
+use crate::base::model::v3_metadata::Revision;
 use crate::consensus::wal::{Disk, WalConfig};
 use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
@@ -54,7 +54,7 @@ const CLOCK_VALUE_MAX: u64 = 1 << 52;
 /// The non-deterministic inputs of a restore or a recovery. They are passed in so that reproducible tests can
 /// choose them.
 #[derive(Clone, Copy, Debug)]
-pub struct NewHistory {
+pub struct NewTimeline {
     /// Id of the new cluster.
     pub cluster: ClusterId,
     /// Reading of the wall clock.
@@ -64,7 +64,7 @@ pub struct NewHistory {
     pub wal: WalConfig,
 }
 
-impl NewHistory {
+impl NewTimeline {
     /// Creates the inputs for a real restore or recovery: the current time, a random cluster id and a random
     /// seed for the log.
     pub(crate) fn generate() -> Self {
@@ -89,7 +89,7 @@ impl NewHistory {
     }
 }
 
-/// Returns a backup of a replica that a test drives directly, without an engine. [`NewHistory::restore`] can
+/// Returns a backup of a replica that a test drives directly, without an engine. [`NewTimeline::restore`] can
 /// restore it.
 pub fn backup_of(replica: &Replica, now: Timestamp) -> Result<Vec<u8>, Error> {
     let (header, content) = replica.capture();

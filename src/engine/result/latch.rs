@@ -4,10 +4,10 @@
 //! wake the others. So a caller first waits at the latch of its batch, and only then for its own result.
 //!
 //! ```text
-//!   caller   join ─► queue the write with the `Opener` ─► wait at the latch ─► wait for the result
+//!   caller   join ─► queue the write with the `LatchOpener` ─► wait at the latch ─► wait for the result
 //!   engine   take a batch ─► renew ─► write it ─► send all results ─► drop the openers
 //! ```
-//! The latch opens as soon as any of its [`Opener`]s is dropped, so a caller never has to wait for someone
+//! The latch opens as soon as any of its [`LatchOpener`]s is dropped, so a caller never has to wait for someone
 //! else's later write. If a caller's write did not make it into the batch, the caller wakes too early, and
 //! then parks until its own result arrives.
 
@@ -25,15 +25,15 @@ pub(crate) struct NextLatch(Mutex<Latch>);
 pub(crate) struct Latch(Arc<OnceLock<()>>);
 
 /// Wakes all threads that wait at a [`Latch`] when it is dropped.
-pub(crate) struct Opener(Latch);
+pub(crate) struct LatchOpener(Latch);
 
 impl NextLatch {
     /// Returns the latch at which a blocking writer waits for the next batch, and a handle that opens the
     /// latch when dropped. The writer queues that handle with its write, and the engine drops it after
     /// sending the results.
-    pub(crate) fn join(&self) -> (Latch, Opener) {
+    pub(crate) fn join(&self) -> (Latch, LatchOpener) {
         let latch = self.0.lock().clone();
-        (latch.clone(), Opener(latch))
+        (latch.clone(), LatchOpener(latch))
     }
 
     /// Installs a fresh latch for later callers. The engine calls this whenever it takes a batch from the
@@ -50,7 +50,7 @@ impl Latch {
     }
 }
 
-impl Drop for Opener {
+impl Drop for LatchOpener {
     fn drop(&mut self) {
         let Self(Latch(open)) = self;
         open.get_or_init(|| ());

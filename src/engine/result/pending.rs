@@ -15,10 +15,10 @@ use crate::state::replica::WriteResult;
 use crate::state::tree::v3;
 
 /// Result of one write.
-pub(crate) type WriteAnswer = Result<WriteResult, Error>;
+pub(crate) type WriteResponse = Result<WriteResult, Error>;
 
 /// Channel for the result of a queued request, or the reason why it was not queued.
-pub(in crate::engine) type Queued = Result<Arc<Oneshot<WriteAnswer>>, Error>;
+pub(in crate::engine) type Queued = Result<Arc<Oneshot<WriteResponse>>, Error>;
 
 /// Number of times that [`Pending::wait_soon`] yields the CPU before the thread is parked.
 #[cfg(feature = "cluster")]
@@ -40,7 +40,7 @@ const YIELDS: usize = 4;
 /// ```
 #[must_use = "only the result tells whether the write failed"]
 pub struct Pending<T> {
-    result: Arc<Oneshot<WriteAnswer>>,
+    result: Arc<Oneshot<WriteResponse>>,
     /// The thread on which an `on_done` callback will run. `None` if the result was known from the start, for
     /// example because the store refused the write.
     callbacks: Option<Arc<Callbacks>>,
@@ -54,7 +54,7 @@ impl Outcome for Arc<Change> {}
 impl Outcome for () {}
 impl Outcome for Vec<Arc<Change>> {}
 #[doc(hidden)]
-impl Outcome for Result<v3::Reply, v3::Error> {}
+impl Outcome for Result<v3::CommandOutput, v3::Error> {}
 
 pub(crate) mod sealed {
     use super::{Arc, Change, WriteResult, v3};
@@ -90,7 +90,7 @@ pub(crate) mod sealed {
         }
     }
 
-    impl FromWriteResult for Result<v3::Reply, v3::Error> {
+    impl FromWriteResult for Result<v3::CommandOutput, v3::Error> {
         fn from_write_result(result: WriteResult) -> Self {
             let WriteResult::V3(result) = result else { unreachable!("a command of v3 has a reply") };
             *result
@@ -108,7 +108,7 @@ impl<T: Outcome> Pending<T> {
     }
 
     /// Creates a handle that has its result already.
-    pub(crate) fn ready(result: WriteAnswer) -> Self {
+    pub(crate) fn ready(result: WriteResponse) -> Self {
         Self { result: Oneshot::ready(result), callbacks: None, outcome: PhantomData }
     }
 
@@ -198,7 +198,7 @@ impl<T: Outcome> Future for Pending<T> {
 }
 
 /// Waits for the result, without a timeout.
-pub(in crate::engine) fn wait(result: &Oneshot<WriteAnswer>) -> WriteAnswer {
+pub(in crate::engine) fn wait(result: &Oneshot<WriteResponse>) -> WriteResponse {
     result.wait(|| None).expect("without a timeout, only a result ends the wait")
 }
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::latch::Opener;
+use super::latch::LatchOpener;
 use super::oneshot::Oneshot;
-use super::pending::WriteAnswer;
+use super::pending::WriteResponse;
 use crate::engine::admission::WriteReservations;
 use crate::error::Error;
 
@@ -14,7 +14,7 @@ pub(in crate::engine) struct Responder<R: ResultIfDropped> {
     oneshot: Option<Arc<Oneshot<R>>>,
     /// The blocked callers of a batch of writes wait at a shared latch, and dropping this handle wakes them.
     /// It is dropped after the result is sent.
-    opener: Option<Opener>,
+    opener: Option<LatchOpener>,
     /// The memory that is reserved for the write. It is released before the result is sent, so that it is
     /// available for the caller's next write.
     reservations: WriteReservations,
@@ -26,7 +26,7 @@ pub(in crate::engine) trait ResultIfDropped: Send + 'static {
     fn result_if_dropped() -> Self;
 }
 
-impl ResultIfDropped for WriteAnswer {
+impl ResultIfDropped for WriteResponse {
     fn result_if_dropped() -> Self {
         Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) })
     }
@@ -40,7 +40,7 @@ impl<R: ResultIfDropped> Responder<R> {
 
     /// Creates a responder and the channel that receives its result. If the caller will wait at a latch
     /// shared by its whole batch of writes, pass the `opener` that releases that latch when dropped.
-    pub(in crate::engine) fn with_opener(opener: Option<Opener>) -> (Self, Arc<Oneshot<R>>) {
+    pub(in crate::engine) fn with_opener(opener: Option<LatchOpener>) -> (Self, Arc<Oneshot<R>>) {
         let oneshot = Oneshot::new();
         (
             Self { oneshot: Some(Arc::clone(&oneshot)), opener, reservations: WriteReservations::default() },
@@ -57,7 +57,7 @@ impl<R: ResultIfDropped> Responder<R> {
     /// Sends the result, but does not yet wake a caller that waits at the latch shared by its batch of
     /// writes. Returns the handle that wakes all those callers when dropped, which the engine does after
     /// sending the batch's last result.
-    pub(in crate::engine) fn send_in_batch(mut self, result: R) -> Option<Opener> {
+    pub(in crate::engine) fn send_in_batch(mut self, result: R) -> Option<LatchOpener> {
         let opener = self.opener.take();
         self.send(result);
         opener

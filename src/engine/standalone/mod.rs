@@ -46,9 +46,9 @@ use super::admission::WriteReservations;
 use super::clock::Clock;
 use super::ids::{FIRST_MEMBER, random, random_cluster};
 use super::offline::backup::{self, BackupSummary};
-use super::offline::load::{damaged, recover, recover_committed, replica_config, wal_config};
+use super::offline::load::{corruption_error, recover, recover_committed, replica_config, wal_config};
 use super::result::latch::NextLatch;
-use super::result::pending::{self, Queued, WriteAnswer};
+use super::result::pending::{self, Queued, WriteResponse};
 #[cfg(feature = "http")]
 use super::result::pending::{Outcome, Pending};
 use super::shared::Shared;
@@ -164,7 +164,7 @@ impl StandaloneEngine {
         let (identity, recovered, wal) = match recovery.identity() {
             None => {
                 if !wal::snapshots(&disk)?.is_empty() {
-                    return Err(damaged(
+                    return Err(corruption_error(
                         disk.path(""),
                         "there is a snapshot but no log: repeat the interrupted restore",
                     ));
@@ -253,7 +253,7 @@ impl StandaloneEngine {
 
     /// Writes `command` and waits for the result. If no other write is pending, the calling thread performs
     /// the write itself.
-    pub(crate) fn write(&self, command: Command) -> WriteAnswer {
+    pub(crate) fn write(&self, command: Command) -> WriteResponse {
         if let Some(mut writer) = self.queue.try_lock_writer()
             && !writer.replica.is_blocked()
             && self.queue.is_empty(&mut writer)?

@@ -28,14 +28,14 @@ use crate::base::problem::tracker::ProblemTracker;
 use crate::consensus::raft::{ProposalError, Role};
 use crate::engine::admission::WriteReservations;
 use crate::engine::clock::Clock;
-use crate::engine::result::latch::Opener;
+use crate::engine::result::latch::LatchOpener;
 use crate::engine::result::oneshot::Oneshot;
-use crate::engine::result::pending::WriteAnswer;
+use crate::engine::result::pending::WriteResponse;
 use crate::engine::result::responder::Responder;
-use crate::engine::{Durability, StandaloneEngine, SyncTimes};
+use crate::engine::{Durability, LatencyHistogram, StandaloneEngine};
 use crate::error::{Error, explain};
 use crate::state::replica::{
-    BackgroundJob, CallerAnswer, CallerCommand, ClockReading, Outputs, Replica, ReplicaInput, ReplicaOutput,
+    BackgroundJob, CallerCommand, CallerResponse, ClockReading, Outputs, Replica, ReplicaInput, ReplicaOutput,
 };
 use crate::state::tree::Command;
 use crate::state::watch::CatchUp;
@@ -74,7 +74,7 @@ pub(super) struct Writer {
     pub(super) failure: Option<Arc<Error>>,
     /// The background disk threads. `None` for a store in memory, and while the threads are not running.
     threads: Option<DiskThreads>,
-    pub(super) syncs: SyncTimes,
+    pub(super) syncs: LatencyHistogram,
     /// The result of the most recent snapshot, for the caller of `take_snapshot` that is waiting for it.
     snapshot_result: Option<Result<(), String>>,
     #[cfg(feature = "tracing")]
@@ -91,7 +91,7 @@ impl Writer {
             outputs: VecDeque::new(),
             failure: None,
             threads: None,
-            syncs: SyncTimes::default(),
+            syncs: LatencyHistogram::default(),
             snapshot_result: None,
             #[cfg(feature = "tracing")]
             traced: ProblemTracker::default(),
@@ -301,12 +301,12 @@ impl StandaloneEngine {
                     threads.run(job);
                 }
             }
-            ReplicaOutput::Answer { token, answer } => {
+            ReplicaOutput::Response { token, response } => {
                 let unavailable = |may_have_applied, cause| Error::Unavailable { may_have_applied, cause };
-                let error = match answer {
-                    CallerAnswer::NoSpace(what) => Error::NoSpace { what },
-                    CallerAnswer::Refused(ProposalError::Busy) => Error::Busy,
-                    CallerAnswer::Refused(_) => unavailable(false, writer.record_failure()),
+                let error = match response {
+                    CallerResponse::NoSpace(what) => Error::NoSpace { what },
+                    CallerResponse::Refused(ProposalError::Busy) => Error::Busy,
+                    CallerResponse::Refused(_) => unavailable(false, writer.record_failure()),
                     _ => unavailable(true, writer.record_failure()),
                 };
                 writer.callers.respond(token, Err(error));
@@ -360,7 +360,7 @@ impl StandaloneEngine {
 
         for job in jobs {
             let done = job.run();
-            self.step(&mut self.queue.lock_writer(), ReplicaInput::Done(done));
+            self.step(&mut self.queue.lock_writer(), ReplicaInput::JobDone(done));
             self.job_finished.notify_all();
         }
     }
@@ -462,9 +462,9 @@ impl StandaloneEngine {
 /// The outcome of a write that the caller has run on its own thread.
 pub(super) enum InlineWrite {
     /// The write has completed with this result.
-    Done(WriteAnswer),
+    Done(WriteResponse),
     /// The write is waiting for space in the log. Its result will arrive on this channel.
-    Waiting(Arc<Oneshot<WriteAnswer>>),
+    Waiting(Arc<Oneshot<WriteResponse>>),
 }
 
 /// A write that is waiting to be appended to the log, with the means to send its result.
@@ -474,7 +474,7 @@ pub(super) struct QueuedWrite {
     pub(super) payload: Arc<[u8]>,
     /// Sends the result to the caller. `None` if the caller performs the write on its own thread, and so
     /// needs no channel.
-    responder: Option<Responder<WriteAnswer>>,
+    responder: Option<Responder<WriteResponse>>,
 }
 
 impl QueuedWrite {
@@ -487,9 +487,9 @@ impl QueuedWrite {
     /// at a latch shared by its whole batch, pass the `opener` that releases that latch when dropped.
     pub(super) fn attach_responder(
         &mut self,
-        opener: Option<Opener>,
+        opener: Option<LatchOpener>,
         reservations: WriteReservations,
-    ) -> Arc<Oneshot<WriteAnswer>> {
+    ) -> Arc<Oneshot<WriteResponse>> {
         let (responder, result) = Responder::with_opener(opener);
         self.responder = Some(responder.holding(reservations));
         result
@@ -506,14 +506,14 @@ struct BatchCallers {
     /// becomes `None` when its caller has received the result.
     callers: VecDeque<Option<Caller>>,
     /// If a caller performs its write on its own thread, its result is stored here instead of being sent.
-    inline_result: Option<WriteAnswer>,
+    inline_result: Option<WriteResponse>,
 }
 
 struct Caller {
     /// The original command, kept so that the replica does not have to decode it from the log. `None` once it
     /// is applied.
     command: Option<Command>,
-    responder: Option<Responder<WriteAnswer>>,
+    responder: Option<Responder<WriteResponse>>,
 }
 
 impl BatchCallers {
@@ -532,7 +532,7 @@ impl BatchCallers {
 
     /// Sends `result` to the caller whose write has the sequence number `token`. A blocked caller wakes only
     /// when the returned handle is dropped, so that all callers of a batch can be woken together.
-    fn respond(&mut self, token: u64, result: WriteAnswer) -> Option<Opener> {
+    fn respond(&mut self, token: u64, result: WriteResponse) -> Option<LatchOpener> {
         let caller = self.get(token)?;
         // Take only the responder and clear the slot in place, because moving the large `Caller` struct would
         // cost more.
@@ -572,13 +572,13 @@ struct StepOutputs<'a> {
     engine: &'a StandaloneEngine,
     callers: &'a mut BatchCallers,
     outputs: &'a mut VecDeque<ReplicaOutput>,
-    openers: Vec<Opener>,
+    openers: Vec<LatchOpener>,
 }
 
 impl Outputs for StepOutputs<'_> {
     fn push(&mut self, output: ReplicaOutput) {
         match output {
-            ReplicaOutput::Answer { token, answer: CallerAnswer::Written { result } } => {
+            ReplicaOutput::Response { token, response: CallerResponse::Written { result } } => {
                 self.openers.extend(self.callers.respond(token, result.map_err(Error::from)));
             }
             output => self.outputs.push_back(output),

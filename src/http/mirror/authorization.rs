@@ -6,7 +6,7 @@
 
 use crate::base::model::key::Key;
 use crate::compat::key_encoding;
-use crate::engine::mirror::protocol::{Ask, Prefixes};
+use crate::engine::mirror::protocol::{MirrorCall, Prefixes};
 use crate::error::{Error, excerpt};
 use crate::http::auth::{Access, EffectivePermissions};
 use crate::state::tree::{Check, Command, Expect, OperationRef};
@@ -17,22 +17,22 @@ pub(super) fn check_prefixes(permissions: &EffectivePermissions, prefixes: &Pref
     prefixes.keys().iter().try_for_each(|prefix| check_key(permissions, prefix, Access::ReadAll))
 }
 
-/// Checks that the user may make the request `ask`. If the key of an [`Ask::Node`] turns out to be a
+/// Checks that the user may make the request `ask`. If the key of an [`MirrorCall::Node`] turns out to be a
 /// directory, the caller must also check [`Access::ReadAll`].
-pub(super) fn check_request(permissions: &EffectivePermissions, ask: &Ask) -> Result<(), Error> {
+pub(super) fn check_request(permissions: &EffectivePermissions, ask: &MirrorCall) -> Result<(), Error> {
     match ask {
-        Ask::Write(command) => check_command(permissions, command),
-        Ask::Latest => Ok(()),
-        Ask::Node(key) => check_key(permissions, key, Access::Read),
+        MirrorCall::Write(command) => check_command(permissions, command),
+        MirrorCall::Latest => Ok(()),
+        MirrorCall::Node(key) => check_key(permissions, key, Access::Read),
         // A revert also requires read access, because its response contains the old values.
-        Ask::Revert(key, ..) => {
+        MirrorCall::Revert(key, ..) => {
             check_key(permissions, key, Access::WriteAll).and(check_key(permissions, key, Access::ReadAll))
         }
-        Ask::Edits(key) | Ask::NodeAt(key, _) | Ask::SavedState(key, _) => {
+        MirrorCall::Edits(key) | MirrorCall::NodeAt(key, _) | MirrorCall::SavedState(key, _) => {
             check_key(permissions, key, Access::ReadAll)
         }
-        Ask::Fallback(request) => check_key(permissions, &request.directory, Access::ReadAll),
-        Ask::Members(directory) | Ask::Applied(directory, _) => {
+        MirrorCall::Fallback(request) => check_key(permissions, &request.directory, Access::ReadAll),
+        MirrorCall::Members(directory) | MirrorCall::Applied(directory, _) => {
             check_key(permissions, directory, Access::ReadAll)
         }
     }
@@ -283,9 +283,9 @@ mod tests {
             &["/app/*", "/exact", "/read/*"],
             &["/app/*", "/exact", "/write/*"],
         );
-        let write = |path| Ask::Write(Command::Put(put(key(path), PutMode::Set, "")));
+        let write = |path| MirrorCall::Write(Command::Put(put(key(path), PutMode::Set, "")));
         let remove_all = |path| {
-            Ask::Write(Command::Delete(Delete {
+            MirrorCall::Write(Command::Delete(Delete {
                 key: key(path),
                 dir: true,
                 recursive: true,
@@ -295,17 +295,20 @@ mod tests {
         let unchanged = |path| {
             let check =
                 Check { key: key(path), expect: Expect::Unchanged { since: Index::new(1), nodes: 1 } };
-            Ask::Write(Command::Transaction(Transaction { checks: vec![check], operations: Vec::new() }))
+            MirrorCall::Write(Command::Transaction(Transaction {
+                checks: vec![check],
+                operations: Vec::new(),
+            }))
         };
-        let kinds: [(&dyn Fn(&'static str) -> Ask, _); 8] = [
+        let kinds: [(&dyn Fn(&'static str) -> MirrorCall, _); 8] = [
             (&write, ["/app", "/exact", "/write"].as_slice()),
             (&remove_all, &["/app", "/write"]),
             (&unchanged, &["/app", "/read", "/write"]),
-            (&|path| Ask::Node(key(path)), &["/app", "/exact", "/read"]),
-            (&|path| Ask::Revert(key(path), Index::new(1), String::new()), &["/app"]),
-            (&|path| Ask::Members(key(path)), &["/app", "/read"]),
-            (&|path| Ask::Edits(key(path)), &["/app", "/read"]),
-            (&|path| Ask::NodeAt(key(path), Index::new(1)), &["/app", "/read"]),
+            (&|path| MirrorCall::Node(key(path)), &["/app", "/exact", "/read"]),
+            (&|path| MirrorCall::Revert(key(path), Index::new(1), String::new()), &["/app"]),
+            (&|path| MirrorCall::Members(key(path)), &["/app", "/read"]),
+            (&|path| MirrorCall::Edits(key(path)), &["/app", "/read"]),
+            (&|path| MirrorCall::NodeAt(key(path), Index::new(1)), &["/app", "/read"]),
         ];
         for (ask, allowed) in kinds {
             for path in ["/", "/app", "/apple", "/exact", "/read", "/write", "/_spinney"] {
@@ -317,6 +320,6 @@ mod tests {
                 );
             }
         }
-        assert!(check_request(&permissions, &Ask::Write(Command::Expire)).is_err());
+        assert!(check_request(&permissions, &MirrorCall::Write(Command::Expire)).is_err());
     }
 }

@@ -19,14 +19,14 @@ use crate::base::model::edit::Author;
 use crate::base::model::event::Change;
 use crate::base::node::Node;
 use crate::engine::mirror::protocol::{
-    Ask, CACHED_STATES_MAX, ConnectionId, FRAME_BYTES_MAX, Prefixes, Reply, SentEdit,
+    CACHED_STATES_MAX, ConnectionId, FRAME_BYTES_MAX, MirrorCall, Prefixes, Reply, SentEdit,
 };
 use crate::engine::{Deadline, Pending, SubmitMode};
 use crate::error::Error;
 use crate::http::auth::{Access, EffectivePermissions, WriteRetries, hide_failed_condition};
 use crate::http::context::ApiContext;
 use crate::settings;
-use crate::state::tree::{Check, Command, Expect, Signed};
+use crate::state::tree::{AttributedTransaction, Check, Command, Expect};
 use crate::store::{Store, Waiter};
 
 /// The member stops reading from a mirror's connection while this many of its requests are in flight.
@@ -69,7 +69,7 @@ struct ReceivedRequest {
     /// The position of this request among all that have arrived, counted from 1.
     arrival: u64,
     arrived_at: Instant,
-    ask: Ask,
+    ask: MirrorCall,
     bytes: usize,
     timing: TimeLimit,
     retries: WriteRetries,
@@ -77,7 +77,7 @@ struct ReceivedRequest {
 
 impl ReceivedRequest {
     fn is_write(&self) -> bool {
-        matches!(self.ask, Ask::Write(_) | Ask::Revert(..))
+        matches!(self.ask, MirrorCall::Write(_) | MirrorCall::Revert(..))
     }
 }
 
@@ -92,7 +92,7 @@ pub(super) struct FinishedRequest {
     pub(super) is_write: bool,
     pub(super) result: Result<Reply, Error>,
     /// The request, if it is a read. Its permissions are checked again before the response is sent.
-    read: Option<Ask>,
+    read: Option<MirrorCall>,
 }
 
 /// The time limit of a request, both as a duration (for reads) and as a deadline (for writes).
@@ -169,7 +169,7 @@ impl<'a> MirrorRequests<'a> {
     pub(super) fn start(
         &mut self,
         number: u64,
-        ask: Ask,
+        ask: MirrorCall,
         bytes: usize,
         timing: TimeLimit,
         permissions: &EffectivePermissions,
@@ -208,7 +208,7 @@ impl<'a> MirrorRequests<'a> {
         while let Some(request) = self.waiting.pop_front() {
             let decision =
                 authorization::check_request(permissions, &request.ask).and_then(|()| match &request.ask {
-                    Ask::Write(command) => {
+                    MirrorCall::Write(command) => {
                         authorization::check_renewals(permissions, &self.prefixes, command)?;
                         permissions.confine(store, command)
                     }
@@ -252,7 +252,7 @@ impl<'a> MirrorRequests<'a> {
     /// submitted before this returns, with the additional conditions in `confining`.
     fn prepare(
         &mut self,
-        ask: Ask,
+        ask: MirrorCall,
         confining: Vec<Check>,
         timing: TimeLimit,
         permissions: &EffectivePermissions,
@@ -273,12 +273,12 @@ impl<'a> MirrorRequests<'a> {
         };
 
         Ok(match ask {
-            Ask::Write(command) => {
+            MirrorCall::Write(command) => {
                 store.check_foreign_limits(&command)?;
                 self.has_deferred_writes = true;
                 respond_with_changes(writer.defer(command.only_if(confining)))
             }
-            Ask::Revert(directory, index, note) => {
+            MirrorCall::Revert(directory, index, note) => {
                 let writer_permissions = permissions.clone();
                 let submit = move |command| writer.submit(command, &writer_permissions);
                 let revert = store.revert_with(Ok(directory), index, note, submit);
@@ -287,38 +287,38 @@ impl<'a> MirrorRequests<'a> {
                     Ok(permissions.readable_changes(revert.wait()?))
                 }))
             }
-            Ask::Edits(key) => {
+            MirrorCall::Edits(key) => {
                 let edits = store.edits(key);
                 let respond = move || Ok(Reply::Edits(edits.wait()?.into_iter().map(SentEdit).collect()));
                 with_timeout(timing, on_thread(context, respond))
             }
-            Ask::NodeAt(key, index) => {
+            MirrorCall::NodeAt(key, index) => {
                 let respond = move || Ok(writer.store.get_at(key, index)?.map_or(Reply::Done, Reply::Node));
                 with_timeout(timing, on_thread(context, respond))
             }
-            Ask::Fallback(mut request) => {
+            MirrorCall::Fallback(mut request) => {
                 request.cached.truncate(CACHED_STATES_MAX);
                 let respond = move || Ok(Reply::Fallback(settings::plan_for_mirror(&writer.store, &request)));
                 with_timeout(timing, on_thread(context, respond))
             }
-            Ask::SavedState(directory, saved) => {
+            MirrorCall::SavedState(directory, saved) => {
                 let respond = move || settings::saved_state(&writer.store, &directory, &saved);
                 with_timeout(timing, on_thread(context, respond))
             }
-            Ask::Latest => {
+            MirrorCall::Latest => {
                 with_timeout(timing, async { store.catch_up_with_leader().await.map(|()| Reply::Done) })
             }
-            Ask::Node(key) => with_timeout(timing, async move {
+            MirrorCall::Node(key) => with_timeout(timing, async move {
                 store.catch_up_with_leader().await?;
                 Ok(Reply::Node(store.read(&key).node?))
             }),
-            Ask::Members(directory) => {
+            MirrorCall::Members(directory) => {
                 with_timeout(
                     timing,
                     async move { Ok(Reply::Members(settings::member_states(store, &directory))) },
                 )
             }
-            Ask::Applied(directory, index) => with_timeout(timing, async move {
+            MirrorCall::Applied(directory, index) => with_timeout(timing, async move {
                 settings::applied(store.clone(), directory, index).await.map(|()| Reply::Done)
             }),
         })
@@ -417,7 +417,7 @@ impl FinishedRequest {
         match (&self.read, &self.result) {
             // Reading a directory requires more permissions, but only the read shows whether the key is a
             // directory.
-            (Some(Ask::Node(key)), Ok(Reply::Node(node))) if node.is_dir() => {
+            (Some(MirrorCall::Node(key)), Ok(Reply::Node(node))) if node.is_dir() => {
                 authorization::check_key(permissions, key, Access::ReadAll)
             }
             (Some(ask), Ok(Reply::Node(node))) if !node.is_dir() => {
@@ -493,9 +493,9 @@ impl FencedWriter {
     /// tick.
     fn defer(&self, command: Command) -> Waiter<Vec<Arc<Change>>> {
         let fence = self.connection.fence_key();
-        let mut signed = Signed::from(command);
-        signed.transaction.checks.insert(0, Check { key: fence.clone(), expect: Expect::Absent });
-        let command = self.store.sign(signed.into(), Some(self.author.clone()), None);
+        let mut attributed = AttributedTransaction::from(command);
+        attributed.transaction.checks.insert(0, Check { key: fence.clone(), expect: Expect::Absent });
+        let command = self.store.attribute(attributed.into(), Some(self.author.clone()), None);
         let pending = self.store.engine().submit_with(
             command.only_if(self.conditions.clone()),
             self.deadline,

@@ -23,8 +23,8 @@ use crate::base::model::event::Change;
 use crate::base::model::ids::{Index, Timestamp, millis};
 use crate::base::model::lineage::Lineage;
 use crate::engine::mirror::protocol::{
-    self, Changes, HEARTBEAT_BUSY, HEARTBEAT_IDLE, Hello, Image, MemberAnswer, Position, Request, SentError,
-    ToMember, ToMirror,
+    self, Changes, HEARTBEAT_BUSY, HEARTBEAT_IDLE, Hello, Image, MemberResponse, Position, Request,
+    SentError, ToMember, ToMirror,
 };
 use crate::error::Error;
 use crate::http::context::ApiContext;
@@ -434,7 +434,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         // The lineage (the origin of the data) may have changed, if this member has installed a snapshot.
         self.announcer.announce(store, self.socket).await?;
 
-        let past = store.past(Index::default(), usize::MAX);
+        let past = store.history_from(Index::default(), usize::MAX);
         let reading = self.read_clocks();
         self.deadlines.observe(reading);
         let root = redaction::tree(self.login.permissions(), prefixes, view.root());
@@ -504,7 +504,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             Ok(_) if memory.is_err() && !finished.is_write => Err(Error::Busy),
             result => result,
         };
-        let response = MemberAnswer { number: finished.number, result: result.map_err(SentError::from) };
+        let response = MemberResponse { number: finished.number, result: result.map_err(SentError::from) };
         self.socket.send(&ToMirror::Answer(response)).await
     }
 }

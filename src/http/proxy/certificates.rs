@@ -4,7 +4,7 @@ use crate::base::problem::HealthProblem;
 use crate::http::transport::own_thread::run_on_own_thread;
 use crate::http::transport::tls::Tls;
 use crate::tls::client::TlsClient;
-use crate::tls::member_tls::ProxyTls;
+use crate::tls::proxy::ProxyTls;
 use crate::tls::reloading::{CONNECTION_INTERVAL, REPORT_INTERVAL};
 use crate::tls::validity::Expiry;
 

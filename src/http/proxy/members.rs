@@ -24,7 +24,7 @@ use super::upstream::{Upstream, UpstreamError};
 use crate::base::model::url::{UrlParts, split_port};
 use crate::http::shedding;
 use crate::http::transport::response::{X_ETCD_CLUSTER_ID, X_SPINNEY_LEFT_BEHIND};
-use crate::tls::member_tls::ProxyTls;
+use crate::tls::proxy::ProxyTls;
 
 /// Until the member list has been fetched for the first time, the proxy retries at least this often.
 const FIRST_INTERVAL: Duration = Duration::from_secs(1);

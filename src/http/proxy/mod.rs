@@ -53,7 +53,7 @@ use super::transport::response::{self, ApiResponse};
 use super::transport::waiting::WaitsForEvents;
 use super::{ui, v3};
 use crate::compat::form::Parameters;
-use crate::tls::member_tls::ProxyTls;
+use crate::tls::proxy::ProxyTls;
 use certificates::Certificates;
 use headers::{remove_hop_by_hop, set_user_header};
 pub(crate) use members::parse_url;

@@ -20,7 +20,7 @@ use crate::base::model::url::{UrlParts, split_port};
 use crate::base::os::names::CachedName;
 use crate::dial::reuse::{self, HttpConnection, HttpSendError};
 use crate::dial::{self};
-use crate::tls::member_tls::ProxyTls;
+use crate::tls::proxy::ProxyTls;
 
 /// Maximum time until a member sends the head of a response. Members respond to requests sooner, and send the
 /// head of a watch at once.

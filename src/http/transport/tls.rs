@@ -26,7 +26,7 @@ use crate::base::problem::HealthProblem;
 use crate::tls::pem::{certificates, mismatched, private_key, unusable};
 use crate::tls::reloading::{CONNECTION_INTERVAL, LoadedTls, Reloading, UsedFor};
 use crate::tls::validity::Expiry;
-use crate::tls::{provider, subject, verifier};
+use crate::tls::{certificate, provider, verifier};
 
 /// How long to wait before reporting invalid certificate files. They may be invalid only for a moment, while
 /// they are replaced one by one.
@@ -154,7 +154,7 @@ impl Tls {
             return None;
         }
         let certificate = stream.get_ref().1.peer_certificates()?.first()?;
-        subject::common_name(certificate).map(|name| CertificateUser(name.into()))
+        certificate::common_name(certificate).map(|name| CertificateUser(name.into()))
     }
 
     /// Sets the URLs that the server advertises. A renewed certificate must keep naming their hosts.
@@ -235,7 +235,7 @@ fn remote_https_host(url: &str) -> Option<String> {
 fn explain_refusal(error: &Error) -> String {
     let what = if verifier::is_ca_certificate(error) {
         "its certificate is marked as that of a CA"
-    } else if verifier::is_old_version(error) {
+    } else if verifier::is_x509_v1(error) {
         "its certificate has version 1"
     } else if let Error::InvalidCertificate(CertificateError::UnsupportedSignatureAlgorithmContext {
         ..
@@ -262,7 +262,7 @@ impl TlsFiles {
             None => builder.with_no_client_auth(),
             Some(path) => {
                 let verifier =
-                    verifier::of_clients(trusted.clone()).map_err(|error| unusable(path, error))?;
+                    verifier::client_cert_verifier(trusted.clone()).map_err(|error| unusable(path, error))?;
                 builder.with_client_cert_verifier(verifier)
             }
         };

@@ -12,7 +12,7 @@ use super::kv::{conditional_command, latest_root, run_or_offload, submit};
 use super::wire::messages::*;
 use super::wire::{Requests, Responses, Status};
 use crate::http::auth::{Access, EffectivePermissions, Registry};
-use crate::state::tree::v3::{self, Action, Reply};
+use crate::state::tree::v3::{self, Action, CommandOutput};
 use crate::store::v3::PendingV3;
 
 /// Maximum TTL in seconds, as in etcd: about 285 years.
@@ -88,7 +88,7 @@ pub(super) async fn keep_alive(
             biased;
             Some(reply) = async { Some(oldest?.await) } => {
                 let (id, _) = renewals.pop_front().expect("it was polled");
-                let Reply { revision, ttl_s, .. } = match reply? {
+                let CommandOutput { revision, ttl_s, .. } = match reply? {
                     // Users or roles have changed since the renewal was checked.
                     Err(v3::Error::Stale) => {
                         call.requester().renew(&mut permissions).await;

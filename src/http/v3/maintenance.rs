@@ -21,7 +21,7 @@ use crate::http::ETCD_VERSION;
 use crate::http::routes::snapshot::spawn_backup;
 use crate::http::v2::members::MembersAndLeader;
 use crate::state::replica::KeysAt;
-use crate::state::tree::v3::{self, KeyRange, Stamp};
+use crate::state::tree::v3::{self, KeyRange, V3Metadata};
 
 pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse, Status> {
     let context = &call.context;
@@ -204,7 +204,7 @@ fn checksum(keys: &KeysAt<'_>, cancellation: &Cancellation) -> Result<u32, Statu
             hasher.update(bytes);
         }
 
-        let Stamp { create_revision, mod_revision, version, lease } = file.stamp();
+        let V3Metadata { create_revision, mod_revision, version, lease } = file.v3_metadata();
         for number in [create_revision, mod_revision, version, lease] {
             hasher.update(&number.to_le_bytes());
         }

@@ -18,10 +18,10 @@ use crate::base::model::ids::Timestamp;
 use crate::base::model::{duration, rfc3339};
 use crate::base::node::Node;
 use crate::base::problem::{ProblemKind, ProblemSlot, notices};
-use crate::engine::{Alarm, Clock};
+use crate::engine::{Clock, TimerHandle};
 use crate::error::{Error, ErrorKind, Loss, explain};
 use crate::locks::{Lock, queue, service};
-use crate::state::tree::Signed;
+use crate::state::tree::AttributedTransaction;
 use crate::state::watch::Watch;
 use crate::store::{Transaction, Waiter, block_on};
 
@@ -48,7 +48,7 @@ pub(crate) struct JobDriver {
     /// The thread that does the work, or `None` if the job is async.
     thread: Option<ThreadId>,
     /// The writes that the current run wants to commit together with the record.
-    writes: Arc<Mutex<Signed>>,
+    writes: Arc<Mutex<AttributedTransaction>>,
     /// The error of the last failed commit. It is reported only if the period turns out to be incomplete.
     commit_error: Option<Error>,
     /// True if an attempt to commit the current run has ended with an unknown outcome.
@@ -220,7 +220,7 @@ impl JobDriver {
     }
 
     async fn sleep(&self, duration: Duration) -> Result<JobEvent, Error> {
-        let mut timer = pin!(self.job.store.engine().alarms().sleep(duration));
+        let mut timer = pin!(self.job.store.engine().timers().sleep(duration));
         let woken = poll_fn(|context| match self.watch.poll_recv(context) {
             Poll::Ready(Some(_)) => Poll::Ready(Ok(())),
             Poll::Ready(None) => Poll::Ready(Err(Error::Closed)),
@@ -339,7 +339,7 @@ struct JobProblems {
     period: Option<Timestamp>,
     overrun: Arc<ProblemSlot>,
     /// Posts `overrun`. This needs a timer, because work that hangs never returns to the driver.
-    overrun_alarm: Option<Alarm>,
+    overrun_timer: Option<TimerHandle>,
 }
 
 impl JobProblems {
@@ -350,7 +350,7 @@ impl JobProblems {
             failed: slot(ProblemKind::JobFailed),
             period: None,
             overrun: Arc::new(slot(ProblemKind::JobOverrun)),
-            overrun_alarm: None,
+            overrun_timer: None,
         }
     }
 
@@ -373,11 +373,11 @@ impl JobProblems {
             }
         };
         // If no thread can be started, the work matters more than this warning.
-        self.overrun_alarm = job.store.engine().alarms().after(length, post).ok();
+        self.overrun_timer = job.store.engine().timers().after(length, post).ok();
     }
 
     fn end_run(&mut self) {
-        self.overrun_alarm = None;
+        self.overrun_timer = None;
     }
 
     /// Notes that the newest run has failed.

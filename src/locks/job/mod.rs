@@ -22,7 +22,7 @@ use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
 use crate::base::problem::notices;
 use crate::error::Error;
-use crate::state::tree::Signed;
+use crate::state::tree::AttributedTransaction;
 use crate::store::{IntoValue, Store, Transaction};
 use driver::{JobDriver, catch_panic, poll_work};
 use planner::JobSpan;
@@ -202,7 +202,7 @@ impl fmt::Debug for Job {
 pub struct JobRun {
     period: Timestamp,
     lock: Arc<Lock>,
-    writes: Arc<Mutex<Signed>>,
+    writes: Arc<Mutex<AttributedTransaction>>,
 }
 
 impl JobRun {
@@ -230,7 +230,7 @@ impl JobRun {
     /// [`Error::InvalidKey`] or [`Error::TooLarge`] if `transaction` is invalid, and [`Error::LeaseLost`] if the
     /// run is over.
     pub fn write_when_done(&self, transaction: Transaction<'_>) -> Result<(), Error> {
-        let added = Signed::from(transaction.into_command()?);
+        let added = AttributedTransaction::from(transaction.into_command()?);
         if let Some(loss) = self.lock.loss() {
             return Err(Error::LeaseLost { key: self.lock.key().clone(), loss });
         }
@@ -239,8 +239,8 @@ impl JobRun {
         writes.transaction.checks.extend(added.transaction.checks);
         writes.transaction.operations.extend(added.transaction.operations);
         writes.advance_to = writes.advance_to.max(added.advance_to);
-        if added.signature.note.is_some() {
-            writes.signature = added.signature;
+        if added.attribution.note.is_some() {
+            writes.attribution = added.attribution;
         }
         Ok(())
     }

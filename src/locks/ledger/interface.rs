@@ -21,7 +21,7 @@ pub struct LeaseId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(pub u64);
 
-/// Identifies a write that was sent to the store, so that [`Input::Answer`] can refer to it.
+/// Identifies a write that was sent to the store, so that [`Input::Response`] can refer to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteId(pub(super) u64);
 
@@ -98,7 +98,7 @@ pub enum Input {
     /// afterwards end immediately.
     Close,
     /// Reports the store's result for a write. Each write must get exactly one response, in any order.
-    Answer(WriteId, WriteResult),
+    Response(WriteId, WriteResult),
     /// The delay returned by [`Ledger::time_left`](super::Ledger::time_left) has elapsed.
     Tick,
 }

@@ -152,7 +152,7 @@ impl Ledger {
 
         let lease = match input {
             Input::Tick => return self.tick(now, outputs),
-            Input::Answer(write, response) => return self.handle_response(now, write, response, outputs),
+            Input::Response(write, response) => return self.handle_response(now, write, response, outputs),
             Input::Close => return self.close(now, outputs),
             Input::Open(lease, kind, ttl) => {
                 self.leases.insert(lease, TrackedLease::new(kind, ttl));

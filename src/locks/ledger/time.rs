@@ -12,7 +12,7 @@ use crate::base::model::ids::Timestamp;
 pub struct Time {
     /// The monotonic clock, measured from an arbitrary starting point. It stops while the machine is
     /// suspended.
-    pub running: Duration,
+    pub monotonic: Duration,
     /// Wall clock. It can be set back.
     pub wall: Timestamp,
 }
@@ -21,7 +21,7 @@ impl Time {
     /// Returns the time elapsed since `earlier`, according to whichever of the two clocks has advanced
     /// further.
     fn since(self, earlier: Self) -> Duration {
-        self.running.saturating_sub(earlier.running).max(self.wall.since(earlier.wall))
+        self.monotonic.saturating_sub(earlier.monotonic).max(self.wall.since(earlier.wall))
     }
 }
 

@@ -406,7 +406,7 @@ impl TrackedLease {
         let start = if renews_all { now.time } else { self.renewed };
         // Subtract the part of the TTL that has already passed. If the monotonic clock understates that time,
         // the key only lives longer, which is safe.
-        let ttl = self.ttl.saturating_sub(now.time.running.saturating_sub(start.running));
+        let ttl = self.ttl.saturating_sub(now.time.monotonic.saturating_sub(start.monotonic));
 
         let mut transaction = Transaction::default();
         let replaced = put.as_ref().and_then(|put| self.keys.get(put.key()?));

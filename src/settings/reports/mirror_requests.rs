@@ -1,7 +1,7 @@
 //! The requests with which a mirror learns about other replicas, whose reports only members receive. This
 //! module contains both the mirror's and the member's side.
 
-use crate::engine::mirror::protocol::{MemberState, ReportedSettings};
+use crate::engine::mirror::protocol::{MemberSettingsState, ReportedSettings};
 use crate::error::Error;
 use crate::settings::Applied;
 use crate::store::Store;
@@ -18,10 +18,10 @@ use {
 
 /// Runs on a member, and handles a mirror's request for the status of all replicas that follow `dir`.
 #[cfg(feature = "http")]
-pub(crate) fn member_states(store: &Store, dir: &Key) -> Vec<MemberState> {
+pub(crate) fn member_states(store: &Store, dir: &Key) -> Vec<MemberSettingsState> {
     let state = |Applied { member, mirrors, index, problem, has_guard, is_reachable }| {
         let state = ReportedSettings { index, problem, has_guard, keys: Vec::new() };
-        MemberState { member, mirrors, state, is_reachable }
+        MemberSettingsState { member, mirrors, state, is_reachable }
     };
     super::members::members(store, dir).into_iter().map(state).collect()
 }
@@ -69,8 +69,8 @@ pub(crate) async fn applied(
     Ok(())
 }
 
-impl From<MemberState> for Applied {
-    fn from(MemberState { member, mirrors, state, is_reachable }: MemberState) -> Self {
+impl From<MemberSettingsState> for Applied {
+    fn from(MemberSettingsState { member, mirrors, state, is_reachable }: MemberSettingsState) -> Self {
         let ReportedSettings { index, problem, has_guard, .. } = state;
         Self { member, mirrors, index, problem, has_guard, is_reachable }
     }

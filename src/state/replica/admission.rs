@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use super::log_space::SpaceAvailability;
 use super::step::respond;
-use super::{CallerAnswer, Outputs, Replica};
+use super::{CallerResponse, Outputs, Replica};
 use crate::base::model::codec;
 use crate::base::model::entry::{Entry, Payload};
 use crate::base::model::ids::{Term, Timestamp};
@@ -136,7 +136,7 @@ impl Replica {
     }
 
     /// Tells the leader, through the Raft core, when this follower runs out of log space and when it has
-    /// space again. Otherwise the leader would resend the same entry after every reply.
+    /// space again. Otherwise the leader would resend the same entry after every response.
     fn set_missing(&mut self, now: Timestamp, missing: Option<MissingEntry>, outputs: &mut dyn Outputs) {
         self.missing = missing;
         self.step_raft(now, raft::Input::AppendBlocked(missing.is_some()), outputs);
@@ -212,7 +212,7 @@ impl Replica {
             SpaceAvailability::Full(why) if leads => {
                 self.note_refusal(bytes);
                 // If a member with space will take over as leader, hold the proposal for that member.
-                let is_replaced = self.raft.can_hand_over() && !self.has_space_for_small_write();
+                let is_replaced = self.raft.has_healthy_peer_quorum() && !self.has_space_for_small_write();
                 if is_replaced { SpaceAvailability::NotYet } else { SpaceAvailability::Full(why) }
             }
             SpaceAvailability::Ready if leads => {
@@ -254,14 +254,14 @@ impl Replica {
             }
             SpaceAvailability::NotYet => {
                 for (token, _) in all {
-                    respond(token, CallerAnswer::Refused(ProposalError::Busy), outputs);
+                    respond(token, CallerResponse::Refused(ProposalError::Busy), outputs);
                 }
             }
             SpaceAvailability::Full(why) => match all.as_ref() {
                 [(_, proposal)] if is_freeing(&proposal.command) && self.has_space_to_free(bytes) => {
                     self.propose_now(now, all, outputs);
                 }
-                [(token, _)] => respond(*token, CallerAnswer::NoSpace(why), outputs),
+                [(token, _)] => respond(*token, CallerResponse::NoSpace(why), outputs),
                 _ => {
                     for proposal in all {
                         self.propose(now, [proposal], outputs);
@@ -310,7 +310,7 @@ impl Replica {
                         proposal.deadline.is_some_and(|deadline| deadline < time)
                     };
                     for (token, _) in all.extract_if(.., is_late) {
-                        respond(token, CallerAnswer::Refused(ProposalError::Late), outputs);
+                        respond(token, CallerResponse::Refused(ProposalError::Late), outputs);
                     }
                     if all.is_empty() {
                         continue;
@@ -334,7 +334,7 @@ impl Replica {
         for waiting in std::mem::take(&mut self.blocked).waiting {
             if let BlockedWrite::Proposed(all) = waiting {
                 for (token, _) in all {
-                    respond(token, CallerAnswer::Refused(ProposalError::Stopped), outputs);
+                    respond(token, CallerResponse::Refused(ProposalError::Stopped), outputs);
                 }
             }
         }

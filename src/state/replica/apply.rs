@@ -11,11 +11,11 @@ use crossbeam_utils::sync::ShardedLockWriteGuard;
 
 use super::snapshot_content::SnapshotContent;
 use super::state_machine::StateMachine;
-use super::{CallerAnswer, Outputs, ReplicaOutput};
+use super::{CallerResponse, Outputs, ReplicaOutput};
 use crate::base::collections::SmallMap;
 use crate::base::model::codec::{self, DecodeError};
 use crate::base::model::dedup::{AppliedProposals, DedupResult};
-use crate::base::model::edit::{Author, Signature};
+use crate::base::model::edit::{Attribution, Author};
 use crate::base::model::entry::{Entry, EntryId, Membership, Payload};
 use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::{Index, MemberId, Timestamp};
@@ -46,7 +46,7 @@ pub(super) struct AppliedState {
     applier: Option<Box<Applier>>,
     /// Caches the attribution that names a member as an author, so that all edits of that member share one
     /// allocation.
-    attributions: SmallMap<Option<MemberId>, Arc<Signature>>,
+    attributions: SmallMap<Option<MemberId>, Arc<Attribution>>,
     /// The author of edits if the member has no name: see
     /// [`ReplicaConfig::name`](super::ReplicaConfig::name).
     pub(super) name: Option<String>,
@@ -129,7 +129,7 @@ impl AppliedState {
 
     /// Returns an attribution that names the member that proposed `entry`. The name comes from the
     /// membership, so that a write without a user does not have to store its author in the log.
-    pub(super) fn proposer(&mut self, entry: &Entry) -> Arc<Signature> {
+    pub(super) fn proposer(&mut self, entry: &Entry) -> Arc<Attribution> {
         let member = entry.proposal_id.map(|id| id.member);
         let contacts = &self.membership.contacts;
         Arc::clone(self.attributions.get_or_insert_with(member, || {
@@ -139,7 +139,7 @@ impl AppliedState {
                 None => contacts.values().next(),
             };
             let name = contact.map(|contact| contact.name.clone()).filter(|name| !name.is_empty());
-            Arc::new(Signature { author: name.or(self.name.clone()).map(Author::Member), note: None })
+            Arc::new(Attribution { author: name.or(self.name.clone()).map(Author::Member), note: None })
         }))
     }
 
@@ -176,7 +176,7 @@ struct CommittedCommand<'a> {
     /// Token of the caller that waits for the result.
     caller: Option<u64>,
     /// Names the member that proposed the command. The edit log uses it if the command names no author.
-    member: Arc<Signature>,
+    member: Arc<Attribution>,
 }
 
 /// Command that is ready to run.
@@ -184,7 +184,7 @@ struct DecodedCommand {
     time: Timestamp,
     command: Command,
     caller: Option<u64>,
-    signature: Option<Arc<Signature>>,
+    attribution: Option<Arc<Attribution>>,
 }
 
 /// Changes that a write made.
@@ -195,7 +195,7 @@ pub enum WriteResult {
     /// The changes of a transaction, in order.
     Many(Vec<Arc<Change>>),
     /// The output of a command of etcd's v3 API, or the reason why the tree has refused it.
-    V3(Box<Result<v3::Reply, v3::Error>>),
+    V3(Box<Result<v3::CommandOutput, v3::Error>>),
 }
 
 impl WriteResult {
@@ -212,7 +212,7 @@ impl WriteResult {
 enum CommandResult {
     /// The positions of the command's changes in [`Applier::effects`].
     Changes(Result<Range<usize>, TreeError>),
-    V3(Box<Result<v3::Reply, v3::Error>>),
+    V3(Box<Result<v3::CommandOutput, v3::Error>>),
 }
 
 /// Runs commands in batches. Its buffers are empty between calls, and only kept to reuse their allocations.
@@ -223,7 +223,7 @@ struct Applier {
     /// The token and result of each waiting caller.
     results: Vec<(u64, CommandResult)>,
     /// For each command of the batch: the range of `effects` that it caused, and its author and note.
-    attributions: Vec<(Range<usize>, Option<Arc<Signature>>)>,
+    attributions: Vec<(Range<usize>, Option<Arc<Attribution>>)>,
     /// The tree's new index, if the last command made the index jump forward. The watchers' history restarts
     /// there once `effects` are published.
     advanced: Option<Index>,
@@ -261,7 +261,7 @@ impl Applier {
             tree.prefetch(batch.iter().map(|decoded| &decoded.command));
         }
 
-        for DecodedCommand { time, command, caller, signature } in batch.drain(..) {
+        for DecodedCommand { time, command, caller, attribution } in batch.drain(..) {
             // First expire the keys that were due before this command. There may be many, so let readers in
             // between.
             while tree.expire_due(time, STEPS_PER_LOCK, &mut self.effects) {
@@ -278,7 +278,7 @@ impl Applier {
                 }
             };
             let has_advanced = may_advance && matches!(result, CommandResult::Changes(Ok(_)));
-            self.attributions.push((own..self.effects.len(), signature));
+            self.attributions.push((own..self.effects.len(), attribution));
 
             // Update the tree's indexes and timers. That takes long after a large directory was deleted, so
             // let readers in between.
@@ -349,7 +349,7 @@ impl Applier {
                 }),
                 CommandResult::V3(result) => Ok(WriteResult::V3(result)),
             };
-            outputs.push(ReplicaOutput::Answer { token, answer: CallerAnswer::Written { result } });
+            outputs.push(ReplicaOutput::Response { token, response: CallerResponse::Written { result } });
         }
         self.effects.clear();
     }
@@ -360,10 +360,10 @@ impl Applier {
         if self.effects.iter().any(is_edit) {
             let mut log = state.edits();
             let mut start = 0;
-            for (own, signature) in &mut self.attributions {
+            for (own, attribution) in &mut self.attributions {
                 // The effects from `start` to `own.start` belong to keys that expired just before the
                 // command.
-                log.record(&self.effects[start..own.end], own.start - start, signature.take());
+                log.record(&self.effects[start..own.end], own.start - start, attribution.take());
                 start = own.end;
             }
             // Nodes may have expired after the last command.
@@ -388,8 +388,8 @@ fn decode_batch<'a>(
             Some(command) => command,
             None => codec::decode(command)?,
         };
-        let signature = command.take_signature(member);
-        batch.push(DecodedCommand { time, command, caller, signature });
+        let attribution = command.take_attribution(member);
+        batch.push(DecodedCommand { time, command, caller, attribution });
     }
     Ok(())
 }

@@ -137,7 +137,7 @@ impl BackgroundJob {
         }
     }
 
-    /// Runs the job. Pass the result back to the replica as [`ReplicaInput::Done`](super::ReplicaInput::Done).
+    /// Runs the job. Pass the result back to the replica as [`ReplicaInput::JobDone`](super::ReplicaInput::JobDone).
     #[must_use]
     pub fn run(self) -> JobResult {
         JobResult(match self.0 {

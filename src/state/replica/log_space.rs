@@ -360,9 +360,9 @@ impl Replica {
         // Followers repeat the refusal of their leader, so a follower's refusal says nothing about that
         // follower.
         let refuses = report.refusal.is_some() && self.raft.role() != Role::Leader;
-        let is_stuck = refuses || report.stall != StallReport::default();
-        if self.raft.is_reported_stuck(member) != is_stuck {
-            self.step_raft(now, raft::Input::Stuck { member, is_stuck }, outputs);
+        let is_stalled = refuses || report.stall != StallReport::default();
+        if self.raft.is_reported_stalled(member) != is_stalled {
+            self.step_raft(now, raft::Input::Stalled { member, is_stalled }, outputs);
         }
 
         if report == SpaceReport::default() {
@@ -409,7 +409,7 @@ impl Replica {
         }
         let is_waiting = self.space_monitor.blocked_ticks > 0 && !self.has_space_wait_timed_out();
         match &self.space_monitor.why_full {
-            Some(_) if is_waiting || self.raft.can_hand_over() => None,
+            Some(_) if is_waiting || self.raft.has_healthy_peer_quorum() => None,
             Some(why) => Some(format!("the log of member {} is full: {why}", self.name_of(me))),
             None => self.why_no_quorum(),
         }

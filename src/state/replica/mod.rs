@@ -9,7 +9,7 @@
 //!
 //!   caller requests ────┐      ┌─► wal: append …… fsync ─► Persisted ─┐      ┌─► Send   after its fsync
 //!   Receive, Tick ──────┴► raft┤                                      ├► raft┤
-//!   Done, Synced ──────────────┴─► tree: apply ─► hub: publish ───────┘      └─► Response, Applied
+//!   JobDone, Synced ───────────┴─► tree: apply ─► hub: publish ───────┘      └─► Response, Applied
 //! ```
 //! The *owner* is the code that drives the replica: an engine, or a simulation in a test. It provides the
 //! threads, the clock and the sockets, but makes no decisions. It passes inputs as they arrive, executes the
@@ -108,7 +108,7 @@ use crate::base::model::ids::{BootId, MemberId, Term, Timestamp};
 use crate::base::model::term_history::{EntryMark, TermHistory};
 use crate::consensus::raft::events::RaftEvent;
 use crate::consensus::raft::{
-    self, Envelope, LeaderError, LeaderResponse, ProposalError, Raft, Request, StopReason,
+    self, Envelope, LeaderError, LeaderResponse, ProposalError, Raft, Request, StopCause,
 };
 use crate::consensus::wal::{
     Disk, Identity, SnapshotHeader, SnapshotKind, Wal, WalConfig, WalError, WriteClass,
@@ -192,7 +192,7 @@ pub enum ReplicaInput {
     Disconnected(MemberId),
     /// Run this command of a caller, without a time limit.
     Propose {
-        /// Identifies the request. The [`ReplicaOutput::Answer`] carries the same token.
+        /// Identifies the request. The [`ReplicaOutput::Response`] carries the same token.
         token: u64,
         /// Encoded command of the tree.
         command: Arc<[u8]>,
@@ -201,12 +201,12 @@ pub enum ReplicaInput {
     ProposeAll(Vec<CallerCommand>),
     /// Start a linearizable read.
     Read {
-        /// Identifies the request. The [`ReplicaOutput::Answer`] carries the same token.
+        /// Identifies the request. The [`ReplicaOutput::Response`] carries the same token.
         token: u64,
     },
     /// Execute a request that only the leader can execute.
-    Ask {
-        /// Identifies the request. The [`ReplicaOutput::Answer`] carries the same token.
+    LeaderRequest {
+        /// Identifies the request. The [`ReplicaOutput::Response`] carries the same token.
         token: u64,
         /// Request for the leader.
         request: Request,
@@ -222,25 +222,25 @@ pub enum ReplicaInput {
     /// A member with an empty disk asks the other initial members whether the cluster already exists. These
     /// are the responses from one round, in which all [`Raft::bootstrap_peers`](raft::Raft::bootstrap_peers)
     /// were probed.
-    BootstrapReplies(SmallMap<MemberId, raft::InitialMemberReply>),
+    BootstrapResponses(SmallMap<MemberId, raft::BootstrapResponse>),
     /// Stop, because the data of this member conflicts with that of a peer.
     Retire,
     /// A [`SyncJob`] has finished. On success, this contains the sequence number of the last durable log
     /// append.
     Synced(Result<u64, WalError>),
     /// A [`BackgroundJob`] has finished.
-    Done(JobResult),
+    JobDone(JobResult),
 }
 
 /// Command of a caller that waits for the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallerCommand {
-    /// Identifies the request. The [`ReplicaOutput::Answer`] carries the same token.
+    /// Identifies the request. The [`ReplicaOutput::Response`] carries the same token.
     pub token: u64,
     /// Encoded command of the tree.
     pub command: Arc<[u8]>,
     /// Time within which a leader has to append the command. No leader appends it later, so a delayed command
-    /// cannot overwrite newer values. Even if the response is [`Unknown`](CallerAnswer::Unknown), the caller
+    /// cannot overwrite newer values. Even if the response is [`Unknown`](CallerResponse::Unknown), the caller
     /// knows that the command is either appended by then, or never runs.
     pub timeout: Duration,
 }
@@ -252,14 +252,14 @@ pub enum ReplicaOutput {
     /// Run this job on the sync thread, and return the result in [`ReplicaInput::Synced`]. Only one fsync is
     /// in progress at a time.
     Sync(SyncJob),
-    /// Run this job on a background thread, and return the result in [`ReplicaInput::Done`].
+    /// Run this job on a background thread, and return the result in [`ReplicaInput::JobDone`].
     Run(BackgroundJob),
     /// Respond to a caller.
-    Answer {
+    Response {
         /// Token of the caller's input.
         token: u64,
         /// Result of the caller's request.
-        answer: CallerAnswer,
+        response: CallerResponse,
     },
     /// These entries were applied.
     Applied(Vec<Entry>),
@@ -269,7 +269,7 @@ pub enum ReplicaOutput {
     /// error message.
     SnapshotWritten(Result<(), String>),
     /// This member has stopped taking part in the cluster.
-    Stopped(StopReason),
+    Stopped(StopCause),
     /// The log has failed, so nothing more is written. The owner has to open the replica again.
     Failed(Arc<WalError>),
     /// A peer has sent a message that violates the protocol. The owner should close the connection.
@@ -312,7 +312,7 @@ impl Outputs for Vec<ReplicaOutput> {
 
 /// Result of a caller's write, read, or request to the leader.
 #[derive(Clone, Debug)]
-pub enum CallerAnswer {
+pub enum CallerResponse {
     /// The command has run on this member. Readers can see its changes, and watchers have been notified.
     Written {
         /// What the command did, or the reason why the tree rejected it.

@@ -47,7 +47,7 @@ use crate::state::watch::History;
 pub enum StartMode {
     /// Form a new cluster. All its members must be given the same membership. An empty disk is trusted to
     /// mean that the member has never run.
-    Found(Membership),
+    NewCluster(Membership),
     /// Form a new cluster, but allow for a member that ran before and has lost its disk. The member takes no
     /// part until it has asked its peers whether the cluster already exists: see
     /// [`LogPosition`](crate::base::model::entry::LogPosition).
@@ -182,7 +182,7 @@ fn scan(
         return Err(OpenError::OtherMember { found });
     }
     let start = match start_mode {
-        StartMode::Found(membership) => InitialState::new_cluster(membership),
+        StartMode::NewCluster(membership) => InitialState::new_cluster(membership),
         StartMode::Bootstrap(membership) => InitialState::bootstrap(membership),
         StartMode::Join => InitialState::join(),
     };
@@ -200,7 +200,7 @@ fn replay(
     recovery.replay(first, apply).map_err(|error| match error {
         ReplayError::Log(error) => error,
         ReplayError::Receiver(_) => {
-            WalError::damaged(disk.path(""), 0_u64, "a log entry cannot be decoded as a command")
+            WalError::corrupt(disk.path(""), 0_u64, "a log entry cannot be decoded as a command")
         }
     })
 }
@@ -359,7 +359,7 @@ pub(crate) fn recover(
     start: InitialState,
     apply_to: LogIndex,
 ) -> Result<Recovered, WalError> {
-    let corrupt = |what| WalError::damaged(disk.path(""), 0_u64, what);
+    let corrupt = |what| WalError::corrupt(disk.path(""), 0_u64, what);
     let mut recovered = match recovery.snapshot_mark() {
         Some(mark) if !wal::snapshots(disk)?.contains(&mark.index) => {
             return Err(corrupt("the snapshot before the first log entry is missing"));
@@ -391,7 +391,7 @@ pub(crate) fn recover(
     let raft_state = &mut recovered.raft_state;
     let first_boot = HardState { boot: config.boot_id_base, ..HardState::default() };
     raft_state.hard_state = recovery.hard_state().unwrap_or(first_boot);
-    if let Some(what) = raft_state.contradiction() {
+    if let Some(what) = raft_state.inconsistency() {
         return Err(corrupt(what));
     }
     // The stored commit index is only a hint. It may point past the end if the log was truncated later.
@@ -483,7 +483,7 @@ impl Recovered {
     fn apply(&mut self, entry: &Entry, effects: &mut Vec<Effect>) -> Result<(), DecodeError> {
         if let Some(command) = self.replicated.admit(entry) {
             let mut command: Command = codec::decode(command)?;
-            let signature = command.take_signature(self.replicated.proposer(entry));
+            let attribution = command.take_attribution(self.replicated.proposer(entry));
             let may_advance = command.advances_index();
             // A command that the tree rejected when it first ran is rejected again. That does not make
             // recovery fail.
@@ -491,7 +491,7 @@ impl Recovered {
 
             // If the command was rejected, all effects belong to keys that expired before it.
             let first_own_effect = *result.as_ref().unwrap_or(&effects.len());
-            self.edits.record(effects, first_own_effect, signature);
+            self.edits.record(effects, first_own_effect, attribution);
             self.revisions.record(effects, self.tree.revision());
             for effect in effects.drain(..) {
                 self.history.push(effect.change);
@@ -521,7 +521,7 @@ fn load_marked(
         return Err(WalError::OtherLog { path: path(), found, expected });
     }
     if kind != SnapshotKind::Snapshot || last != mark {
-        return Err(WalError::damaged(path(), 0_u64, "it is not the snapshot that the log has marked"));
+        return Err(WalError::corrupt(path(), 0_u64, "it is not the snapshot that the log has marked"));
     }
     snapshot_content::open(snapshot)
 }

@@ -113,7 +113,7 @@ impl SnapshotContent {
         // Versions before 0.4 would lose the incarnation id that identifies the cluster's data, and the state
         // of grace periods. A snapshot with either uses a format that they refuse. A backup does not need
         // this, because a restore keeps neither.
-        let has_required_blocks = self.lineage.is_stamped() || self.grace.is_some();
+        let has_required_blocks = self.lineage.has_incarnation() || self.grace.is_some();
         let format = if has_required_blocks && kind == SnapshotKind::Snapshot {
             SnapshotFormat::WithRequiredBlocks
         } else if v3::revision(&self.root) != 0 {
@@ -139,7 +139,7 @@ impl SnapshotContent {
         }
         // A lineage without an incarnation id or ancestors is not stored, because the reader can derive it
         // from the cluster id in the header.
-        if self.lineage.is_stamped() || self.lineage.has_ancestors() {
+        if self.lineage.has_incarnation() || self.lineage.has_ancestors() {
             write_blocks(writer, LINEAGE_KEY, &codec::encode(&self.lineage))?;
         }
         if let Some(grace) = &self.grace {

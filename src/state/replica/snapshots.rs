@@ -16,7 +16,7 @@ use std::time::Duration;
 use super::apply::AppliedState;
 use super::background::{BackgroundJob, CheckedSnapshot, JobKind, JobOutcome, OnFullDisk, SnapshotJob};
 use super::snapshot_content::SnapshotContent;
-use super::{CallerAnswer, Outputs, Replica, ReplicaOutput, RevisionLog};
+use super::{CallerResponse, Outputs, Replica, ReplicaOutput, RevisionLog};
 use crate::base::model::entry::EntryId;
 use crate::base::model::ids::{Index, LogIndex, MemberId, Term};
 use crate::consensus::raft::{self, Envelope, Message};
@@ -357,7 +357,7 @@ impl Replica {
     /// snapshots that are not being sent to a peer.
     pub(super) fn handle_durable_mark(&mut self, last_snapshot: EntryId, outputs: &mut dyn Outputs) {
         outputs.push(ReplicaOutput::SnapshotWritten(Ok(())));
-        let kept = self.raft.snapshots_under_way().map(|snapshot| snapshot.index).collect();
+        let kept = self.raft.snapshots_in_flight().map(|snapshot| snapshot.index).collect();
         let disk = Arc::clone(self.disk());
         let before = last_snapshot.index;
         outputs.push(ReplicaOutput::Run(BackgroundJob(JobKind::RemoveOld { disk, before, kept })));
@@ -527,7 +527,7 @@ impl Replica {
         // The snapshot may cover proposals whose callers are still waiting, but it does not contain their
         // results.
         for token in self.proposals.take_skipped(&self.replicated.applied_proposals) {
-            outputs.push(ReplicaOutput::Answer { token, answer: CallerAnswer::Unknown });
+            outputs.push(ReplicaOutput::Response { token, response: CallerResponse::Unknown });
         }
         outputs.push(ReplicaOutput::Installed(snapshot));
     }

@@ -25,7 +25,7 @@ impl Replica {
     /// Whether this member cannot store the leader's entries in time, because its log is full, stalled or failed.
     pub(crate) fn is_log_faulty(&self) -> bool {
         let is_full = self.lacks_leaders_data() && self.lacks_space() && !self.expects_space_soon();
-        is_full || self.raft.is_disk_unfit() || self.failure.is_some()
+        is_full || self.raft.is_disk_unhealthy() || self.failure.is_some()
     }
 
     /// If writes have just timed out although they make progress, names the member that is too slow.
@@ -43,7 +43,7 @@ impl Replica {
     }
 
     pub(super) fn stall_report(&self) -> StallReport {
-        StallReport { is_disk_stalled: self.raft.is_disk_unfit(), why_no_commit: self.why_no_commit() }
+        StallReport { is_disk_stalled: self.raft.is_disk_unhealthy(), why_no_commit: self.why_no_commit() }
     }
 
     /// If this member leads and cannot commit, names the voters that it is waiting for.
@@ -73,7 +73,7 @@ impl Replica {
             format!("the disk of member {name} stalls")
         } else if let Some(why) = self.why_full(member) {
             format!("the log of member {name} is full: {why}")
-        } else if self.raft.is_answered_by(member) {
+        } else if self.raft.is_peer_active(member) {
             format!("member {name} is behind")
         } else {
             format!("member {name} does not answer")

@@ -154,13 +154,13 @@ impl StateMachine {
     }
 
     /// Returns the changes of the history from `index` on, with what is needed to undo them.
-    pub(crate) fn recorded(&self, index: Index) -> UndoableHistory {
-        self.hub.recorded(index)
+    pub(crate) fn undoable_from(&self, index: Index) -> UndoableHistory {
+        self.hub.undoable_from(index)
     }
 
     /// Returns up to `count` changes from the history, from `index` on.
-    pub(crate) fn past(&self, index: Index, count: usize) -> HistoryExcerpt {
-        self.hub.past(index, count)
+    pub(crate) fn history_from(&self, index: Index, count: usize) -> HistoryExcerpt {
+        self.hub.history_from(index, count)
     }
 
     /// Returns the newest change of the history whose index is at most `index`.

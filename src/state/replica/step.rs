@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::background::SyncJob;
 use super::clock::ClockReading;
 use super::lag_file::LagFile;
-use super::{CallerAnswer, CallerCommand, Outputs, Replica, ReplicaInput, ReplicaOutput};
+use super::{CallerCommand, CallerResponse, Outputs, Replica, ReplicaInput, ReplicaOutput};
 use crate::base::model::entry::{Entry, EntryId, LogAppend, Payload};
 use crate::base::model::ids::{LogIndex, MemberId, Term, Timestamp};
 use crate::base::options::TREE_BYTES;
@@ -61,12 +61,12 @@ impl Replica {
                 self.propose(now, limited.collect::<Vec<_>>(), outputs);
             }
             ReplicaInput::Read { token } => self.step_raft(now, raft::Input::Read { token }, outputs),
-            ReplicaInput::Ask { token, request } => {
-                self.step_raft(now, raft::Input::Ask { token, request }, outputs)
+            ReplicaInput::LeaderRequest { token, request } => {
+                self.step_raft(now, raft::Input::LeaderRequest { token, request }, outputs)
             }
             ReplicaInput::Space { member, report } => self.handle_space_report(now, member, report, outputs),
-            ReplicaInput::BootstrapReplies(responses) => {
-                self.step_raft(now, raft::Input::BootstrapReplies(responses), outputs)
+            ReplicaInput::BootstrapResponses(responses) => {
+                self.step_raft(now, raft::Input::BootstrapResponses(responses), outputs)
             }
             ReplicaInput::Retire => self.step_raft(now, raft::Input::Retire, outputs),
             ReplicaInput::Synced(Ok(sequence)) => self.handle_synced(now, sequence, outputs),
@@ -75,7 +75,7 @@ impl Replica {
                     self.step_raft(now, input, outputs);
                 }
             }
-            ReplicaInput::Done(done) => {
+            ReplicaInput::JobDone(done) => {
                 if let Some(input) = self.handle_job_outcome(done.0, outputs) {
                     self.step_raft(now, input, outputs);
                 }
@@ -95,7 +95,7 @@ impl Replica {
             // Only a leader that is the sole member makes proposals without a number. They cannot be retried
             // safely, so their outcome is unknown once it has stepped down.
             for token in self.proposals.take_unnumbered() {
-                respond(Some(token), CallerAnswer::Unknown, outputs);
+                respond(Some(token), CallerResponse::Unknown, outputs);
             }
         }
     }
@@ -239,7 +239,7 @@ impl Replica {
             outputs.push(ReplicaOutput::SnapshotWritten(Err(self.snapshots.note_failure(&error))));
         }
         for token in self.proposals.take_all() {
-            respond(Some(token), CallerAnswer::Unknown, outputs);
+            respond(Some(token), CallerResponse::Unknown, outputs);
         }
         self.refuse_blocked(outputs);
         outputs.push(ReplicaOutput::Failed(error));
@@ -290,7 +290,7 @@ impl Replica {
         }
         if applied.is_err() {
             let what = "a committed entry has no command that this version knows";
-            return self.fail(WalError::damaged(self.disk().path(""), 0_u64, what), outputs);
+            return self.fail(WalError::corrupt(self.disk().path(""), 0_u64, what), outputs);
         }
         outputs.applied(entries);
         None
@@ -299,15 +299,15 @@ impl Replica {
     /// Returns the response for a command that was replaced by a no-op. The entry does not record the cause,
     /// but there are only three causes: the leader's log was full, which the leader reports; this member's
     /// Raft core saw `deadline` pass; or the leader's tree was full.
-    fn why_withdrawn(&self, deadline: Option<Timestamp>) -> CallerAnswer {
+    fn why_withdrawn(&self, deadline: Option<Timestamp>) -> CallerResponse {
         if let Some(why) = self.why_refused() {
-            return CallerAnswer::NoSpace(why);
+            return CallerResponse::NoSpace(why);
         }
         let now = self.raft.deadline_time(self.replicated.time);
         if deadline.is_some_and(|deadline| deadline < now) {
-            return CallerAnswer::Refused(raft::ProposalError::Late);
+            return CallerResponse::Refused(raft::ProposalError::Late);
         }
-        CallerAnswer::NoSpace(format!("the tree of the leader cannot take the write ({TREE_BYTES})"))
+        CallerResponse::NoSpace(format!("the tree of the leader cannot take the write ({TREE_BYTES})"))
     }
 
     /// Checks whether the applied entries contain a proposal that this member made under a higher boot id
@@ -335,7 +335,7 @@ impl Replica {
                 Ok(entries) if !entries.is_empty() => entries,
                 Ok(_) => {
                     let what = "the log lacks committed entries";
-                    return self.fail(WalError::damaged(self.disk().path(""), 0_u64, what), outputs);
+                    return self.fail(WalError::corrupt(self.disk().path(""), 0_u64, what), outputs);
                 }
                 Err(error) => return self.fail(error, outputs),
             };
@@ -392,7 +392,7 @@ impl Replica {
             RaftOutput::Apply(_) | RaftOutput::ApplyStored { .. } | RaftOutput::Install { .. }
                 if self.failure.is_some() => {}
             RaftOutput::ReadReady { token } if self.failure.is_some() => {
-                respond(Some(token), CallerAnswer::Refused(raft::ProposalError::Stopped), outputs);
+                respond(Some(token), CallerResponse::Refused(raft::ProposalError::Stopped), outputs);
             }
             RaftOutput::Persist { sequence, write } => return self.persist(sequence, &write, outputs),
             RaftOutput::Send { envelope, after } => {
@@ -415,18 +415,18 @@ impl Replica {
                 // Respond to the oldest proposal first, so that callers retry in the original order.
                 refused.reverse();
                 for token in refused {
-                    respond(token, CallerAnswer::Refused(reason), outputs);
+                    respond(token, CallerResponse::Refused(reason), outputs);
                 }
             }
-            RaftOutput::ReadReady { token } => respond(Some(token), CallerAnswer::Readable, outputs),
+            RaftOutput::ReadReady { token } => respond(Some(token), CallerResponse::Readable, outputs),
             RaftOutput::ReadRefused { token, reason } => {
-                respond(Some(token), CallerAnswer::Refused(reason), outputs)
+                respond(Some(token), CallerResponse::Refused(reason), outputs)
             }
-            RaftOutput::Answer { token, result: Ok(LeaderResponse::Change { entry, added }) } => {
+            RaftOutput::LeaderResponse { token, result: Ok(LeaderResponse::Change { entry, added }) } => {
                 self.changes.push(PendingChange { token, entry, added });
             }
-            RaftOutput::Answer { token, result } => {
-                respond(Some(token), CallerAnswer::FromLeader(result), outputs)
+            RaftOutput::LeaderResponse { token, result } => {
+                respond(Some(token), CallerResponse::FromLeader(result), outputs)
             }
             RaftOutput::Load { member, first, last, bytes } => {
                 return match self.stored_entries(first, last, bytes) {
@@ -448,7 +448,7 @@ impl Replica {
             }
             RaftOutput::Stopped(stop) => {
                 for token in self.proposals.take_all() {
-                    respond(Some(token), CallerAnswer::Unknown, outputs);
+                    respond(Some(token), CallerResponse::Unknown, outputs);
                 }
                 self.refuse_blocked(outputs);
                 outputs.push(ReplicaOutput::Stopped(stop));
@@ -476,7 +476,7 @@ impl Replica {
             } else {
                 Err(LeaderError::Unanswered)
             };
-            respond(Some(token), CallerAnswer::FromLeader(result), outputs);
+            respond(Some(token), CallerResponse::FromLeader(result), outputs);
             false
         });
     }
@@ -489,11 +489,11 @@ fn is_withdrawn_proposal(entry: &Entry, noop_command: &Arc<[u8]>) -> bool {
         && matches!(&entry.payload, Payload::Command(command) if command == noop_command)
 }
 
-/// Sends `answer` to the caller with this `token`. Does nothing if `token` is `None`, which means that no
+/// Sends `response` to the caller with this `token`. Does nothing if `token` is `None`, which means that no
 /// caller is waiting.
-pub(super) fn respond(token: Option<u64>, answer: CallerAnswer, outputs: &mut dyn Outputs) {
+pub(super) fn respond(token: Option<u64>, response: CallerResponse, outputs: &mut dyn Outputs) {
     if let Some(token) = token {
-        outputs.push(ReplicaOutput::Answer { token, answer });
+        outputs.push(ReplicaOutput::Response { token, response });
     }
 }
 

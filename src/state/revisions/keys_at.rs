@@ -155,7 +155,7 @@ impl<'a> KeysAt<'a> {
     /// Whether `range` is a single key whose current file is old enough, so that no history is needed.
     fn is_unchanged_key(&self, range: &KeyRange) -> bool {
         range.is_single()
-            && v3::get(self.root, &range.key).is_some_and(|file| file.stamp().mod_revision <= self.at)
+            && v3::get(self.root, &range.key).is_some_and(|file| file.v3_metadata().mod_revision <= self.at)
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::v3;
-use crate::base::model::edit::Signature;
+use crate::base::model::edit::Attribution;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
@@ -17,8 +17,8 @@ use crate::base::model::lineage::Lineage;
 /// numbers exactly.
 pub const ADVANCED_INDEX_MAX: Index = Index::new(1 << 53);
 
-/// The first version of the protocol between members that supports [`Command::Signed`].
-pub const VERSION_WITH_SIGNATURES: u16 = 4;
+/// The first version of the protocol between members that supports [`Command::Attributed`].
+pub const VERSION_WITH_ATTRIBUTION: u16 = 4;
 
 /// The first version of the protocol between members that supports [`Command::V3`].
 pub const VERSION_WITH_V3: u16 = 5;
@@ -57,7 +57,7 @@ pub enum Command {
     /// protocol between members.
     AdvanceIndex(AdvanceIndex),
     /// Runs a transaction, and records its author or a note in the edit log.
-    Signed(Box<Signed>),
+    Attributed(Box<AttributedTransaction>),
     /// Runs a request of etcd's v3 API, or enables that API.
     V3(Box<v3::Command>),
     /// Initialises a new store: runs [`Command::begin`], and sets the lineage, which identifies the origin of
@@ -179,16 +179,16 @@ pub struct AdvanceIndex {
 /// the same effect and requires the oldest protocol version. [`Command::V3`], [`Command::BeginLineage`]
 /// and [`Command::EnableGrace`] cannot be expressed in this form, and become empty transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Signed {
+pub struct AttributedTransaction {
     /// Conditions and operations.
     pub transaction: Transaction,
     /// If set, the tree's index is raised to at least this value after the transaction. See [`AdvanceIndex`].
     pub advance_to: Option<Index>,
     /// The author and the note to record in the edit log.
-    pub signature: Signature,
+    pub attribution: Attribution,
 }
 
-impl From<Command> for Signed {
+impl From<Command> for AttributedTransaction {
     fn from(command: Command) -> Self {
         let one = |operation| Transaction { checks: Vec::new(), operations: vec![operation] };
         let (transaction, advance_to) = match command {
@@ -200,16 +200,16 @@ impl From<Command> for Signed {
                 (Transaction::default(), None)
             }
             Command::AdvanceIndex(AdvanceIndex { transaction, to }) => (transaction, Some(to)),
-            Command::Signed(attributed) => return *attributed,
+            Command::Attributed(attributed) => return *attributed,
         };
-        Self { transaction, advance_to, signature: Signature::default() }
+        Self { transaction, advance_to, attribution: Attribution::default() }
     }
 }
 
-impl From<Signed> for Command {
-    fn from(attributed: Signed) -> Self {
-        if attributed.signature != Signature::default() {
-            return Self::Signed(Box::new(attributed));
+impl From<AttributedTransaction> for Command {
+    fn from(attributed: AttributedTransaction) -> Self {
+        if attributed.attribution != Attribution::default() {
+            return Self::Attributed(Box::new(attributed));
         }
         match attributed.advance_to {
             Some(to) => Self::AdvanceIndex(AdvanceIndex { transaction: attributed.transaction, to }),
@@ -380,7 +380,7 @@ impl Command {
             Self::Transaction(transaction) | Self::AdvanceIndex(AdvanceIndex { transaction, .. }) => {
                 Some(transaction)
             }
-            Self::Signed(attributed) => Some(&attributed.transaction),
+            Self::Attributed(attributed) => Some(&attributed.transaction),
             Self::Put(_)
             | Self::Delete(_)
             | Self::CreateInOrder(_)
@@ -399,7 +399,7 @@ impl Command {
         }
         debug_assert!(self.v3_action().is_none(), "a v3 command carries its conditions itself");
 
-        let mut attributed = Signed::from(self);
+        let mut attributed = AttributedTransaction::from(self);
         conditions.append(&mut attributed.transaction.checks);
         attributed.transaction.checks = conditions;
         attributed.into()
@@ -433,7 +433,7 @@ impl Command {
     #[must_use]
     pub fn advances_index(&self) -> bool {
         matches!(self, Self::AdvanceIndex(_))
-            || matches!(self, Self::Signed(attributed) if attributed.advance_to.is_some())
+            || matches!(self, Self::Attributed(attributed) if attributed.advance_to.is_some())
     }
 
     /// Moves the author and the note out of the command, so that they can be recorded in the edit log. If the
@@ -442,19 +442,19 @@ impl Command {
     ///
     /// Returns `None` if the command only deletes the empty directory of a lock, because the edit log does
     /// not record such housekeeping.
-    pub fn take_signature(&mut self, member: Arc<Signature>) -> Option<Arc<Signature>> {
+    pub fn take_attribution(&mut self, member: Arc<Attribution>) -> Option<Arc<Attribution>> {
         if self.is_lock_cleanup() {
             return None;
         }
 
-        let Signature { author, note } = match self {
-            Self::Signed(attributed) => std::mem::take(&mut attributed.signature),
+        let Attribution { author, note } = match self {
+            Self::Attributed(attributed) => std::mem::take(&mut attributed.attribution),
             Self::V3(command) if command.author.is_some() => {
-                Signature { author: command.author.take(), note: None }
+                Attribution { author: command.author.take(), note: None }
             }
             _ => return Some(member),
         };
-        Some(Arc::new(Signature { author: author.or_else(|| member.author.clone()), note }))
+        Some(Arc::new(Attribution { author: author.or_else(|| member.author.clone()), note }))
     }
 
     /// Whether this looks like the command with which a lock deletes its empty directory: a transaction
@@ -466,7 +466,7 @@ impl Command {
         };
         let checks_index =
             checks.iter().any(|check| check.key == *key && matches!(check.expect, Expect::Index(_)));
-        let has_note = matches!(self, Self::Signed(attributed) if attributed.signature.note.is_some());
+        let has_note = matches!(self, Self::Attributed(attributed) if attributed.attribution.note.is_some());
         checks_index && !has_note
     }
 
@@ -479,7 +479,7 @@ impl Command {
             Self::CreateInOrder(create) => Some(OperationRef::CreateInOrder(create)),
             Self::Transaction(_)
             | Self::AdvanceIndex(_)
-            | Self::Signed(_)
+            | Self::Attributed(_)
             | Self::Expire
             | Self::V3(_)
             | Self::BeginLineage(_)
@@ -498,7 +498,7 @@ impl Command {
             Self::EnableGrace => VERSION_WITH_GRACE,
             Self::V3(_) => VERSION_WITH_V3,
             _ if self.operations().any(OperationRef::keeps_lease) => VERSION_WITH_KEPT_LEASES,
-            Self::Signed(_) => VERSION_WITH_SIGNATURES,
+            Self::Attributed(_) => VERSION_WITH_ATTRIBUTION,
             _ if checks.iter().any(|check| matches!(check.expect, Expect::Unchanged { .. })) => 3,
             Self::AdvanceIndex(_) => 2,
             _ => 1,

@@ -32,7 +32,7 @@ use serde::Deserialize;
 use super::nodes::Nodes;
 use super::{ImageError, Loader, NodeImages, decode_changes, encode_change};
 use crate::base::model::codec::{self, Slice};
-use crate::base::model::edit::{Author, Edit, Signature};
+use crate::base::model::edit::{Attribution, Author, Edit};
 use crate::base::model::event::{Action, Change, Effect, PREFETCHED};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -69,9 +69,9 @@ pub struct EditLog {
     bytes: usize,
     /// The earliest index whose state can be reconstructed, by undoing all records.
     oldest: Index,
-    /// Whether any edit has ever come from an [`Signed`](super::Signed) command. If so, all members supported
+    /// Whether any edit has ever come from an [`AttributedTransaction`](super::AttributedTransaction) command. If so, all members supported
     /// that command at the time.
-    pub(crate) was_signed: bool,
+    pub(crate) was_attributed: bool,
 }
 
 /// The changes of one command in the edit log. The first change is stored inline, so that the usual edit with
@@ -80,7 +80,7 @@ pub struct EditLog {
 struct EditRecord {
     first: Effect,
     rest: Box<[Effect]>,
-    signature: Arc<Signature>,
+    attribution: Arc<Attribution>,
     /// The index of the edit's last change. It is cached here, like `bytes`, so that trimming the log does
     /// not have to look it up in the nodes.
     index: Index,
@@ -96,7 +96,7 @@ impl EditRecord {
     fn to_edit(&self, changes: Vec<Arc<Change>>) -> Option<Edit> {
         let time = changes.first()?.time;
         let previous = Index::new(self.first.change.index().get() - 1);
-        let Signature { author, note } = (*self.signature).clone();
+        let Attribution { author, note } = (*self.attribution).clone();
         Some(Edit { index: self.index, previous, time, author, note, changes })
     }
 }
@@ -119,9 +119,14 @@ impl EditLog {
     /// Records those `effects` of one command that concern permanent keys.
     ///
     /// The effects before the position `command_start` come from nodes that expired just before the command.
-    /// If `signature` is `None`, only these expiries are recorded: see
-    /// [`Command::take_signature`](super::Command::take_signature).
-    pub fn record(&mut self, effects: &[Effect], command_start: usize, signature: Option<Arc<Signature>>) {
+    /// If `attribution` is `None`, only these expiries are recorded: see
+    /// [`Command::take_attribution`](super::Command::take_attribution).
+    pub fn record(
+        &mut self,
+        effects: &[Effect],
+        command_start: usize,
+        attribution: Option<Arc<Attribution>>,
+    ) {
         // Group each expiry with the changes that follow from it. For example, when the v3 key `/a/b`
         // expires, the permanent file `/a/_%value` can move back to `/a`.
         for expiry in effects[..command_start].chunk_by(|_, next| next.change.action != Action::Expire) {
@@ -130,18 +135,18 @@ impl EditLog {
             }
         }
 
-        if let Some(signature) = signature {
-            self.push(effects[command_start..].iter().filter(|effect| is_edit(effect)).cloned(), signature);
+        if let Some(attribution) = attribution {
+            self.push(effects[command_start..].iter().filter(|effect| is_edit(effect)).cloned(), attribution);
         }
         self.trim();
     }
 
     /// Adds an edit, unless it has no effects.
-    fn push(&mut self, mut effects: impl Iterator<Item = Effect>, signature: Arc<Signature>) {
+    fn push(&mut self, mut effects: impl Iterator<Item = Effect>, attribution: Arc<Attribution>) {
         let Some(mut first) = effects.next() else { return };
         let mut rest: Box<[Effect]> = effects.collect();
-        let Signature { author, note } = &*signature;
-        self.was_signed |= note.is_some() || matches!(author, Some(Author::User(_) | Author::Mirror(_)));
+        let Attribution { author, note } = &*attribution;
+        self.was_attributed |= note.is_some() || matches!(author, Some(Author::User(_) | Author::Mirror(_)));
 
         let mut bytes = note.as_ref().map_or(0, String::len);
         for Effect { change, removed, .. } in once(&mut first).chain(&mut rest) {
@@ -157,7 +162,7 @@ impl EditLog {
 
         let index = rest.last().unwrap_or(&first).change.index();
         self.bytes += bytes;
-        self.records.push_back(EditRecord { first, rest, signature, index, bytes });
+        self.records.push_back(EditRecord { first, rest, attribution, index, bytes });
     }
 
     /// Drops the oldest edits until the log fits its limits.
@@ -239,10 +244,10 @@ impl EditLog {
     /// Serialises the edit log.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = codec::encode(&(self.oldest, self.was_signed));
+        let mut bytes = codec::encode(&(self.oldest, self.was_attributed));
         let mut image = Vec::new();
         for record in &self.records {
-            codec::encode_into(&(&*record.signature, record.rest.len() as u64 + 1), &mut bytes);
+            codec::encode_into(&(&*record.attribution, record.rest.len() as u64 + 1), &mut bytes);
             for Effect { change, removed, .. } in record.effects() {
                 image.clear();
                 encode_change(change, &mut image);
@@ -265,11 +270,11 @@ impl EditLog {
     /// [`ImageError`] if the bytes are invalid, or if the indexes of the changes are not ascending or exceed
     /// `index`.
     pub fn decode(mut bytes: &[u8], index: Index) -> Result<Self, ImageError> {
-        let (oldest, was_signed) = take(&mut bytes)?;
+        let (oldest, was_attributed) = take(&mut bytes)?;
         let mut log = Self::new(EditLimits::NONE, oldest);
         let mut last = oldest;
         while !bytes.is_empty() {
-            let (signature, count): (_, u64) = take(&mut bytes)?;
+            let (attribution, count): (_, u64) = take(&mut bytes)?;
             let effects: Vec<_> = (0..count).map(|_| take_effect(&mut bytes)).collect::<Result<_, _>>()?;
             for next in effects.iter().map(|effect| effect.change.index()) {
                 if next <= last {
@@ -277,9 +282,9 @@ impl EditLog {
                 }
                 last = next;
             }
-            log.push(effects.into_iter(), Arc::new(signature));
+            log.push(effects.into_iter(), Arc::new(attribution));
         }
-        if last <= index { Ok(Self { was_signed, ..log }) } else { Err(ImageError::Indexes) }
+        if last <= index { Ok(Self { was_attributed, ..log }) } else { Err(ImageError::Indexes) }
     }
 }
 

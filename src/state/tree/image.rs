@@ -9,7 +9,7 @@
 //!   node   │ depth │ name │ created │ modified │ deadline? │ content
 //! ```
 //! Fields are encoded by `codec`. The root is written, with depth 0 and an empty name, only if the v3 API is
-//! enabled, because its [`Stamp`] then stores the current revision.
+//! enabled, because its [`V3Metadata`] then stores the current revision.
 //!
 //! # Changes
 //!
@@ -27,7 +27,7 @@ use crate::base::model::codec::{self, DecodeError, Slice};
 use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::{KEY_PARTS_MAX, Key, SHARED_BYTES_MIN, is_valid_name};
-use crate::base::model::stamp::Stamp;
+use crate::base::model::v3_metadata::V3Metadata;
 use crate::base::node::{Children, Content, Node};
 
 /// A chunk of the serialised tree ends with the first node that brings it to this size. The last chunk may be
@@ -46,14 +46,14 @@ struct PreorderNode<'a> {
     content: ContentImage<'a>,
 }
 
-/// The serialised content of a node, with its v3 metadata ([`Stamp`]) if it carries any. The `V3` variants
+/// The serialised content of a node, with its v3 metadata ([`V3Metadata`]) if it carries any. The `V3` variants
 /// occur only in stores that have enabled the v3 API.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 enum ContentImage<'a> {
     Directory,
     File(#[serde(borrow)] Slice<'a>),
-    V3Directory(Stamp),
-    V3File(Slice<'a>, Stamp),
+    V3Directory(V3Metadata),
+    V3File(Slice<'a>, V3Metadata),
 }
 
 impl<'a> ContentImage<'a> {

@@ -64,13 +64,13 @@ use nodes::{LookupError, NodeChange, Nodes};
 use path_index::PathIndex;
 use timers::Timers;
 
-pub use crate::base::model::edit::Signature;
+pub use crate::base::model::edit::Attribution;
 pub use crate::base::model::event::Effect;
 pub(crate) use command::OperationRef;
 pub use command::{
-    ADVANCED_INDEX_MAX, AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Operation,
-    PutCommand, PutMode, Signed, Transaction, VERSION_WITH_GRACE, VERSION_WITH_KEPT_LEASES,
-    VERSION_WITH_LINEAGE, VERSION_WITH_SIGNATURES, VERSION_WITH_V3, Value,
+    ADVANCED_INDEX_MAX, AdvanceIndex, AttributedTransaction, Check, Command, Condition, CreateInOrder,
+    Delete, Expect, Operation, PutCommand, PutMode, Transaction, VERSION_WITH_ATTRIBUTION,
+    VERSION_WITH_GRACE, VERSION_WITH_KEPT_LEASES, VERSION_WITH_LINEAGE, VERSION_WITH_V3, Value,
 };
 pub(crate) use edit_log::is_permanent;
 pub use edit_log::{EditLimits, EditLog, is_edit};
@@ -238,8 +238,8 @@ impl Tree {
                 let _output = self.run_v3(*command, effects);
                 return Ok(command_start);
             }
-            Command::Transaction(_) | Command::AdvanceIndex(_) | Command::Signed(_) => {
-                let Signed { transaction, advance_to, .. } = command.into();
+            Command::Transaction(_) | Command::AdvanceIndex(_) | Command::Attributed(_) => {
+                let AttributedTransaction { transaction, advance_to, .. } = command.into();
                 let to = advance_to.unwrap_or_default().min(ADVANCED_INDEX_MAX);
                 let outcome = self.run_transaction(transaction, effects);
                 if outcome.is_ok() {
@@ -341,7 +341,7 @@ impl Tree {
     pub fn required_version(&self) -> u16 {
         if self.is_grace_enabled() {
             VERSION_WITH_GRACE
-        } else if self.lineage().is_stamped() {
+        } else if self.lineage().has_incarnation() {
             VERSION_WITH_LINEAGE
         } else if self.revision() != 0 {
             VERSION_WITH_V3

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use super::grace::Protection;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::{self, Key};
-use crate::base::model::stamp::Stamp;
+use crate::base::model::v3_metadata::V3Metadata;
 use crate::base::node::{Children, Content, Node};
 
 /// The root of the tree, with a queue of the changes that are not yet reflected in the path index and the
@@ -160,7 +160,7 @@ impl Nodes {
     }
 
     /// Sets the root's v3 metadata, which stores the revision.
-    pub(super) fn set_root_metadata(&mut self, v3: Stamp) {
+    pub(super) fn set_root_metadata(&mut self, v3: V3Metadata) {
         self.root.make_mut().metadata.set_v3(v3);
     }
 

@@ -127,7 +127,7 @@ impl Tree {
         let index = self.take_index();
         let mut v3 = self.v3_metadata_of_write(existing.key(), Some(existing), put.refresh);
         if let (PutMode::KeepLease, Some(v3)) = (&put.mode, &mut v3) {
-            v3.lease = existing.stamp().lease;
+            v3.lease = existing.v3_metadata().lease;
         }
 
         let node = Node::file_with_v3(existing.key().clone(), existing.created(), index, deadline, value, v3);

@@ -142,7 +142,7 @@ impl History {
     }
 
     /// Returns the changes from `index` on, oldest first, with the directories that they have deleted.
-    pub(crate) fn recorded(&self, index: Index) -> Vec<Effect> {
+    pub(crate) fn undoable_from(&self, index: Index) -> Vec<Effect> {
         let mut removed = self.removed.iter().peekable();
         let record = |change: &Arc<Change>| {
             // Both lists are sorted by index, so skip the directories that earlier changes deleted.

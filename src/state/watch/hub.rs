@@ -324,7 +324,7 @@ impl Hub {
     }
 
     /// Returns up to `count` changes from `index` on, oldest first.
-    pub(crate) fn past(&self, index: Index, count: usize) -> HistoryExcerpt {
+    pub(crate) fn history_from(&self, index: Index, count: usize) -> HistoryExcerpt {
         let state = self.state.lock();
         let changes = state.history.from(index).take(count).cloned().collect();
         HistoryExcerpt { first: state.history.first_index(), last: state.history.last_index(), changes }
@@ -339,11 +339,11 @@ impl Hub {
 
     /// Returns the changes in the history from `index` on, with the content of the directories that they
     /// deleted.
-    pub(crate) fn recorded(&self, index: Index) -> UndoableHistory {
+    pub(crate) fn undoable_from(&self, index: Index) -> UndoableHistory {
         let state = self.state.lock();
         let first = state.history.first_index();
         let last = state.history.last_index();
-        UndoableHistory { first, last, changes: state.history.recorded(index) }
+        UndoableHistory { first, last, changes: state.history.undoable_from(index) }
     }
 
     /// Returns the statistics.

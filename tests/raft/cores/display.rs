@@ -166,22 +166,22 @@ fn yes_or_no(granted: bool) -> &'static str {
 fn describe(message: &Message, term: Term) -> String {
     match message {
         Message::PreVote { term, last } => format!("pre-vote? term={term} last={}", id(*last)),
-        Message::PreVoteAnswer { term: requested, granted } => {
+        Message::PreVoteResponse { term: requested, granted } => {
             format!("pre-vote {} term={requested} (in term {term})", yes_or_no(*granted))
         }
         Message::Vote { last, is_transfer, .. } => {
             let transfer = if *is_transfer { " transfer" } else { "" };
             format!("vote? term={term} last={}{transfer}", id(*last))
         }
-        Message::VoteAnswer { granted, .. } => format!("vote {} term={term}", yes_or_no(*granted)),
+        Message::VoteResponse { granted, .. } => format!("vote {} term={term}", yes_or_no(*granted)),
         Message::Append { prev, entries, committed, .. } => {
             let name = if entries.is_empty() { "heartbeat" } else { "append" };
             format!("{name} prev={}{} commit={committed} term={term}", id(*prev), listed(entries))
         }
-        Message::AppendAnswer { outcome: AppendOutcome::Matched(index), .. } => {
+        Message::AppendResponse { outcome: AppendOutcome::Matched(index), .. } => {
             format!("matched {index} term={term}")
         }
-        Message::AppendAnswer { outcome: AppendOutcome::Missing { prev, hint }, .. } => {
+        Message::AppendResponse { outcome: AppendOutcome::Missing { prev, hint }, .. } => {
             format!("missing {prev} hint={} term={term}", id(*hint))
         }
         Message::Forward { first, commands, .. } if commands.is_empty() => {
@@ -190,11 +190,11 @@ fn describe(message: &Message, term: Term) -> String {
         Message::Forward { first, applied_sequence, commands, .. } => {
             format!("forward #{first}..#{} applied=#{applied_sequence}", first + commands.len() as u64 - 1)
         }
-        Message::ForwardAnswer { next, .. } => {
+        Message::ForwardResponse { next, .. } => {
             format!("forward again from {}", next.map_or("the start".to_owned(), |next| format!("#{next}")))
         }
         Message::ReadIndex { number, .. } => format!("read-index? {number}"),
-        Message::ReadIndexAnswer { number, index, .. } => format!("read-index {number} is {index}"),
+        Message::ReadIndexResponse { number, index, .. } => format!("read-index {number} is {index}"),
         Message::SnapshotOffer { snapshot } => format!("snapshot {}?", id(*snapshot)),
         Message::SnapshotRequest { snapshot, offset } => {
             format!("snapshot {} from byte {offset}", id(*snapshot))
@@ -204,8 +204,8 @@ fn describe(message: &Message, term: Term) -> String {
             format!("snapshot {} byte {offset}, {} bytes{last}", id(*snapshot), bytes.len())
         }
         Message::TimeoutNow { last } => format!("timeout now! last={}", id(*last)),
-        Message::Ask { token, request } => format!("request {token} {}", describe_request(request)),
-        Message::Answer { token, result } => match result {
+        Message::LeaderRequest { token, request } => format!("request {token} {}", describe_request(request)),
+        Message::LeaderResponse { token, result } => match result {
             Ok(_) => format!("response {token} granted"),
             Err(error) => format!("response {token} {error:?}"),
         },

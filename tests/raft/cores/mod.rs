@@ -16,8 +16,8 @@ use std::sync::Arc;
 use spinney::internals::dedup::{AppliedProposals, DedupResult};
 use spinney::internals::entry::{Entry, EntryId, LogAppend, MemberAddresses, Membership, Payload};
 use spinney::internals::raft::{
-    AppendOutcome, Envelope, InitialMemberReply, InitialState, Input, LeaderError, LeaderResponse, Message,
-    Output, ProposalError, Raft, RaftConfig, Request, Role, StopReason,
+    AppendOutcome, BootstrapResponse, Envelope, InitialState, Input, LeaderError, LeaderResponse, Message,
+    Output, ProposalError, Raft, RaftConfig, Request, Role, StopCause,
 };
 use spinney::{LogIndex, MemberId, Term, Timestamp};
 
@@ -37,7 +37,7 @@ pub(crate) enum Event {
     ReadRefused(MemberId, u64, ProposalError),
     Responded(MemberId, u64, Result<LeaderResponse, LeaderError>),
     Installed(MemberId, EntryId),
-    Stopped(MemberId, StopReason),
+    Stopped(MemberId, StopCause),
     Fault(MemberId, MemberId, &'static str),
 }
 
@@ -208,11 +208,11 @@ impl Cluster {
     /// Runs one round of the bootstrap check of `member`: these peers respond, or are unreachable.
     pub(crate) fn bootstrap_round(&mut self, member: MemberId, peers: &[MemberId], events: &mut Vec<Event>) {
         let reply = |&peer: &MemberId| {
-            let reply = self.is_up(peer).then(|| self.raft(peer).bootstrap_reply());
-            (peer, reply.unwrap_or(InitialMemberReply::Unreachable))
+            let reply = self.is_up(peer).then(|| self.raft(peer).bootstrap_response());
+            (peer, reply.unwrap_or(BootstrapResponse::Unreachable))
         };
         let replies = peers.iter().map(reply).collect();
-        self.step(member, Input::BootstrapReplies(replies), events);
+        self.step(member, Input::BootstrapResponses(replies), events);
     }
 
     pub(crate) fn raft(&self, member: MemberId) -> &Raft {
@@ -271,7 +271,7 @@ impl Cluster {
     ) {
         let in_flight = self.wire.len();
         let mut caused = Vec::new();
-        self.step(member, Input::Ask { token, request }, &mut caused);
+        self.step(member, Input::LeaderRequest { token, request }, &mut caused);
         if !self.is_up(member) || !self.raft(member).is_checking_voters() {
             return events.extend(caused);
         }
@@ -288,7 +288,7 @@ impl Cluster {
     /// Confirms the round of a heartbeat, without acknowledging an entry or granting a lease.
     fn respond_to_heartbeat(&mut self, heartbeat: &Envelope, events: &mut Vec<Event>) {
         let Message::Append { round, .. } = heartbeat.message else { return };
-        let message = Message::AppendAnswer {
+        let message = Message::AppendResponse {
             outcome: AppendOutcome::Matched(LogIndex::default()),
             round,
             lease_until: Timestamp::default(),
@@ -350,7 +350,7 @@ impl Cluster {
                 self.reads.remove(&(member, token));
                 events.push(Event::ReadRefused(member, token, reason));
             }
-            Output::Answer { token, result } => events.push(Event::Responded(member, token, result)),
+            Output::LeaderResponse { token, result } => events.push(Event::Responded(member, token, result)),
             Output::Load { member: reader, first, last, bytes } => {
                 let mut entries = machine.disk.entries(first, last);
                 // Unsynced entries are not on this disk yet. In a real log they could be read.

@@ -4,10 +4,10 @@
 use spinney::internals::BootId;
 use spinney::internals::entry::LogPosition;
 use spinney::internals::lineage::{
-    DataSummary, Decision, JoinConfig, KnownMember, Lineage, OwnState, Phase, Profile, Reply, ReplySource,
-    RivalClaim, RunningTime, SecondCluster, StopKind, Target, WaitReason, decide,
+    ConflictSighting, DataSummary, Decision, JoinConfig, KnownMember, Lineage, OwnState, Phase, Probe,
+    ProbeSource, Profile, RunningTime, SplitBrain, StopKind, Target, WaitReason, decide,
 };
-use spinney::internals::raft::InitialMemberReply;
+use spinney::internals::raft::BootstrapResponse;
 use spinney::{ClusterId, Index, MemberId, RESTORE_INDEX_JUMP, Timestamp};
 
 use super::mark;
@@ -45,8 +45,9 @@ fn all_data() -> Vec<Data> {
         let lineage = parent.summary.lineage.descendant(cluster, Timestamp::new(100 + generation));
         Data { generation, ..created(parent.family, cluster, lineage, 10) }
     };
-    let stamped =
-        |incarnation_id| Lineage::stamped(CONFIGURED, incarnation_id, Timestamp::new(incarnation_id));
+    let stamped = |incarnation_id| {
+        Lineage::with_incarnation(CONFIGURED, incarnation_id, Timestamp::new(incarnation_id))
+    };
     let alone = |family, id| created(family, ClusterId::new(id), Lineage::of_cluster(ClusterId::new(id)), 10);
 
     let original = created('a', CONFIGURED, stamped(1), 10);
@@ -108,15 +109,16 @@ impl Member {
             // A term says nothing about data.
             profile.data =
                 DataSummary { cluster: data.summary.cluster, term: 99.into(), ..DataSummary::default() };
-            profile.bootstrap = Some(InitialMemberReply::Position(LogPosition::default()));
+            profile.bootstrap = Some(BootstrapResponse::Position(LogPosition::default()));
         }
         // The other member has claimed to serve long ago already.
-        let rival_claims = [1, 2].map(|id| RivalClaim { boot: BootId::new(id), at: RunningTime(0) }).to_vec();
+        let first_sightings =
+            [1, 2].map(|id| ConflictSighting { boot: BootId::new(id), at: RunningTime(0) }).to_vec();
         Self {
             data: data.clone(),
             state: OwnState {
                 profile,
-                rival_claims,
+                first_sightings,
                 restored_index: Index::new(RESTORE_INDEX_JUMP),
                 ..OwnState::default()
             },
@@ -127,14 +129,14 @@ impl Member {
         self.state.profile.phase
     }
 
-    fn reply(&self, source: &ReplySource) -> [Reply; 1] {
-        [Reply { source: source.clone(), ..Reply::told(self.state.profile.clone()) }]
+    fn reply(&self, source: &ProbeSource) -> [Probe; 1] {
+        [Probe { source: source.clone(), ..Probe::incoming(self.state.profile.clone()) }]
     }
 
     /// Returns why this member stops for `other`, if `other` keeps up its claim.
-    fn stop_for(&self, other: &Self, source: &ReplySource) -> Option<StopKind> {
+    fn stop_for(&self, other: &Self, source: &ProbeSource) -> Option<StopKind> {
         match decide(&self.state, &JoinConfig::default(), &other.reply(source)) {
-            Decision::Retire(reason) => Some(reason.kind()),
+            Decision::Stop(reason) => Some(reason.kind()),
             _ => None,
         }
     }
@@ -167,9 +169,11 @@ fn all_members(id: u64, phases: &[Phase]) -> Vec<Member> {
 const RUNNING: &[Phase] = &[Phase::Starting, Phase::Leaderless, Phase::Electing, Phase::Serving];
 
 /// Checks each pair of members in these phases, with each way in which the first can have heard of the second.
-fn for_all_meetings(own: &[Phase], theirs: &[Phase], holds: impl Fn(&Member, &Member, &ReplySource) -> bool) {
-    let configured = Target { is_configured: true, founder: Some(MemberId::new(2)), ..Target::at("m2") };
-    let sources = [ReplySource::Told, ReplySource::Asked(Target::at("m2")), ReplySource::Asked(configured)];
+fn for_all_meetings(own: &[Phase], theirs: &[Phase], holds: impl Fn(&Member, &Member, &ProbeSource) -> bool) {
+    let configured =
+        Target { is_configured: true, initial_member: Some(MemberId::new(2)), ..Target::at("m2") };
+    let sources =
+        [ProbeSource::Incoming, ProbeSource::Outgoing(Target::at("m2")), ProbeSource::Outgoing(configured)];
     let others = all_members(2, theirs);
     for one in &all_members(1, own) {
         for other in &others {
@@ -211,7 +215,7 @@ fn of_two_relatives_only_a_superseded_one_without_a_leader_stops() {
 #[test]
 fn two_members_never_stop_for_each_other() {
     for_all_meetings(RUNNING, RUNNING, |one, other, source| {
-        one.stop_for(other, source).is_none() || other.stop_for(one, &ReplySource::Told).is_none()
+        one.stop_for(other, source).is_none() || other.stop_for(one, &ProbeSource::Incoming).is_none()
     });
 }
 
@@ -226,13 +230,13 @@ fn both_sides_of_a_split_brain_report_each_other() {
         // Only members of one cluster greet each other. In any other meeting, one of the two has sent a
         // request.
         let reverse_source = match source {
-            ReplySource::Told if !has_same_id => ReplySource::Asked(Target::at("m1")),
-            _ => ReplySource::Told,
+            ProbeSource::Incoming if !has_same_id => ProbeSource::Outgoing(Target::at("m1")),
+            _ => ProbeSource::Incoming,
         };
         let do_both_serve =
             one.stop_for(other, source).is_none() && other.stop_for(one, &reverse_source).is_none();
         let reports = |own: &Member, peer: &Member, source| {
-            SecondCluster::find(&own.state.profile, &peer.reply(source)[0]).is_some()
+            SplitBrain::find(&own.state.profile, &peer.reply(source)[0]).is_some()
         };
         let is_split = is_one_store && one.data.summary != other.data.summary;
         !do_both_serve || [reports(one, other, source), reports(other, one, &reverse_source)] == [is_split; 2]
@@ -254,7 +258,7 @@ fn a_member_continues_if_it_has_a_leader_or_has_heard_of_one() {
 fn diverged_members_without_a_leader_wait_and_name_each_other() {
     let data = all_data();
     let [one, other] = [0, 1].map(|n| Member::new(n as u64 + 1, &data[n], Phase::Leaderless, Options::Peers));
-    let decision = decide(&one.state, &JoinConfig::default(), &other.reply(&ReplySource::Told));
+    let decision = decide(&one.state, &JoinConfig::default(), &other.reply(&ProbeSource::Incoming));
     let Decision::Wait(reason) = decision else { panic!("{decision:?}") };
     assert!(reason.to_string().contains("has different data"), "{reason}");
 }
@@ -265,7 +269,10 @@ fn a_member_does_not_stop_on_the_word_of_a_peer() {
     let mut peer = Member::new(2, &data[0], Phase::Stopped, Options::Peers);
     peer.state.profile.successor = Some(data[2].summary.lineage.clone());
     for &phase in RUNNING {
-        assert_eq!(Member::new(1, &data[0], phase, Options::Peers).stop_for(&peer, &ReplySource::Told), None);
+        assert_eq!(
+            Member::new(1, &data[0], phase, Options::Peers).stop_for(&peer, &ProbeSource::Incoming),
+            None
+        );
     }
 }
 
@@ -285,17 +292,17 @@ fn only_the_first_start_of_a_restore_is_refused_beside_a_former_leader() {
 #[test]
 fn a_running_member_waits_until_a_running_rival_repeats_its_claim() {
     for_all_meetings(&[Phase::Leaderless, Phase::Serving], &[Phase::Serving], |one, other, source| {
-        let state = OwnState { rival_claims: Vec::new(), ..one.state.clone() };
+        let state = OwnState { first_sightings: Vec::new(), ..one.state.clone() };
         let at_first = decide(&state, &JoinConfig::default(), &other.reply(source));
         !matches!(one.stop_for(other, source), Some(StopKind::Forked | StopKind::Superseded))
-            || matches!(at_first, Decision::Wait(WaitReason::Contested { .. }))
+            || matches!(at_first, Decision::Wait(WaitReason::UnconfirmedConflict { .. }))
     });
 }
 
 #[test]
 fn a_forgotten_member_joins_only_a_serving_member_with_its_data() {
     for_all_meetings(&[Phase::Leaderless], RUNNING, |one, other, source| {
-        let state = OwnState { is_forgotten: true, ..one.state.clone() };
+        let state = OwnState { is_rejoining: true, ..one.state.clone() };
         let joins = matches!(decide(&state, &JoinConfig::default(), &other.reply(source)), Decision::Join(_));
         joins == (other.phase() == Phase::Serving && one.data.summary == other.data.summary)
     });
@@ -310,8 +317,8 @@ fn an_empty_member_begins_no_cluster_beside_a_restored_one() {
         for waits_for_peers in [false, true] {
             let config = JoinConfig { waits_for_peers, ..JoinConfig::default() };
             let is_right =
-                match decide(&empty, &config, &restored.reply(&ReplySource::Asked(Target::at("m2")))) {
-                    Decision::Retire(reason) => !waits_for_peers && reason.kind() == StopKind::MustRejoin,
+                match decide(&empty, &config, &restored.reply(&ProbeSource::Outgoing(Target::at("m2")))) {
+                    Decision::Stop(reason) => !waits_for_peers && reason.kind() == StopKind::MustRejoin,
                     Decision::Join(addresses) => {
                         waits_for_peers && restored.phase() == Phase::Serving && addresses == ["m2"]
                     }
@@ -329,8 +336,9 @@ fn an_empty_member_does_not_choose_between_two_clusters() {
     let mut empty = Member::new(1, &data[0], Phase::Empty, Options::Peers).state;
     empty.is_bootstrapping = true;
     empty.profile.addresses.clear();
-    let replies = [2, 3]
-        .map(|n| Member::new(n as u64, &data[n], Phase::Serving, Options::Peers).reply(&ReplySource::Told));
+    let replies = [2, 3].map(|n| {
+        Member::new(n as u64, &data[n], Phase::Serving, Options::Peers).reply(&ProbeSource::Incoming)
+    });
 
     let config = JoinConfig { waits_for_peers: true, ..JoinConfig::default() };
     assert!(matches!(decide(&empty, &config, &replies[0]), Decision::Join(_)));

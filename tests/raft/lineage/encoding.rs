@@ -4,7 +4,7 @@ use spinney::internals::entry::LogPosition;
 use spinney::internals::lineage::{
     DataSummary, Greeting, KnownMember, Lineage, Phase, Profile, RunningTime, TermHistory,
 };
-use spinney::internals::raft::InitialMemberReply;
+use spinney::internals::raft::BootstrapResponse;
 use spinney::internals::{BootId, codec};
 use spinney::{ClusterId, Index, MemberId, Term, Timestamp};
 
@@ -15,7 +15,7 @@ fn profile() -> Profile {
     terms.push(mark(13, 14, 12));
     let data = DataSummary {
         cluster: ClusterId::new(5),
-        lineage: Lineage::stamped(ClusterId::new(5), 7, Timestamp::new(6)),
+        lineage: Lineage::with_incarnation(ClusterId::new(5), 7, Timestamp::new(6)),
         index: Index::new(8),
         term: Term::new(9),
         is_leader: true,
@@ -41,10 +41,10 @@ fn profile() -> Profile {
         phase: Phase::Serving,
         running_time: RunningTime(24),
         data,
-        is_log_disputed: false,
+        has_log_diverged: false,
         has_same_token: false,
         successor: Some(Lineage::of_cluster(ClusterId::new(18))),
-        bootstrap: Some(InitialMemberReply::Position(LogPosition {
+        bootstrap: Some(BootstrapResponse::Position(LogPosition {
             term: Term::new(19),
             last: mark(20, 21, 0).id,
         })),
@@ -76,7 +76,7 @@ fn profiles_and_greetings_keep_their_bytes() {
 
 #[test]
 fn phases_and_replies_keep_their_numbers() {
-    use InitialMemberReply::{MustRejoin, NoPosition, Unreachable};
+    use BootstrapResponse::{MustRejoin, NoPosition, Unreachable};
     use Phase::{Electing, Empty, Leaderless, Serving, Starting, Stopped};
     assert_eq!(codec::encode(&[Empty, Starting, Leaderless, Electing, Serving, Stopped]), [0, 1, 2, 3, 4, 5]);
     assert_eq!(codec::encode(&[NoPosition, Unreachable, MustRejoin]), [1, 2, 3]);

@@ -19,10 +19,7 @@ fn considers(replicas: &Replicas, voter: MemberId, candidate: MemberId, last: En
         gate.receive(own, member, Greeting { profile, is_in_conflict: false });
     }
     let term = Term::new(10);
-    gate.lets_pass(
-        own,
-        &Envelope { from: candidate, to: voter, term, message: Message::PreVote { term, last } },
-    )
+    gate.allows(own, &Envelope { from: candidate, to: voter, term, message: Message::PreVote { term, last } })
 }
 
 #[test]

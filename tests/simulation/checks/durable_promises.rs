@@ -80,8 +80,8 @@ impl DurablePromises {
                 self.note_vote(term, from);
                 self.boot = boot;
             }
-            Message::VoteAnswer { granted: true, .. } => self.note_vote(term, to),
-            Message::AppendAnswer { outcome: AppendOutcome::Matched(index), .. } => {
+            Message::VoteResponse { granted: true, .. } => self.note_vote(term, to),
+            Message::AppendResponse { outcome: AppendOutcome::Matched(index), .. } => {
                 self.term = self.term.max(term);
                 self.acknowledged = self.acknowledged.max((term, index));
                 self.committed = self.committed.max(index.min(committed));

@@ -104,10 +104,10 @@ impl World {
         let timeout = self.election_ticks(at);
         let process = self.machines[at].process.as_mut().unwrap();
         match *message {
-            Message::PreVoteAnswer { granted: true, .. } => {
+            Message::PreVoteResponse { granted: true, .. } => {
                 process.messages.check_pre_vote(at, process.raft.term, process.ticks, timeout);
             }
-            Message::VoteAnswer { granted: true, .. } => self.check_vote(at, term, to),
+            Message::VoteResponse { granted: true, .. } => self.check_vote(at, term, to),
             Message::Vote { last, .. } => {
                 self.check_vote(at, term, from);
                 // While the request waited for the disk, the winner of this term may have truncated the log.
@@ -116,10 +116,10 @@ impl World {
                 }
             }
             Message::Append { matched, .. } => process.messages.check_matched(at, term, to, matched),
-            Message::AppendAnswer { outcome, lease_until, .. } => {
+            Message::AppendResponse { outcome, lease_until, .. } => {
                 if process.messages.append_sender() == Some(to) && process.raft.leader == Some(to) {
                     // A member that wants to replace a stalled leader promises it nothing, except by a lease.
-                    if process.replica(|it| it.raft().seeks_better_leader()) == Some(false) {
+                    if process.replica(|it| it.raft().should_replace_leader()) == Some(false) {
                         process.messages.note_following(term, process.ticks);
                     }
                     if lease_until > Timestamp::default() {

@@ -114,8 +114,8 @@ impl ReadChecker {
     /// `sender_step` is the sender's [confirmed step](Self::confirmed_step) when it sent the message.
     pub(crate) fn note_received(&mut self, envelope: &Envelope, sender_step: u64) {
         match envelope.message {
-            Message::ReadIndexAnswer { .. } => self.confirmed_step = self.confirmed_step.max(sender_step),
-            Message::AppendAnswer { round, lease_until, .. } => {
+            Message::ReadIndexResponse { .. } => self.confirmed_step = self.confirmed_step.max(sender_step),
+            Message::AppendResponse { round, lease_until, .. } => {
                 let Some(leadership) = self.leadership_in(envelope.term) else { return };
                 let round_step = leadership.rounds.get(&round).copied().unwrap_or_default();
                 let confirmation = leadership.confirmations.entry(envelope.from).or_default();

@@ -23,7 +23,7 @@ pub(crate) enum CommandResult {
     Changed(Vec<Arc<Change>>),
     /// The tree has refused it with this message.
     Failed(String),
-    V3(Result<v3::Reply, v3::Error>),
+    V3(Result<v3::CommandOutput, v3::Error>),
 }
 
 pub(super) struct Slot {

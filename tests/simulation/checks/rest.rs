@@ -89,7 +89,7 @@ impl World {
         messages.retain(|(from, to, _)| serving.contains(from) && serving.contains(to));
 
         for (from, to, message) in &messages {
-            let is_heartbeat = message.bypasses_queue() || matches!(message, Message::AppendAnswer { .. });
+            let is_heartbeat = message.bypasses_queue() || matches!(message, Message::AppendResponse { .. });
             check!(
                 traffic_is_bounded,
                 is_heartbeat,

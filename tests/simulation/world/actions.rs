@@ -1,6 +1,6 @@
 //! The faults of a run, and the actions of its operator.
 
-use spinney::internals::lineage::{NewHistory, StopKind, backup_of, stop_file};
+use spinney::internals::lineage::{NewTimeline, StopKind, backup_of, stop_file};
 use spinney::internals::member;
 use spinney::internals::raft::Change;
 use spinney::internals::wal::WalConfig;
@@ -230,12 +230,12 @@ impl World {
         }
     }
 
-    fn new_timeline(&mut self, at: usize, parent: Timeline) -> NewHistory {
+    fn new_timeline(&mut self, at: usize, parent: Timeline) -> NewTimeline {
         // The step takes a tick, so that the clocks of all machines agree on the order of two steps.
         self.oracle.now += 1;
         let cluster = ClusterId::new(self.random.next_u64().into());
         self.oracle.note_restore(cluster, parent);
         let wal = WalConfig { segment_bytes: SEGMENT_BYTES, salt_seed: self.random.next_u64() };
-        NewHistory { cluster, now: self.wall(at), wal }
+        NewTimeline { cluster, now: self.wall(at), wal }
     }
 }

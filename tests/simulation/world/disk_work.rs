@@ -78,7 +78,7 @@ impl World {
                         process.last_sync_ticks = now - work.began;
                         process.member(|member| {
                             disk.end_sync(writes, || member.finish_sync(sync));
-                            member.turn();
+                            member.run_pending();
                         })
                     }
                 }

@@ -333,13 +333,13 @@ impl World {
         let pause = machine.pause.take();
         match pause {
             Some(Pause::LongApply) if is_keepalive_due => {
-                self.step(at, |process| process.member(SteppedMember::pulse));
+                self.step(at, |process| process.member(SteppedMember::step_keepalive));
             }
             Some(Pause::BlockedWrite) => {
                 self.advance_rpcs(at);
                 if is_keepalive_due {
                     self.step(at, |process| {
-                        process.member(SteppedMember::pulse_while_blocked);
+                        process.member(SteppedMember::step_keepalive_while_blocked);
                         process.poll_tasks();
                     });
                 }

@@ -213,7 +213,7 @@ impl World {
             Content::Report => {}
             Content::Raft(envelope) => match envelope.message {
                 // Some messages wait, so that one iteration of the driver handles several.
-                Message::AppendAnswer { .. } | Message::Forward { .. } if self.random.one_in(2) => {
+                Message::AppendResponse { .. } | Message::Forward { .. } if self.random.one_in(2) => {
                     process.sockets.endpoint(|endpoint| endpoint.events.send(event).unwrap());
                     return;
                 }

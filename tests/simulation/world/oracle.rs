@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use spinney::internals::lineage::{HistoryId, StopKind};
+use spinney::internals::lineage::{StopKind, TimelineId};
 use spinney::internals::replica::Replica;
 use spinney::internals::wal::Identity;
 use spinney::{ClusterId, Index, MemberId};
@@ -13,7 +13,7 @@ use spinney::{ClusterId, Index, MemberId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Timeline {
     /// The incarnation id with which the data was first created.
-    pub(crate) origin: HistoryId,
+    pub(crate) origin: TimelineId,
     /// Restores and recoveries are numbered in their order, from 1.
     pub(crate) number: usize,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
 use spinney::internals::net::wire::VERSION_MAX;
-use spinney::internals::net::{Event, JoinRequest, LocalIdentity, NetError, Refusal, Responder};
+use spinney::internals::net::{Event, JoinRequest, LocalIdentity, NetError, Refusal, RemoteIdentity};
 
 use super::oracle::MemberFacts;
 use super::sockets::Rpc;
@@ -21,7 +21,7 @@ pub(crate) struct PendingRpc {
 }
 
 struct Received {
-    responder: Responder,
+    responder: RemoteIdentity,
     facts: MemberFacts,
     response: Receiver<Vec<u8>>,
     _is_waiting: Arc<()>,
@@ -56,7 +56,7 @@ impl World {
         &mut self,
         at: usize,
         open: &mut PendingRpc,
-    ) -> Option<Result<(Responder, Vec<u8>), NetError>> {
+    ) -> Option<Result<(RemoteIdentity, Vec<u8>), NetError>> {
         let PendingRpc { rpc, waited, received } = open;
         let to = machine_at(&rpc.to.to_string());
         let failure =
@@ -99,7 +99,7 @@ impl World {
         self.learn_of_peer(to, self.facts(at));
         self.emit(to, Event::Join(request));
 
-        let responder = Responder { cluster, member, version: VERSION_MAX };
+        let responder = RemoteIdentity { cluster, member, version: VERSION_MAX };
         *received = Some(Received { responder, facts: self.facts(to), response, _is_waiting: is_waiting });
         *waited = Duration::ZERO;
         None

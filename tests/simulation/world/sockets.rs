@@ -14,11 +14,11 @@ use spinney::MemberId;
 use spinney::internals::BootId;
 use spinney::internals::SmallMap;
 use spinney::internals::lineage::StopReason;
-use spinney::internals::member::{Host, Listener, Network, Question, Task};
+use spinney::internals::member::{Host, Listener, Network, RpcRequest, Task};
 use spinney::internals::net::wire::VERSION_MAX;
 use spinney::internals::net::{
     Event, LocalIdentity, NetConfig, NetError, PeerTls, Priority, RefusedConnection, RejectedConnections,
-    Responder, Secret, SendError,
+    RemoteIdentity, Secret, SendError,
 };
 use spinney::internals::raft::Envelope;
 
@@ -103,7 +103,7 @@ pub(crate) struct Rpc {
     pub(crate) to: SocketAddr,
     pub(crate) request: Vec<u8>,
     pub(crate) config: NetConfig,
-    pub(crate) result: Sender<Result<(Responder, Vec<u8>), NetError>>,
+    pub(crate) result: Sender<Result<(RemoteIdentity, Vec<u8>), NetError>>,
 }
 
 impl Host for Sockets {
@@ -115,10 +115,13 @@ impl Host for Sockets {
         Ok(Box::new(Bound { sockets: self.clone(), address }))
     }
 
-    fn ask<'a>(&'a self, question: Question<'a>) -> Task<'a, Result<(Responder, Vec<u8>), NetError>> {
+    fn call_blocking<'a>(
+        &'a self,
+        question: RpcRequest<'a>,
+    ) -> Task<'a, Result<(RemoteIdentity, Vec<u8>), NetError>> {
         // A request depends on the responder only if the responder runs an older version.
         let anybody =
-            Responder { cluster: Default::default(), member: MemberId::default(), version: VERSION_MAX };
+            RemoteIdentity { cluster: Default::default(), member: MemberId::default(), version: VERSION_MAX };
         let request = (question.request_for)(anybody);
         let (result, receiver) = bounded(1);
         self.0.lock().new_rpcs.push(Rpc { to: question.candidate, request, config: question.config, result });

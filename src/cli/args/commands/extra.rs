@@ -45,10 +45,8 @@ pub(crate) struct History {
 }
 
 #[derive(Args, Debug)]
-#[command(
-    after_help = "Keys with a TTL are omitted.\n\nExamples:\n  spinney diff /app --from 1234\n  \
-        spinney diff /app --from 1234 --to 1240"
-)]
+#[command(after_help = "Keys with a TTL are omitted.\n\nExamples:\n  spinney diff /app --from 1234\n  \
+        spinney diff /app --from 1234 --to 1240")]
 pub(crate) struct Diff {
     /// Key or directory to compare
     pub(crate) key: OsString,

@@ -221,8 +221,8 @@ fn refusal_reason(index: u64, lineage: Option<&Lineage>, new: &Rendering) -> Opt
 
     // A server of version 0.3 reports no lineage. If the file was rendered from a cluster that a later version
     // created, such a server must belong to a different cluster.
-    if new.lineage.is_none() && lineage.is_some_and(Lineage::is_stamped) {
-        return Some(format!("the server has {}", ForeignData::Stranger));
+    if new.lineage.is_none() && lineage.is_some_and(Lineage::has_incarnation) {
+        return Some(format!("the server has {}", ForeignData::Unrelated));
     }
 
     if new.index < index {

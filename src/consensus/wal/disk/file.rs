@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{Disk, Region, Sink, Source, SyncRegion, permissions};
-use crate::base::os::calls::{Access, Folder, MappedFile, Process, is_unlinked};
+use crate::base::os::calls::{Access, DirHandle, MappedFile, Process, is_unlinked};
 use crate::consensus::wal::error::WalError;
 use crate::consensus::wal::log::REMOVED;
 use crate::consensus::wal::{
@@ -44,7 +44,7 @@ const TOOL_FILES: [&str; 16] = [
 pub struct FileDisk {
     /// Path as the caller gave it, for messages.
     path: PathBuf,
-    folder: Folder,
+    folder: DirHandle,
     writable: bool,
     /// Holds the lock. `None` if a directory without a lock file was opened read-only.
     lock: Option<File>,
@@ -236,10 +236,10 @@ impl SyncRegion for File {
 }
 
 /// Opens a directory and lists its files. Refuses a directory that contains unrelated files and no log.
-fn open_directory(path: &Path) -> Result<(Folder, Vec<String>), WalError> {
+fn open_directory(path: &Path) -> Result<(DirHandle, Vec<String>), WalError> {
     // An empty path is the working directory.
     let directory = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-    let opened = Folder::open(directory).and_then(|folder| {
+    let opened = DirHandle::open(directory).and_then(|folder| {
         let names = folder.names()?;
         Ok((folder, names))
     });
@@ -304,7 +304,7 @@ fn create_durably(directory: &Path) -> Result<(), WalError> {
             Err(source) => WalError::io("create", directory.to_path_buf(), source),
             Ok(_) => WalError::io("open", directory.to_path_buf(), io::ErrorKind::NotADirectory.into()),
         }),
-        _ => Folder::open(parent)
+        _ => DirHandle::open(parent)
             .and_then(|parent| parent.sync())
             .map_err(|source| WalError::io("sync", parent.to_path_buf(), source)),
     }

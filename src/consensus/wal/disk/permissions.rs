@@ -6,7 +6,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use crate::base::os::calls::Folder;
+use crate::base::os::calls::DirHandle;
 #[cfg(unix)]
 use crate::base::os::calls::{Access, inherit_owner};
 
@@ -37,7 +37,7 @@ pub(super) fn create_directory(path: &Path, _: &Path) -> io::Result<()> {
 #[cfg(unix)]
 pub(super) fn restrict<'a>(
     path: &Path,
-    folder: &Folder,
+    folder: &DirHandle,
     files: impl Iterator<Item = &'a str>,
     is_shared: bool,
 ) -> Option<String> {
@@ -63,7 +63,7 @@ pub(super) fn restrict<'a>(
 #[cfg(not(unix))]
 pub(super) fn restrict<'a>(
     _: &Path,
-    _: &Folder,
+    _: &DirHandle,
     _: impl Iterator<Item = &'a str>,
     _: bool,
 ) -> Option<String> {
@@ -89,7 +89,7 @@ fn restrict_file(file: &fs::File) -> Result<(), String> {
 /// set, or it is sticky, or it is setgid and group-writable. Returns an error if other users can still
 /// replace files in it.
 #[cfg(unix)]
-fn restrict_folder(folder: &Folder, is_shared: bool) -> Result<(), String> {
+fn restrict_folder(folder: &DirHandle, is_shared: bool) -> Result<(), String> {
     use std::os::unix::fs::PermissionsExt;
 
     const STICKY: u32 = 0o1000;

@@ -24,11 +24,11 @@ use super::local::LocalMember;
 use crate::base::collections::SmallMap;
 use crate::base::model::ids::{ClusterId, MemberId};
 use crate::consensus::net::Refusal;
-use crate::consensus::raft::{InitialMemberReply, Role, is_initial_member};
+use crate::consensus::raft::{BootstrapResponse, Role, is_initial_member};
 use crate::engine::clock::Clock;
 use crate::engine::ids::random;
 use crate::lineage::{
-    Conflict, DataSummary, Decision, ProbeResponse, Profile, Reply, StopKind, Target, WaitReason, decide,
+    Conflict, DataSummary, Decision, Probe, ProbeResponse, Profile, StopKind, Target, WaitReason, decide,
     log_proves_divergence,
 };
 use crate::state::replica::ReplicaInput;
@@ -57,7 +57,7 @@ pub(super) struct Discovery {
     initial_members: InitialMemberTracker,
     /// The round in progress: the channel on which its finished probes arrive, and the probes received so
     /// far.
-    round: Option<(Receiver<Reply>, Vec<Reply>)>,
+    round: Option<(Receiver<Probe>, Vec<Probe>)>,
     ticks_until_round: u32,
     restore_listens_until: Instant,
     bootstrap_backoff_ticks: u32,
@@ -173,7 +173,7 @@ impl Discovery {
             return targets;
         }
 
-        let is_searching = local.lifecycle.is_forgotten || self.ticks_without_leader >= self.election_ticks;
+        let is_searching = local.lifecycle.is_rejoining || self.ticks_without_leader >= self.election_ticks;
         if !is_searching && !local.lifecycle.phases.is_starting() {
             // A member that has a leader normally sends no probes. But in two cases, a separate cluster that
             // knows nothing of ours could appear at the configured addresses, so we keep probing there: if
@@ -228,7 +228,7 @@ impl Discovery {
                         );
                     }
                     if let ProbeResponse::Member(peer) = &mut probe.response {
-                        peer.is_log_disputed |= log_proves_divergence(&local.replica, &peer.data);
+                        peer.has_log_diverged |= log_proves_divergence(&local.replica, &peer.data);
                         dial_members_of(local, peer);
                         self.handle_profile(local, &probe);
                     }
@@ -249,13 +249,13 @@ impl Discovery {
             Decision::Serve => local.lifecycle.waiting = None,
             // A single probe is enough to make this member rejoin or stop, so `handle_profile` has already acted.
             // Do not act again, because the probe may be seconds old by now.
-            Decision::Join(_) | Decision::Retire(_) => {}
+            Decision::Join(_) | Decision::Stop(_) => {}
         }
     }
 
     /// Compares another server's profile with our own. As a result, this member may stop, rejoin, or report a
     /// problem.
-    pub(super) fn handle_profile(&mut self, local: &mut LocalMember, probe: &Reply) {
+    pub(super) fn handle_profile(&mut self, local: &mut LocalMember, probe: &Probe) {
         if local.has_stopped() {
             return;
         }
@@ -264,15 +264,15 @@ impl Discovery {
         note_divergence(local, &own.profile.data, probe);
         let decision = decide(&own, &local.lifecycle.config, std::slice::from_ref(probe));
         if let Some(peer) = probe.profile()
-            && !matches!(decision, Decision::Wait(WaitReason::Contested { .. }))
+            && !matches!(decision, Decision::Wait(WaitReason::UnconfirmedConflict { .. }))
         {
             local.lifecycle.phases.forget_conflict(peer.boot);
         }
 
         match decision {
-            Decision::Retire(reason) => local.stop(reason),
+            Decision::Stop(reason) => local.stop(reason),
             Decision::Join(addresses) if probe.target().is_some() => self.rejoin_at = Some(addresses),
-            Decision::Wait(reason @ WaitReason::Contested { sighting, .. }) => {
+            Decision::Wait(reason @ WaitReason::UnconfirmedConflict { sighting, .. }) => {
                 local.lifecycle.phases.note_conflict(sighting);
                 local.lifecycle.waiting = Some(reason);
             }
@@ -284,10 +284,10 @@ impl Discovery {
     /// Responds to an incoming probe with our own profile. The profiles are compared first, so that if a
     /// conflict makes this member stop, the response already says so.
     pub(super) fn respond_to_probe(&mut self, local: &mut LocalMember, mut peer: Profile) -> JoinResponse {
-        let is_log_disputed = log_proves_divergence(&local.replica, &peer.data);
-        peer.is_log_disputed = is_log_disputed;
-        self.handle_profile(local, &Reply::told(peer));
-        JoinResponse::Profile(Box::new(Profile { is_log_disputed, ..local.profile() }))
+        let has_log_diverged = log_proves_divergence(&local.replica, &peer.data);
+        peer.has_log_diverged = has_log_diverged;
+        self.handle_profile(local, &Probe::incoming(peer));
+        JoinResponse::Profile(Box::new(Profile { has_log_diverged, ..local.profile() }))
     }
 
     /// Responds to the `CheckInitialMember` request that members older than version 0.4 send at startup.
@@ -303,7 +303,7 @@ impl Discovery {
         };
         let (cluster, _) = expected;
         let foreign = older_versions::foreign_profile(cluster, index);
-        self.handle_profile(local, &Reply::told(foreign.clone()));
+        self.handle_profile(local, &Probe::incoming(foreign.clone()));
         older_versions::respond_to_foreign_member(&local.profile(), &foreign)
     }
 }
@@ -327,7 +327,7 @@ fn dial_members_of(local: &mut LocalMember, peer: &Profile) {
 /// Records whether the peer in `probe` has committed log entries that contradict ours, which means that it
 /// stores writes that we lack. The peer may exit, so this member has to warn the operator about the lost
 /// writes.
-fn note_divergence(local: &mut LocalMember, own: &DataSummary, probe: &Reply) {
+fn note_divergence(local: &mut LocalMember, own: &DataSummary, probe: &Probe) {
     let Some(peer) = probe.profile() else { return };
     match peer.conflict_for(own) {
         Some(Conflict::Diverged) if peer.data.lineage.is_known() && own.lineage.is_known() => {
@@ -342,7 +342,7 @@ fn note_divergence(local: &mut LocalMember, own: &DataSummary, probe: &Reply) {
 
 /// Passes the responses of the other initial members to Raft, which decides from them whether this member may
 /// take part with an empty log.
-fn pass_to_raft(local: &mut LocalMember, mut responses: SmallMap<MemberId, InitialMemberReply>) {
+fn pass_to_raft(local: &mut LocalMember, mut responses: SmallMap<MemberId, BootstrapResponse>) {
     // Raft should be told that an initial member is unreachable only if it really seems to be down, and a
     // failed request does not prove that. If it is connected to us, it is running. And if a member that
     // joined later is connected, the membership has changed, so any initial member may be running at an
@@ -350,9 +350,9 @@ fn pass_to_raft(local: &mut LocalMember, mut responses: SmallMap<MemberId, Initi
     let has_later_member = local.connected_peers().any(|&member| !is_initial_member(member));
     for (member, response) in responses.iter_mut() {
         let is_running = has_later_member || local.is_connected(*member);
-        if is_running && *response == InitialMemberReply::Unreachable {
-            *response = InitialMemberReply::NoPosition;
+        if is_running && *response == BootstrapResponse::Unreachable {
+            *response = BootstrapResponse::NoPosition;
         }
     }
-    local.step(ReplicaInput::BootstrapReplies(responses));
+    local.step(ReplicaInput::BootstrapResponses(responses));
 }

@@ -5,24 +5,24 @@
 
 use crate::base::model::entry::LogPosition;
 use crate::base::model::ids::{ClusterId, Index, MemberId};
-use crate::consensus::net::Responder as RemoteIdentity;
-use crate::consensus::raft::InitialMemberReply;
-use crate::engine::cluster::join_protocol::{Addresses, JoinQuestion, JoinResponse, foreign_sender_id};
+use crate::consensus::net::RemoteIdentity;
+use crate::consensus::raft::BootstrapResponse;
+use crate::engine::cluster::join_protocol::{Addresses, JoinRequestBody, JoinResponse, foreign_sender_id};
 use crate::lineage::{
     DataSummary, KnownMember, OwnState, Phase, ProbeResponse, Profile, Target, bootstrap_response_from,
     is_meant_as_one_cluster,
 };
 
 /// Returns the closest equivalent of a probe that an older member understands.
-pub(super) fn probe_request(own: &OwnState, target: &Target, remote: RemoteIdentity) -> JoinQuestion {
+pub(super) fn probe_request(own: &OwnState, target: &Target, remote: RemoteIdentity) -> JoinRequestBody {
     let Profile { member, data, .. } = &own.profile;
     let (cluster, to) = expected_identity(own, target);
     if own.is_bootstrapping {
-        JoinQuestion::CheckInitialMember { cluster, from: *member, to }
+        JoinRequestBody::CheckInitialMember { cluster, from: *member, to }
     } else if remote.cluster != data.cluster && target.is_configured && own.profile.runs_with_data() {
-        JoinQuestion::CheckInitialMember { cluster, from: foreign_sender_id(data.index), to }
+        JoinRequestBody::CheckInitialMember { cluster, from: foreign_sender_id(data.index), to }
     } else {
-        JoinQuestion::FindMembers { cluster: data.cluster }
+        JoinRequestBody::FindMembers { cluster: data.cluster }
     }
 }
 
@@ -30,7 +30,7 @@ pub(super) fn probe_request(own: &OwnState, target: &Target, remote: RemoteIdent
 /// `peers`. An unknown id is zero.
 fn expected_identity(own: &OwnState, target: &Target) -> (ClusterId, MemberId) {
     let (cluster, _) = own.profile.configured.unwrap_or_default();
-    (cluster, target.founder.unwrap_or_default())
+    (cluster, target.initial_member.unwrap_or_default())
 }
 
 /// Converts the response of an older member into a [`Profile`]. The response does not say whether the member
@@ -55,11 +55,11 @@ pub(super) fn interpret(
     match response {
         JoinResponse::AlreadyMember => {
             profile.configured = Some(expected_identity(own, target));
-            profile.bootstrap = Some(InitialMemberReply::MustRejoin);
+            profile.bootstrap = Some(BootstrapResponse::MustRejoin);
         }
         JoinResponse::NotSeen { position, addresses } => {
             add_members(addresses, false);
-            profile.bootstrap = Some(InitialMemberReply::Position(position));
+            profile.bootstrap = Some(BootstrapResponse::Position(position));
             if position == LogPosition::default() {
                 profile.phase = Phase::Empty;
             }
@@ -110,8 +110,8 @@ pub(super) fn respond_to_initial_member(
 ) -> JoinResponse {
     match bootstrap_response_from(own, requester, expected) {
         None => JoinResponse::WrongMember,
-        Some(InitialMemberReply::MustRejoin) => JoinResponse::AlreadyMember,
-        Some(InitialMemberReply::Position(position)) => {
+        Some(BootstrapResponse::MustRejoin) => JoinResponse::AlreadyMember,
+        Some(BootstrapResponse::Position(position)) => {
             let addresses =
                 own.members.iter().map(|(member, known)| (*member, known.addresses.clone())).collect();
             JoinResponse::NotSeen { position, addresses }

@@ -12,12 +12,12 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use super::older_versions;
 use crate::base::collections::SmallMap;
 use crate::base::model::ids::{ClusterId, MemberId};
-use crate::consensus::net::{self, NetError, Responder as RemoteIdentity};
+use crate::consensus::net::{self, NetError, RemoteIdentity};
 use crate::consensus::raft::is_initial_member;
 use crate::engine::cluster::join_place::MEMBERS_MAX;
-use crate::engine::cluster::join_protocol::{Addresses, JoinQuestion, JoinResponse};
+use crate::engine::cluster::join_protocol::{Addresses, JoinRequestBody, JoinResponse};
 use crate::engine::cluster::rpc::{RpcClient, RpcResponse};
-use crate::lineage::{OwnState, ProbeResponse, Reply, ReplySource, Target};
+use crate::lineage::{OwnState, Probe, ProbeResponse, ProbeSource, Target};
 use crate::state::tree::VERSION_WITH_LINEAGE;
 
 /// For this long after a member was last seen, a failed connection does not prove that it is down, because it
@@ -34,7 +34,7 @@ pub(in crate::engine::cluster) struct Prober(RpcClient);
 struct ProbeRound {
     rpc: RpcClient,
     own: OwnState,
-    probes: Sender<Reply>,
+    probes: Sender<Probe>,
 }
 
 impl Prober {
@@ -48,7 +48,7 @@ impl Prober {
         &self,
         own: OwnState,
         targets: Vec<Target>,
-    ) -> Receiver<Reply> {
+    ) -> Receiver<Probe> {
         let (probes, receiver) = unbounded();
         let round = Arc::new(ProbeRound { rpc: self.0.clone(), own, probes });
         for target in targets {
@@ -83,7 +83,7 @@ impl ProbeRound {
     async fn probe_address_blocking(self: Arc<Self>, target: Target, candidate: SocketAddr) {
         let body_for = |remote: RemoteIdentity| {
             if remote.version >= VERSION_WITH_LINEAGE {
-                JoinQuestion::Probe(Box::new(self.own.profile.clone()))
+                JoinRequestBody::Probe(Box::new(self.own.profile.clone()))
             } else {
                 older_versions::probe_request(&self.own, &target, remote)
             }
@@ -92,7 +92,7 @@ impl ProbeRound {
             Ok((_, Some(JoinResponse::Profile(mut peer)))) => {
                 let is_other_cluster = peer.data.cluster != self.own.profile.data.cluster;
                 if self.own.is_bootstrapping && is_other_cluster && peer.runs_with_data() {
-                    let body_for = |_| JoinQuestion::CheckToken(self.own.token.clone());
+                    let body_for = |_| JoinRequestBody::CheckToken(self.own.token.clone());
                     let result = self.call_blocking(&target, candidate, &body_for).await;
                     peer.has_same_token = matches!(result, Ok((_, Some(JoinResponse::HasToken(true)))));
                 }
@@ -109,7 +109,7 @@ impl ProbeRound {
         &self,
         target: &Target,
         candidate: SocketAddr,
-        body_for: &(dyn Fn(RemoteIdentity) -> JoinQuestion + Sync),
+        body_for: &(dyn Fn(RemoteIdentity) -> JoinRequestBody + Sync),
     ) -> Result<RpcResponse, NetError> {
         self.rpc.call_blocking(&target.address, candidate, self.rpc.short_timeouts(), body_for).await
     }
@@ -117,7 +117,7 @@ impl ProbeRound {
     fn report(&self, target: Target, response: ProbeResponse) {
         // Sending fails if nobody waits for the round any more, because the member was closed or has already
         // decided.
-        let _ = self.probes.send(Reply { source: ReplySource::Asked(target), response });
+        let _ = self.probes.send(Probe { source: ProbeSource::Outgoing(target), response });
     }
 }
 
@@ -169,10 +169,10 @@ impl InitialMemberTracker {
     pub(in crate::engine::cluster) fn observe(
         &mut self,
         cluster: ClusterId,
-        probe: &mut Reply,
+        probe: &mut Probe,
         now: Instant,
     ) {
-        let Some(initial_member) = probe.target().and_then(|target| target.founder) else { return };
+        let Some(initial_member) = probe.target().and_then(|target| target.initial_member) else { return };
         let seen_at = self.seen_at.get(&initial_member).copied();
         match &probe.response {
             ProbeResponse::Member(peer) if peer.data.cluster == cluster => {
@@ -201,15 +201,15 @@ impl InitialMemberTracker {
     pub(super) fn add_targets(&self, targets: &mut Vec<Target>) {
         for (&member, addresses) in self.learned_addresses.iter() {
             let initial_member = Some(member);
-            if targets.iter().all(|target| target.founder != initial_member) {
+            if targets.iter().all(|target| target.initial_member != initial_member) {
                 continue;
             }
             for address in addresses {
                 if !targets
                     .iter()
-                    .any(|target| target.founder == initial_member && target.address == *address)
+                    .any(|target| target.initial_member == initial_member && target.address == *address)
                 {
-                    targets.push(Target { founder: initial_member, ..Target::at(address) });
+                    targets.push(Target { initial_member, ..Target::at(address) });
                 }
             }
         }
@@ -245,8 +245,8 @@ mod tests {
         let mut memory = InitialMemberTracker::default();
         let start = Clock::instant();
         let mut observe = |response, seconds| {
-            let target = Target { founder: Some(MemberId::new(2)), ..Target::default() };
-            let mut probe = Reply { source: ReplySource::Asked(target), response };
+            let target = Target { initial_member: Some(MemberId::new(2)), ..Target::default() };
+            let mut probe = Probe { source: ProbeSource::Outgoing(target), response };
             memory.observe(ClusterId::new(1), &mut probe, start + Duration::from_secs(seconds));
             probe.response
         };

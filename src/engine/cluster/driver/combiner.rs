@@ -33,7 +33,7 @@ pub(crate) struct Combiner<T> {
 
 /// Whether unhandled events remain when [`Combiner::run`] returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TurnResult {
+pub(crate) enum RunOutcome {
     /// All events were handled, or another thread holds the lock and will handle them.
     Done,
     /// Events are left. Another thread has to call [`Combiner::wait_and_run`].
@@ -53,7 +53,7 @@ impl<T> Combiner<T> {
     /// returns at once and leaves the events to that thread.
     ///
     /// `iterate` must return true if it left events unhandled.
-    pub(crate) fn run(&self, iterate: impl Fn(&mut T) -> bool) -> TurnResult {
+    pub(crate) fn run(&self, iterate: impl Fn(&mut T) -> bool) -> RunOutcome {
         self.is_wanted.store(true, Ordering::SeqCst);
         for _ in 0..ITERATIONS_MAX {
             // A thread with a new event sets `is_wanted` and then tries the lock. The lock holder unlocks and
@@ -61,15 +61,15 @@ impl<T> Combiner<T> {
             // the lock or the second sees the flag, and no event is left unhandled.
             fence(Ordering::SeqCst);
             if !self.is_wanted.load(Ordering::SeqCst) {
-                return TurnResult::Done;
+                return RunOutcome::Done;
             }
-            let Some(state) = self.state.try_lock() else { return TurnResult::Done };
+            let Some(state) = self.state.try_lock() else { return RunOutcome::Done };
             if self.run_iteration(state, &iterate).is_none() {
-                return TurnResult::Done;
+                return RunOutcome::Done;
             }
         }
         fence(Ordering::SeqCst);
-        if self.is_wanted.load(Ordering::SeqCst) { TurnResult::MoreEvents } else { TurnResult::Done }
+        if self.is_wanted.load(Ordering::SeqCst) { RunOutcome::MoreEvents } else { RunOutcome::Done }
     }
 
     /// Waits for the lock and calls `iterate` once. Returns `None` if the combiner is not started, or has

@@ -37,16 +37,16 @@ use crate::base::model::entry::{EntryId, MemberAddresses};
 use crate::base::model::ids::{Index, LogIndex, MemberId, Timestamp};
 use crate::base::model::lineage::Lineage;
 use crate::consensus::net::{self, LocalIdentity};
-use crate::consensus::raft::{LeaderError, Message, ProposalError, Request, Role, StopReason as StopCause};
+use crate::consensus::raft::{LeaderError, Message, ProposalError, Request, Role, StopCause};
 use crate::engine::clock::Clock;
 use crate::engine::ids::random;
-use crate::engine::result::latch::Opener;
+use crate::engine::result::latch::LatchOpener;
 use crate::engine::result::responder::Responder;
 use crate::engine::shared::Shared;
 use crate::error::{Error, explain};
-use crate::lineage::{Reply, StopKind};
+use crate::lineage::{Probe, StopKind};
 use crate::state::replica::wire::Extras;
-use crate::state::replica::{CallerAnswer, ReplicaInput, ReplicaOutput};
+use crate::state::replica::{CallerResponse, ReplicaInput, ReplicaOutput};
 use crate::state::tree::{Command, VERSION_WITH_LINEAGE};
 use commit_delay::CommitDelay;
 use forwarded::ForwardedWrites;
@@ -287,7 +287,7 @@ impl Driver {
         let command = if is_alone || replica.raft().membership().members().any(may_be_older) {
             Command::begin()
         } else {
-            Command::BeginLineage(Lineage::stamped(identity.cluster, random(), clock.now()))
+            Command::BeginLineage(Lineage::with_incarnation(identity.cluster, random(), clock.now()))
         };
         self.local.step(ReplicaInput::Propose { token: NO_TOKEN, command: codec::encode(&command).into() });
     }
@@ -364,7 +364,7 @@ impl Driver {
         } else if let Some(request) =
             self.local.votes.tick(&*self.local.endpoint, self.local.replica.raft(), &self.local.clock)
         {
-            self.local.step(ReplicaInput::Ask { token: NO_TOKEN, request });
+            self.local.step(ReplicaInput::LeaderRequest { token: NO_TOKEN, request });
         }
     }
 
@@ -431,7 +431,8 @@ impl Driver {
             self.has_transferred_leadership = true;
             // Nobody waits for the response to this request. The shutdown notices that the transfer has
             // succeeded when this member is no longer the leader.
-            self.local.step(ReplicaInput::Ask { token: NO_TOKEN, request: Request::Transfer(None) });
+            self.local
+                .step(ReplicaInput::LeaderRequest { token: NO_TOKEN, request: Request::Transfer(None) });
         }
     }
 
@@ -446,7 +447,7 @@ impl Driver {
                 self.has_sync_ended = true;
                 self.local.step(ReplicaInput::Synced(result));
             }
-            DriverEvent::JobDone(result) => self.local.step(ReplicaInput::Done(result)),
+            DriverEvent::JobDone(result) => self.local.step(ReplicaInput::JobDone(result)),
             DriverEvent::Request(HandleRequest::Close) => {
                 self.local.close_deadline.get_or_insert_with(|| Clock::deadline(CLOSE_TIMEOUT));
                 self.transfer_leadership();
@@ -563,7 +564,7 @@ impl Driver {
     fn handle_frame(&mut self, from: MemberId, bytes: &[u8]) {
         if let Some(greeting) = message_codec::decode_greeting(bytes) {
             if let Some(profile) = self.local.receive_greeting(from, greeting) {
-                self.discovery.handle_profile(&mut self.local, &Reply::told(profile));
+                self.discovery.handle_profile(&mut self.local, &Probe::incoming(profile));
             }
             return;
         }
@@ -578,7 +579,7 @@ impl Driver {
             self.local.endpoint.count_bad_message(from, problem);
             return;
         };
-        if !self.local.lets_pass(&envelope) {
+        if !self.local.allows(&envelope) {
             return;
         }
         let clock = self.local.clock;
@@ -616,7 +617,7 @@ impl Driver {
         self.demotion.check(&mut self.local);
         self.forwarded.release(self.local.replica.raft());
         let mut completed = CompletedRequests::default();
-        // The blocked callers of a batch of writes wait on a shared latch, and dropping any `Opener` of that
+        // The blocked callers of a batch of writes wait on a shared latch, and dropping any `LatchOpener` of that
         // latch wakes them all. Keep the openers until all results have been sent, so that the callers wake
         // together.
         let mut openers = Vec::new();
@@ -635,15 +636,15 @@ impl Driver {
                 ReplicaOutput::Run(job) => {
                     let _ = self.channels.jobs.send(job);
                 }
-                ReplicaOutput::Answer { token, answer } => {
-                    if matches!(answer, CallerAnswer::Written { .. }) {
+                ReplicaOutput::Response { token, response } => {
+                    if matches!(response, CallerResponse::Written { .. }) {
                         // The caller may read the applied index as soon as it has the response.
                         self.local.status.set_applied(self.local.replica.applied());
                         completed.writes += 1;
                     } else {
                         completed.others += 1;
                     }
-                    self.complete_request(token, answer, &mut openers);
+                    self.complete_request(token, response, &mut openers);
                 }
                 ReplicaOutput::Applied(_) => self.local.status.set_applied(self.local.replica.applied()),
                 ReplicaOutput::Installed(snapshot) => self.local.status.set_applied(snapshot),
@@ -690,12 +691,12 @@ impl Driver {
     /// of a leader is kept instead, and retried when there is one.
     ///
     /// Blocking writers do not wake until the caller of this function drops `openers`.
-    fn complete_request(&mut self, token: u64, response: CallerAnswer, openers: &mut Vec<Opener>) {
+    fn complete_request(&mut self, token: u64, response: CallerResponse, openers: &mut Vec<LatchOpener>) {
         if token == CATCH_UP {
             // This is the read that a member makes at startup to catch up with its cluster. If the member has
             // stopped meanwhile, for example because its disk turned out to be an old copy, its data is still
             // stale.
-            if matches!(response, CallerAnswer::Readable) && !self.local.replica.raft().is_stopped() {
+            if matches!(response, CallerResponse::Readable) && !self.local.replica.raft().is_stopped() {
                 self.first_read_at = Some(self.local.replica.log_time(self.local.clock.read()));
                 self.finish_catching_up();
             }
@@ -705,58 +706,62 @@ impl Driver {
         let Some((request, deadline)) = self.local.requests.take(token) else { return };
         // While a removed member rejoins, Raft is stopped. Let requests wait as they do during an election.
         let response = match response {
-            CallerAnswer::Refused(ProposalError::Stopped) if !self.local.has_stopped() => {
-                CallerAnswer::Refused(ProposalError::NoLeader)
+            CallerResponse::Refused(ProposalError::Stopped) if !self.local.has_stopped() => {
+                CallerResponse::Refused(ProposalError::NoLeader)
             }
             response => response,
         };
 
         match (request, response) {
-            (request, CallerAnswer::Refused(ProposalError::NoLeader))
+            (request, CallerResponse::Refused(ProposalError::NoLeader))
                 if self.local.close_deadline.is_none() =>
             {
                 self.local.requests.park(token, request, deadline);
             }
-            (request, CallerAnswer::Refused(ProposalError::Late)) => request.fail(false, Error::TimedOut),
-            (request, CallerAnswer::Refused(ProposalError::Busy)) => request.fail(false, Error::Busy),
-            (request, CallerAnswer::Refused(ProposalError::NoLeader)) => request.fail(false, Error::NoLeader),
-            (request, CallerAnswer::Refused(ProposalError::Stopped)) => {
+            (request, CallerResponse::Refused(ProposalError::Late)) => request.fail(false, Error::TimedOut),
+            (request, CallerResponse::Refused(ProposalError::Busy)) => request.fail(false, Error::Busy),
+            (request, CallerResponse::Refused(ProposalError::NoLeader)) => {
+                request.fail(false, Error::NoLeader)
+            }
+            (request, CallerResponse::Refused(ProposalError::Stopped)) => {
                 request.fail(false, self.stop_error())
             }
-            (request, CallerAnswer::Unknown) => request.fail(true, self.stop_error()),
-            (PendingRequest::Write { responder, .. }, CallerAnswer::Written { result }) => {
+            (request, CallerResponse::Unknown) => request.fail(true, self.stop_error()),
+            (PendingRequest::Write { responder, .. }, CallerResponse::Written { result }) => {
                 self.local.health.commits.add(self.local.waited(deadline));
                 openers.extend(responder.send_in_batch(result.map_err(Error::from)));
             }
-            (PendingRequest::Write { responder, .. }, CallerAnswer::NoSpace(what)) => {
+            (PendingRequest::Write { responder, .. }, CallerResponse::NoSpace(what)) => {
                 responder.send(Err(Error::NoSpace { what }));
             }
-            (PendingRequest::Read { responder }, CallerAnswer::Readable) => responder.send(read_confirmed()),
-            (PendingRequest::CheckJoin { addresses, connection }, CallerAnswer::Readable) => {
+            (PendingRequest::Read { responder }, CallerResponse::Readable) => {
+                responder.send(read_confirmed())
+            }
+            (PendingRequest::CheckJoin { addresses, connection }, CallerResponse::Readable) => {
                 self.join.queue_checked(PendingJoin { addresses, connection, deadline });
             }
             (
                 request @ PendingRequest::ToLeader { .. },
-                CallerAnswer::FromLeader(Err(LeaderError::NoLeader)),
+                CallerResponse::FromLeader(Err(LeaderError::NoLeader)),
             ) if self.local.has_stopped() => {
                 request.fail(false, self.stop_error());
             }
             (
                 request @ PendingRequest::ToLeader { .. },
-                CallerAnswer::FromLeader(Err(LeaderError::NoLeader)),
+                CallerResponse::FromLeader(Err(LeaderError::NoLeader)),
             ) if self.local.close_deadline.is_none() => {
                 self.local.requests.park(token, request, deadline);
             }
             (
                 request @ PendingRequest::ToLeader { .. },
-                CallerAnswer::FromLeader(Err(LeaderError::Unanswered)),
+                CallerResponse::FromLeader(Err(LeaderError::Unanswered)),
             ) => {
                 request.fail(true, Error::NoLeader);
             }
-            (PendingRequest::ToLeader { responder, .. }, CallerAnswer::FromLeader(result)) => {
+            (PendingRequest::ToLeader { responder, .. }, CallerResponse::FromLeader(result)) => {
                 responder.send(result.map_err(RequestError::Denied));
             }
-            (PendingRequest::Join { change, connection }, CallerAnswer::FromLeader(result)) => {
+            (PendingRequest::Join { change, connection }, CallerResponse::FromLeader(result)) => {
                 self.join.handle_response(&self.local, change, connection, result, deadline);
             }
             (request, _) => request.fail(true, Error::NoLeader),

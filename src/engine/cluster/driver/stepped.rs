@@ -18,7 +18,7 @@ impl SteppedMember {
     pub(crate) fn new(member: StartedMember) -> Self {
         let member = Self(member);
         member.driver(|driver| driver.applied = Some(Vec::new()));
-        member.turn();
+        member.run_pending();
         member
     }
 
@@ -33,7 +33,7 @@ impl SteppedMember {
     }
 
     /// Handles the waiting events.
-    pub fn turn(&self) {
+    pub fn run_pending(&self) {
         self.0.event_queue.run_pending();
     }
 
@@ -59,13 +59,13 @@ impl SteppedMember {
 
     /// Runs the keepalive thread of a member that is busy applying entries. Call this once per heartbeat
     /// interval.
-    pub fn pulse(&self) {
+    pub fn step_keepalive(&self) {
         self.0.keepalive.step(&*self.0.network, true, Duration::ZERO);
     }
 
-    /// Like [`Self::pulse`], for a member whose driver is blocked in a write. That member polls its peers in
+    /// Like [`Self::step_keepalive`], for a member whose driver is blocked in a write. That member polls its peers in
     /// tasks of its host.
-    pub fn pulse_while_blocked(&self) {
+    pub fn step_keepalive_while_blocked(&self) {
         self.0.keepalive.step(&*self.0.network, false, Duration::ZERO);
     }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use super::Driver;
-use super::combiner::{Combiner, TurnResult};
+use super::combiner::{Combiner, RunOutcome};
 use super::keepalive::KeepaliveSender;
 use crate::base::os::threads::spawn;
 use crate::consensus::net;
@@ -68,7 +68,7 @@ impl EventQueue {
     /// Handles the queued local and network events on this thread. If another thread is already running the
     /// driver, leaves them to that thread.
     pub(crate) fn run_pending(&self) {
-        if self.combiner.run(Driver::run_iteration) == TurnResult::MoreEvents {
+        if self.combiner.run(Driver::run_iteration) == RunOutcome::MoreEvents {
             self.tick_thread.wake();
         }
     }

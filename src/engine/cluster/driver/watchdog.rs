@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use crate::base::model::ids::{ClusterId, LogIndex};
 use crate::consensus::raft::{Envelope, Message, Raft, Role};
 use crate::engine::cluster::config::TICK;
-use crate::engine::cluster::join_protocol::{JoinQuestion, JoinResponse};
+use crate::engine::cluster::join_protocol::{JoinRequestBody, JoinResponse};
 use crate::engine::cluster::rpc::RpcClient;
 use crate::engine::cluster::status::SharedStatus;
 use crate::state::replica::Replica;
@@ -65,7 +65,7 @@ impl Watchdog {
             _ => return,
         };
         if envelope.term >= raft.hard_state().term {
-            self.hear_leader(committed, raft.is_fit(envelope.from));
+            self.hear_leader(committed, raft.is_healthy(envelope.from));
         }
     }
 
@@ -117,7 +117,7 @@ impl Watchdog {
     }
 
     async fn poll_blocking(self: Arc<Self>, address: String) {
-        let body_for = |_| JoinQuestion::CommitIndex;
+        let body_for = |_| JoinRequestBody::CommitIndex;
         for candidate in self.rpc.resolve(&address).unwrap_or_default() {
             let result =
                 self.rpc.call_blocking(&address, candidate, self.rpc.short_timeouts(), &body_for).await;

@@ -17,7 +17,7 @@ use crate::engine::clock::Clock;
 use crate::engine::cluster::blocking;
 use crate::engine::cluster::config::without_scheme;
 use crate::engine::cluster::join_place::MEMBERS_MAX;
-use crate::engine::cluster::join_protocol::{JoinQuestion, JoinResponse};
+use crate::engine::cluster::join_protocol::{JoinRequestBody, JoinResponse};
 use crate::engine::cluster::local::LocalMember;
 use crate::engine::cluster::rpc::{RpcClient, RpcTimeouts};
 use crate::error::Error;
@@ -148,7 +148,7 @@ impl JoinClient {
                 ..min_timeouts
             }
         };
-        let body_for = |_| JoinQuestion::Join(self.addresses.clone());
+        let body_for = |_| JoinRequestBody::Join(self.addresses.clone());
         if let [candidate] = candidates[..] {
             let result = self.rpc.call_blocking(address, candidate, timeouts(), &body_for).await;
             let (_, response) = result.map_err(|error| JoinFailure::of(address, &error))?;
@@ -196,7 +196,7 @@ impl JoinClient {
             let sender = sender.clone();
             // If the task cannot be spawned, this candidate yields no response, and the caller retries later.
             let _ = self.rpc.spawn(async move {
-                let body_for = |_| JoinQuestion::FindMembers { cluster: ClusterId::new(0) };
+                let body_for = |_| JoinRequestBody::FindMembers { cluster: ClusterId::new(0) };
                 let result = rpc.call_blocking(&address, candidate, rpc.short_timeouts(), &body_for).await;
                 let _ = sender.send(result.map(|_| candidate));
             });
@@ -264,7 +264,7 @@ impl Rejoin {
             return false;
         }
 
-        local.lifecycle.is_forgotten = true;
+        local.lifecycle.is_rejoining = true;
         local
             .status
             .update(|status| status.rejoining = Some("it is looking for the other members".to_owned()));
@@ -279,7 +279,7 @@ impl Rejoin {
         local: &mut LocalMember,
         found: Option<Vec<String>>,
     ) -> Option<MemberId> {
-        if !local.lifecycle.is_forgotten {
+        if !local.lifecycle.is_rejoining {
             return None;
         }
         if local.votes.intent() == Intent::Leave {
@@ -292,7 +292,7 @@ impl Rejoin {
             if !local.replica.can_rejoin() {
                 return None;
             }
-            local.lifecycle.is_forgotten = false;
+            local.lifecycle.is_rejoining = false;
             self.first_membership = local.replica.applied().index;
             self.earlier_leaders = local.status.get().leader_changes;
             return self.new_id.take();
@@ -358,7 +358,7 @@ mod tests {
         use std::sync::Arc;
 
         use crate::consensus::net;
-        use crate::engine::{System, run_blocking};
+        use crate::engine::{System, block_on};
 
         let directory = tempfile::tempdir().unwrap();
         let store = crate::Store::builder().dir(directory.path()).listen("127.0.0.1:0").open().unwrap();
@@ -373,7 +373,7 @@ mod tests {
         let rpc = RpcClient { host: Arc::new(System), secret: None, config };
         let join_client = JoinClient { addresses, rpc, timeout: handshake_timeout };
         let timeouts = RpcTimeouts { handshake: handshake_timeout, response: RESPONSE_TIMEOUT_MIN };
-        let joined = run_blocking(join_client.join_at_blocking(
+        let joined = block_on(join_client.join_at_blocking(
             "all:1",
             true,
             Clock::deadline(handshake_timeout),

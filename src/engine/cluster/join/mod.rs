@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 use super::config::ClusterConfig;
 use super::discovery::{Discovery, respond_to_find_members};
 use super::join_place::{JoinPlace, JoinRefusal};
-use super::join_protocol::{JoinMessage, JoinQuestion, JoinResponse, VERSION};
+use super::join_protocol::{JoinMessage, JoinRequestBody, JoinResponse, VERSION};
 use super::local::pending_requests::PendingRequest;
 use super::local::{LocalMember, NO_TOKEN};
 use crate::base::collections::SmallMap;
@@ -130,8 +130,8 @@ impl JoinState {
         discovery: &mut Discovery,
         request: JoinRequest,
     ) {
-        let question = match codec::decode::<JoinMessage>(request.bytes()) {
-            Ok(JoinMessage { version: VERSION, question }) => question,
+        let body = match codec::decode::<JoinMessage>(request.bytes()) {
+            Ok(JoinMessage { version: VERSION, body }) => body,
             Ok(JoinMessage { version, .. }) => {
                 let why =
                     format!("it uses version {version} of the join protocol, and this member {VERSION}");
@@ -140,38 +140,38 @@ impl JoinState {
             Err(_) => return refuse(request, "the join request cannot be decoded".to_owned()),
         };
 
-        match question {
-            JoinQuestion::Join(addresses) if addresses.name.is_empty() => {
+        match body {
+            JoinRequestBody::Join(addresses) if addresses.name.is_empty() => {
                 refuse(request, "the new member has no name".to_owned());
             }
             // This member is not part of a running cluster. Dropping the request closes the connection, so
             // that the server tries another member.
-            JoinQuestion::Join(_)
+            JoinRequestBody::Join(_)
                 if local.replica.raft().is_bootstrapping() || local.replica.raft().is_stopped() => {}
-            JoinQuestion::Join(addresses) => {
+            JoinRequestBody::Join(addresses) => {
                 // If the same server has an earlier request waiting, it has given up on that request.
                 self.retries.retain(|earlier| earlier.addresses != addresses);
                 local.begin_new(PendingRequest::CheckJoin { addresses, connection: request });
             }
-            JoinQuestion::Probe(profile) => {
+            JoinRequestBody::Probe(profile) => {
                 request.respond(codec::encode(&discovery.respond_to_probe(local, *profile)));
             }
-            JoinQuestion::CheckToken(token) => {
+            JoinRequestBody::CheckToken(token) => {
                 request.respond(codec::encode(&JoinResponse::HasToken(token == local.lifecycle.token)));
             }
-            JoinQuestion::CommitIndex => {
+            JoinRequestBody::CommitIndex => {
                 let raft = local.replica.raft();
-                let committed = if raft.has_fit_leader() { Some(raft.committed()) } else { None };
+                let committed = if raft.has_healthy_leader() { Some(raft.committed()) } else { None };
                 request.respond(codec::encode(&JoinResponse::CommitIndex(committed)));
             }
-            JoinQuestion::CheckInitialMember { cluster, from, to } => {
+            JoinRequestBody::CheckInitialMember { cluster, from, to } => {
                 request.respond(codec::encode(&discovery.respond_to_older_member(
                     local,
                     from,
                     (cluster, to),
                 )));
             }
-            JoinQuestion::FindMembers { cluster } => {
+            JoinRequestBody::FindMembers { cluster } => {
                 request.respond(codec::encode(&respond_to_find_members(local, cluster)))
             }
         }
@@ -335,7 +335,7 @@ impl JoinState {
             if let Some(member) = absent {
                 let expected = Some(local.membership_known_at());
                 let request = Request::Change { changes: vec![Change::Remove(member)], expected };
-                local.step(ReplicaInput::Ask { token: NO_TOKEN, request });
+                local.step(ReplicaInput::LeaderRequest { token: NO_TOKEN, request });
             }
         }
         self.own.request_change(local, self.ticks);

@@ -99,7 +99,7 @@ impl OwnEntry {
         // has changed.
         let expected = if changes.len() > 1 { Some(local.membership_known_at()) } else { None };
         let request = Request::Change { changes, expected };
-        local.step(ReplicaInput::Ask { token: NO_TOKEN, request });
+        local.step(ReplicaInput::LeaderRequest { token: NO_TOKEN, request });
     }
 
     /// Returns the membership changes that publish this member's addresses.

@@ -95,7 +95,7 @@ impl<'a> EventLog<'a> {
             CampaignCause::NoLeader => return "no leader is known".to_owned(),
             CampaignCause::LeaderSilent(leader) => (leader, "was silent for an election timeout"),
             CampaignCause::LeaderDisconnected(leader) => (leader, "has disconnected"),
-            CampaignCause::LeaderStuck(leader) => (leader, "has a full or stalled disk, or cannot commit"),
+            CampaignCause::LeaderStalled(leader) => (leader, "has a full or stalled disk, or cannot commit"),
         };
         format!("the leader {} {fault}", self.name(leader))
     }
@@ -106,7 +106,7 @@ impl<'a> EventLog<'a> {
                 return format!("{} is in term {term}", self.name(member));
             }
             StepDownReason::NoQuorum => "no quorum responded within an election timeout",
-            StepDownReason::Unfit => {
+            StepDownReason::Unhealthy => {
                 "this member's disk is full or stalls, and a quorum of the others is healthy"
             }
             StepDownReason::FollowersFull => "the followers have no space for the uncommitted entries",

@@ -25,7 +25,7 @@ use crate::base::collections::SmallMap;
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::net::SessionId;
-use crate::consensus::raft::{Envelope, InitialMemberReply, Message};
+use crate::consensus::raft::{BootstrapResponse, Envelope, Message};
 use crate::consensus::voters::Report;
 use crate::engine::clock::Clock;
 use crate::error::{Error, explain};
@@ -153,7 +153,7 @@ impl LocalMember {
     /// Returns true if this member has stopped taking part in the cluster. A member that was removed and is
     /// rejoining does not count as stopped: its requests wait, as they do during an election.
     pub(crate) fn has_stopped(&self) -> bool {
-        let rejoins = self.lifecycle.is_forgotten && self.replica.failure().is_none();
+        let rejoins = self.lifecycle.is_rejoining && self.replica.failure().is_none();
         self.replica.raft().is_stopped() && !rejoins
     }
 
@@ -168,8 +168,8 @@ impl LocalMember {
             // cluster already exists. Make Raft persist that. Otherwise this member could try again at its
             // next start, if that peer is down then.
             if reason.kind() == StopKind::MustRejoin {
-                self.step(ReplicaInput::BootstrapReplies(
-                    [(FOREIGN_SENDER, InitialMemberReply::MustRejoin)].into(),
+                self.step(ReplicaInput::BootstrapResponses(
+                    [(FOREIGN_SENDER, BootstrapResponse::MustRejoin)].into(),
                 ));
             }
             self.step(ReplicaInput::Retire);
@@ -294,8 +294,8 @@ impl LocalMember {
     }
 
     /// Returns true if the [`Gate`] allows this message from a peer to reach Raft.
-    pub(crate) fn lets_pass(&mut self, envelope: &Envelope) -> bool {
-        let passes = self.gate.lets_pass(&self.replica, envelope);
+    pub(crate) fn allows(&mut self, envelope: &Envelope) -> bool {
+        let passes = self.gate.allows(&self.replica, envelope);
         if !passes {
             self.update_admission(envelope.from);
         }

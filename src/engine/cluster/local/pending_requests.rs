@@ -22,7 +22,7 @@ use crate::base::model::entry::MemberAddresses;
 use crate::consensus::net::JoinRequest;
 use crate::consensus::raft::{LeaderError, LeaderResponse, Request};
 use crate::engine::clock::TIMEOUT_MAX;
-use crate::engine::result::pending::WriteAnswer;
+use crate::engine::result::pending::WriteResponse;
 use crate::engine::result::responder::{Responder, ResultIfDropped};
 use crate::error::Error;
 use crate::state::replica::WriteResult;
@@ -61,11 +61,11 @@ impl<T: Send + 'static> ResultIfDropped for Option<T> {
 pub(crate) enum PendingRequest {
     Write {
         command: Arc<[u8]>,
-        responder: Responder<WriteAnswer>,
+        responder: Responder<WriteResponse>,
     },
     /// A linearizable read.
     Read {
-        responder: Responder<WriteAnswer>,
+        responder: Responder<WriteResponse>,
     },
     /// A request that only the leader can handle, such as a membership change.
     ToLeader {
@@ -261,7 +261,7 @@ impl PendingRequests {
                     inputs.push(ReplicaInput::Read { token });
                 }
                 PendingRequest::ToLeader { request, .. } | PendingRequest::Join { change: request, .. } => {
-                    inputs.push(ReplicaInput::Ask { token, request: request.clone() });
+                    inputs.push(ReplicaInput::LeaderRequest { token, request: request.clone() });
                 }
             }
         }
@@ -321,7 +321,7 @@ impl PendingRequests {
 
 /// Returns the result of a successful linearizable read. It is empty, because the caller reads the tree
 /// itself.
-pub(crate) fn read_confirmed() -> WriteAnswer {
+pub(crate) fn read_confirmed() -> WriteResponse {
     Ok(WriteResult::Many(Vec::new()))
 }
 
@@ -367,7 +367,7 @@ mod tests {
     /// A write that the test has submitted. Its command is a single byte: its index in `Model::writes`.
     struct Write {
         deadline: Instant,
-        result: Arc<Oneshot<WriteAnswer>>,
+        result: Arc<Oneshot<WriteResponse>>,
         is_with_replica: bool,
     }
 
@@ -422,7 +422,7 @@ mod tests {
                         self.with_replica.push((token, Some(position)));
                     }
                 }
-                ReplicaInput::Ask { token, .. } => self.with_replica.push((token, None)),
+                ReplicaInput::LeaderRequest { token, .. } => self.with_replica.push((token, None)),
                 _ => unreachable!("the model has no reads"),
             }
         }

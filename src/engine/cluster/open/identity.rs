@@ -64,7 +64,7 @@ pub(super) fn existing_member(
     // A log without entries does not contain the membership, so the config must list the same initial members
     // as before.
     let (identity, start_mode) = initial_members(cluster, &MemberAddresses::default());
-    let is_alone = matches!(start_mode, StartMode::Found(_));
+    let is_alone = matches!(start_mode, StartMode::NewCluster(_));
     let HardState { term, min_log_position, .. } = recovery.hard_state().unwrap_or_default();
     if !is_alone && identity == existing {
         return Ok(Some(identity));
@@ -132,7 +132,7 @@ pub(super) fn initial_members(cluster: &ClusterConfig, addresses: &MemberAddress
         // the old cluster cannot mistake it for theirs.
         let identity = Identity { cluster: random_cluster(), member: FIRST_MEMBER };
         let members = Membership::initial([(FIRST_MEMBER, addresses.clone())]);
-        return (identity, StartMode::Found(members));
+        return (identity, StartMode::NewCluster(members));
     }
 
     // Number the members in the order of their names, and hash the token, names and addresses into the

@@ -1,5 +1,5 @@
 //! Starts a cluster member: reads its directory, checks that it may take part, and starts its threads. Start
-//! reading at [`ClusterEngine::open_on`].
+//! reading at [`ClusterEngine::open_on_blocking`].
 //!
 //! ```text
 //!   stored stop reason ──────────────────────────────────────────────────► refuse
@@ -33,14 +33,14 @@ use crate::base::collections::SmallMap;
 use crate::base::model::entry::{LogPosition, MemberAddresses};
 use crate::base::model::ids::{BootId, MemberId};
 use crate::base::options::DIR;
-use crate::consensus::raft::{InitialMemberReply, is_initial_member};
+use crate::consensus::raft::{BootstrapResponse, is_initial_member};
 use crate::consensus::wal::{Disk, Identity, Recovery};
 use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
 use crate::engine::ids::random;
 use crate::error::Error;
 use crate::lineage::{
-    DataSummary, Decision, OwnState, Reply, StopKind, StopReason, Target, WaitReason, bootstrap_responses,
+    DataSummary, Decision, OwnState, Probe, StopKind, StopReason, Target, WaitReason, bootstrap_responses,
     decide, stop_file,
 };
 use crate::state::replica::{OpenError, Replica, StartMode, UnopenedReplica};
@@ -55,9 +55,9 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const FIRST_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ClusterEngine {
-    /// Starts the member whose data is on `disk`. The data may be stale until [`ClusterEngine::catch_up`]
+    /// Starts the member whose data is on `disk`. The data may be stale until [`ClusterEngine::catch_up_blocking`]
     /// returns.
-    pub(crate) async fn open_on(
+    pub(crate) async fn open_on_blocking(
         host: &Arc<dyn Host>,
         run: &RunMember<'_>,
         disk: Arc<dyn Disk>,
@@ -195,7 +195,7 @@ impl MemberOpener<'_> {
             FirstRound::probe_blocking(unopened.replica(), &mut lifecycle, rpc, known_at).await;
 
         match decision {
-            Decision::Retire(reason) => {
+            Decision::Stop(reason) => {
                 // The peers' responses show that this member must not start. Record that on disk, but ignore
                 // a failure to do so: the reason for not starting is the more useful error, and the next
                 // start probes the peers again.
@@ -321,7 +321,9 @@ impl MemberOpener<'_> {
     async fn wait_for_initial_members_blocking(&mut self, engine: Arc<ClusterEngine>) -> OpenAttempt {
         let reason = loop {
             let has_all_responses = |status: &ClusterStatus| status.bootstrap_waiting_for.is_empty();
-            let _ = engine.wait_for(RETRY_BACKOFF.min(Clock::until(self.deadline)), has_all_responses).await;
+            let _ = engine
+                .wait_for_blocking(RETRY_BACKOFF.min(Clock::until(self.deadline)), has_all_responses)
+                .await;
             let status = engine.status().get();
             if let Some(stop) = &status.stopped
                 && stop.kind() == StopKind::MustRejoin
@@ -356,7 +358,7 @@ impl MemberOpener<'_> {
 #[derive(Default)]
 struct FirstRound {
     initial_members: InitialMemberTracker,
-    bootstrap_responses: SmallMap<MemberId, InitialMemberReply>,
+    bootstrap_responses: SmallMap<MemberId, BootstrapResponse>,
 }
 
 impl FirstRound {
@@ -394,7 +396,7 @@ impl FirstRound {
             // If our directory is a copy, the original member may have moved since. So also probe the
             // addresses at which peers say that this member is running.
             let probed = targets.len();
-            for peer in probes.iter().filter_map(Reply::profile) {
+            for peer in probes.iter().filter_map(Probe::profile) {
                 if peer.data.cluster == own.profile.data.cluster
                     && let Some(addresses) = peer.running_members().get(&member)
                 {
@@ -414,14 +416,14 @@ impl FirstRound {
     /// Whether an initial member has responded that the cluster has started.
     fn has_found_running_cluster(&self) -> bool {
         self.bootstrap_responses.values().any(|response| match response {
-            InitialMemberReply::Position(position) => *position != LogPosition::default(),
+            BootstrapResponse::Position(position) => *position != LogPosition::default(),
             _ => false,
         })
     }
 }
 
 /// Probes `targets`. Usually returns only the probes that finish within [`FIRST_ROUND_TIMEOUT`].
-async fn run_round_blocking(prober: &Prober, own: &OwnState, targets: Vec<Target>) -> Vec<Reply> {
+async fn run_round_blocking(prober: &Prober, own: &OwnState, targets: Vec<Target>) -> Vec<Probe> {
     let receiver = prober.start_round(own.clone(), targets);
     let deadline = Clock::deadline(FIRST_ROUND_TIMEOUT);
     let mut probes = Vec::new();
@@ -431,7 +433,7 @@ async fn run_round_blocking(prober: &Prober, own: &OwnState, targets: Vec<Target
 
     // If the start depends on whether some cluster has a leader, wait for the slow probes too.
     let has_conflict =
-        probes.iter().filter_map(Reply::profile).any(|peer| peer.conflict_for(&own.profile.data).is_some());
+        probes.iter().filter_map(Probe::profile).any(|peer| peer.conflict_for(&own.profile.data).is_some());
     if own.is_unused_restore || (has_conflict && !own.is_bootstrapping) {
         while let Some(probe) = blocking::receive(&receiver, Duration::MAX).await {
             probes.push(probe);

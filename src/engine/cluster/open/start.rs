@@ -13,7 +13,7 @@ use crate::base::model::entry::MemberAddresses;
 use crate::base::model::ids::MemberId;
 use crate::base::options::LISTEN;
 use crate::consensus::net::{self, LocalIdentity};
-use crate::consensus::raft::InitialMemberReply;
+use crate::consensus::raft::BootstrapResponse;
 use crate::consensus::wal::WalConfig;
 use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
@@ -147,7 +147,7 @@ pub(super) fn start(
     let mut local = LocalMember::new(replica, lifecycle, clock, &endpoint, &status, cluster);
     local.outputs = outputs;
     if is_bootstrapping {
-        local.step(ReplicaInput::BootstrapReplies(first_round.bootstrap_responses));
+        local.step(ReplicaInput::BootstrapResponses(first_round.bootstrap_responses));
     }
     status.update(|status| status.votes = local.votes.status(local.replica.raft()));
     let channels = DriverChannels {
@@ -201,12 +201,12 @@ pub(super) fn start(
 /// before. This has to be on disk because that peer may be down at the next start.
 pub(super) fn persist_rejection(
     unopened: UnopenedReplica,
-    responses: SmallMap<MemberId, InitialMemberReply>,
+    responses: SmallMap<MemberId, BootstrapResponse>,
 ) -> Result<(), Error> {
     let mut replica = unopened.open()?;
     let clock = Clock::start(replica.state().tree().time());
     persist_boot(&mut replica, &clock)?;
-    step_durably(&mut replica, &clock, ReplicaInput::BootstrapReplies(responses))?;
+    step_durably(&mut replica, &clock, ReplicaInput::BootstrapResponses(responses))?;
     Ok(replica.close()?)
 }
 

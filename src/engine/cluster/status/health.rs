@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::{HealthProblem, ProblemKind};
-use crate::engine::SyncTimes;
+use crate::engine::LatencyHistogram;
 use crate::state::replica::ClockReading;
 
 /// An fsync that has been running for this long is reported as a stalled disk. This is longer than an
@@ -41,9 +41,9 @@ pub(crate) struct Health {
     last_sync_time: Duration,
     /// End of the last fsync, by the monotonic clock.
     last_sync: Duration,
-    pub(crate) syncs: SyncTimes,
+    pub(crate) syncs: LatencyHistogram,
     /// Durations from the arrival of writes at this member until they are applied.
-    pub(crate) commits: SyncTimes,
+    pub(crate) commits: LatencyHistogram,
     /// The leader's clock at its last message, and this member's clock at the same time.
     clocks: Option<(Timestamp, Timestamp)>,
     /// The monotonic time since which the leader's clock has differed noticeably from ours in every message.

@@ -23,7 +23,7 @@ use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::consensus::net::{DialError, Refusal, RefusedConnection};
 use crate::consensus::raft::Role;
 use crate::consensus::voters::Intent;
-use crate::engine::SyncTimes;
+use crate::engine::LatencyHistogram;
 use crate::engine::clock::Clock;
 use crate::engine::shared::Shared;
 use crate::lineage::{StopKind, StopReason, WaitReason};
@@ -79,9 +79,9 @@ pub(crate) struct ClusterStatus {
     pub(crate) traffic: Arc<Traffic>,
     /// Number of leaders that this member has seen, itself included.
     pub(crate) leader_changes: u64,
-    pub(crate) syncs: SyncTimes,
+    pub(crate) syncs: LatencyHistogram,
     /// Durations from the arrival of writes at this member until they are applied.
-    pub(crate) commits: SyncTimes,
+    pub(crate) commits: LatencyHistogram,
     pub(crate) peers: Vec<PeerStatus>,
     /// Problems of this member's disk and clock.
     pub(crate) problems: Vec<HealthProblem>,
@@ -124,8 +124,8 @@ impl ClusterStatus {
             bootstrap_waiting_for: raft.bootstrap_waiting_for(),
             traffic: Arc::default(),
             leader_changes: 0,
-            syncs: SyncTimes::default(),
-            commits: SyncTimes::default(),
+            syncs: LatencyHistogram::default(),
+            commits: LatencyHistogram::default(),
             peers: peers.map(PeerStatus::unconnected).collect(),
             problems: Vec::new(),
             why_full: None,

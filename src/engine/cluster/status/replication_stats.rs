@@ -122,7 +122,7 @@ impl StatsRecorder {
     ) {
         match message {
             Message::Append { entries, .. } if !entries.is_empty() => self.totals.received.count(bytes),
-            Message::AppendAnswer { outcome: AppendOutcome::Matched(upto), .. } => {
+            Message::AppendResponse { outcome: AppendOutcome::Matched(upto), .. } => {
                 self.acknowledged(from, *upto, now);
             }
             _ => {}
@@ -225,7 +225,7 @@ mod tests {
 
     fn matched(upto: u64) -> Message {
         let outcome = AppendOutcome::Matched(LogIndex::new(upto));
-        Message::AppendAnswer { outcome, round: 0, lease_until: Timestamp::new(0), space: 0 }
+        Message::AppendResponse { outcome, round: 0, lease_until: Timestamp::new(0), space: 0 }
     }
 
     #[test]

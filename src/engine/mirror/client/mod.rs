@@ -49,7 +49,7 @@ use crate::base::model::event::Change;
 use crate::base::model::ids::{ClusterId, Index, MemberId, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
-use crate::base::model::settings_fallback::{FallbackPlan, FallbackQuestion, SavedState};
+use crate::base::model::settings_fallback::{FallbackPlan, FallbackRequest, SavedState};
 use crate::base::node::Node;
 use crate::base::os::calls::Process;
 use crate::base::os::threads::spawn;
@@ -60,10 +60,10 @@ use crate::consensus::wal::Identity;
 use crate::engine::admission::WriteReservations;
 use crate::engine::clock::TIMEOUT_MAX;
 use crate::engine::mirror::protocol::{
-    ConnectionId, MemberState, MirrorCall, Prefixes, Reply, ReportedSettings,
+    ConnectionId, MemberSettingsState, MirrorCall, Prefixes, Reply, ReportedSettings,
 };
 use crate::engine::result::pending;
-use crate::engine::result::pending::{Queued, WriteAnswer};
+use crate::engine::result::pending::{Queued, WriteResponse};
 use crate::engine::result::responder::{Responder, ResultIfDropped};
 use crate::engine::shared::{Deadline, Shared};
 use crate::engine::{Clock, LogStats, StoreConfig};
@@ -583,7 +583,7 @@ impl MirrorEngine {
     }
 
     /// Queries which version of the settings in `dir` each member and its mirrors are using.
-    pub(crate) async fn member_states(&self, dir: Key) -> Result<Vec<MemberState>, Error> {
+    pub(crate) async fn member_states(&self, dir: Key) -> Result<Vec<MemberSettingsState>, Error> {
         match self.call(MirrorCall::Members(dir)).await? {
             Reply::Members(states) => Ok(states),
             _ => wrong_reply(),
@@ -598,7 +598,7 @@ impl MirrorEngine {
 
     /// Queries which earlier versions of its settings this mirror may start with, if the current one is
     /// invalid.
-    pub(crate) async fn fallback_plan(&self, request: FallbackQuestion) -> Result<FallbackPlan, Error> {
+    pub(crate) async fn fallback_plan(&self, request: FallbackRequest) -> Result<FallbackPlan, Error> {
         match self.call(MirrorCall::Fallback(request)).await? {
             Reply::Fallback(plan) => Ok(plan),
             _ => wrong_reply(),
@@ -722,7 +722,7 @@ type Delivery = (ReplyTarget, Result<Reply, Error>);
 /// Where the result of a request is delivered.
 enum ReplyTarget {
     /// Delivers the member's reply as a [`WriteResult`], the list of changes that a write has made.
-    Write(Responder<WriteAnswer>),
+    Write(Responder<WriteResponse>),
     /// Delivers the member's reply without converting it. This is used for queries.
     Query(Responder<Result<Reply, Error>>),
 }

@@ -41,10 +41,10 @@ impl Provenance {
         }
 
         // A member of version 0.3 does not say which store its data comes from, so `check_succession` cannot
-        // reject it. But if the mirror's data is from a cluster created by 0.4 or later (`is_stamped`), such
+        // reject it. But if the mirror's data is from a cluster created by 0.4 or later (`has_incarnation`), such
         // an old member cannot belong to that cluster.
-        if greeting.is_old_member && self.lineage.as_ref().is_some_and(Lineage::is_stamped) {
-            return Err(ForeignData::Stranger.into());
+        if greeting.is_old_member && self.lineage.as_ref().is_some_and(Lineage::has_incarnation) {
+            return Err(ForeignData::Unrelated.into());
         }
         Ok(())
     }

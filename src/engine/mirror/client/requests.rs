@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::base::model::codec;
 use crate::base::model::ids::Timestamp;
-use crate::engine::mirror::protocol::{self, MemberAnswer, MirrorCall, Reply, Request, ToMember};
+use crate::engine::mirror::protocol::{self, MemberResponse, MirrorCall, Reply, Request, ToMember};
 use crate::error::Error;
 use crate::state::tree::OperationRef;
 
@@ -265,7 +265,7 @@ impl<T> RequestTracker<T> {
 
     /// Returns true if `response` proves that the member can reach a quorum. Only successful writes and
     /// linearizable reads do, because a member can serve other requests on its own.
-    pub(super) fn shows_progress(&self, response: &MemberAnswer) -> bool {
+    pub(super) fn shows_progress(&self, response: &MemberResponse) -> bool {
         let needs_quorum = match self.sent.get(&response.number) {
             Some((entry, _)) => {
                 matches!(entry.call, MirrorCall::Write(_) | MirrorCall::Latest | MirrorCall::Node(_))
@@ -277,7 +277,7 @@ impl<T> RequestTracker<T> {
 
     /// Completes the request that a response refers to. Returns false if there is no such request, or if the
     /// reply is of the wrong kind.
-    pub(super) fn handle_answer(&mut self, MemberAnswer { number, result }: MemberAnswer) -> bool {
+    pub(super) fn handle_response(&mut self, MemberResponse { number, result }: MemberResponse) -> bool {
         if self.health_check == Some(number) {
             self.health_check = None;
             return true;

@@ -36,8 +36,8 @@ use crate::base::model::ids::{Timestamp, millis};
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::engine::mirror::protocol::{
-    self, Changes, ConnectionId, FRAME_BYTES_MAX, Fence, Hello, MemberAnswer, MirrorCall, Position, Prefixes,
-    REASON_CHARS_MAX, Reply, Report, ReportedSettings, SentError, ToMember, Welcome,
+    self, Changes, ConnectionId, FRAME_BYTES_MAX, Fence, Hello, MemberResponse, MirrorCall, Position,
+    Prefixes, REASON_CHARS_MAX, Reply, Report, ReportedSettings, SentError, ToMember, Welcome,
 };
 use crate::error::Error;
 use crate::state::tree::OperationRef;
@@ -500,7 +500,7 @@ impl<T> Session<T> {
     /// # Errors
     ///
     /// Fails if the response does not match any pending request.
-    pub fn handle_answer(&mut self, now: Duration, response: MemberAnswer) -> Result<(), ConnectError> {
+    pub fn handle_response(&mut self, now: Duration, response: MemberResponse) -> Result<(), ConnectError> {
         if let Some(link) = &mut self.link
             && self.requests.shows_progress(&response)
         {
@@ -508,7 +508,7 @@ impl<T> Session<T> {
             self.current_at = Some(now);
         }
 
-        let matches_request = self.requests.handle_answer(response);
+        let matches_request = self.requests.handle_response(response);
         self.send(now);
         if !matches_request {
             return Err(ConnectError::Invalid("it has sent an answer that matches no request".to_owned()));

@@ -105,7 +105,7 @@ impl MirrorEngine {
                 ToMirror::Image(part) => self.handle_image_part(part, incoming)?,
                 ToMirror::Answer(response) => {
                     let mut inner = self.inner.lock();
-                    inner.session.handle_answer(self.uptime(), response)?;
+                    inner.session.handle_response(self.uptime(), response)?;
                     results.extend(inner.session.take_done());
                 }
                 ToMirror::Goodbye(reason) => {
@@ -404,7 +404,7 @@ impl MirrorEngine {
         let lineage = inner.session.lineage().cloned();
         drop(inner);
 
-        let recorded = self.shared.state.recorded(Index::default());
+        let recorded = self.shared.state.undoable_from(Index::default());
         let history = recorded.changes.into_iter().map(|effect| effect.change).collect();
         let tree = self.shared.state.tree();
         let image =

@@ -12,7 +12,7 @@ use crate::base::model::event::Change;
 use crate::base::model::ids::{ClusterId, Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
-use crate::base::model::settings_fallback::{FallbackPlan, FallbackQuestion, SavedState};
+use crate::base::model::settings_fallback::{FallbackPlan, FallbackRequest, SavedState};
 use crate::base::model::settings_problem::Problem;
 use crate::base::node::Node;
 use crate::state::tree::Command;
@@ -22,7 +22,7 @@ use crate::state::tree::Command;
 pub enum ToMember {
     /// Introduces the mirror. This is the first frame that it sends on a connection.
     Hello(Hello),
-    /// A write or a query. The member responds to each request with one [`MemberAnswer`].
+    /// A write or a query. The member responds to each request with one [`MemberResponse`].
     Request(Request),
     /// Tells the member which version of some settings the mirror is using. The member does not respond.
     Report(Report),
@@ -38,7 +38,7 @@ pub enum ToMirror {
     /// New changes to the mirrored keys. A frame without any changes is a heartbeat.
     Changes(Changes),
     /// The result of a request.
-    Answer(MemberAnswer),
+    Answer(MemberResponse),
     /// The last frame of a connection. It contains an error if the member refuses the mirror. Requests that
     /// are still unanswered have not been applied and never will be, so the mirror can safely send them
     /// again.
@@ -162,7 +162,7 @@ pub struct Changes {
 /// A write or a query that a mirror sends to its member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// The member echoes this number in its [`MemberAnswer`]. A mirror numbers its requests in increasing
+    /// The member echoes this number in its [`MemberResponse`]. A mirror numbers its requests in increasing
     /// order.
     pub number: u64,
     /// The log time after which the request must not be applied.
@@ -196,7 +196,7 @@ pub enum MirrorCall {
     NodeAt(Key, Index),
     /// Queries which earlier versions of its settings the mirror may start with, if it cannot use the current
     /// version. The reply is [`Reply::Fallback`].
-    Fallback(FallbackQuestion),
+    Fallback(FallbackRequest),
     /// Fetches an earlier, saved version of the settings in this directory. The reply is [`Reply::Node`], or
     /// [`Reply::Done`] if the directory did not exist in that version.
     SavedState(Key, SavedState),
@@ -204,7 +204,7 @@ pub enum MirrorCall {
 
 /// A member's response to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemberAnswer {
+pub struct MemberResponse {
     /// Number of the request.
     pub number: u64,
     /// The result of the request.
@@ -221,7 +221,7 @@ pub enum Reply {
     /// A node with everything below it, except for the store's internal directory `/_spinney`.
     Node(#[serde(with = "image::subtree")] Node),
     /// Which version of some settings each member and its mirrors are using.
-    Members(Vec<MemberState>),
+    Members(Vec<MemberSettingsState>),
     /// The past edits of the requested key or directory, oldest first.
     Edits(Vec<SentEdit>),
     /// The earlier versions of its settings that the mirror may start with.
@@ -275,7 +275,7 @@ pub struct ReportedSettings {
 /// One row in the overview of who uses which version of some settings. It describes either a member, or all
 /// mirrors of that member together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemberState {
+pub struct MemberSettingsState {
     /// Name of the member.
     pub member: String,
     /// The number of mirrors that this row summarizes, or 0 if the row describes the member itself.

@@ -21,7 +21,7 @@
 //!   transaction.
 //! - Keys below `/_spinney` are never sent. Neither are TTL renewals, except in the response to the renewal
 //!   itself.
-//! - The member sends a [`MemberAnswer`] only after the changes that the request has made or seen, so a
+//! - The member sends a [`MemberResponse`] only after the changes that the request has made or seen, so a
 //!   mirror can read its own writes.
 //! - The member sends [`ToMirror::Goodbye`] only after it has responded to every write that it ran. It runs
 //!   no further writes from that connection.
@@ -39,15 +39,15 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub use crate::base::model::settings_fallback::{
-    Candidate, FallbackPlan, FallbackQuestion, SavedState, SettingsProgress, StateSource,
+    Candidate, FallbackPlan, FallbackRequest, SavedState, SettingsProgress, StateSource,
 };
 pub use error::SentError;
 /// `benches/compare` builds the benchmarks with earlier versions too, which have this name. For the same reason,
 /// [`Request::ask`] and [`ToMirror::Answer`] keep their names.
 pub use frames::MirrorCall as Ask;
 pub use frames::{
-    ChangeId, Changes, Fence, Hello, MemberAnswer, MemberState, MirrorCall, Position, Reply, Report,
-    ReportedSettings, Request, SentEdit, SentNode, ToMember, ToMirror, Welcome,
+    ChangeId, Changes, Fence, Hello, MemberResponse, MemberSettingsState, MirrorCall, Position, Reply,
+    Report, ReportedSettings, Request, SentEdit, SentNode, ToMember, ToMirror, Welcome,
 };
 pub use image::{Image, ImageLoader, ImagePart};
 pub use prefixes::{PREFIXES_MAX, Prefixes};
@@ -74,7 +74,7 @@ pub const REASON_CHARS_MAX: usize = 1_000;
 
 /// A mirror remembers the last valid values of at most this many instances of typed settings, so that they
 /// can start while the stored values are invalid. This also limits the number of cached versions that it
-/// lists in a [`FallbackQuestion`].
+/// lists in a [`FallbackRequest`].
 pub const CACHED_STATES_MAX: usize = 256;
 
 /// A member sends a heartbeat to an idle mirror if it has sent nothing else for this long.

@@ -8,7 +8,7 @@ use crate::base::model::lineage::{Lineage, Relation};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForeignData {
     /// The server's data shares no timeline with the data that the process has seen.
-    Stranger,
+    Unrelated,
     /// The server's data predates a restore or recovery whose result the process has already seen.
     Superseded,
 }
@@ -26,7 +26,7 @@ pub fn check_succession(seen: Option<&Lineage>, offered: Option<&Lineage>) -> Re
     match offered.relation_to(seen) {
         Relation::Same | Relation::Descendant | Relation::LaterSibling | Relation::Unknown => Ok(()),
         Relation::Ancestor | Relation::EarlierSibling => Err(ForeignData::Superseded),
-        Relation::Stranger => Err(ForeignData::Stranger),
+        Relation::Foreign => Err(ForeignData::Unrelated),
     }
 }
 
@@ -34,7 +34,7 @@ pub fn check_succession(seen: Option<&Lineage>, offered: Option<&Lineage>) -> Re
 impl fmt::Display for ForeignData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Stranger => "the data of another store, or was emptied",
+            Self::Unrelated => "the data of another store, or was emptied",
             Self::Superseded => "data from before the last restore or recovery",
         })
     }

@@ -111,7 +111,7 @@ async fn transact(
         let command = prepare(store, &body, to_path)?.into_command()?;
         let confining = permissions.confine(store, &command)?;
         let command = store
-            .sign(command, permissions.author(), None)
+            .attribute(command, permissions.author(), None)
             .only_if(confining)
             .only_if(permissions.write_conditions(store));
         let changes = store.engine().submit::<Vec<_>>(command).await.map_err(hide_failed_condition);

@@ -91,7 +91,7 @@ impl ChangesBody {
             return None;
         }
 
-        let past = self.store.past(after.next(), CHANGES_MAX + 1);
+        let past = self.store.history_from(after.next(), CHANGES_MAX + 1);
         self.after = after.max(past.last);
         let is_complete = past.first <= after.next() && past.changes.len() <= CHANGES_MAX;
         if !is_complete {

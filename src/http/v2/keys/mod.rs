@@ -221,7 +221,7 @@ async fn submit(
     let store = context.store();
     let requester = Requester::new(context, parts);
     let send = |command, author, conditions| {
-        let command = store.sign(command, author, note.clone());
+        let command = store.attribute(command, author, note.clone());
         match load {
             Load::SingleClient => store.write_or_submit(command, conditions),
             Load::Shared => store.submit_if(command, conditions),

@@ -96,7 +96,7 @@ fn search_history(
 
     let mut next = since;
     loop {
-        let past = store.past(next, HISTORY_BATCH);
+        let past = store.history_from(next, HISTORY_BATCH);
         if next < past.first {
             return Err(ApiError::history_cleared(past.first, since, index));
         }

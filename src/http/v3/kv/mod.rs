@@ -4,11 +4,11 @@
 //! reading at [`run`].
 //!
 //! ```text
-//!   request ─┬─► a write: authorize, then the log ─┬─► Reply ─► selection ─► reserve memory ─► response
+//!   request ─┬─► a write: authorize, then the log ─┬─► CommandOutput ─► selection ─► reserve memory ─► response
 //!            └─► a read: a view, then authorize ───┘
 //! ```
 //!
-//! The tree's [`Reply`] refers to views and nodes without copying them, so memory can be reserved before the
+//! The tree's [`CommandOutput`] refers to views and nodes without copying them, so memory can be reserved before the
 //! response is built. Work that visits many keys runs on a separate thread.
 
 mod request;
@@ -26,7 +26,7 @@ use crate::base::node::Node;
 use crate::http::auth::{EffectivePermissions, Registry, WriteRetries};
 use crate::http::context::ApiContext;
 use crate::http::transport::busy_poll::Load;
-use crate::state::tree::v3::{self, Action, Reply};
+use crate::state::tree::v3::{self, Action, CommandOutput};
 
 /// A call that visits more keys than this moves the work off its connection's thread. Visiting this many keys
 /// takes about as long as starting a few threads.
@@ -163,7 +163,7 @@ pub(super) async fn submit(
     call: &Call,
     permissions: &mut EffectivePermissions,
     mut authorize: impl FnMut(&EffectivePermissions) -> Result<Action, Status>,
-) -> Result<Reply, Status> {
+) -> Result<CommandOutput, Status> {
     let mut retries = WriteRetries::default();
     loop {
         let action = call.requester().admit(permissions, &mut authorize).await?;

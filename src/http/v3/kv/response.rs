@@ -14,7 +14,7 @@ use crate::http::v3::call::Cancellation;
 use crate::http::v3::wire::messages::*;
 use crate::http::v3::wire::{Code, Status};
 use crate::state::replica::KeysAt;
-use crate::state::tree::v3::{self, KeyRange, OpResult, Reply, Revision, Stamp};
+use crate::state::tree::v3::{self, CommandOutput, KeyRange, OpResult, Revision, V3Metadata};
 
 /// Values up to this size are copied into the response. Larger ones are shared with the tree, which does not
 /// pay off for small values because sharing also costs an allocation.
@@ -52,7 +52,7 @@ impl ResponseDraft {
     pub(super) fn new(
         context: &ApiContext,
         request: &TxnRequest,
-        reply: Reply,
+        reply: CommandOutput,
         scope: ReadScope,
     ) -> Result<Self, Status> {
         let mut lists = NodeLists { scope, lists: Vec::new(), bytes: 0, revision: 0 };
@@ -224,7 +224,7 @@ fn message(file: &Node, shown: KeyDetail, buffer: &mut BytesMut) -> KeyValue {
         value if value.len() <= COPIED_BYTES_MAX => copy(value),
         _ => Bytes::from_owner(SharedValue(file.clone())),
     };
-    let Stamp { create_revision, mod_revision, version, lease } = file.stamp();
+    let V3Metadata { create_revision, mod_revision, version, lease } = file.v3_metadata();
     KeyValue { key, create_revision, mod_revision, version, value, lease }
 }
 
@@ -322,7 +322,7 @@ fn is_filtered(request: &RangeRequest) -> bool {
 
 fn passes_filters(file: &Node, request: &RangeRequest) -> bool {
     let is_within = |revision, min, max| revision >= min && (max == 0 || revision <= max);
-    let metadata = file.stamp();
+    let metadata = file.v3_metadata();
     is_within(metadata.mod_revision, request.min_mod_revision, request.max_mod_revision)
         && is_within(metadata.create_revision, request.min_create_revision, request.max_create_revision)
 }
@@ -330,9 +330,9 @@ fn passes_filters(file: &Node, request: &RangeRequest) -> bool {
 fn compare(a: &Node, b: &Node, target: SortTarget) -> Ordering {
     match target {
         SortTarget::Key | SortTarget::Unknown => Ordering::Equal,
-        SortTarget::Version => a.stamp().version.cmp(&b.stamp().version),
-        SortTarget::Create => a.stamp().create_revision.cmp(&b.stamp().create_revision),
-        SortTarget::Mod => a.stamp().mod_revision.cmp(&b.stamp().mod_revision),
+        SortTarget::Version => a.v3_metadata().version.cmp(&b.v3_metadata().version),
+        SortTarget::Create => a.v3_metadata().create_revision.cmp(&b.v3_metadata().create_revision),
+        SortTarget::Mod => a.v3_metadata().mod_revision.cmp(&b.v3_metadata().mod_revision),
         SortTarget::Value => a.value().cmp(b.value()),
     }
 }

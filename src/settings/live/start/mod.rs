@@ -144,7 +144,7 @@ impl UntypedBuilder {
 /// which case its content may be stale. Fails if the store is closed or stopped, or if this is a forked
 /// process.
 async fn catch_up(store: &Store) -> Result<bool, Error> {
-    if store.engine().has_only_old_content() {
+    if store.engine().has_only_stale_content() {
         return Ok(false);
     }
     let Some(read) = store.engine().start_linearizable_read::<()>() else { return Ok(true) };

@@ -4,7 +4,7 @@
 use super::plan::{ReplicaKind, plan};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
-use crate::base::model::settings_fallback::{FallbackPlan, FallbackQuestion, SavedState};
+use crate::base::model::settings_fallback::{FallbackPlan, FallbackRequest, SavedState};
 use crate::base::node::Node;
 use crate::settings::reports::fleet::history::{DirectoryHistory, file_at, files};
 use crate::settings::reports::fleet::{Fleet, copies, high_water_mark};
@@ -19,7 +19,7 @@ pub(super) const USAGE_QUERY_REASON: &str = "was this directory used?";
 
 /// Handles a mirror's request for a fallback plan.
 #[cfg(feature = "http")]
-pub(crate) fn plan_for_mirror(store: &Store, request: &FallbackQuestion) -> FallbackPlan {
+pub(crate) fn plan_for_mirror(store: &Store, request: &FallbackRequest) -> FallbackPlan {
     read_plan(store, request, ReplicaKind::Mirror, None)
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn plan_for_mirror(store: &Store, request: &FallbackQuestion) -> Fall
 /// `own_record`, so that the record is attributed to its previous run.
 pub(super) fn read_plan(
     store: &Store,
-    request: &FallbackQuestion,
+    request: &FallbackRequest,
     kind: ReplicaKind,
     own_record: Option<&str>,
 ) -> FallbackPlan {
@@ -79,7 +79,7 @@ fn uses_first_values(store: &Store, dir: &Key) -> bool {
 /// `fleet` or a starting mirror's cache mentions.
 pub(in crate::settings) fn plan_with(
     store: &Store,
-    request: &FallbackQuestion,
+    request: &FallbackRequest,
     kind: ReplicaKind,
     fleet: &Fleet,
 ) -> FallbackPlan {

@@ -5,11 +5,11 @@ use super::plan::{ReplicaKind, plan};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::{
-    FallbackPlan, FallbackQuestion, SavedState, SettingsProgress, StateSource,
+    FallbackPlan, FallbackRequest, SavedState, SettingsProgress, StateSource,
 };
 use crate::base::node::Node;
 use crate::engine::MirrorEngine;
-use crate::engine::mirror::protocol::{MemberState, REASON_CHARS_MAX};
+use crate::engine::mirror::protocol::{MemberSettingsState, REASON_CHARS_MAX};
 use crate::error::Error;
 use crate::settings::live::directory;
 use crate::settings::reports::fleet::history::DirectoryHistory;
@@ -20,7 +20,7 @@ use crate::store::Store;
 pub(super) async fn request_plan(
     store: &Store,
     mirror: &MirrorEngine,
-    request: &FallbackQuestion,
+    request: &FallbackRequest,
 ) -> Result<FallbackPlan, Error> {
     // Truncate the error messages in the request, because the application's validation can return a message
     // of any length, and the size of a request is limited.
@@ -42,13 +42,13 @@ pub(super) async fn request_plan(
 async fn plan_with_old_member(
     store: &Store,
     mirror: &MirrorEngine,
-    request: &FallbackQuestion,
+    request: &FallbackRequest,
 ) -> Result<FallbackPlan, Error> {
-    let FallbackQuestion { directory, problem: own_problem, .. } = request;
+    let FallbackRequest { directory, problem: own_problem, .. } = request;
     let rows = mirror.member_states(directory.clone()).await?;
 
     let mut fleet = Fleet::default();
-    for MemberState { mirrors, mut state, is_reachable, .. } in rows {
+    for MemberSettingsState { mirrors, mut state, is_reachable, .. } in rows {
         // We need to know whether other mirrors refuse the settings with the same error as this mirror. The
         // member prefixes their errors with their names, as in "mirror web-7: too many workers", so remove
         // that prefix before the errors are compared.
@@ -71,7 +71,7 @@ async fn plan_with_old_member(
 }
 
 /// Plans a fallback from the mirror's own cache and history, when no member responds.
-pub(in crate::settings) fn plan_without_member(store: &Store, request: &FallbackQuestion) -> FallbackPlan {
+pub(in crate::settings) fn plan_without_member(store: &Store, request: &FallbackRequest) -> FallbackPlan {
     let history = DirectoryHistory::read(store, &request.directory, Index::default(), request.problem.index);
     let mut plan = plan(request, ReplicaKind::Mirror, &Fleet::default(), &history);
 

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use crate::base::collections::sort;
 use crate::base::model::ids::Index;
 use crate::base::model::settings_fallback::{
-    Candidate, FallbackPlan, FallbackQuestion, SettingsProgress, StateSource,
+    Candidate, FallbackPlan, FallbackRequest, SettingsProgress, StateSource,
 };
 use crate::settings::Problem;
 use crate::settings::reports::fleet::history::{DirectoryEdit, DirectoryHistory};
@@ -31,7 +31,7 @@ pub(in crate::settings) enum ReplicaKind {
 /// Lists the earlier states that a starting replica may use, newest first. `history` must end at the index
 /// at which the invalid content was read.
 pub(in crate::settings) fn plan(
-    request: &FallbackQuestion,
+    request: &FallbackRequest,
     kind: ReplicaKind,
     fleet: &Fleet,
     history: &DirectoryHistory,
@@ -51,7 +51,7 @@ pub(in crate::settings) fn plan(
 }
 
 /// Returns the floor, or `None` if no replica is known to have used the directory.
-fn floor(request: &FallbackQuestion, fleet: &Fleet, history: &DirectoryHistory) -> Option<Index> {
+fn floor(request: &FallbackRequest, fleet: &Fleet, history: &DirectoryHistory) -> Option<Index> {
     // If other replicas refuse the current settings for the same reason, this replica may start with the
     // earlier values that they still use, even if somebody has applied newer values. Otherwise an old version
     // of the application could not restart in the middle of a deploy. And after a typo, a single tool that
@@ -71,7 +71,7 @@ fn floor(request: &FallbackQuestion, fleet: &Fleet, history: &DirectoryHistory) 
     newest_applied(request, fleet)
 }
 
-fn newest_applied(request: &FallbackQuestion, fleet: &Fleet) -> Option<Index> {
+fn newest_applied(request: &FallbackRequest, fleet: &Fleet) -> Option<Index> {
     let cached = request.cached.iter().map(|progress| progress.active);
     fleet.applied_indexes().chain(cached).max()
 }
@@ -86,7 +86,7 @@ fn is_same_problem(one: &Problem, other: &Problem) -> bool {
 /// listed.
 fn states_down_to(
     floor: Index,
-    request: &FallbackQuestion,
+    request: &FallbackRequest,
     fleet: &Fleet,
     history: &DirectoryHistory,
 ) -> Vec<Candidate> {
@@ -152,7 +152,7 @@ fn states_down_to(
 ///
 /// A replica may fall back to a time before the directory existed only if that state is in use. Otherwise, a
 /// typo in the very first edit would make the application start with its defaults.
-fn is_in_use(index: Index, request: &FallbackQuestion, fleet: &Fleet, history: &DirectoryHistory) -> bool {
+fn is_in_use(index: Index, request: &FallbackRequest, fleet: &Fleet, history: &DirectoryHistory) -> bool {
     let recorded = fleet.saved.iter().filter(|saved| saved.record.is_some()).map(|saved| saved.index);
     let kept = request.cached.iter().filter(|cached| cached.refusal().is_some()).map(|cached| cached.active);
     let running = fleet.groups_that_are(&[Liveness::Running]).map(|group| group.progress.active);
@@ -172,7 +172,7 @@ fn is_running_with(index: Index, fleet: &Fleet, history: &DirectoryHistory) -> b
 /// newest edits only as long as they wrote the unreadable key, so that no unrelated edit and no deletion is
 /// undone. It goes back at most [`UNDONE_EDITS_MAX`] edits, or just one if the error blames the whole
 /// directory.
-fn states_before_the_bad_key(request: &FallbackQuestion, history: &DirectoryHistory) -> Vec<Candidate> {
+fn states_before_the_bad_key(request: &FallbackRequest, history: &DirectoryHistory) -> Vec<Candidate> {
     let bad_key = &request.problem.key;
     // An error from the application's validation function names the whole directory as the bad key, so every
     // edit would look like its cause. In that case, go back by only one edit.
@@ -196,7 +196,7 @@ mod tests {
         let [previous, inside, index] = [10, 11, 12].map(Index::new);
         let directory = crate::base::model::key::Key::from_canonical("/app");
         let problem = Problem { key: directory.clone(), index, reason: String::new() };
-        let request = FallbackQuestion { directory, problem, cached: Vec::new() };
+        let request = FallbackRequest { directory, problem, cached: Vec::new() };
         let edits = vec![DirectoryEdit { previous, index, changes: Vec::new() }];
         let history = DirectoryHistory { edits, ..DirectoryHistory::default() };
         assert_eq!(states_down_to(inside, &request, &Fleet::default(), &history)[0].index, previous);

@@ -12,7 +12,7 @@ use super::plan::ReplicaKind;
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::model::settings_fallback::{
-    Candidate, FallbackPlan, FallbackQuestion, SettingsProgress, StateSource,
+    Candidate, FallbackPlan, FallbackRequest, SettingsProgress, StateSource,
 };
 use crate::base::node::Node;
 use crate::engine::{Clock, Refusal};
@@ -77,7 +77,7 @@ impl StartSearch<'_> {
             let plan = self.plan(&self.request(problem.clone()), own_record).await?;
             let time_left = Clock::until(deadline);
             if plan.awaits_reports && self.has_leader && !time_left.is_zero() {
-                self.store.engine().alarms().sleep(backoff.min(time_left)).await?;
+                self.store.engine().timers().sleep(backoff.min(time_left)).await?;
                 backoff *= 2;
                 continue;
             }
@@ -137,7 +137,7 @@ impl StartSearch<'_> {
     async fn was_used(&self, index: Index, created: Index) -> Result<bool, Error> {
         let problem =
             Problem { key: self.dir.clone(), index, reason: on_member::USAGE_QUERY_REASON.to_owned() };
-        let request = FallbackQuestion { directory: self.dir.clone(), problem, cached: Vec::new() };
+        let request = FallbackRequest { directory: self.dir.clone(), problem, cached: Vec::new() };
         let shows_use = |plan: FallbackPlan| plan.floor >= Some(created) || plan.awaits_reports;
 
         #[cfg(feature = "connect")]
@@ -160,13 +160,13 @@ impl StartSearch<'_> {
         (directory::find(view.root(), self.dir), view.index())
     }
 
-    fn request(&self, problem: Problem) -> FallbackQuestion {
+    fn request(&self, problem: Problem) -> FallbackRequest {
         let cached = self.cached.iter().map(|(progress, _)| progress.clone()).collect();
-        FallbackQuestion { directory: self.dir.clone(), problem, cached }
+        FallbackRequest { directory: self.dir.clone(), problem, cached }
     }
 
     /// Returns the fallback plan. A mirror requests the plan from its member if it can.
-    async fn plan(&self, request: &FallbackQuestion, own_record: &str) -> Result<FallbackPlan, Error> {
+    async fn plan(&self, request: &FallbackRequest, own_record: &str) -> Result<FallbackPlan, Error> {
         #[cfg(feature = "connect")]
         if let Some(mirror) = self.store.engine().mirror() {
             if self.has_leader {

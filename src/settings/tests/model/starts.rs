@@ -3,7 +3,7 @@
 
 use super::applications::{Active, Version};
 use super::world::{Process, World, dir};
-use crate::base::model::settings_fallback::{FallbackQuestion, SettingsProgress};
+use crate::base::model::settings_fallback::{FallbackRequest, SettingsProgress};
 use crate::base::node::Node;
 use crate::settings::Problem;
 use crate::settings::live::directory;
@@ -93,15 +93,11 @@ impl World<'_> {
 
     /// Returns the fallback request of `replica`, after the current settings failed with `problem`. Also
     /// returns the states in the replica's cache.
-    fn request(
-        &self,
-        replica: usize,
-        problem: &Problem,
-    ) -> (FallbackQuestion, Vec<(SettingsProgress, Node)>) {
+    fn request(&self, replica: usize, problem: &Problem) -> (FallbackRequest, Vec<(SettingsProgress, Node)>) {
         let cache = self.replicas[replica].cache.iter();
         let cached = cache.clone().map(Process::progress).collect();
         let contents = cache.map(|cache| (cache.progress(), cache.active.content.clone())).collect();
-        (FallbackQuestion { directory: dir(), problem: problem.clone(), cached }, contents)
+        (FallbackRequest { directory: dir(), problem: problem.clone(), cached }, contents)
     }
 
     /// Runs the production code that falls back to an earlier state, and checks its choice against the

@@ -6,8 +6,8 @@
 use std::cmp::Ordering;
 
 use super::{
-    Action, Command, Compare, Error, Op, OpResult, Relation, Reply, Revision, Stamp, Target, Txn, compacted,
-    range, revision, write,
+    Action, Command, CommandOutput, Compare, Error, Op, OpResult, Relation, Revision, Target, Txn,
+    V3Metadata, compacted, range, revision, write,
 };
 use crate::base::model::event;
 use crate::base::model::ids::{Index, Timestamp};
@@ -30,7 +30,7 @@ pub fn preview(
     time: Timestamp,
     txn: Txn,
     on_effect: impl FnMut(Effect),
-) -> Result<(Node, Reply), Error> {
+) -> Result<(Node, CommandOutput), Error> {
     let mut scratch = Tree::scratch(root, index, time);
     let mut effects = Vec::new();
     let output = scratch.run_v3(Action::Txn(txn).into(), &mut effects)?;
@@ -49,14 +49,18 @@ impl Tree {
         time: Timestamp,
         command: Command,
         effects: &mut Vec<Effect>,
-    ) -> Result<Reply, Error> {
+    ) -> Result<CommandOutput, Error> {
         while self.expire_due(time, usize::MAX, effects) {}
         self.run_v3(command, effects)
     }
 
     /// Runs a v3 command without expiring nodes first. The caller must already have called
     /// [`Tree::expire_due`] until it returned false.
-    pub(crate) fn run_v3(&mut self, command: Command, effects: &mut Vec<Effect>) -> Result<Reply, Error> {
+    pub(crate) fn run_v3(
+        &mut self,
+        command: Command,
+        effects: &mut Vec<Effect>,
+    ) -> Result<CommandOutput, Error> {
         if self.revision() == 0 && command.action != Action::Enable {
             return Err(Error::NotEnabled);
         }
@@ -64,7 +68,7 @@ impl Tree {
             return Err(Error::Stale);
         }
 
-        let mut output = Reply::default();
+        let mut output = CommandOutput::default();
         match command.action {
             Action::Enable => self.enable_v3(),
             Action::Txn(txn) => {
@@ -80,7 +84,7 @@ impl Tree {
             Action::Revoke { id, writable } => self.revoke(id, writable.as_deref(), effects)?,
             Action::Compact { revision } => self.compact(revision)?,
         }
-        Ok(Reply { revision: self.revision(), ..output })
+        Ok(CommandOutput { revision: self.revision(), ..output })
     }
 
     /// Runs a transaction, and returns whether its comparisons held, and the result of each operation. Fails
@@ -164,12 +168,12 @@ impl RunningTxn<'_> {
 /// # Panics
 ///
 /// If the transaction takes a branch that writes.
-pub fn evaluate(root: &Node, txn: &Txn) -> Result<Reply, Error> {
+pub fn evaluate(root: &Node, txn: &Txn) -> Result<CommandOutput, Error> {
     if revision(root) == 0 {
         return Err(Error::NotEnabled);
     }
     let (succeeded, results) = run_reads(root, txn, &mut 0)?;
-    Ok(Reply { revision: revision(root), succeeded, results, ttl_s: 0 })
+    Ok(CommandOutput { revision: revision(root), succeeded, results, ttl_s: 0 })
 }
 
 /// Runs a read-only transaction, and returns whether its comparisons held, and the result of each operation.
@@ -286,7 +290,7 @@ fn comparisons_hold(root: &Node, txn: &Txn, compared: &mut usize) -> Result<bool
 
 impl Compare {
     fn holds_for(&self, file: Option<&Node>) -> bool {
-        let metadata = file.map_or(Stamp::MISSING, Node::stamp);
+        let metadata = file.map_or(V3Metadata::MISSING, Node::v3_metadata);
         let order = match &self.target {
             Target::Version(version) => Some(metadata.version.cmp(version)),
             Target::Create(revision) => Some(metadata.create_revision.cmp(revision)),

@@ -10,7 +10,7 @@
 //!   /app        /app/_%value                         a directory occupies the key's path
 //!   lease 26    /_spinney/leases/000000000000001a
 //! ```
-//! The *revision* counts the commands that have changed v3 keys. A node can store [`Stamp`]:
+//! The *revision* counts the commands that have changed v3 keys. A node can store [`V3Metadata`]:
 //!
 //! - The metadata of a file contains the revisions, the version and the lease of its key.
 //! - Metadata on a directory marks the directory as *implicit*: a v3 put created it as a parent, and it is
@@ -52,15 +52,15 @@ pub use leases::{LEASES, Lease, lease, leases};
 pub(crate) use mapping::ESCAPE;
 pub(crate) use mapping::OWN_VALUE;
 pub use mapping::{PARTS_MAX, get, key_of, other_key, path_of};
-pub use output::{Error, OpResult, Reply};
+pub use output::{CommandOutput, Error, OpResult};
 pub use range::range;
 pub use revisions::{REVISION_MAX, compacted, revision};
 
-pub use crate::base::model::stamp::{LeaseId, Revision, Stamp};
+pub use crate::base::model::v3_metadata::{LeaseId, Revision, V3Metadata};
 use crate::base::node::Node;
 
 /// Returns the v3 metadata of a file: its revisions, its version and its lease.
 #[must_use]
-pub fn stamp(file: &Node) -> Stamp {
-    file.stamp()
+pub fn metadata(file: &Node) -> V3Metadata {
+    file.v3_metadata()
 }

@@ -9,7 +9,7 @@ use crate::base::node::Node;
 
 /// Result of a command that has run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reply {
+pub struct CommandOutput {
     /// Revision after the command.
     pub revision: Revision,
     /// Whether the comparisons of a transaction held.

@@ -1,11 +1,11 @@
 //! Maintains the v3 revision. Expiries and writes through the Rust API or the v2 API can change v3 keys, too,
 //! so this file also assigns their revisions and v3 metadata.
 //!
-//! The root's [`Stamp`] stores the current revision in `mod_revision`, and the revision of the last
+//! The root's [`V3Metadata`] stores the current revision in `mod_revision`, and the revision of the last
 //! compaction in `create_revision`.
 
 use super::mapping::file_at;
-use super::{Error, Revision, Stamp, key_of};
+use super::{Error, Revision, V3Metadata, key_of};
 use crate::base::node::Node;
 use crate::state::tree::{Effect, Tree};
 
@@ -48,19 +48,21 @@ impl Tree {
     pub fn raise_revision(&mut self, to: Revision) {
         if self.revision() != 0 {
             let revision = to.min(REVISION_MAX).max(self.revision());
-            let metadata = Stamp { create_revision: revision, mod_revision: revision, ..Stamp::INITIAL };
+            let metadata =
+                V3Metadata { create_revision: revision, mod_revision: revision, ..V3Metadata::INITIAL };
             self.nodes.set_root_metadata(metadata);
         }
     }
 
     pub(super) fn enable_v3(&mut self) {
         if self.revision() == 0 {
-            self.nodes.set_root_metadata(Stamp { create_revision: NEVER_COMPACTED, ..Stamp::INITIAL });
+            self.nodes
+                .set_root_metadata(V3Metadata { create_revision: NEVER_COMPACTED, ..V3Metadata::INITIAL });
         }
     }
 
     pub(super) fn set_revision(&mut self, revision: Revision) {
-        self.nodes.set_root_metadata(Stamp { mod_revision: revision, ..self.root().stamp() });
+        self.nodes.set_root_metadata(V3Metadata { mod_revision: revision, ..self.root().v3_metadata() });
     }
 
     pub(super) fn compact(&mut self, revision: Revision) -> Result<(), Error> {
@@ -70,7 +72,7 @@ impl Tree {
         if revision > self.revision() {
             return Err(Error::FutureRevision);
         }
-        self.nodes.set_root_metadata(Stamp { create_revision: revision, ..self.root().stamp() });
+        self.nodes.set_root_metadata(V3Metadata { create_revision: revision, ..self.root().v3_metadata() });
         Ok(())
     }
 
@@ -83,11 +85,11 @@ impl Tree {
         path: &str,
         previous: Option<&Node>,
         refresh: bool,
-    ) -> Option<Stamp> {
+    ) -> Option<V3Metadata> {
         if self.revision() == 0 { None } else { self.next_v3_metadata(path, previous, refresh) }
     }
 
-    fn next_v3_metadata(&self, path: &str, previous: Option<&Node>, refresh: bool) -> Option<Stamp> {
+    fn next_v3_metadata(&self, path: &str, previous: Option<&Node>, refresh: bool) -> Option<V3Metadata> {
         let metadata = previous.and_then(Node::stored_v3_metadata);
         if refresh {
             return metadata;
@@ -102,7 +104,7 @@ impl Tree {
         // Build on the metadata from before the transaction, because v3 sees the whole transaction as one
         // put, even if it writes the key twice or deletes it first.
         let earlier = self.root_before.as_ref().map_or(previous, |root| file_at(root, path));
-        Some(earlier.map_or(Stamp::MISSING, Node::stamp).after_put(self.revision() + 1, 0))
+        Some(earlier.map_or(V3Metadata::MISSING, Node::v3_metadata).after_put(self.revision() + 1, 0))
     }
 
     /// Updates the v3 state after an expiry, or after a command of the Rust API or the v2 API. If the changes
@@ -120,7 +122,7 @@ impl Tree {
 
         // Fast path: most commands put a single key. Only such a put gives its file the next revision.
         if let [only] = &mut effects[command_start..]
-            && only.change.node.stamp().mod_revision == revision
+            && only.change.node.v3_metadata().mod_revision == revision
         {
             only.revision = revision;
             return self.set_revision(revision);
@@ -163,6 +165,6 @@ fn writes_key(
         None if change.action.is_removal() || change.node.is_dir() => {
             change.prev_node.as_ref().is_some_and(is_key)
         }
-        None => !change.refresh && change.node.stamp().mod_revision == revision && counts(&change.node),
+        None => !change.refresh && change.node.v3_metadata().mod_revision == revision && counts(&change.node),
     }
 }

@@ -12,7 +12,7 @@
 //! API and the v2 API see a deletion and a creation.
 
 use super::mapping::{self, OWN_VALUE, RELATIVE};
-use super::{Error, Put, Revision, Stamp, get, key_of, lease, path_of};
+use super::{Error, Put, Revision, V3Metadata, get, key_of, lease, path_of};
 use crate::base::model::event::Action;
 use crate::base::model::key::{self, Key};
 use crate::base::node::{Children, Node};
@@ -68,7 +68,7 @@ impl Tree {
             None => kept.map(Node::value).unwrap_or_default().into(),
         };
         let deadline = if put.lease.is_none() { kept.and_then(Node::deadline) } else { None };
-        let metadata = kept.map_or(Stamp::MISSING, Node::stamp);
+        let metadata = kept.map_or(V3Metadata::MISSING, Node::v3_metadata);
         let metadata = metadata.after_put(revision, put.lease.unwrap_or(metadata.lease));
 
         let index = self.take_index();

@@ -116,7 +116,7 @@ fn write(
     let mut changes = Vec::new();
     for command in commands {
         let command =
-            store.sign(command, permissions.author(), None).only_if(permissions.write_conditions(store));
+            store.attribute(command, permissions.author(), None).only_if(permissions.write_conditions(store));
         match store.engine().submit::<Vec<Arc<Change>>>(command).wait().map_err(hide_failed_condition) {
             Ok(applied) => changes.extend(applied),
             Err(error) if changes.is_empty() => return Err(error),
