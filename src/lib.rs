@@ -178,7 +178,6 @@
 )]
 
 // Rustdoc lists the methods of `Store` in module order, and its page should begin with `from_env` and the core API.
-mod open;
 mod store_url;
 
 mod store;

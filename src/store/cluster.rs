@@ -15,6 +15,7 @@ use crate::engine::{ClusterEngine, ClusterStatus, Engine, PeerStatus, Traffic, b
 use crate::error::Error;
 use crate::lineage::{StopKind, StopReason};
 
+/// # Cluster membership
 impl Store {
     /// Returns the cluster that this store is a member of. `None` if it has no cluster.
     ///

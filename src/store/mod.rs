@@ -23,8 +23,6 @@ mod builder;
 #[cfg(feature = "cluster")]
 mod cluster;
 #[cfg(feature = "cluster")]
-mod cluster_async;
-#[cfg(feature = "cluster")]
 mod cluster_builder;
 #[cfg(feature = "connect")]
 mod connect;

@@ -56,6 +56,7 @@ pub struct LostMember {
     pub is_voter: bool,
 }
 
+/// # Recover from quorum loss
 impl Store {
     /// Prepares to recover a cluster that has permanently lost its quorum. `path` is the data directory of a
     /// surviving member. Nothing is changed until you call [`ClusterRecovery::recover`].

@@ -31,7 +31,35 @@ use crate::error::Error;
 use crate::store::{Builder, Store, Waiter};
 use url::StoreUrl;
 
+/// # Open from the environment or a URL
+///
+/// A service should use [`Store::from_env`], so that its deployment decides where the data lives. To decide that in
+/// code, use [`Store::open`] or [`Store::in_memory`].
 impl Store {
+    /// Opens the store that the environment variable `SPINNEY_STORE` describes, with a URL as for
+    /// [`Store::open_url`]. This is the recommended way to open the store of a service, and
+    /// [`Store::shutdown`] is its counterpart.
+    ///
+    /// Each option can also be a variable of its own, such as `SPINNEY_STORE_NAME` for `name`, so that all
+    /// replicas can share one URL. `SPINNEY_STORE_PASSWORD` and `SPINNEY_STORE_SECRET` exist only as variables.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::InvalidSetting`] if a variable is misspelt or empty, or if `SPINNEY_STORE` is not set. There is
+    /// no default, because a replica must not run on an empty store of its own by mistake. Otherwise the
+    /// errors of [`Store::open_url`].
+    ///
+    /// ```
+    /// async fn run() -> Result<(), spinney::Error> {
+    ///     let store = spinney::Store::from_env().await?;
+    ///     println!("{} is up", store.name());
+    ///     store.shutdown().await
+    /// }
+    /// ```
+    pub fn from_env() -> Waiter<Self> {
+        open_on_thread(StoreUrl::from_variables(&std::env::vars_os().collect()))
+    }
+
     /// Opens the store that `url` describes. Prefer [`Store::from_env`], unless your application has its own
     /// configuration to take the URL from. This call reads no environment variables.
     ///
@@ -73,11 +101,6 @@ impl Store {
     pub fn open_url(url: impl AsRef<str>) -> Waiter<Self> {
         open_on_thread(StoreUrl::from_text(url.as_ref()))
     }
-}
-
-/// Implements [`Store::from_env`].
-pub(crate) fn open_from_env() -> Waiter<Store> {
-    open_on_thread(StoreUrl::from_variables(&std::env::vars_os().collect()))
 }
 
 /// Sets its flag when it is dropped, which tells the opening thread that nobody waits for the store any more.

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 const LAYERS: &[&[&str]] = &[
     &["parsers", "former_names", "stream"],
     &["cli"],
-    &["open"],
     &["testing", "store_url"],
     &["http"],
     &["settings", "locks", "dial", "compat", "backup", "cluster", "traffic"],
