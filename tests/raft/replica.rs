@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::replicas::{Replicas, VALUE_BYTES, key_of, three_voters};
 use spinney::internals::raft::{self, Change, Envelope, Message, ProposalError, Request};
 use spinney::internals::replica::{
-    BackgroundJob, CallerResponse, JobResult, Replica, ReplicaConfig, ReplicaInput, StartMode,
+    BackgroundJob, CallerResponse, JobResult, Replica, ReplicaConfig, ReplicaInput, StartMode, WriteResult,
 };
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, SnapshotReader, WalConfig, WalError};
 use spinney::{LogIndex, MemberId, Term};
@@ -300,10 +300,10 @@ fn the_only_member_that_is_left_responds_to_each_caller_with_its_own_write() {
 
     for token in tokens {
         let response = replicas.member(LEADER).responses.get(&token);
-        let Some(CallerResponse::Written { result: Ok(changes), .. }) = response else {
+        let Some(CallerResponse::Written { result: Ok(WriteResult::One(change)) }) = response else {
             panic!("{token}: {response:?}")
         };
-        assert_eq!(changes[0].key(), &key_of(token), "the response to {token}");
+        assert_eq!(change.key(), &key_of(token), "the response to {token}");
     }
 }
 
@@ -320,7 +320,7 @@ fn a_batch_of_proposals_may_be_larger_than_a_log_record() {
         for token in tokens {
             let response = replicas.member(member).responses.get(&token);
             assert!(
-                matches!(response, Some(CallerResponse::Written { result: Ok(_), .. })),
+                matches!(response, Some(CallerResponse::Written { result: Ok(_) })),
                 "{member}: {response:?}"
             );
         }

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use spinney::internals::Random;
 use spinney::internals::entry::{EntryId, Membership};
 use spinney::internals::lineage::StopKind;
-use spinney::internals::member::{SteppedMember, Surroundings, simulate};
+use spinney::internals::member::{SimulatedEnvironment, SteppedMember, simulate};
 use spinney::internals::raft::{Message, Role};
 use spinney::internals::replica::{ReplicaConfig, StartMode, UnopenedReplica};
 use spinney::{MemberId, Store, Timestamp};
@@ -172,7 +172,7 @@ impl World {
             *ORIGIN + Duration::from_millis(self.machines[at].clock.monotonic_ms(self.oracle.now));
         // Worlds with the same seed draw the same numbers only if they also began at the same time.
         let seed = self.random.next_u64() ^ self.oracle.now;
-        simulate(Some(Surroundings { monotonic, wall: self.wall(at), seed }));
+        simulate(Some(SimulatedEnvironment { monotonic, wall: self.wall(at), step: Duration::ZERO, seed }));
         let result = work(self.machines[at].process.as_mut()?);
         self.oracle.steps += 1;
 
