@@ -104,7 +104,7 @@
 //!
 //! [`Store::get`] reads from memory and returns at once. **Each call of a store that can wait for the disk or the
 //! network has a form that can be awaited, on any runtime.** Either it returns a [`Pending`] or a [`Waiter`], on which
-//! a thread calls `wait`, or it blocks and has a twin whose name ends in `_async`, such as [`Builder::open_async`] and
+//! a thread calls `wait`, or it blocks and has an async variant whose name ends in `_async`, such as [`Builder::open_async`] and
 //! [`Watch::recv_async`]. In place of [`Store::set`], a task awaits [`Store::put`].
 //!
 //! **A [`Pending`] has started, and goes on if you drop it. A [`Waiter`] starts when you wait for it, and stops if you

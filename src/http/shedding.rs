@@ -1,5 +1,5 @@
 //! Sheds the clients of a member while the member is *left behind*: its disk is full or stalls, and the
-//! cluster commits without it. The member itself detects this state, in `engine/cluster/driver/shedding.rs`.
+//! cluster commits without it. The member itself detects this state, in `engine/cluster/driver/watchdog.rs`.
 //!
 //! The server resets all open connections once, as if the process had exited. From then on it refuses HTTP/2,
 //! and responds to requests for data with status 503. Monitoring and the web page keep working.
