@@ -42,7 +42,7 @@ pub(super) struct Progress {
     /// True if the member was removed. The leader keeps replicating to it until it has learned of its
     /// removal.
     pub(super) is_removed: bool,
-    pub(super) catch_up: CatchUp,
+    catch_up: CatchUp,
 }
 
 /// How the leader currently replicates to a member.

@@ -39,7 +39,7 @@ type CallerProposal = (Option<u64>, raft::Proposal);
 pub(super) struct MissingEntry {
     pub(super) bytes: usize,
     /// The term of the leader that has sent it. A later leader may not have the entry.
-    pub(super) term: Term,
+    term: Term,
 }
 
 /// Proposals that wait for space, in the order of their arrival.

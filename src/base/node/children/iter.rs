@@ -12,7 +12,7 @@ use super::page::Page;
 pub(crate) struct Iter<'a, T> {
     /// For each inner page from the root down to the current leaf, the branches that have not been visited
     /// yet.
-    pub(super) above: Vec<slice::Iter<'a, Branch<T>>>,
+    above: Vec<slice::Iter<'a, Branch<T>>>,
     pub(super) items: PageItems<'a, T>,
 }
 

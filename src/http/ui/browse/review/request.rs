@@ -76,7 +76,7 @@ pub(super) struct Draft {
     #[serde(deserialize_with = "stored_key")]
     pub(super) key: Key,
     pub(super) kind: DraftKind,
-    pub(super) content: Option<DraftContent>,
+    content: Option<DraftContent>,
     /// The new TTL in seconds, or 0 to make the key permanent. With `None`, it keeps its deadline or its
     /// lease.
     pub(super) ttl: Option<u64>,
