@@ -1,6 +1,13 @@
 //! Keys and values of the benchmarks: `/svc/NNNN/MMMM`, with 64 bytes each.
 
+// The file is included because `benches/compare` also builds with versions that do not export it.
+#[allow(unreachable_pub, unused_imports, reason = "the file belongs to the library, and has its unit tests")]
+#[path = "../../src/base/model/random.rs"]
+mod random;
+
 use std::sync::atomic::{AtomicU64, Ordering};
+
+pub(crate) use random::Random;
 
 /// Initial value of all keys.
 pub(crate) const VALUE: [u8; 64] = [b'v'; 64];
@@ -19,12 +26,7 @@ pub(crate) fn shuffled(count: usize) -> Vec<String> {
 
 /// Returns the numbers below `count` in a random order, which is the same in each run.
 pub(crate) fn shuffled_numbers(count: usize) -> Vec<usize> {
-    let mut numbers: Vec<usize> = (0..count).collect();
-    let mut random = Random::new(count as u64);
-    for last in (1..count).rev() {
-        numbers.swap(last, random.below(last as u64 + 1) as usize);
-    }
-    numbers
+    Random::new(count as u64).shuffled(&Vec::from_iter(0..count))
 }
 
 /// Generator of values that differ from [`VALUE`] and from each other. Some stores, such as SQLite, neither
@@ -44,22 +46,5 @@ impl Values {
         let mut value = VALUE;
         value[..8].copy_from_slice(&self.0.to_le_bytes());
         value
-    }
-}
-
-/// SplitMix64, which generates the same numbers in each run.
-pub(crate) struct Random(u64);
-
-impl Random {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    /// Returns a number from 0 up to, but not including, `end`.
-    pub(crate) fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (mixed ^ (mixed >> 31)) % end
     }
 }

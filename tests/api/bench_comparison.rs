@@ -2,14 +2,10 @@
 
 #[path = "../../benches/comparison/decision.rs"]
 mod decision;
-#[allow(dead_code, reason = "only `Random` is used")]
-#[path = "../../benches/shared/keys.rs"]
-mod keys;
 
 use decision::{Movement, Ratios};
-use keys::Random;
 
-use crate::support::seeds;
+use crate::support::{Random, seeds};
 
 /// The default of `benches/compare --max-pairs`.
 const PAIRS_MAX: usize = 14;

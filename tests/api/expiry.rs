@@ -37,7 +37,7 @@ fn deadline_of(expired: &Change) -> Timestamp {
 #[test]
 fn keys_expire_in_order_of_deadline_and_age_and_never_early() {
     let store = Store::in_memory();
-    let mut random = Random(7);
+    let mut random = Random::new(7);
     let mut expected = Vec::new();
     for n in 0..300 {
         // None expires before the last one is written, also on a busy machine.
@@ -149,7 +149,7 @@ fn a_lock_has_one_holder_at_a_time() {
 #[test]
 fn keys_that_were_due_while_closed_expire_once_after_opening() {
     let directory = directory();
-    let mut random = Random(3);
+    let mut random = Random::new(3);
     let open = || retry_while_locked(|| small_builder().dir(directory.path()).open()).unwrap();
     let store = open();
     store.put("/later").value(1).ttl(LONG).send().unwrap();

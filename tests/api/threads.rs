@@ -89,7 +89,7 @@ fn increment(store: &Store, key: &str) -> Index {
 
 /// Writes at random. Under the writer's own key, each value is greater than the one before.
 fn write(store: &Store, writer: u64, reads: &[AtomicU64]) {
-    let mut random = Random(writer);
+    let mut random = Random::new(writer);
     let own = format!("/own/{writer}");
     let watch = store.watch(&own).buffer(4 * WRITES as usize).start().unwrap();
     let mut submitted = Vec::new();

@@ -120,7 +120,7 @@ fn an_import_means_the_same_as_the_file_layer_or_says_why_not(count: u64) {
         let format = ["json", "yaml", "toml"][seed as usize % 3];
         let is_toml = format == "toml";
         let may_be_ambiguous = seed % 2 == 1;
-        let map = Generator { random: Random(seed), is_toml, may_be_ambiguous }.map(0);
+        let map = Generator { random: Random::new(seed), is_toml, may_be_ambiguous }.map(0);
         let text = if is_toml { format!("top = {map}\n") } else { format!("{{\"top\": {map}}}\n") };
 
         let store = Store::in_memory();

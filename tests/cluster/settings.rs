@@ -183,7 +183,7 @@ fn edits_at_several_members_cannot_store_a_bad_combination() {
     std::thread::scope(|scope| {
         for (n, store) in trio.running().enumerate() {
             scope.spawn(move || {
-                let mut random = Random(n as u64 + 1);
+                let mut random = Random::new(n as u64 + 1);
                 for _ in 0..30 {
                     match store.set(format!("/quota/{}", random.below(4)), random.below(60)) {
                         Ok(_) | Err(Error::Refused { .. }) => {}

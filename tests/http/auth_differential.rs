@@ -395,7 +395,7 @@ fn authorization_is_that_of_etcd() {
     let (mut etcd_client, mut own_client) = (None, None);
     let variable = |name, default| std::env::var(name).map_or(default, |value| value.parse().unwrap());
     let (requests, seed) = (variable("SPINNEY_REQUESTS", REQUESTS), variable("SPINNEY_SEED", SEED));
-    let mut random = Random(seed);
+    let mut random = Random::new(seed);
     let (mut statuses, mut differences) = (BTreeMap::new(), Vec::new());
     let (mut is_enabled, mut unanswered) = (false, 0);
     for number in 0..requests {

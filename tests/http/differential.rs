@@ -200,7 +200,7 @@ fn random_requests_get_the_responses_of_etcd() {
     assert_eq!(store.index().get(), index, "a new store has the index of a new etcd");
     let variable = |name, default| std::env::var(name).map_or(default, |value| value.parse().unwrap());
     let requests: u64 = variable("SPINNEY_REQUESTS", REQUESTS);
-    let mut random = Random(variable("SPINNEY_SEED", SEED));
+    let mut random = Random::new(variable("SPINNEY_SEED", SEED));
     let mut statuses = std::collections::BTreeMap::new();
     for number in 0..requests {
         let request = match number % 25 {

@@ -99,7 +99,7 @@ quick_and_long!(no_write_succeeds_after_a_failed_sync, 10, 40);
 fn all_submitted_writes_get_a_result(seeds: u64) {
     let mut failed = 0;
     for seed in 0..seeds {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let disk = SimulatedDisk::new();
         let store = open(&disk, small_builder()).unwrap();
         store.set("/n/0", 0).unwrap();

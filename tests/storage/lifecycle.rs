@@ -230,7 +230,7 @@ fn a_flipped_bit_is_detected_or_harmless(flips: usize) {
         store.view()
     };
     let pristine = content(directory.path());
-    let mut random = Random(1);
+    let mut random = Random::new(1);
     let mut refused = 0;
     for (file, bytes) in &pristine {
         for _ in 0..flips {
@@ -510,7 +510,7 @@ fn an_interrupted_restore_is_refused_until_it_is_repeated() {
 fn options_can_change_between_openings(rounds: usize) {
     let directory = directory_on_disk();
     let mut expected = BTreeMap::new();
-    let mut random = Random(5);
+    let mut random = Random::new(5);
     for round in 0..rounds {
         let segment = SMALL_SEGMENT_BYTES << random.below(5);
         let builder = small_builder()

@@ -189,7 +189,7 @@ impl Run {
         Self {
             seed,
             durability,
-            random: Random(seed),
+            random: Random::new(seed),
             disk: Recorder::on(SimulatedDisk::new()),
             steps: Steps::default(),
             number: 0,
@@ -335,7 +335,7 @@ impl Run {
     /// Continues with the disk as a loss of power leaves it now. Results that arrive later are ignored.
     fn fail_power(&mut self) {
         let steps = self.steps.lock().unwrap();
-        let image = self.disk.disk.power_loss(self.random.next());
+        let image = self.disk.disk.power_loss(self.random.next_u64());
         self.disk = self.disk.continued_on(image);
         let kept = steps.iter().map(|(mark, result)| match mark {
             Mark::Number(number) => (Mark::Number(*number), *result),

@@ -47,6 +47,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+#[allow(unused_imports, reason = "not every test binary has seeded tests")]
+pub(crate) use spinney::internals::Random;
 use spinney::{Builder, Error, Key, Store, WalError};
 use tempfile::TempDir;
 
@@ -59,35 +61,6 @@ pub(crate) const SMALL_SEGMENT_BYTES: u32 = 64 << 10;
 
 /// Index of a new store.
 pub(crate) const NEW_STORE_INDEX: u64 = 3;
-
-/// Generator of pseudorandom numbers (splitmix64). A seed gives the same numbers in all versions.
-pub(crate) struct Random(pub(crate) u64);
-
-impl Random {
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
-    }
-
-    /// Returns the elements in random order.
-    pub(crate) fn shuffled<T: Copy>(&mut self, all: &[T]) -> Vec<T> {
-        let mut shuffled = all.to_vec();
-        for place in (1..shuffled.len()).rev() {
-            shuffled.swap(place, self.below(place as u64 + 1) as usize);
-        }
-        shuffled
-    }
-
-    pub(crate) fn one_in(&mut self, chances: u64) -> bool {
-        self.below(chances) == 0
-    }
-}
 
 pub(crate) fn backup_of(store: &Store) -> Vec<u8> {
     let mut backup = Vec::new();

@@ -121,8 +121,8 @@ fn content(node: Option<&Node>) -> Content {
 
 fn edits_lead_back_to_each_state(count: u64) {
     for seed in seeds(0..count) {
-        let mut random = Random(seed);
-        let bytes: Vec<u8> = (0..1_500).map(|_| random.next() as u8).collect();
+        let mut random = Random::new(seed);
+        let bytes: Vec<u8> = (0..1_500).map(|_| random.next_u64() as u8).collect();
         let limits = EditLimits {
             edits: random.below(30) as usize,
             bytes: if random.one_in(3) { random.below(5_000) as usize } else { usize::MAX },

@@ -109,7 +109,7 @@ fn edits_at_the_same_time_cannot_store_a_bad_combination() {
         for seed in 1..=4 {
             let store = &store;
             scope.spawn(move || {
-                let mut random = Random(seed);
+                let mut random = Random::new(seed);
                 for _ in 0..50 {
                     match store.set(format!("/quota/{}", random.below(6)), random.below(60)) {
                         Ok(_) | Err(Error::Refused { .. }) => {}

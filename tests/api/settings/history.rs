@@ -20,7 +20,7 @@ fn assert_readable(store: &Store, views: &[View]) {
 }
 
 fn earlier_content_is_the_one_that_views_have_shown(stores: usize) {
-    let mut random = Random(3);
+    let mut random = Random::new(3);
     for _ in 0..stores {
         let store = any_store();
         let mut views = vec![store.view()];

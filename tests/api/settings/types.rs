@@ -438,7 +438,7 @@ pub(super) fn change(store: &Store, random: &mut Random) {
 
 /// The condition `check_unchanged` holds if and only if the two views have no difference there.
 fn a_transaction_notices_any_change_of_a_directory(stores: usize) {
-    let mut random = Random(7);
+    let mut random = Random::new(7);
     let (mut unchanged, mut changed) = (0, 0);
     for _ in 0..stores {
         let store = Store::in_memory();

@@ -90,7 +90,7 @@ fn files(top: Option<&Node>, with_leased: bool) -> Vec<(String, Vec<u8>)> {
 /// Makes forty random writes. The keys lie below each other, so files move, and directories come and go.
 fn write_randomly(store: &Store, seed: u64) -> Vec<spinney::View> {
     const KEYS: &[&str] = &["/t/a", "/t/a/b", "/t/a/b/c", "/t/a/", "/t/d", "/t/d/e", "/t"];
-    let mut random = Random(seed);
+    let mut random = Random::new(seed);
     run(store, grant(1));
     let step = |step: u32| {
         let (key, value) = (KEYS[random.below(KEYS.len() as u64) as usize], step.to_string());

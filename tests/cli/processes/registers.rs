@@ -35,7 +35,7 @@ impl Registers {
     /// Runs a client until the load stops.
     pub(crate) fn use_them(&self, load: &Load, client: usize, seed: u64) -> History {
         let _alarm = Alarm(load);
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let mut caller = Caller::new(load, client);
         let mut history = History::new();
         let mut last = 0;

@@ -84,7 +84,7 @@ fn three_members_with_a_secret_lose_no_write_under_faults(faults: usize) {
     let count = 3;
     let seed = RandomState::new().hash_one(count);
     println!("seed {seed}");
-    let mut random = Random(seed);
+    let mut random = Random::new(seed);
     let mut cluster = Cluster::linked(count, &["--peer-secret-file", secret.to_str().unwrap()]);
     let (all, addresses) = ((0..count).collect::<Vec<_>>(), cluster.addresses());
     // One watcher for each member, and one that uses all members in turn.

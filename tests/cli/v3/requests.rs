@@ -72,7 +72,7 @@ enum Place {
 
 impl Requests {
     pub(super) fn new(seed: u64) -> Self {
-        let (random, keys) = (Random(seed), vec![b"/a".to_vec(); KEYS]);
+        let (random, keys) = (Random::new(seed), vec![b"/a".to_vec(); KEYS]);
         let mut requests = Self { random, keys, revision: 1, compacted: 0, leases: Vec::new(), leader: None };
         (0..2 * KEYS).for_each(|_| requests.replace_key());
         requests

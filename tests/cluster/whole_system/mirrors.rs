@@ -35,7 +35,7 @@ fn run(seed: u64, faults: &[AnyFault]) {
     let run = Run::start(seed);
     let mut mirrors = [(); MIRRORS].map(|()| connect(&run));
     run.mirrors.lock().unwrap().extend(mirrors.iter().map(Mirror::store));
-    let mut nemesis = Nemesis { run: &run, random: Random(!seed) };
+    let mut nemesis = Nemesis { run: &run, random: Random::new(!seed) };
     run_clients(&run, faults, |fault| {
         let number = nemesis.random.below(MIRRORS as u64) as usize;
         match fault {
@@ -63,7 +63,7 @@ fn many_faults_break_no_promise_of_mirrors() {
     let seeds = seeds(1..5);
     for first in seeds.clone().step_by(RUNS_AT_ONCE as usize) {
         run_seeds_in_parallel(first..seeds.end.min(first + RUNS_AT_ONCE), |seed| {
-            let mut random = Random(seed << 32);
+            let mut random = Random::new(seed << 32);
             let draw = |fault| match random.below(6) {
                 0 => AnyFault::Replacement,
                 1 | 2 => AnyFault::Isolation(ISOLATION_MAX * random.below(100) as u32 / 100),

@@ -168,7 +168,7 @@ impl Run {
 /// Runs the clients during `faults`, and checks what they have seen.
 fn run(seed: u64, faults: &[Fault]) {
     let run = Run::start(seed);
-    let mut nemesis = Nemesis { run: &run, random: Random(!seed) };
+    let mut nemesis = Nemesis { run: &run, random: Random::new(!seed) };
     run_clients(&run, faults, |fault| nemesis.inject(fault));
 }
 
@@ -179,7 +179,7 @@ fn run_clients<F: Copy + Debug>(run: &Run, faults: &[F], mut inject: impl FnMut(
         let _ending = Ending(run);
         for member in run.processes() {
             for (number, (name, client)) in clients::ALL.iter().enumerate() {
-                let random = Random(seed << 8 | (member << 4 | number) as u64);
+                let random = Random::new(seed << 8 | (member << 4 | number) as u64);
                 scope.spawn(move || clients::repeat(run, name, member, random, *client));
             }
         }
@@ -203,7 +203,7 @@ fn many_faults_break_no_promise() {
 
 /// Draws ten faults of a few kinds, because one kind can hide the effects of another.
 fn faults_of(seed: u64) -> Vec<Fault> {
-    let mut random = Random(seed);
+    let mut random = Random::new(seed);
     let kinds = &random.shuffled(Fault::ALL)[..2 + random.below(4) as usize];
     (0..10).map(|_| kinds[random.below(kinds.len() as u64) as usize]).collect()
 }

@@ -251,12 +251,12 @@ fn run(seed: u64, faults: &[Fault]) {
     run.wait_until("v3 is enabled", || run.store(0).enable_v3().is_ok());
     let (servers, written, last) = (Mutex::default(), Mutex::default(), AtomicI64::new(i64::MAX));
     let world = &World { run, servers, written, last, next_number: AtomicU64::new(1) };
-    let mut nemesis = Nemesis { run, random: Random(!seed) };
+    let mut nemesis = Nemesis { run, random: Random::new(!seed) };
     let [mut first, mut second] = thread::scope(|scope| {
         let _failing = Failing(world);
         let watchers = [1, 2].map(|number| {
             scope.spawn(move || {
-                let (mut seen, mut random) = (Vec::new(), Random(seed << 16 | number));
+                let (mut seen, mut random) = (Vec::new(), Random::new(seed << 16 | number));
                 while !has_ended(world, &seen) {
                     let _ = watch(world, &mut seen, &mut random);
                     sleep(Duration::from_millis(20));
@@ -288,7 +288,7 @@ fn run_clients(world: &World<'_>, inject: impl FnOnce()) {
         for (member, (number, (name, round))) in
             (0..MEMBERS).flat_map(|member| CLIENTS.iter().enumerate().map(move |client| (member, client)))
         {
-            let mut random = Random(run.seed << 8 | (member << 4 | number) as u64);
+            let mut random = Random::new(run.seed << 8 | (member << 4 | number) as u64);
             scope.spawn(move || {
                 while !run.is_over.load(Ordering::SeqCst) {
                     match round(world, member, &mut random) {

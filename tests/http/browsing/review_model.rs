@@ -47,7 +47,7 @@ fn random_draft(site: &Site, random: &mut Random) -> Value {
         return site.draft(&key, None);
     }
 
-    let mut draft = site.draft(&key, Some(&random.next().to_string()));
+    let mut draft = site.draft(&key, Some(&random.next_u64().to_string()));
     if random.one_in(3) {
         draft["ttl"] = (random.below(2) * TTL.as_secs()).into();
     }
@@ -99,7 +99,7 @@ fn a_save_makes_exactly_the_changes_that_its_review_has_named() {
         let builder = Store::builder().transaction_bytes(if seed % 2 == 0 { 100 } else { 1 << 20 });
         let site = Site::of(builder.history(if seed % 4 < 2 { 1_000 } else { 0 }).open().unwrap());
         site.store.set("/a/a/a", "first").unwrap();
-        let mut random = Random(seed + 1);
+        let mut random = Random::new(seed + 1);
         let mut saves = 0;
 
         for round in 0..ROUNDS {

@@ -289,7 +289,7 @@ fn each_request_gets_the_verdict_of_the_latest_rights() {
         LaggingCluster { cluster, addresses, hash: hash_of_password(), verdicts: AtomicUsize::new(0) };
 
     for seed in seeds(0..if is_long_run() { 4 } else { 1 }) {
-        let mut random = Random(seed + 1);
+        let mut random = Random::new(seed + 1);
         let allowing = random.shuffled(&[Disabled, HoldsRoot, HoldsRole]);
         let refusing = random.shuffled(&[RoleIsEmpty, HoldsNoRole, OtherPassword, Removed]);
         // Each seed withdraws, grants and keeps the rights, and changes only a role and only the flag.

@@ -200,7 +200,7 @@ fn no_response_shows_and_no_request_changes_more_than_v3_allows() {
                 site.grant(kind, &name);
             }
         }
-        shown += site.run_round(&top, number & 1 == 0, &mut Random(seed + 1));
+        shown += site.run_round(&top, number & 1 == 0, &mut Random::new(seed + 1));
     }
     assert!(shown > 0, "not even readable values were found");
 }

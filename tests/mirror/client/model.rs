@@ -57,7 +57,7 @@ fn files(mut content: Content) -> Content {
 }
 
 fn run(seed: u64, steps: u32) {
-    let mut random = Random(seed);
+    let mut random = Random::new(seed);
     let member = Member::of("n1", Store::builder().history(10).open().unwrap());
     let prefixes: Vec<String> = (0..=random.below(3)).map(|_| key(&mut random)).collect();
     let prefixes = if random.one_in(5) { vec!["/a".to_owned(), "/".to_owned()] } else { prefixes };

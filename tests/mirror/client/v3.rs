@@ -21,7 +21,7 @@ fn mirrors_follow_moves_and_leases_and_have_the_stamps_of_the_member() {
     const KEYS: &[&str] = &["/a", "/a/b", "/a/b/c", "/a/", "/a/d", "a/b"];
     const PREFIXES: [&str; 3] = ["/", "/a", "/a/b"];
     for seed in seeds(0..3) {
-        let (member, mut random) = (Member::of("n1", open(Store::builder())), Random(seed));
+        let (member, mut random) = (Member::of("n1", open(Store::builder())), Random::new(seed));
         let (store, mirrors) = (&member.store, PREFIXES.map(|prefix| member.mirror(prefix)));
         let watches = [0, 1, 2].map(|at| mirrors[at].watch(PREFIXES[at]).recursive().start().unwrap());
         run(store, grant(1));

@@ -72,7 +72,7 @@ struct JobReplica {
 impl JobWorld {
     fn new(seed: u64) -> Self {
         Self {
-            random: Random(seed),
+            random: Random::new(seed),
             calmness: if seed.is_multiple_of(3) { 20 } else { 1 },
             now: 1_000 * PERIOD,
             cluster: 1,

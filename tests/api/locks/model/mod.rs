@@ -132,7 +132,7 @@ struct Lease {
 
 impl World {
     fn new(seed: u64, is_mirror: bool) -> Self {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let transaction_bytes = [500, 1_500, 1 << 20][random.below(3) as usize];
         let store = Store::new(is_mirror);
         Self {

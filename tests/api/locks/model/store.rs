@@ -133,7 +133,7 @@ impl Store {
     }
 
     pub(super) fn take_answer(&mut self, random: &mut Random) -> Option<(WriteId, WriteResult)> {
-        let nth = random.next().checked_rem(self.answers.len() as u64)?;
+        let nth = random.next_u64().checked_rem(self.answers.len() as u64)?;
         let (id, _, answer, index) = self.answers.swap_remove(nth as usize);
         while self.views[0].1 < index {
             self.views.pop_front();
@@ -145,7 +145,7 @@ impl Store {
     pub(super) fn fail(&mut self, random: &mut Random) {
         let timeout =
             |may_have_applied| Error::Unavailable { may_have_applied, cause: Arc::new(Error::TimedOut) };
-        let Some(nth) = random.next().checked_rem((self.log.len() + self.answers.len()) as u64) else {
+        let Some(nth) = random.next_u64().checked_rem((self.log.len() + self.answers.len()) as u64) else {
             return;
         };
         let Some(write) = self.log.get_mut(nth as usize) else {

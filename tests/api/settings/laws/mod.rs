@@ -76,7 +76,7 @@ type Functions = (fn(u64) -> Layers, fn(u64));
 
 fn shape(seed: u64) -> Functions {
     fn of<T: Settings>() -> Functions {
-        (|seed| case::<T>(&mut Random(seed)).1, check::<T>)
+        (|seed| case::<T>(&mut Random::new(seed)).1, check::<T>)
     }
     // serde needs many passes for the types with a buffer.
     match seed % 8 {
@@ -99,7 +99,7 @@ fn case<T: Settings>(random: &mut Random) -> (T, Layers) {
 }
 
 fn check<T: Settings>(seed: u64) {
-    let random = &mut Random(seed);
+    let random = &mut Random::new(seed);
     let (value, layers) = case::<T>(random);
     let store = store_with(&layers.stored);
     let settings = store.settings::<T>(DIR).environment(&prefix(seed));
@@ -119,7 +119,7 @@ fn check<T: Settings>(seed: u64) {
     let api = super::keys::Api::start(&store);
     for _ in 0..2 {
         #[cfg(feature = "http")]
-        reports::check(&api, &store, &live, &layers, &mut Random(seed ^ store.index().get()));
+        reports::check(&api, &store, &live, &layers, &mut Random::new(seed ^ store.index().get()));
         (0..EDITS_PER_SEED / 2).for_each(|_| check_edit(&store, &live, &layers, random));
     }
     check_write(&T::random(random));

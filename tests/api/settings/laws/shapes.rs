@@ -63,7 +63,7 @@ values! {
 
 impl Shape for Secret<String> {
     fn random(random: &mut Random) -> Self {
-        Self::new(format!("{SECRET}{:016x}", random.next()))
+        Self::new(format!("{SECRET}{:016x}", random.next_u64()))
     }
 }
 
@@ -155,7 +155,7 @@ macro_rules! fields {
     ($type:ident { $($field:ident)* } $(, $fixed:ident)? $(if $condition:expr)?) => {
         impl Shape for $type {
             fn random(random: &mut Random) -> Self {
-                Self { $($field: Shape::random(random),)* $($fixed: random.next())? }
+                Self { $($field: Shape::random(random),)* $($fixed: random.next_u64())? }
             }
 
             fn edit(&mut self, random: &mut Random) {

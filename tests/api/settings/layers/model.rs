@@ -149,7 +149,7 @@ fn the_highest_layer_wins(count: u64) {
         batch.args(["--exact", &name, "--include-ignored", "--nocapture"]).env(BATCH_VARIABLE, "1");
         batch.env("SPINNEY_SEED", first.to_string()).env("SPINNEY_SEEDS", count.to_string());
         for seed in first..first + count {
-            let layers = random_layers(&mut Random(seed));
+            let layers = random_layers(&mut Random::new(seed));
             for layer in [BELOW, ABOVE] {
                 for (path, value) in &layers[layer] {
                     batch.env(variable(seed, layer, path), value.to_string().trim_matches('"'));
@@ -166,7 +166,7 @@ fn check<T: Clone + Serialize + DeserializeOwned + Send + Sync + 'static>(
     seed: u64,
     app: fn(&mut T) -> &mut App,
 ) {
-    let random = &mut Random(seed);
+    let random = &mut Random::new(seed);
     let mut layers = random_layers(random);
     let store = Store::in_memory();
     let write = |values: &Values| store.txn().write("/app", &nested(values)).commit().unwrap();

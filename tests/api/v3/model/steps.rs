@@ -48,7 +48,7 @@ pub(super) struct Steps {
 
 impl Steps {
     pub(super) fn new(seed: u64) -> Self {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let mut parts = random.shuffled(PARTS);
         parts.truncate(1 + random.below(6) as usize);
         parts.extend(&PARTS[..random.below(4) as usize]);

@@ -124,7 +124,7 @@ struct World {
 
 impl World {
     fn new(seed: u64, change: &Arc<Change>) -> Self {
-        let mut random = Random(seed);
+        let mut random = Random::new(seed);
         let (members, urls) = [(3, 3), (3, 6), (5, 5), (5, 10), (3, 1)][seed as usize % 5];
         let addresses = (1..=urls).map(|port| format!("member:{port}").parse().unwrap()).collect();
         Self {

@@ -123,7 +123,7 @@ impl World {
         let ports = if seed % 4 == 3 { BALANCER..=BALANCER } else { 1..=3 };
         let addresses = ports.map(|port| format!("member:{port}").parse().unwrap()).collect();
         Self {
-            random: Random(seed),
+            random: Random::new(seed),
             now: 0,
             offset: 1_000_000,
             index: 3,

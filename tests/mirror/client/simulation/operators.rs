@@ -160,7 +160,7 @@ fn a_mirror_follows_only_the_successors_of_its_data(count: u64) {
         println!("seed {seed}");
         let first = Data::empty(1);
         let mut world = World {
-            random: Random(seed),
+            random: Random::new(seed),
             now: 1,
             servers: vec![Some(first.clone()); 3],
             copies: Vec::new(),
