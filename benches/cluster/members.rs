@@ -1,4 +1,7 @@
 //! A cluster of three members in this process.
+//!
+//! `spinney::testing::Cluster` does not suit measurements: its members talk through proxies, and it chooses their
+//! directories, and so their disk.
 
 use std::cell::RefCell;
 use std::net::TcpListener;
@@ -6,15 +9,15 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use spinney::Store;
+use spinney::{Builder, Store};
 
 use crate::Result;
 
 /// Value of all keys.
 pub(crate) const VALUE: [u8; 64] = [b'x'; 64];
 
-/// Maximum time for each operation.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Maximum time for the election of a leader.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Number of entries that a member misses. The leader has them in its log, but most of them not in memory.
 const MISSED_ENTRIES: usize = 200_000;
@@ -22,7 +25,7 @@ const MISSED_ENTRIES: usize = 200_000;
 /// The members, with their addresses and directories.
 pub(crate) struct Members {
     peers: Vec<(String, String)>,
-    has_leases: bool,
+    configure: fn(Builder) -> Builder,
     directory: PathBuf,
     stores: RefCell<Vec<Option<Store>>>,
 }
@@ -45,15 +48,16 @@ fn set_all(store: &Store, keys: &[String]) -> Result<()> {
 
 impl Members {
     pub(crate) fn start(directory: &Path) -> Result<Self> {
-        Self::found(directory, false)
+        Self::start_empty(directory, |builder| builder)?.with_keys()
     }
 
     /// Starts members with leader leases, so that linearizable reads need no messages.
     pub(crate) fn start_with_leases(directory: &Path) -> Result<Self> {
-        Self::found(directory, true)
+        Self::start_empty(directory, |builder| builder.leader_leases())?.with_keys()
     }
 
-    fn found(directory: &Path, has_leases: bool) -> Result<Self> {
+    /// Starts members with the options that `configure` adds, and writes no keys.
+    pub(crate) fn start_empty(directory: &Path, configure: fn(Builder) -> Builder) -> Result<Self> {
         let listeners: Vec<_> =
             (0..3).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<std::io::Result<_>>()?;
         let addresses = listeners.iter().map(|listener| Ok(listener.local_addr()?.to_string()));
@@ -61,25 +65,29 @@ impl Members {
         drop(listeners);
         let peers = addresses.into_iter().zip(1..).map(|(address, n)| (format!("n{n}"), address)).collect();
         let stores = RefCell::new(vec![None, None, None]);
-        let members = Self { peers, has_leases, directory: directory.to_owned(), stores };
+        let members = Self { peers, configure, directory: directory.to_owned(), stores };
         for n in 0..3 {
             members.open(n)?;
         }
-        // All keys exist before the measurement, so that each write does the same work.
-        set_all(&members.leader()?, &keys())?;
         Ok(members)
+    }
+
+    /// Creates all keys before the measurement, so that each write does the same work.
+    fn with_keys(self) -> Result<Self> {
+        set_all(&self.leader()?, &keys())?;
+        Ok(self)
     }
 
     fn open(&self, n: usize) -> Result<()> {
         let (name, address) = &self.peers[n];
         let builder = Store::builder().dir(self.directory.join(name)).member(name).listen(address);
-        let builder = if self.has_leases { builder.leader_leases() } else { builder };
+        let builder = (self.configure)(builder);
         self.stores.borrow_mut()[n] = Some(builder.peers(self.peers.clone()).open()?);
         Ok(())
     }
 
     fn leading(&self) -> Result<usize> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while Instant::now() < deadline {
             let leads = |store: &Option<Store>| {
                 store.as_ref().and_then(Store::cluster).is_some_and(|cluster| cluster.is_leader())

@@ -1,4 +1,6 @@
 //! A cluster of three servers, each in its own process.
+//!
+//! Unlike the cluster in `tests/cli/processes`, this one also runs etcd, and builds with earlier versions.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

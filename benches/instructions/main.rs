@@ -9,6 +9,10 @@
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
+#[cfg(feature = "cluster")]
+#[allow(dead_code, reason = "shared with benches/cluster")]
+#[path = "../cluster/members.rs"]
+mod members;
 #[path = "../shared/mod.rs"]
 mod shared;
 mod store;

@@ -93,29 +93,11 @@ pub(crate) fn events(_: &Path) -> Result<usize> {
 pub(crate) fn replicated_writes(directory: &Path) -> Result<usize> {
     use std::time::Duration;
 
-    let listeners: Vec<_> = (0..3).map(|_| std::net::TcpListener::bind("127.0.0.1:0")).collect();
-    let mut peers = Vec::new();
-    for (name, listener) in ["n1", "n2", "n3"].into_iter().zip(listeners) {
-        peers.push((name, listener?.local_addr()?.to_string()));
-    }
-    let mut members = Vec::new();
-    for (name, address) in &peers {
-        let builder = Store::builder().dir(directory.join(name)).member(*name).listen(address);
-        // Callgrind slows all members down so much that the default timeout would cause elections.
-        members.push(
-            builder
-                .peers(peers.clone())
-                .election_timeout(Duration::from_secs(2), Duration::from_secs(4))
-                .open()?,
-        );
-    }
-
-    let leads = |store: &&Store| store.cluster().is_some_and(|cluster| cluster.is_leader());
-    let leader = (0..600).find_map(|_| {
-        std::thread::sleep(Duration::from_millis(100));
-        members.iter().find(leads)
-    });
-    let leader = leader.ok_or("there is no leader")?;
+    // Callgrind slows all members down so much that the default timeout would cause elections.
+    let members = crate::members::Members::start_empty(directory, |builder| {
+        builder.election_timeout(Duration::from_secs(2), Duration::from_secs(4))
+    })?;
+    let leader = members.leader()?;
 
     let keys = keys::shuffled(KEYS);
     let mut values = Values::new();
