@@ -1,4 +1,4 @@
-//! A server for the tests of programs that are clients of etcd.
+//! A server for the tests of applications that use an etcd client.
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
@@ -12,7 +12,7 @@ use crate::store::Store;
 /// ```
 /// let etcd = spinney::testing::Etcd::start()?;
 /// etcd.store().set("/app/port", "8080")?;
-/// let endpoint = etcd.endpoint(); // Such as "http://127.0.0.1:40123", for the client of your program.
+/// let endpoint = etcd.endpoint(); // Such as "http://127.0.0.1:40123", for your etcd client.
 /// # use std::io::{Read, Write};
 /// # let mut connection = std::net::TcpStream::connect(&endpoint["http://".len()..])?;
 /// # connection.write_all(b"POST /v3/kv/range HTTP/1.0\r\nContent-Length: 22\r\n\r\n{\"key\":\"L2FwcC9wb3J0\"}")?;

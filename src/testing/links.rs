@@ -1,24 +1,30 @@
-//! The network between the members of a test cluster. All traffic goes through TCP proxies, so that a test
-//! can cut the link between any two members.
+//! The network between the members of a test cluster. All traffic goes through TCP proxies, which inject the
+//! faults.
 //!
 //! ```text
 //!   n1 ──► proxy from n1 to n2 ──► n2        one proxy for each member and each peer that it dials
-//!      ◄──────── answers ─────────
+//!      ◄─────── responses ────────
 //! ```
-//! A cut link holds data back, but closes no connection and loses no byte. This imitates a network that drops
-//! all packets, where TCP retransmits them once the network is back. The members notice a cut only through
+//! A partition holds data back, but closes no connection and loses no byte. This imitates a network that drops
+//! all packets, where TCP retransmits them once the network is back. The members notice a partition only through
 //! their own timeouts.
+//!
+//! Spinney's own tests also inject faults into a single direction, which is a [`Link`]. A [`Proxy`] is the
+//! smallest such network: one client and one server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use socket2::{Domain, Socket, Type};
 
 use crate::base::os::threads::spawn;
+use crate::consensus::net::wire::{GREETING_BYTES, Hello};
 use crate::engine::Clock;
 
 const THREAD_NAME: &str = "spinney-testing";
@@ -29,27 +35,42 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of bytes that a proxy forwards at once.
 const BUFFER_BYTES: usize = 64 << 10;
 
+/// Size of the receive buffers of a throttled proxy. Larger buffers would hide the backpressure from the sender.
+const SMALL_RECEIVE_BUFFER_BYTES: usize = 16 << 10;
+
+/// Maximum number of connections that wait at a proxy, as for a listener of the standard library.
+const BACKLOG: i32 = 128;
+
+/// Timeout for the first message of a handshake.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The simulated network between the members of a test cluster, which are numbered from 0. Dropping it closes
 /// all connections.
-pub(super) struct Links {
+#[derive(Default)]
+pub struct Links {
     shared: Arc<SharedLinks>,
 }
 
+#[derive(Default)]
 struct SharedLinks {
+    has_small_buffers: bool,
     state: Mutex<LinksState>,
-    /// Notified whenever a test changes the network, so that proxies that wait on a cut or frozen link check
-    /// again.
+    /// Notified whenever a test changes the network or a connection closes, so that proxies that hold data
+    /// back check again.
     changed: Condvar,
 }
 
 #[derive(Default)]
 struct LinksState {
     members: Vec<LinkEndpoint>,
-    /// The address of each proxy. The key is `[member that dials, member that is dialed]`.
-    proxies: BTreeMap<[usize; 2], SocketAddr>,
-    /// Groups of members that are cut off from all others.
+    proxies: BTreeMap<Route, SocketAddr>,
+    /// Groups of members that are partitioned from all others.
     groups: Vec<BTreeSet<usize>>,
+    /// The key is `[sender, receiver]`.
+    faults: BTreeMap<[usize; 2], LinkFaults>,
     connections: Vec<Weak<ProxiedConnection>>,
+    /// Number of connections so far, including closed ones.
+    connection_count: usize,
     /// Threads that accept and serve connections.
     threads: Vec<JoinHandle<()>>,
     /// True once [`Links`] is being dropped, which tells all threads to exit.
@@ -66,24 +87,58 @@ struct LinkEndpoint {
     frozen_until: Option<Instant>,
 }
 
+/// The members that one proxy connects.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Route {
+    /// The member that dials. `None` if all members share the proxy, which then reads the handshake.
+    from: Option<usize>,
+    to: usize,
+}
+
+/// The faults of one [`Link`], whose methods describe them.
+#[derive(Clone, Copy, Default)]
+struct LinkFaults {
+    is_cut: bool,
+    is_frozen: bool,
+    delay: Duration,
+    bytes_per_second: Option<u32>,
+    corrupts_next: bool,
+    truncates_next: bool,
+}
+
 /// A proxied connection between two members. `sockets[i]` is the proxy's socket to `members[i]`.
 struct ProxiedConnection {
     members: [usize; 2],
     sockets: [TcpStream; 2],
+    is_closed: AtomicBool,
 }
 
 impl Links {
     /// Starts the links between `count` members.
     pub(super) fn start(count: usize) -> io::Result<Self> {
-        let state = LinksState { members: vec![LinkEndpoint::default(); count], ..LinksState::default() };
-        let links =
-            Self { shared: Arc::new(SharedLinks { state: Mutex::new(state), changed: Condvar::new() }) };
+        let links = Self::default();
+        links.change(|state| state.members.resize(count, LinkEndpoint::default()));
         for from in 0..count {
             for to in 0..count {
-                links.shared.start_proxy(&mut links.shared.state.lock(), [from, to])?;
+                links.proxy(from, to)?;
             }
         }
         Ok(links)
+    }
+
+    /// Starts the links between initial members in other processes, which listen at `addresses`. Returns the
+    /// addresses that the members must advertise.
+    ///
+    /// A test cannot replace the resolver of another process, so each member has one proxy for all its peers.
+    pub fn between(addresses: &[SocketAddr]) -> io::Result<(Self, Vec<SocketAddr>)> {
+        let links = Self::default();
+        let mut proxies = Vec::new();
+        for (to, address) in addresses.iter().enumerate() {
+            let mut state = links.shared.state.lock();
+            state.members.push(LinkEndpoint::running(Some(*address)));
+            proxies.push(links.shared.start_proxy(&mut state, Route { from: None, to })?);
+        }
+        Ok((links, proxies))
     }
 
     /// Adds a member with the next number. Its proxies start when they are needed.
@@ -110,9 +165,10 @@ impl Links {
                 }
 
                 // The proxies of members that were added later start on first use.
-                if let Some(address) = state.proxies.get(&[from, to]) {
+                let route = Route { from: Some(from), to };
+                if let Some(address) = state.proxies.get(&route) {
                     addresses.push(*address);
-                } else if listens && let Ok(address) = shared.start_proxy(&mut state, [from, to]) {
+                } else if listens && let Ok(address) = shared.start_proxy(&mut state, route) {
                     addresses.push(address);
                 }
             }
@@ -122,9 +178,8 @@ impl Links {
 
     /// Starts a proxy through which `from` reaches `to`, even if `to` is not listening yet. Returns the
     /// proxy's address.
-    #[cfg(all(feature = "connect", feature = "http"))]
     pub(super) fn proxy(&self, from: usize, to: usize) -> io::Result<SocketAddr> {
-        self.shared.start_proxy(&mut self.shared.state.lock(), [from, to])
+        self.shared.start_proxy(&mut self.shared.state.lock(), Route { from: Some(from), to })
     }
 
     fn change(&self, change: impl FnOnce(&mut LinksState)) {
@@ -134,9 +189,7 @@ impl Links {
 
     /// Marks `member` as running, so that the proxies accept its outgoing connections.
     pub(super) fn mark_started(&self, member: usize) {
-        self.change(|state| {
-            state.members[member] = LinkEndpoint { is_running: true, ..LinkEndpoint::default() }
-        });
+        self.change(|state| state.members[member] = LinkEndpoint::running(None));
     }
 
     /// Records the real `address` at which `member` listens, so that the proxies can forward connections to
@@ -145,7 +198,7 @@ impl Links {
         self.change(|state| state.members[member].address = Some(address));
     }
 
-    /// Closes the sockets of `member`, as the system does when a process ends.
+    /// Closes the sockets of `member`, as the system does when a process exits.
     pub(super) fn disconnect(&self, member: usize) {
         self.change(|state| {
             state.members[member] = LinkEndpoint::default();
@@ -164,14 +217,35 @@ impl Links {
         self.change(|state| state.members[member].frozen_until = Some(end));
     }
 
-    /// Cuts the links between `group` and all other members.
+    /// Partitions `group` from all other members.
     pub(super) fn isolate(&self, group: &[usize]) {
         self.change(|state| state.groups.push(group.iter().copied().collect()));
     }
 
-    /// Repairs all cut links.
-    pub(super) fn heal(&self) {
-        self.change(|state| state.groups.clear());
+    /// Returns the link from `sender` to `receiver`.
+    pub fn link(&self, sender: usize, receiver: usize) -> Link<'_> {
+        Link { links: self, direction: [sender, receiver] }
+    }
+
+    /// Returns the links from each of `senders` to each of `receivers`.
+    pub fn each(&self, senders: &[usize], receivers: &[usize]) -> impl Iterator<Item = Link<'_>> {
+        senders.iter().flat_map(move |&sender| {
+            let others = receivers.iter().filter(move |&&receiver| receiver != sender);
+            others.map(move |&receiver| self.link(sender, receiver))
+        })
+    }
+
+    /// Ends all partitions and the faults of all links. Data that was held back is forwarded.
+    pub fn heal(&self) {
+        self.change(|state| {
+            state.groups.clear();
+            state.faults.clear();
+        });
+    }
+
+    /// Returns the number of connections so far.
+    pub fn connection_count(&self) -> usize {
+        self.shared.state.lock().connection_count
     }
 }
 
@@ -197,9 +271,146 @@ impl Drop for Links {
     }
 }
 
+/// One direction between two members. Its faults affect all their connections, no matter which member dialed,
+/// and last until [`Links::heal`].
+#[derive(Clone, Copy)]
+pub struct Link<'a> {
+    links: &'a Links,
+    direction: [usize; 2],
+}
+
+impl Link<'_> {
+    /// Closes all connections between the two members, and refuses new ones.
+    pub fn cut(self) {
+        self.inject(|faults| faults.is_cut = true);
+        self.close_connections();
+    }
+
+    /// Holds back all data, and closes no connection.
+    pub fn freeze(self) {
+        self.inject(|faults| faults.is_frozen = true);
+    }
+
+    /// Delays each chunk of data.
+    pub fn delay(self, delay: Duration) {
+        self.inject(|faults| faults.delay = delay);
+    }
+
+    /// Flips a bit of the next chunk.
+    pub fn corrupt_next(self) {
+        self.inject(|faults| faults.corrupts_next = true);
+    }
+
+    /// Forwards half of the next chunk, and closes its connection.
+    pub fn truncate_next(self) {
+        self.inject(|faults| faults.truncates_next = true);
+    }
+
+    fn inject(self, change: impl FnOnce(&mut LinkFaults)) {
+        self.links.change(|state| change(state.faults.entry(self.direction).or_default()));
+    }
+
+    fn close_connections(self) {
+        self.links.change(|state| {
+            for connection in state.connections.iter().filter_map(Weak::upgrade) {
+                if both_directions(connection.members).contains(&self.direction) {
+                    connection.close();
+                }
+            }
+        });
+    }
+}
+
+/// A TCP proxy in front of any server. Dropping it closes its connections.
+pub struct Proxy {
+    links: Links,
+    address: SocketAddr,
+}
+
+impl Proxy {
+    const CLIENT: usize = 0;
+    const SERVER: usize = 1;
+
+    /// Starts a proxy without faults. Panics if it cannot listen.
+    pub fn start(server: SocketAddr) -> Self {
+        Self::start_in(Links::default(), server)
+    }
+
+    /// Like [`Proxy::start`], but limits the bandwidth of each connection in each direction.
+    pub fn throttled(server: SocketAddr, bytes_per_second: u32) -> Self {
+        let shared = Arc::new(SharedLinks { has_small_buffers: true, ..SharedLinks::default() });
+        let proxy = Self::start_in(Links { shared }, server);
+        for link in [proxy.upstream(), proxy.downstream()] {
+            link.inject(|faults| faults.bytes_per_second = Some(bytes_per_second));
+        }
+        proxy
+    }
+
+    fn start_in(links: Links, server: SocketAddr) -> Self {
+        links.change(|state| state.members.extend([None, Some(server)].map(LinkEndpoint::running)));
+        let address = links.proxy(Self::CLIENT, Self::SERVER).expect("a loopback port is free");
+        Self { links, address }
+    }
+
+    /// Returns the address that clients dial instead of the server's.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Forwards new connections to another server.
+    pub fn retarget(&self, server: SocketAddr) {
+        self.links.set_address(Self::SERVER, server);
+    }
+
+    /// Returns the link from the clients to the server.
+    pub fn upstream(&self) -> Link<'_> {
+        self.links.link(Self::CLIENT, Self::SERVER)
+    }
+
+    /// Returns the link from the server to the clients.
+    pub fn downstream(&self) -> Link<'_> {
+        self.links.link(Self::SERVER, Self::CLIENT)
+    }
+
+    /// Closes all connections, and refuses new ones until [`Proxy::heal`].
+    pub fn cut(&self) {
+        self.upstream().cut();
+    }
+
+    /// Closes all connections, but accepts new ones.
+    pub fn close_connections(&self) {
+        self.upstream().close_connections();
+    }
+
+    /// Ends all faults. Data that was held back is forwarded.
+    pub fn heal(&self) {
+        self.links.heal();
+    }
+
+    /// Returns the number of connections so far.
+    pub fn connection_count(&self) -> usize {
+        self.links.connection_count()
+    }
+}
+
+impl LinkEndpoint {
+    fn running(address: Option<SocketAddr>) -> Self {
+        Self { is_running: true, address, frozen_until: None }
+    }
+}
+
 impl LinksState {
-    /// Whether the link between two members is cut.
-    fn is_cut(&self, members: [usize; 2]) -> bool {
+    fn faults(&self, direction: [usize; 2]) -> LinkFaults {
+        self.faults.get(&direction).copied().unwrap_or_default()
+    }
+
+    /// Whether both members exist and are running, and neither link between them is cut.
+    fn can_connect(&self, members: [usize; 2]) -> bool {
+        members.iter().all(|member| self.members.get(*member).is_some_and(|member| member.is_running))
+            && both_directions(members).iter().all(|direction| !self.faults(*direction).is_cut)
+    }
+
+    fn is_partitioned(&self, members: [usize; 2]) -> bool {
         let [from, to] = members;
         self.groups.iter().any(|group| group.contains(&from) != group.contains(&to))
     }
@@ -212,22 +423,37 @@ impl LinksState {
 }
 
 impl SharedLinks {
-    /// Starts the proxy from one member to another, and returns its address.
-    fn start_proxy(self: &Arc<Self>, state: &mut LinksState, members: [usize; 2]) -> io::Result<SocketAddr> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    /// Starts the proxy for `route`, and returns its address.
+    fn start_proxy(self: &Arc<Self>, state: &mut LinksState, route: Route) -> io::Result<SocketAddr> {
+        let any_port = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        let socket = self.socket(any_port)?;
+        socket.bind(&any_port.into())?;
+        socket.listen(BACKLOG)?;
+        let listener = TcpListener::from(socket);
+
         let shared = Arc::clone(self);
         let address = listener.local_addr()?;
-        state.threads.push(spawn(THREAD_NAME, move || shared.accept(&listener, members))?);
-        state.proxies.insert(members, address);
+        state.threads.push(spawn(THREAD_NAME, move || shared.accept(&listener, route))?);
+        state.proxies.insert(route, address);
         Ok(address)
     }
 
-    /// Waits until the link between two members is neither cut nor frozen, and returns the locked state.
-    /// Returns `None` if the whole network is shutting down.
+    /// Creates a socket that is neither bound nor connected. The receive buffer must be set at this point,
+    /// because the other side learns its size when it connects.
+    fn socket(&self, address: SocketAddr) -> io::Result<Socket> {
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+        if self.has_small_buffers {
+            socket.set_recv_buffer_size(SMALL_RECEIVE_BUFFER_BYTES)?;
+        }
+        Ok(socket)
+    }
+
+    /// Waits until two members are neither partitioned nor frozen, and returns the locked state. Returns `None`
+    /// if the whole network is shutting down.
     fn wait_until_open(&self, members: [usize; 2]) -> Option<MutexGuard<'_, LinksState>> {
         let mut state = self.state.lock();
         while !state.is_shutting_down {
-            if state.is_cut(members) {
+            if state.is_partitioned(members) {
                 self.changed.wait(&mut state);
             } else if let Some(end) = state.frozen_until(members) {
                 self.changed.wait_until(&mut state, end);
@@ -238,23 +464,21 @@ impl SharedLinks {
         None
     }
 
-    /// Accepts the connections from one member to another. While the link is cut, they wait in the listener's
-    /// backlog.
-    fn accept(self: &Arc<Self>, listener: &TcpListener, members: [usize; 2]) {
+    /// Accepts the connections of one proxy. During a partition, they wait in the listener's backlog.
+    fn accept(self: &Arc<Self>, listener: &TcpListener, route: Route) {
+        let members = [route.from.unwrap_or(route.to), route.to];
         for socket in listener.incoming() {
             let Some(mut state) = self.wait_until_open(members) else { return };
             state.threads.retain(|thread| !thread.is_finished());
             state.connections.retain(|connection| connection.strong_count() > 0);
 
-            let [from, to] = members.map(|member| state.members[member]);
-            // If either member is down, the socket is dropped, so that the dialing side sees its connection
-            // fail.
+            // In all other cases, the socket is dropped, so that the dialing side sees its connection fail.
             if let Ok(socket) = socket
-                && from.is_running
-                && let Some(address) = to.address
+                && state.can_connect(members)
+                && let Some(address) = state.members[route.to].address
             {
                 let shared = Arc::clone(self);
-                let serving = spawn(THREAD_NAME, move || drop(shared.serve(socket, address, members)));
+                let serving = spawn(THREAD_NAME, move || drop(shared.serve(socket, address, route)));
                 if let Ok(thread) = serving {
                     state.threads.push(thread);
                 }
@@ -262,29 +486,37 @@ impl SharedLinks {
         }
     }
 
-    /// Connects to the member at `address`, and forwards data between it and the accepted `socket` in both
+    /// Connects to the member at `address`, and forwards data between it and the `accepted` socket in both
     /// directions, until the connection closes.
-    fn serve(&self, socket: TcpStream, address: SocketAddr, members: [usize; 2]) -> io::Result<()> {
-        let sockets = [socket, TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?];
+    fn serve(&self, accepted: TcpStream, address: SocketAddr, route: Route) -> io::Result<()> {
+        let members = match route.from {
+            Some(from) => [from, route.to],
+            // A server without an id uses the link from the dialed member to itself, which has no faults.
+            None => [peek_dialer(&accepted)?.unwrap_or(route.to), route.to],
+        };
+        let dialed = self.socket(address)?;
+        dialed.connect_timeout(&address.into(), CONNECT_TIMEOUT)?;
+        let sockets = [accepted, dialed.into()];
         for socket in &sockets {
-            socket.set_nodelay(true)?;
+            // On macOS, this fails after a reset, although there may still be data to forward.
+            let _ = socket.set_nodelay(true);
         }
 
         // Register the connection, so that killing a member closes it. A member may have been killed already
         // while this thread was connecting.
-        let connection = Arc::new(ProxiedConnection { members, sockets });
+        let connection = Arc::new(ProxiedConnection { members, sockets, is_closed: AtomicBool::new(false) });
         {
             let mut state = self.state.lock();
-            let has_ended = members.iter().any(|member| !state.members[*member].is_running);
-            if state.is_shutting_down || has_ended {
+            if state.is_shutting_down || !state.can_connect(members) {
                 return Ok(());
             }
             state.connections.push(Arc::downgrade(&connection));
+            state.connection_count += 1;
         }
 
         thread::scope(|scope| {
-            let answers = thread::Builder::new().name(THREAD_NAME.to_owned());
-            answers.spawn_scoped(scope, || self.forward(&connection, 1))?;
+            let responses = thread::Builder::new().name(THREAD_NAME.to_owned());
+            responses.spawn_scoped(scope, || self.forward(&connection, 1))?;
             self.forward(&connection, 0);
             Ok(())
         })
@@ -296,22 +528,77 @@ impl SharedLinks {
         let mut from = &connection.sockets[end];
         let mut to = &connection.sockets[1 - end];
         let mut bytes = vec![0; BUFFER_BYTES];
-        loop {
-            let count = from.read(&mut bytes).unwrap_or(0);
-            // Wait even if the sender has closed its socket, because the other side must not learn of that
-            // while the link is cut.
-            let is_open = self.wait_until_open(connection.members).is_some();
-            if !is_open || count == 0 || to.write_all(&bytes[..count]).is_err() {
-                return connection.close();
+        while let Ok(count @ 1..) = from.read(&mut bytes)
+            && let Some(faults) = self.next_faults(connection, end)
+        {
+            thread::sleep(faults.delay);
+            if let Some(rate) = faults.bytes_per_second {
+                thread::sleep(Duration::from_secs(count as u64) / rate);
             }
+            if faults.corrupts_next {
+                bytes[count / 2] ^= 1;
+            }
+            let count = if faults.truncates_next { count / 2 } else { count };
+            if to.write_all(&bytes[..count]).is_err() || faults.truncates_next {
+                break;
+            }
+        }
+
+        // During a partition, the other side must not learn that the sender has closed its socket.
+        let _state = self.wait_until_open(connection.members);
+        connection.close();
+        self.changed.notify_all();
+    }
+
+    /// Waits while the data from the socket number `end` is held back, and returns the faults for its next
+    /// chunk. Returns `None` if the whole network is shutting down.
+    fn next_faults(&self, connection: &ProxiedConnection, end: usize) -> Option<LinkFaults> {
+        let direction = both_directions(connection.members)[end];
+        loop {
+            let mut state = self.wait_until_open(connection.members)?;
+            let faults = state.faults(direction);
+            if !faults.is_frozen || connection.is_closed.load(Ordering::Relaxed) {
+                let remaining = LinkFaults { corrupts_next: false, truncates_next: false, ..faults };
+                state.faults.insert(direction, remaining);
+                return Some(faults);
+            }
+            self.changed.wait(&mut state);
         }
     }
 }
 
 impl ProxiedConnection {
+    /// Closes both sockets. Hold the lock of the state and notify afterwards, so that a thread that waits on a
+    /// frozen link exits.
     fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
         for socket in &self.sockets {
             let _ = socket.shutdown(Shutdown::Both);
         }
     }
+}
+
+fn both_directions([one, other]: [usize; 2]) -> [[usize; 2]; 2] {
+    [[one, other], [other, one]]
+}
+
+/// Reads the number of the dialing member from its handshake, and leaves the bytes in the socket. Returns `None`
+/// for a server that joins or probes the initial members, because it has no id yet.
+fn peek_dialer(socket: &TcpStream) -> io::Result<Option<usize>> {
+    let deadline = Clock::deadline(HELLO_TIMEOUT);
+    let mut bytes = [0; GREETING_BYTES];
+    socket.set_read_timeout(Some(HELLO_TIMEOUT))?;
+    loop {
+        match socket.peek(&mut bytes)? {
+            GREETING_BYTES => break,
+            // `peek` does not wait for the rest of a partial message.
+            1.. if !Clock::until(deadline).is_zero() => thread::sleep(Duration::from_millis(1)),
+            _ => return Err(io::ErrorKind::UnexpectedEof.into()),
+        }
+    }
+    socket.set_read_timeout(None)?;
+
+    // Initial members have consecutive ids, starting at 1.
+    let id = Hello::decode(&bytes).map_err(|_| io::ErrorKind::InvalidData)?.from.get();
+    Ok(usize::try_from(id).map_err(io::Error::other)?.checked_sub(1))
 }

@@ -94,7 +94,8 @@ impl Mirror {
         connected.strip_prefix('n')?.parse::<usize>().ok()?.checked_sub(1)
     }
 
-    /// Cuts the mirror off from all members until [`Cluster::heal`]: no connection is closed, and nothing gets through.
+    /// Partitions the mirror from all members until [`Cluster::heal`]: no connection is closed, and nothing gets
+    /// through.
     pub fn isolate(&self) {
         self.with_links(|links| links.isolate(&[self.endpoint]));
     }
@@ -127,6 +128,7 @@ impl fmt::Debug for Mirror {
 
 /// The mirrors of a test cluster, the members' HTTP servers, and the simulated network between the two.
 /// Dropping this kills the mirrors.
+#[derive(Default)]
 pub(super) struct Mirrors {
     links: Arc<Links>,
     state: Mutex<MirrorsState>,
@@ -149,10 +151,6 @@ struct MemberServer {
 }
 
 impl Mirrors {
-    pub(super) fn new() -> Result<Self, Error> {
-        Ok(Self { links: Arc::new(Links::start(0).map_err(cannot_listen)?), state: Mutex::default() })
-    }
-
     /// Adds a mirror to the simulated network. Returns the mirror's endpoint number, and the URLs of the
     /// proxies through which it reaches the members.
     fn add(&self) -> io::Result<(usize, Vec<String>)> {
@@ -235,7 +233,7 @@ impl Mirrors {
 impl Drop for Mirrors {
     fn drop(&mut self) {
         // Close the mirrors, because they would otherwise keep dialing ports that other tests may reuse.
-        // Close their connections first, because a closing mirror waits for the answers to its outstanding
+        // Close their connections first, because a closing mirror waits for the responses to its outstanding
         // requests.
         let state = self.state.get_mut();
         for endpoint in 0..state.endpoint_count {

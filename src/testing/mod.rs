@@ -1,14 +1,14 @@
-//! Runs a cluster inside one process, so that you can test how your program behaves under faults.
+//! Runs a cluster inside one process, so that you can test how your application behaves under faults.
 //!
 //! Start with [`Cluster`]. Its members are real stores with their own directories, sockets and threads.
-//! Faults are injected into their disks, clocks and connections, so a test shows what your program does when
-//! its member is killed, cut off from the network, suspended or slow.
+//! Faults are injected into their disks, clocks and connections, so a test shows what your application does
+//! when its member is killed, partitioned, suspended or slow.
 //!
-//! If your program uses an etcd client instead, `Etcd` gives it a server to connect to. That requires the
+//! If your application uses an etcd client instead, `Etcd` gives it a server to connect to. That requires the
 //! feature `v3`.
 //!
 //! Enable the feature `testing` in your `dev-dependencies` only, so that this module stays out of your
-//! released program.
+//! release builds.
 //!
 //! ```
 //! use spinney::testing::Cluster;
@@ -16,7 +16,7 @@
 //! let cluster = Cluster::start(3)?;
 //! cluster.store(0).set("/a", "1")?;
 //! cluster.kill(0);
-//! cluster.store(1).set("/a", "2")?; // Two members are a majority.
+//! cluster.store(1).set("/a", "2")?; // Two members are a quorum.
 //! let restarted = cluster.restart(0, false)?;
 //! assert_eq!(restarted.get("/a")?.text(), Some("2"));
 //! # Ok::<(), spinney::Error>(())
@@ -43,12 +43,25 @@ use crate::consensus::wal::WalError;
 use crate::engine::{Clock, ClockControl, ClusterStatus};
 use crate::error::Error;
 use crate::store::{Builder, Store, start_in_test};
-use disk::MemberDisk;
+use disk::{FaultyDisk, Syncs};
 #[cfg(feature = "v3")]
 pub use etcd::Etcd;
 use links::Links;
 #[cfg(all(feature = "connect", feature = "http"))]
 pub use mirrors::Mirror;
+
+/// Fault injection for Spinney's own tests. It is not part of the API, and may change in any release.
+#[doc(hidden)]
+pub mod internals {
+    pub use crate::testing::disk::{FaultyDisk, Syncs};
+    pub use crate::testing::links::{Link, Links, Proxy};
+
+    /// Raises the soft limit on open files, as [`Cluster::start`](super::Cluster::start) does.
+    pub fn raise_open_file_limit() {
+        #[cfg(unix)]
+        crate::base::os::calls::raise_open_file_limit();
+    }
+}
 
 /// How long to wait for a newly started member to take part in the cluster before giving up.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -90,7 +103,7 @@ impl TestMember {
 #[derive(Clone)]
 struct MemberProcess {
     store: Store,
-    disk: MemberDisk,
+    disk: FaultyDisk,
     /// True if the member joined a running cluster instead of helping to form it, because it was added later
     /// or its directory was wiped.
     has_joined: bool,
@@ -126,8 +139,7 @@ impl Cluster {
         members: usize,
         configure: impl Fn(Builder) -> Builder + Send + Sync + 'static,
     ) -> Result<Self, Error> {
-        #[cfg(unix)]
-        crate::base::os::calls::raise_open_file_limit();
+        internals::raise_open_file_limit();
 
         let directory = tempfile::Builder::new().prefix("spinney-").tempdir();
         let directory = directory.map_err(|source| WalError::io("create", std::env::temp_dir(), source))?;
@@ -139,7 +151,7 @@ impl Cluster {
             initial_members: members,
             links,
             #[cfg(all(feature = "connect", feature = "http"))]
-            mirrors: mirrors::Mirrors::new()?,
+            mirrors: mirrors::Mirrors::default(),
             configure: Box::new(configure),
             directory,
         };
@@ -169,7 +181,7 @@ impl Cluster {
     /// # use spinney::testing::Cluster;
     /// let cluster = Cluster::start_with(3, |builder| builder.voters(3))?;
     /// let new = cluster.add()?;
-    /// cluster.stop(0); // It hands its vote to the new member.
+    /// cluster.stop(0); // It transfers its vote to the new member.
     /// cluster.kill(1);
     /// cluster.store(new).set("/a", "1")?;
     /// # Ok::<(), spinney::Error>(())
@@ -177,8 +189,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Fails for the same reasons as [`Builder::open`]. Joining requires that a majority of the voters is
-    /// reachable.
+    /// Fails for the same reasons as [`Builder::open`]. Joining requires that a quorum is reachable.
     pub fn add(&self) -> Result<usize, Error> {
         self.add_member(false)
     }
@@ -220,7 +231,7 @@ impl Cluster {
             let process = self.process(*member).filter(|process| process.disk.is_attached())?;
             process.store.cluster().filter(crate::store::Cluster::is_leader).map(|cluster| cluster.term())
         };
-        // A leader that is cut off may not know yet that it was replaced. If several members claim to lead,
+        // A partitioned leader may not know yet that it was replaced. If several members claim to lead,
         // choose the one with the highest term.
         (0..self.count()).filter(|member| term(member).is_some()).max_by_key(term)
     }
@@ -228,7 +239,7 @@ impl Cluster {
     /// Kills a member, as `kill -9` does: it writes and sends nothing more. It does not release its
     /// distributed locks, so they stay held until their TTL expires.
     pub fn kill(&self, member: usize) {
-        // Cut off the network and the disk first, so that closing the store has no effect on the outside.
+        // Detach the network and the disk first, so that closing the store has no effect on the outside.
         self.links.disconnect(member);
         #[cfg(all(feature = "connect", feature = "http"))]
         let _server = self.mirrors.disconnect(member);
@@ -244,8 +255,8 @@ impl Cluster {
         }
     }
 
-    /// Shuts a member down cleanly, as a program does when it exits normally. The member first hands over its
-    /// leadership and its vote to other members.
+    /// Shuts a member down cleanly, as an application does when it exits normally. The member first transfers
+    /// its leadership and its vote to other members.
     pub fn stop(&self, member: usize) {
         #[cfg(all(feature = "connect", feature = "http"))]
         self.mirrors.stop_server(member);
@@ -259,13 +270,13 @@ impl Cluster {
     /// `wiped`, its directory is emptied to simulate a lost disk, and it joins the cluster as a replacement
     /// for its former self.
     ///
-    /// Like [`Builder::open`], this returns when the member has caught up. If no majority is reachable, it
+    /// Like [`Builder::open`], this returns when the member has caught up. If no quorum is reachable, it
     /// returns after [`Builder::request_timeout`].
     ///
     /// # Errors
     ///
     /// Fails for the same reasons as [`Builder::open`]. A wiped member can rejoin only if the other running
-    /// members form a majority.
+    /// members form a quorum.
     pub fn restart(&self, member: usize, wiped: bool) -> Result<Store, Error> {
         self.kill(member);
         if wiped {
@@ -280,23 +291,23 @@ impl Cluster {
         Ok(store)
     }
 
-    /// Cuts the connections between these members and all others, as a broken network does: no connection is
+    /// Partitions these members from all others, as a broken network does: no connection is
     /// closed, and nothing gets through. Members on the same side still reach each other.
     pub fn isolate(&self, members: &[usize]) {
         self.links.isolate(members);
     }
 
-    /// Restores all network links that were cut by [`Cluster::isolate`] or by isolating a mirror.
+    /// Ends all partitions that were caused by [`Cluster::isolate`] or by isolating a mirror.
     pub fn heal(&self) {
         self.links.heal();
         #[cfg(all(feature = "connect", feature = "http"))]
         self.mirrors.heal();
     }
 
-    /// Delays every sync of a member's disk by `each_sync`. The delay applies until another call changes it.
+    /// Delays every fsync of a member's disk by `each_sync`. The delay applies until another call changes it.
     pub fn slow_disk(&self, member: usize, each_sync: Duration) {
         if let Some(process) = self.process(member) {
-            process.disk.set_delay(each_sync);
+            process.disk.set_syncs(Syncs::Delayed(each_sync));
         }
     }
 
@@ -349,10 +360,6 @@ impl Cluster {
         self.member(member).process.lock().clone()
     }
 
-    fn path(&self, member: usize) -> PathBuf {
-        self.directory.path().join(name(member))
-    }
-
     /// Starts a member and returns its store. If `joins` is set, it joins the running cluster as a new
     /// member.
     fn open(&self, member: usize, joins: bool) -> Result<Store, Error> {
@@ -361,8 +368,8 @@ impl Cluster {
         // A restarted member keeps its disk delay, and finds the cluster in the same way as before.
         let before = self.process(member);
         let has_joined = joins || before.as_ref().is_some_and(|before| before.has_joined);
-        let delay = before.map_or(Duration::ZERO, |before| before.disk.delay());
-        let disk = MemberDisk::open(self.path(member), delay)?;
+        let disk = FaultyDisk::open(&self.path(member))?;
+        disk.set_syncs(before.map_or(Syncs::Normal, |before| before.disk.syncs()));
 
         let builder = (self.configure)(Store::builder()).member(name(member)).listen("127.0.0.1:0");
         let builder = builder.advertise(address(member));
@@ -389,6 +396,31 @@ impl Cluster {
         #[cfg(all(feature = "connect", feature = "http"))]
         self.mirrors.mark_started(member, &store)?;
         Ok(store)
+    }
+}
+
+/// Access for Spinney's own tests. Like [`internals`], these methods are not part of the API.
+#[doc(hidden)]
+impl Cluster {
+    /// Returns the data directory of a member.
+    pub fn path(&self, member: usize) -> PathBuf {
+        self.directory.path().join(name(member))
+    }
+
+    /// Returns the disk of a member. A restart replaces it.
+    pub fn disk(&self, member: usize) -> FaultyDisk {
+        self.process(member).expect("the member has started").disk
+    }
+
+    /// Returns the network between the members.
+    pub fn links(&self) -> &Links {
+        &self.links
+    }
+
+    /// Returns the stores of the members that were neither stopped nor killed.
+    pub fn running(&self) -> impl Iterator<Item = Store> {
+        let processes = (0..self.count()).filter_map(|member| self.process(member));
+        processes.filter(|process| process.disk.is_attached()).map(|process| process.store)
     }
 }
 

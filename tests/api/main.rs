@@ -21,7 +21,7 @@ mod locks;
 mod manual;
 #[path = "../support/model/mod.rs"]
 mod model;
-#[cfg(all(feature = "connect", feature = "http"))]
+#[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
 mod on_mirror;
 mod paths;
 mod problems;
@@ -50,7 +50,7 @@ fn any_store() -> spinney::Store {
 /// Like [`any_store`], but opens the store with `builder`. For a mirror, `builder` configures the member behind it.
 fn any_store_with(builder: spinney::Builder) -> spinney::Store {
     let store = builder.open().unwrap();
-    #[cfg(all(feature = "connect", feature = "http"))]
+    #[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
     if std::env::var_os(on_mirror::VARIABLE).is_some() {
         return on_mirror::mirror_for_this_test(store);
     }

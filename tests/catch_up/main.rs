@@ -1,6 +1,6 @@
 //! A member catches up by a snapshot, because the others have reclaimed the log that it needs. The receiver and the
 //! sender both crash during the transfer.
-#![cfg(feature = "cluster")]
+#![cfg(feature = "testing")]
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod process;
@@ -40,7 +40,7 @@ fn a_member_that_was_away_catches_up_though_the_log_is_gone_and_both_ends_crash(
 
     // The receiver crashes during the transfer.
     for member in [leader, other] {
-        members.links.line(member, away).delay(DELAY);
+        members.links.link(member, away).delay(DELAY);
     }
     let whole = members.snapshot_bytes(leader);
     members.begin_start(away);

@@ -7,11 +7,11 @@ use std::process::ChildStdin;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use spinney::testing::internals::Links;
 use spinney::{Error, Store};
 
 use crate::support::launcher::Process;
-use crate::support::links::Links;
-use crate::support::members::{Members, spawned_member};
+use crate::support::member_builders::{MemberBuilders, spawned_member};
 use crate::support::{retry_while_locked, wait_until};
 
 /// Size of the log that triggers a snapshot.
@@ -51,7 +51,7 @@ pub(crate) struct Facts {
 pub(crate) struct Processes {
     running: Vec<Option<Running>>,
     pub(crate) links: Links,
-    members: Members,
+    members: MemberBuilders,
 }
 
 struct Running {
@@ -62,9 +62,13 @@ struct Running {
 
 impl Processes {
     pub(crate) fn start() -> Self {
-        let mut members = Members::prepare(3, |builder| builder);
+        let mut members = MemberBuilders::new(3, |builder| builder);
+        let (links, proxies) = Links::between(&members.listening).unwrap();
+        for ((_, address), proxy) in members.peers.iter_mut().zip(proxies) {
+            *address = proxy.to_string();
+        }
         let running = (0..3).map(|_| None).collect();
-        let mut processes = Self { links: members.link(), members, running };
+        let mut processes = Self { links, members, running };
         (0..3).for_each(|member| processes.start_member(member));
         processes
     }

@@ -10,8 +10,8 @@ use tempfile::TempDir;
 
 use crate::own::{Outcome, run};
 use crate::servers::{LONG_TIMEOUTS, spinney};
+use crate::support::cluster::start_cluster;
 use crate::support::directories::files_in;
-use crate::support::members::Members;
 use crate::support::{directory, retry_while_locked, small_builder};
 
 const COMMANDS: [&str; 4] = ["get /app/port", "ls /app", "set /app/port 1", "rm /app/port"];
@@ -143,19 +143,19 @@ fn a_directory_in_use_is_refused() {
 
 #[test]
 fn the_directory_of_a_member_is_only_read() {
-    let members = Members::start(2);
-    members.store(0).set("/a", 1).unwrap();
+    let cluster = start_cluster(2, |builder| builder);
+    cluster.store(0).set("/a", 1).unwrap();
     // A later entry records that the first one is committed.
-    members.store(0).set("/b", 2).unwrap();
-    members.running().for_each(Store::close);
+    cluster.store(0).set("/b", 2).unwrap();
+    (0..2).for_each(|member| cluster.stop(member));
 
-    let before = files_in(members.path(0));
+    let before = files_in(&cluster.path(0));
     for words in ["set /a 2", "rm /a"] {
-        assert_refused(members.path(0), words, "it belongs to a cluster; to write to a cluster");
+        assert_refused(&cluster.path(0), words, "it belongs to a cluster; to write to a cluster");
     }
-    let (code, out, err) = offline(members.path(0), "get /a");
+    let (code, out, err) = offline(&cluster.path(0), "get /a");
     assert!(code == 0 && out == "1\n" && err.contains("index"), "{out}{err}");
-    assert!(files_in(members.path(0)) == before);
+    assert!(files_in(&cluster.path(0)) == before);
 }
 
 #[test]

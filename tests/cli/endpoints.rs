@@ -11,8 +11,8 @@ use serde_json::json;
 use crate::own::{Outcome, good, on, run};
 use crate::servers::{LONG_TIMEOUTS, Server, servers, spinney};
 use crate::support::launcher::{Launch as _, Process};
-use crate::support::proxy::Proxy;
 use crate::support::wait_until;
+use spinney::testing::internals::Proxy;
 
 const LEFT_BEHIND: &str = "HTTP/1.1 503 X\r\nX-Spinney-Left-Behind: true\r\n\r\n\
     {\"errorCode\":300,\"message\":\"Raft Internal Error\",\"cause\":\"the disk is full\",\"index\":0}";

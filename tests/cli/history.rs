@@ -10,8 +10,8 @@ use spinney::http::{Running, Server as HttpServer};
 use crate::own::{good, run};
 use crate::servers::{Server, spinney};
 use crate::support::addresses::{free_address, listener, unique_host};
+use crate::support::cluster::start_cluster;
 use crate::support::launcher::{Launch as _, Process};
-use crate::support::members::Members;
 use crate::support::transcripts::transcript;
 use crate::support::wait_until;
 
@@ -192,16 +192,16 @@ pub(crate) fn serve(store: &Store) -> (Running, String) {
 #[test]
 fn the_transcript_about_the_state_of_settings_is_correct() {
     type App = BTreeMap<String, BTreeMap<String, u32>>;
-    let members = Members::start(2);
-    members.store(0).set("/app/limits/free", 100).unwrap();
-    let guarded = members.store(0).settings::<App>("/app").guard().start().wait().unwrap();
-    let other = members.store(1).settings::<App>("/app").start().wait().unwrap();
-    members.store(1).set("/app/limits/free", "many").unwrap();
+    let cluster = start_cluster(2, |builder| builder);
+    cluster.store(0).set("/app/limits/free", 100).unwrap();
+    let guarded = cluster.store(0).settings::<App>("/app").guard().start().wait().unwrap();
+    let other = cluster.store(1).settings::<App>("/app").start().wait().unwrap();
+    cluster.store(1).set("/app/limits/free", "many").unwrap();
     wait_until("both members report the problem", || {
         let states = other.members().unwrap();
         states.iter().filter(|state| state.problem.is_some() && state.is_reachable).count() == 2
     });
-    let (_server, url) = serve(members.store(1));
+    let (_server, url) = serve(&cluster.store(1));
     play("docs/guides/settings.md", "See the active settings of each replica", &url, |text| {
         without_numbers(&text.replace("web-", "n"))
     });

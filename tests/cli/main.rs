@@ -3,7 +3,7 @@
 //!
 //! A test belongs here if it starts the program.
 //!
-//! `UPDATE_SESSIONS=1 cargo test --features cli --test cli -- --include-ignored` records the sessions of
+//! `UPDATE_SESSIONS=1 cargo test --all-features --test cli -- --include-ignored` records the sessions of
 //! etcdctl with etcd again. Both must be installed.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]

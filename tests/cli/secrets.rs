@@ -8,8 +8,8 @@ use crate::history::{serve, without_numbers};
 use crate::own::run;
 use crate::servers::spinney;
 use crate::skipped;
+use crate::support::cluster::start_cluster;
 use crate::support::http_client::Client;
-use crate::support::members::Members;
 use crate::support::run::Run as _;
 use crate::support::transcripts::transcript;
 use crate::support::{directory, wait_until};
@@ -152,15 +152,15 @@ fn the_transcript_about_origins_is_correct() {
         let text = String::from_utf8(test.run().stdout).unwrap();
         return assert!(text.contains("ok. 1 passed"), "{text}");
     }
-    let members = Members::start(2);
+    let cluster = start_cluster(2, |builder| builder);
     for (name, value) in [("url", "postgres://db"), ("timout", "5s"), ("password", "hunter2")] {
-        crate::support::retry_while_locked(|| members.store(0).set(format!("/app/db/{name}"), value))
+        crate::support::retry_while_locked(|| cluster.store(0).set(format!("/app/db/{name}"), value))
             .unwrap();
     }
     let start =
-        |n: usize| members.store(n).settings::<App>("/app").environment(&format!("WEB{}", n + 1)).start();
+        |n: usize| cluster.store(n).settings::<App>("/app").environment(&format!("WEB{}", n + 1)).start();
     let apps = [start(0).wait().unwrap(), start(1).wait().unwrap()];
-    let (_server, url) = serve(members.store(0));
+    let (_server, url) = serve(&cluster.store(0));
     let mut terminal = spinney();
     terminal.env("NO_COLOR", "1");
     let plain = |text: &str| without_numbers(&text.replace("web-", "n"));

@@ -7,18 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::addresses::initial_members;
-use crate::support::members::Members;
-use crate::support::proxy::Proxy;
+use crate::support::member_builders::MemberBuilders;
 use crate::support::{directory, wait_until, with_small_sizes};
 use spinney::internals::entry::{HardState, LogAppend};
 use spinney::internals::wal::{FileDisk, Recovery, Wal, WalConfig};
+use spinney::testing::internals::Proxy;
 use spinney::{Builder, ClusterId, Error, Identity, MemberId, Store, Term};
 
 type Peers = [(String, String)];
 
 /// Initial members with small logs, not started yet.
-fn prepare(count: usize) -> Members {
-    Members::prepare(count, |builder| with_small_sizes(builder).request_timeout(Duration::from_secs(1)))
+fn prepare(count: usize) -> MemberBuilders {
+    MemberBuilders::new(count, |builder| with_small_sizes(builder).request_timeout(Duration::from_secs(1)))
 }
 
 /// Options of the `n`th initial member of `peers`, with its directory at `path`.

@@ -5,20 +5,20 @@ use std::time::Duration;
 
 use spinney::{Builder, Error, Store};
 
-use crate::support::members::Members;
+use crate::support::member_builders::MemberBuilders;
 use crate::support::{retry_while_locked, small_builder, wait_until, with_small_sizes};
 
 const LONG: Duration = Duration::from_secs(60);
 
 /// Three members that are not started yet. The first has run alone, and has written `/app/a`.
-fn after_one_process() -> Members {
-    let members = Members::prepare(3, with_small_sizes);
+fn after_one_process() -> MemberBuilders {
+    let members = MemberBuilders::new(3, with_small_sizes);
     small_builder().dir(members.path(0)).member("n1").open().unwrap().set("/app/a", 1).unwrap();
     members
 }
 
 /// Starts the second and the third member, which begin a cluster without the first.
-fn begin_without_first(members: &Members) -> [Store; 2] {
+fn begin_without_first(members: &MemberBuilders) -> [Store; 2] {
     let others = [1, 2].map(|n| members.open(n));
     wait_until("two of three begin a cluster", || others.iter().all(|store| store.set("/b", 1).is_ok()));
     others
@@ -147,12 +147,12 @@ fn members_that_wait_for_their_peers_name_the_missing_one_and_begin_no_cluster()
 
 #[test]
 fn a_new_member_joins_with_a_longer_list_unless_its_token_or_secret_or_the_names_differ() {
-    let mut members = Members::prepare(5, |builder| {
+    let mut members = MemberBuilders::new(5, |builder| {
         with_small_sizes(builder).secret("the secret of the cluster").wait_for_peers(LONG)
     });
     let added = members.peers.split_off(3);
-    members.start_all();
-    wait_until("all members write", || members.running().all(|store| store.set("/a", 1).is_ok()));
+    let stores = members.open_all();
+    wait_until("all members write", || stores.iter().all(|store| store.set("/a", 1).is_ok()));
     members.peers.extend(added);
 
     let assert_stays_out = |builder: Builder| {
@@ -167,11 +167,11 @@ fn a_new_member_joins_with_a_longer_list_unless_its_token_or_secret_or_the_names
     }
     assert_stays_out(members.builder(3));
     members.peers = listed;
-    assert_eq!(members.cluster(0).members().len(), 3);
+    assert_eq!(stores[0].cluster().unwrap().members().len(), 3);
 
     let joined = [3, 4].map(|n| retry_while_locked(|| members.builder(n).open()).unwrap());
     wait_until("both have the data", || joined.iter().all(|store| store.get("/a").is_ok()));
-    wait_until("five members", || members.cluster(0).members().len() == 5);
+    wait_until("five members", || stores[0].cluster().unwrap().members().len() == 5);
 }
 
 #[test]

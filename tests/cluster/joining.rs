@@ -8,7 +8,7 @@ use spinney::{Builder, Error, Store};
 
 use crate::refusal;
 use crate::support::addresses::free_addresses;
-use crate::support::members::Members;
+use crate::support::cluster::{start_cluster, wait_for_leader};
 use crate::support::{directory, in_own_process, small_builder, thread_count, wait_until, with_small_sizes};
 
 /// Timeout of requests that must succeed, also on a busy machine.
@@ -31,19 +31,19 @@ fn count(store: &Store) -> usize {
 #[ignore = "long"]
 fn the_leader_protects_a_running_member_that_the_asked_one_does_not_reach() {
     // With this election timeout, the leader stays, and a busy machine does not make a member look silent.
-    let mut members = Members::prepare(3, |builder| {
+    let cluster = start_cluster(3, |builder| {
         with_small_sizes(builder).election_timeout(Duration::from_secs(3), Duration::from_secs(4))
     });
-    let links = members.link();
-    members.start_all();
-    let leader = members.leader();
+    let leader = wait_for_leader(&cluster);
     let (asked, running) = ((leader + 1) % 3, (leader + 2) % 3);
-    links.lines(&[asked], &[running]).for_each(|line| line.freeze());
-    wait_until("the connection ends", || !members.cluster(asked).members()[running].is_reachable);
+    cluster.links().link(asked, running).freeze();
+    wait_until("the connection ends", || {
+        !cluster.store(asked).cluster().unwrap().members()[running].is_reachable
+    });
     let root = directory();
-    let copy = member(root.path(), &members.peers[running].0).join(address(members.store(asked)));
+    let copy = member(root.path(), &format!("n{}", running + 1)).join(address(&cluster.store(asked)));
     assert!(refusal(&copy).contains("belongs to a member that is running"));
-    members.store(running).set("/a", 1).unwrap();
+    cluster.store(running).set("/a", 1).unwrap();
 }
 
 #[test]

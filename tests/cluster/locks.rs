@@ -14,7 +14,7 @@ use spinney::{Builder, Error, Key, Lock, Loss, Store};
 
 use crate::start_three;
 use crate::support::launcher::{Process, signal_process};
-use crate::support::members::{Members, spawned_member};
+use crate::support::member_builders::{MemberBuilders, spawned_member};
 use crate::support::{make_leader, now, quick_and_long, retry_while_locked, wait_until};
 
 /// Timeout of waits that must end earlier.
@@ -206,7 +206,7 @@ struct Contender(Process);
 
 impl Contender {
     /// Starts member `n`. It sends each loss of a lock to `losses`.
-    fn start(members: &Members, n: usize, losses: &Sender<String>) -> Self {
+    fn start(members: &MemberBuilders, n: usize, losses: &Sender<String>) -> Self {
         let mut process = members.spawn(n, "locks::frozen_and_killed_processes_are_replaced_and_fenced");
         let lines = BufReader::new(process.stderr.take().unwrap()).lines().map_while(Result::ok);
         let losses = losses.clone();
@@ -275,12 +275,11 @@ fn frozen_and_killed_processes_are_replaced_and_fenced() {
     if let Some((n, builder)) = spawned_member() {
         return contend(&format!("n{}", n + 1), &builder);
     }
-    let mut members = Members::prepare(3, |builder| builder);
+    let members = MemberBuilders::new(3, |builder| builder);
     let (sender, losses) = channel();
     // This process is the first member, and only observes.
     let mut contenders = [1, 2].map(|n| Contender::start(&members, n, &sender));
-    members.start_member(0);
-    let store = members.store(0);
+    let store = members.open(0);
     let work = store.watch("/work").recursive().start().unwrap();
     let observer = thread::spawn(move || {
         let mut newest: BTreeMap<Key, (u64, String)> = BTreeMap::new();
@@ -333,7 +332,7 @@ fn frozen_and_killed_processes_are_replaced_and_fenced() {
     }
     wait_until("the last process is back", || ["n2", "n3"].into_iter().all(is_registered));
     drop(contenders);
-    drop(members);
+    drop(store);
     assert_eq!(observer.join().unwrap(), CONTESTED.len());
     told.extend(losses.try_iter());
     let count = told.len();

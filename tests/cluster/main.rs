@@ -39,10 +39,7 @@ use std::time::Duration;
 use spinney::testing::Cluster;
 use spinney::{Builder, Error, Store};
 
-/// Starts `members` members with the options that `configure` adds.
-fn start_cluster(members: usize, configure: impl Fn(Builder) -> Builder + Send + Sync + 'static) -> Cluster {
-    Cluster::start_with(members, move |builder| configure(support::with_quick_sizes(builder))).unwrap()
-}
+use support::cluster::start_cluster;
 
 /// Sets an election timeout that no pause of a busy machine reaches, for tests in which the leader must stay.
 fn with_steady_leader(builder: Builder) -> Builder {

@@ -6,13 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::start_three;
-use crate::support::addresses::is_free;
-use crate::support::members::Members;
+use crate::support::addresses::listener;
+use crate::support::cluster::{
+    grow_to_three, restart, restart_without_the_last, start_cluster, wait_for_leader,
+};
+use crate::support::member_builders::MemberBuilders;
 use crate::support::quick_and_long;
-use crate::support::slow_disk::{DiskControl, SlowDisk, Syncs};
 use crate::support::{directory, in_own_process, now, store_threads, wait_until, with_quick_sizes};
 use spinney::internals::net::{self, Endpoint, LocalIdentity, Priority};
 use spinney::internals::{BootId, open_on};
+use spinney::testing::internals::{FaultyDisk, Syncs};
 use spinney::{Builder, Error, Event, MemberId, Rejection, Store};
 use tempfile::TempDir;
 
@@ -41,20 +44,20 @@ fn a_write_by_one_member_reaches_all() {
 
 #[test]
 fn the_index_can_be_raised_once_all_members_support_it() {
-    let mut trio = Members::grow_from_one(3);
-    trio.restart_without_the_last();
+    let cluster = grow_to_three();
+    restart_without_the_last(&cluster);
     let raise = |store: &Store| store.txn().set("/a", "1").advance_index(5_000).commit();
-    wait_until("only the third member is missing", || match raise(trio.store(1)) {
+    wait_until("only the third member is missing", || match raise(&cluster.store(1)) {
         Err(Error::NotUpgraded { member }) => member == "n3",
         other => panic!("{other:?}"),
     });
-    assert!(trio.store(1).get_latest("/a").is_err());
+    assert!(cluster.store(1).get_latest("/a").is_err());
 
-    trio.start_member(2);
-    wait_until("all members are connected", || raise(trio.store(1)).is_ok());
+    restart(&cluster, 2);
+    wait_until("all members are connected", || raise(&cluster.store(1)).is_ok());
     let watches: Vec<_> =
-        trio.running().map(|store| store.watch("/a").since(5_001).start().unwrap()).collect();
-    assert_eq!(trio.store(2).set("/a", "2").unwrap().index().get(), 5_001);
+        cluster.running().map(|store| store.watch("/a").since(5_001).start().unwrap()).collect();
+    assert_eq!(cluster.store(2).set("/a", "2").unwrap().index().get(), 5_001);
     for watch in &watches {
         let event = watch.recv_timeout(TIMEOUT).unwrap();
         assert_eq!(event.change().expect("no change was missed").index().get(), 5_001);
@@ -64,11 +67,11 @@ fn the_index_can_be_raised_once_all_members_support_it() {
 /// Such a cluster refuses earlier versions, so it need not know the version of a member that is down.
 #[test]
 fn a_cluster_that_was_created_together_uses_new_commands_while_a_member_is_down() {
-    let mut trio = Members::start(3);
-    wait_until("the cluster has begun", || trio.store(0).set("/a", 1).is_ok());
-    trio.restart_without_the_last();
+    let cluster = start_cluster(3, |builder| builder);
+    wait_until("the cluster has begun", || cluster.store(0).set("/a", 1).is_ok());
+    restart_without_the_last(&cluster);
     wait_until("the index is raised", || {
-        trio.store(0).txn().set("/a", 2).advance_index(5_000).commit().is_ok()
+        cluster.store(0).txn().set("/a", 2).advance_index(5_000).commit().is_ok()
     });
 }
 
@@ -113,10 +116,10 @@ fn wait_for_voters(store: &Store, count: usize) {
 /// options, which has the name already.
 #[test]
 fn a_store_that_becomes_a_member_publishes_its_name() {
-    let (directory, control) = (directory(), Arc::<DiskControl>::default());
+    let directory = directory();
     drop(Store::open(directory.path()).unwrap());
-    control.set(Syncs::Delayed(Duration::from_millis(50)));
-    let disk = SlowDisk::open(directory.path(), control);
+    let disk = FaultyDisk::open(directory.path()).unwrap();
+    disk.set_syncs(Syncs::Delayed(Duration::from_millis(50)));
     let store = open_on(Arc::new(disk), Store::builder().member("n1").listen("127.0.0.1:0")).unwrap();
     wait_until("the name of the member", || store.cluster().unwrap().members()[0].name == "n1");
 }
@@ -153,25 +156,22 @@ quick_and_long!(a_leader_that_closes_during_a_membership_change_leaves_a_working
 
 #[test]
 fn messages_that_cannot_be_decoded_are_counted_and_ignored() {
-    let mut trio = Members::start(3);
-    let leader = trio.leader();
+    let cluster = start_cluster(3, |builder| builder);
+    let leader = wait_for_leader(&cluster);
     let victim = (leader + 1) % 3;
     let other = 3 - leader - victim;
-    let store = trio.stores[other].take().unwrap();
-    let (cluster, me) = (store.cluster().unwrap().id(), MemberId::new(other as u64 + 1));
-    let place = store.cluster().unwrap().address();
-    drop(store);
-    wait_until("a free address", || is_free(place));
+    let (id, me) =
+        (cluster.store(other).cluster().unwrap().id(), cluster.store(other).cluster().unwrap().member_id());
+    cluster.stop(other);
 
     // In its place, this endpoint connects as the same member and sends messages that cannot be decoded.
-    let identity = LocalIdentity { cluster, member: me, boot: BootId::new(u64::MAX) };
+    let identity = LocalIdentity { cluster: id, member: me, boot: BootId::new(u64::MAX) };
     let options = net::NetConfig::new(now);
-    let (endpoint, _events) =
-        Endpoint::start(TcpListener::bind(place).unwrap(), identity, None, options, || {}).unwrap();
+    let (endpoint, _events) = Endpoint::start(listener(), identity, None, options, || {}).unwrap();
     let to = MemberId::new(victim as u64 + 1);
-    let address = trio.store(victim).cluster().unwrap().address().to_string();
+    let address = cluster.store(victim).cluster().unwrap().address().to_string();
     endpoint.set_peers(&[(to, vec![address])].into());
-    let rejected = || trio.store(victim).cluster().unwrap().rejected_connections();
+    let rejected = || cluster.store(victim).cluster().unwrap().rejected_connections();
     wait_until("the messages are counted", || {
         let _ = endpoint.send(to, Priority::Data, vec![0xff; 40]);
         rejected().iter().any(|one| one.rejection == Rejection::Nonsense && one.count >= 3)
@@ -179,7 +179,7 @@ fn messages_that_cannot_be_decoded_are_counted_and_ignored() {
     let rejected = rejected();
     let nonsense = rejected.iter().find(|one| one.rejection == Rejection::Nonsense).unwrap();
     assert_eq!(nonsense.first, format!("member {me}: a message that this version does not understand"));
-    trio.store(victim).set("/a", "1").unwrap();
+    cluster.store(victim).set("/a", "1").unwrap();
     endpoint.stop();
 }
 
@@ -191,28 +191,26 @@ fn closed_members_leave_no_thread_and_no_open_file() {
         return;
     }
     let files = || Path::new("/proc/self/fd").read_dir().unwrap().count();
-    let mut trio = Members::start(3);
+    // `testing::Cluster` has threads and sockets of its own.
+    let members = MemberBuilders::new(3, |builder| builder);
     for n in 0..3 {
-        let leader = trio.leader();
-        trio.store(leader).set("/n", n.to_string()).unwrap();
-        let watch = trio.store(n % 3).watch("/").start().unwrap();
-        drop(trio.store((n + 1) % 3).put("/under-way").value("x").submit());
-        for store in &mut trio.stores {
-            *store = None;
-        }
+        let stores = members.open_all();
+        stores[n].set("/n", n.to_string()).unwrap();
+        let watch = stores[n].watch("/").start().unwrap();
+        drop(stores[(n + 1) % 3].put("/under-way").value("x").submit());
+        drop(stores);
         assert!(watch.iter().count() < 100, "the watch ends");
         drop(watch);
         // A joined thread is still listed for a moment.
         wait_until("all threads have ended", || store_threads().is_empty());
         assert!(files() < 20, "{}", files());
-        trio.start_all();
     }
 }
 
 /// The listener stands for the copy that a child process has until it runs its own program.
 #[test]
 fn a_member_waits_a_moment_for_an_address_that_is_in_use() {
-    let members = Members::prepare(1, |builder| builder);
+    let members = MemberBuilders::new(1, |builder| builder);
     let listener = TcpListener::bind(members.listening[0]).unwrap();
     let refused = members.builder(0).open().unwrap_err();
     assert!(matches!(refused, Error::InvalidSetting { setting: "listen", .. }), "{refused:?}");

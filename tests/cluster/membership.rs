@@ -4,10 +4,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::support::addresses::{free_addresses, is_free};
-use crate::support::links::Links;
-use crate::support::members::Members;
+use crate::support::cluster::{start_cluster, wait_for_leader};
 use crate::support::{directory, wait_until, with_quick_sizes};
-use crate::{refusal, start_cluster, with_steady_leader};
+use crate::{refusal, with_steady_leader};
 use spinney::{Builder, Error, LeaderError, MemberId, NetError, Store};
 use tempfile::TempDir;
 
@@ -240,16 +239,6 @@ fn a_cluster_with_authentication_takes_members_that_know_the_secret() {
     assert!(second.get("/_spinney/auth/enabled").is_ok());
 }
 
-/// Three members with controlled links. A change waits for its result until `request_timeout`.
-fn linked(request_timeout: Duration) -> (Links, Members) {
-    // The election timeout is long, so that a blocked leader is not replaced before the change is requested.
-    let mut members =
-        Members::prepare(3, move |builder| with_steady_leader(builder).request_timeout(request_timeout));
-    let links = members.link();
-    members.start_all();
-    (links, members)
-}
-
 fn is_unknown<T>(outcome: &Result<T, Error>) -> bool {
     matches!(outcome, Err(Error::Unavailable { may_have_applied: true, .. }))
 }
@@ -259,20 +248,24 @@ fn is_unknown<T>(outcome: &Result<T, Error>) -> bool {
 #[ignore = "long"]
 fn a_change_without_a_response_from_the_leader_may_have_been_made() {
     // The result is unknown because the response is lost, not because of a timeout.
-    let (links, trio) = linked(Duration::from_secs(60));
-    let leader = trio.leader();
+    // The election timeout is long, so that a blocked leader is not replaced before the change is requested.
+    let cluster =
+        start_cluster(3, |builder| with_steady_leader(builder).request_timeout(Duration::from_secs(60)));
+    let leader = wait_for_leader(&cluster);
     let (asked, third) = ((leader + 1) % 3, (leader + 2) % 3);
-    let absent = trio.cluster(leader).add("n4", ["127.0.0.1:1"]).unwrap();
-    wait_until("all members have the change", || (0..3).all(|n| trio.cluster(n).members().len() == 4));
+    let absent = cluster.store(leader).cluster().unwrap().add("n4", ["127.0.0.1:1"]).unwrap();
+    wait_until("all members have the change", || {
+        (0..3).all(|n| cluster.store(n).cluster().unwrap().members().len() == 4)
+    });
 
-    links.line(leader, asked).freeze();
+    cluster.links().link(leader, asked).freeze();
     let outcome = std::thread::scope(|scope| {
-        let asking = scope.spawn(|| trio.cluster(asked).remove(absent));
-        wait_until("the member is removed", || trio.cluster(third).members().len() == 3);
-        wait_until("the leader is lost", || trio.cluster(asked).leader().is_none());
-        links.heal();
+        let asking = scope.spawn(|| cluster.store(asked).cluster().unwrap().remove(absent));
+        wait_until("the member is removed", || cluster.store(third).cluster().unwrap().members().len() == 3);
+        wait_until("the leader is lost", || cluster.store(asked).cluster().unwrap().leader().is_none());
+        cluster.heal();
         asking.join().unwrap()
     });
     assert!(is_unknown(&outcome) || outcome.is_ok(), "{outcome:?}");
-    wait_until("the change arrives", || trio.cluster(asked).members().len() == 3);
+    wait_until("the change arrives", || cluster.store(asked).cluster().unwrap().members().len() == 3);
 }

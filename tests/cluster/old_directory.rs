@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use crate::support::members::Members;
+use crate::support::member_builders::MemberBuilders;
 use crate::support::{wait_until, with_small_sizes};
 
 #[test]
 fn a_member_of_a_replaced_cluster_says_how_to_join_the_new_one() {
-    let mut members =
-        Members::prepare(3, |builder| with_small_sizes(builder).request_timeout(Duration::from_millis(500)));
-    members.start_all();
-    wait_until("a leader", || members.store(0).set("/a", "1").is_ok());
-    wait_until("all members have the key", || members.running().all(|store| store.get("/a").is_ok()));
-    members.stores.iter_mut().for_each(|store| *store = None);
+    let members = MemberBuilders::new(3, |builder| {
+        with_small_sizes(builder).request_timeout(Duration::from_millis(500))
+    });
+    let stores = members.open_all();
+    wait_until("a leader", || stores[0].set("/a", "1").is_ok());
+    wait_until("all members have the key", || stores.iter().all(|store| store.get("/a").is_ok()));
+    drop(stores);
     members.lose_disk(0);
     let name = members.peers[0].0.clone();
     let replaced = with_small_sizes(spinney::Store::builder()).dir(members.path(0)).member(name);

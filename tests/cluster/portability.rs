@@ -4,7 +4,7 @@ use std::process::Command;
 
 use spinney::testing::Cluster;
 
-use crate::support::members::Members;
+use crate::support::member_builders::MemberBuilders;
 use crate::support::run::Run as _;
 use crate::support::{directory, this_program};
 
@@ -50,7 +50,7 @@ fn members_start_with_one_loopback_address() {
         let scratch = directory();
         return pass_in(&mut this_program::command_with_preloaded(ONE_LOOPBACK_ADDRESS, scratch.path()));
     }
-    Members::start(3).store(0).set("/a", "1").unwrap();
+    MemberBuilders::new(3, |builder| builder).open_all()[0].set("/a", "1").unwrap();
 }
 
 /// The standard library refers to `statx` weakly, which `nm` shows as `w` instead of `U`.

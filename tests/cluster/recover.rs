@@ -6,33 +6,27 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::members::Members;
+use crate::support::cluster::{start_cluster, wait_for_leader};
+use crate::support::member_builders::MemberBuilders;
 use crate::support::{backup_of, directory, retry_while_locked, wait_until, with_small_sizes};
 use spinney::internals::entry::{EntryId, HardState, LogAppend, LogPosition};
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, WalConfig};
 use spinney::internals::{open_on, recover_cluster_on};
+use spinney::testing::Cluster;
 use spinney::{
     BackupInfo, Builder, ClusterRecovery, Error, Event, Index, RESTORE_INDEX_JUMP, Store, WalError,
 };
 
 /// Three initial members with small logs, not started yet.
-fn trio() -> Members {
-    Members::prepare(3, |builder| with_small_sizes(builder).request_timeout(Duration::from_secs(2)))
+fn trio() -> MemberBuilders {
+    MemberBuilders::new(3, |builder| with_small_sizes(builder).request_timeout(Duration::from_secs(2)))
 }
 
 /// Options of a member that has run before, without the setting `peers`.
-fn without_peers(members: &Members, n: usize) -> Builder {
+fn without_peers(members: &MemberBuilders, n: usize) -> Builder {
     let (name, address) = &members.peers[n];
     let builder = with_small_sizes(Store::builder()).dir(members.path(n)).member(name).listen(address);
     builder.request_timeout(Duration::from_secs(2))
-}
-
-/// Opens all members, and waits until they have a leader.
-fn open_all(members: &Members) -> Vec<Store> {
-    let stores: Vec<_> = (0..3).map(|n| members.open(n)).collect();
-    let knows_leader = |store: &Store| store.cluster().unwrap().leader().is_some();
-    wait_until("a leader", || stores.iter().all(knows_leader));
-    stores
 }
 
 fn read_directory(path: &Path) -> Result<ClusterRecovery, Error> {
@@ -49,7 +43,7 @@ fn content(store: &Store) -> Vec<(String, String)> {
 #[ignore = "long"]
 fn a_recovered_cluster_has_the_data_and_refuses_the_lost_members() {
     let trio = trio();
-    let stores = open_all(&trio);
+    let stores = trio.open_all();
     (0..40).for_each(|n| drop(stores[n % 3].set(format!("/n/{n:02}"), n).unwrap()));
     stores[1].put("/short").value("1").ttl(Duration::from_secs(3600)).send().unwrap();
     stores[2].get_latest("/short").unwrap();
@@ -89,18 +83,10 @@ fn a_recovered_cluster_has_the_data_and_refuses_the_lost_members() {
     assert!(matches!(retry_while_locked(|| Store::open(trio.path(1))), Err(Error::Stopped { .. })));
 }
 
-/// Three initial members, not started yet. Their election timeout is long, so that a leader without a
-/// majority does not step down and truncate its log during the test.
-fn trio_with_long_election_timeout() -> Members {
-    Members::prepare(3, |builder| crate::with_steady_leader(with_small_sizes(builder)))
-}
-
-/// Commits `/n/agreed`, and closes the followers. Returns the leader's number and its store.
-fn leader_without_followers(trio: &Members) -> (usize, Store) {
-    let mut stores = open_all(trio);
-    stores[0].set("/n/agreed", "1").unwrap();
-    let leader = stores[0].cluster().unwrap().leader().unwrap().get() as usize - 1;
-    (leader, stores.remove(leader))
+/// Starts three members. Their election timeout is long, so that a leader without a quorum does not step down
+/// and truncate its log during the test.
+fn start_with_steady_leader() -> Cluster {
+    start_cluster(3, |builder| crate::with_steady_leader(with_small_sizes(builder)))
 }
 
 /// Waits until a file of the data directory at `path` contains the key.
@@ -113,18 +99,21 @@ fn wait_until_on_disk(path: &Path, key: &str) {
 
 #[test]
 fn recovery_keeps_entries_that_are_not_known_to_be_committed() {
-    let trio = trio_with_long_election_timeout();
-    let (leader, remaining) = leader_without_followers(&trio);
+    let cluster = start_with_steady_leader();
+    cluster.store(0).set("/n/agreed", "1").unwrap();
+    let leader = wait_for_leader(&cluster);
+    (1..3).for_each(|n| cluster.stop((leader + n) % 3));
+    let remaining = cluster.store(leader);
     let unknown = remaining.put("/n/unknown").value("2").submit();
-    wait_until_on_disk(trio.path(leader), "/n/unknown");
+    wait_until_on_disk(&cluster.path(leader), "/n/unknown");
     assert!(remaining.get("/n/unknown").is_err());
-    drop(remaining);
+    cluster.stop(leader);
     assert!(matches!(unknown.wait(), Err(Error::Unavailable { may_have_applied: true, .. })));
 
-    let found = read_directory(trio.path(leader)).unwrap();
+    let found = read_directory(&cluster.path(leader)).unwrap();
     assert!(found.unconfirmed >= 1, "{found:?}");
     found.recover().unwrap();
-    let store = Store::open(trio.path(leader)).unwrap();
+    let store = Store::open(cluster.path(leader)).unwrap();
     let kept = content(&store);
     assert_eq!(kept, [("/n/agreed".into(), "1".into()), ("/n/unknown".into(), "2".into())]);
     assert!(store.cluster().is_none(), "it is a store without a cluster now");
@@ -134,7 +123,7 @@ fn recovery_keeps_entries_that_are_not_known_to_be_committed() {
 #[test]
 fn recovery_reports_that_acknowledged_entries_are_missing() {
     let trio = trio();
-    let stores = open_all(&trio);
+    let stores = trio.open_all();
     stores[0].set("/n/a", "1").unwrap();
     stores[1].get_latest("/n/a").unwrap();
     drop(stores);
@@ -171,7 +160,7 @@ fn recovery_reports_that_acknowledged_entries_are_missing() {
 #[ignore = "long"]
 fn reading_a_directory_changes_nothing() {
     let trio = trio();
-    let stores = open_all(&trio);
+    let stores = trio.open_all();
     (0..9).for_each(|n| drop(stores[0].set(format!("/n/{n}"), n).unwrap()));
     drop(stores);
     // An interrupted transfer leaves such a file.
@@ -186,7 +175,7 @@ fn reading_a_directory_changes_nothing() {
     let before = files();
     drop(read_directory(trio.path(0)).unwrap());
     assert!(files() == before);
-    let stores = open_all(&trio);
+    let stores = trio.open_all();
     assert_eq!(stores[0].get_latest("/n").unwrap().children().count(), 9);
     assert!(!unfinished.exists(), "opening removes the file");
 }
@@ -217,7 +206,7 @@ fn a_directory_without_a_lost_cluster_is_refused_with_the_reason() {
     is_refused(trio.path(0), "has never heard from its cluster");
 
     // A recovered directory belongs to a cluster of one, and cannot be recovered again.
-    let stores = open_all(&trio);
+    let stores = trio.open_all();
     stores[0].set("/a", "1").unwrap();
     stores[1].get_latest("/a").unwrap();
     drop(stores);
@@ -229,7 +218,7 @@ fn a_directory_without_a_lost_cluster_is_refused_with_the_reason() {
 #[test]
 fn a_damaged_directory_is_refused_and_left_unchanged() {
     let trio = trio();
-    let stores = open_all(&trio);
+    let stores = trio.open_all();
     (0..40).for_each(|n| drop(stores[0].set(format!("/n/{n}"), "x".repeat(500)).unwrap()));
     drop(stores);
     let segment = fs::read_dir(trio.path(0)).unwrap().map(|file| file.unwrap().path());
@@ -260,7 +249,7 @@ fn disk_of(path: &Path) -> SimulatedDisk {
 #[ignore = "long"]
 fn an_interrupted_recovery_leaves_the_old_or_the_new_cluster() {
     let trio = trio();
-    let stores = open_all(&trio);
+    let stores = trio.open_all();
     (0..40).for_each(|n| drop(stores[0].set(format!("/n/{n:02}"), "x".repeat(2_000)).unwrap()));
     stores[1].snapshot().unwrap();
     (40..60).for_each(|n| drop(stores[0].set(format!("/n/{n:02}"), "y".repeat(2_000)).unwrap()));
@@ -308,20 +297,19 @@ fn an_interrupted_recovery_leaves_the_old_or_the_new_cluster() {
 
 #[test]
 fn the_directory_of_any_member_can_be_read_up_to_its_commit_index() {
-    let mut trio = trio_with_long_election_timeout();
-    trio.start_all();
-    let leader = trio.leader();
-    let index = trio.store(leader).set("/n/1", "committed").unwrap().index();
+    let cluster = start_with_steady_leader();
+    let leader = wait_for_leader(&cluster);
+    let index = cluster.store(leader).set("/n/1", "committed").unwrap().index();
     let others: Vec<_> = (0..3).filter(|&n| n != leader).collect();
-    wait_until("all members have the key", || others.iter().all(|&n| trio.store(n).index() == index));
-    others.iter().for_each(|&n| trio.stores[n] = None);
+    wait_until("all members have the key", || others.iter().all(|&n| cluster.store(n).index() == index));
+    others.iter().for_each(|&n| cluster.stop(n));
     // This write has no majority.
-    drop(trio.store(leader).put("/n/2").value("not committed").submit());
-    wait_until_on_disk(trio.path(leader), "/n/2");
-    trio.stores[leader] = None;
+    drop(cluster.store(leader).put("/n/2").value("not committed").submit());
+    wait_until_on_disk(&cluster.path(leader), "/n/2");
+    cluster.stop(leader);
 
     for n in 0..3 {
-        let store = retry_while_locked(|| Store::open_read_only(trio.path(n))).unwrap();
+        let store = retry_while_locked(|| Store::open_read_only(cluster.path(n))).unwrap();
         assert_eq!(content(&store), [("/n/1".to_owned(), "committed".to_owned())]);
         let warnings = store.status().warnings;
         let extent = format!("n{}, one of 3 members, up to index {index}", n + 1);
@@ -330,7 +318,7 @@ fn the_directory_of_any_member_can_be_read_up_to_its_commit_index() {
         assert!(warnings[0].contains("may not be committed") || n != leader, "{warnings:?}");
         assert_eq!(store.backup(Vec::new()).unwrap().index, index);
         assert!(store.set("/n/3", "3").is_err());
-        assert_eq!(retry_while_locked(|| Store::verify(trio.path(n))).unwrap().index, index);
+        assert_eq!(retry_while_locked(|| Store::verify(cluster.path(n))).unwrap().index, index);
     }
 }
 
@@ -338,12 +326,12 @@ fn the_directory_of_any_member_can_be_read_up_to_its_commit_index() {
 #[test]
 #[ignore = "long"]
 fn a_restored_first_member_stays_out_of_its_running_cluster() {
-    let mut members = Members::prepare(3, |builder| builder);
-    members.start_all();
-    members.store(0).set("/n/old", "1").unwrap();
-    let backup = backup_of(members.store(0));
-    members.stores[0] = None;
-    wait_until("the others write", || members.store(1).set("/n/new", "2").is_ok());
+    let members = MemberBuilders::new(3, |builder| builder);
+    let stores = members.open_all();
+    stores[0].set("/n/old", "1").unwrap();
+    let backup = backup_of(&stores[0]);
+    stores[0].close();
+    wait_until("the others write", || stores[1].set("/n/new", "2").is_ok());
 
     // The others may happen to dial in the very first moment.
     for _ in 0..3 {
@@ -352,5 +340,5 @@ fn a_restored_first_member_stays_out_of_its_running_cluster() {
         let opened = retry_while_locked(|| without_peers(&members, 0).dir(restored.path()).open());
         assert!(matches!(opened, Err(Error::Stopped { .. })), "{opened:?}");
     }
-    wait_until("the others still write", || members.store(2).set("/n/last", "3").is_ok());
+    wait_until("the others still write", || stores[2].set("/n/last", "3").is_ok());
 }

@@ -6,29 +6,29 @@ use std::time::Duration;
 
 use spinney::{Error, Live, Node, Store};
 
-use crate::start_cluster;
-use crate::support::members::Members;
+use crate::support::cluster::{grow_to_three, restart, restart_without_the_last, start_cluster};
 use crate::support::{Random, quick_and_long, wait_until};
 
 /// A member that was never reached may run an earlier version, which cannot decode the condition.
 #[test]
 fn a_directory_is_compared_once_all_members_are_known_to_support_it() {
-    let mut trio = Members::grow_from_one(3);
-    trio.restart_without_the_last();
-    trio.store(0).set("/app/a", 1).unwrap();
-    let view = trio.store(0).view();
-    let early = trio.store(0).txn().check_unchanged("/app", &view).set("/app/a", 2).commit();
+    let cluster = grow_to_three();
+    restart_without_the_last(&cluster);
+    cluster.store(0).set("/app/a", 1).unwrap();
+    let view = cluster.store(0).view();
+    let early = cluster.store(0).txn().check_unchanged("/app", &view).set("/app/a", 2).commit();
     assert!(matches!(&early, Err(Error::NotUpgraded { member }) if member == "n3"), "{early:?}");
     // A typed value is written under a condition that all versions know.
-    let late = trio.store(0).txn().write("/app", &[1, 2]);
-    trio.store(0).set("/app/a", 2).unwrap();
+    let first = cluster.store(0);
+    let late = first.txn().write("/app", &[1, 2]);
+    cluster.store(0).set("/app/a", 2).unwrap();
     assert!(matches!(late.commit(), Err(Error::CompareFailed { key, .. }) if key == "/app/a"));
-    trio.store(0).txn().write("/app", &[1, 2]).commit().unwrap();
-    trio.store(0).set("/app/a", 1).unwrap();
+    cluster.store(0).txn().write("/app", &[1, 2]).commit().unwrap();
+    cluster.store(0).set("/app/a", 1).unwrap();
 
-    trio.start_member(2);
+    restart(&cluster, 2);
     for n in 0..3 {
-        let store = trio.store(n);
+        let store = cluster.store(n);
         store.get_latest("/app").unwrap();
         let view = store.view();
         let write = || store.txn().check_unchanged("/app", &view).set("/app/a", n).commit();
@@ -43,7 +43,7 @@ fn a_directory_is_compared_once_all_members_are_known_to_support_it() {
         assert!(matches!(write(), Err(Error::CompareFailed { key, .. }) if key == "/app"));
     }
     wait_until("all members have applied it", || {
-        trio.running().all(|store| store.index() == trio.store(2).index())
+        cluster.running().all(|store| store.index() == cluster.store(2).index())
     });
 }
 
@@ -167,21 +167,22 @@ fn a_member_without_a_majority_reads_its_own_data_and_reports_later() {
 /// Each member checks its own writes only, but the condition covers those of the others.
 #[test]
 fn edits_at_several_members_cannot_store_a_bad_combination() {
-    let trio = Members::start(3);
+    let cluster = start_cluster(3, |builder| builder);
     let check = |dir: Option<&Node>| {
         let sum: u32 = dir.into_iter().flat_map(Node::children).filter_map(|node| node.parse::<u32>()).sum();
         if sum > 100 { Err(format!("the sum is {sum}")) } else { Ok(()) }
     };
-    let _guards: Vec<_> = trio.running().map(|store| store.guard("/quota", check).wait().unwrap()).collect();
-    let watch = trio.store(0).watch("/quota").recursive().start().unwrap();
+    let _guards: Vec<_> =
+        cluster.running().map(|store| store.guard("/quota", check).wait().unwrap()).collect();
+    let watch = cluster.store(0).watch("/quota").recursive().start().unwrap();
     wait_until("all members know each other", || {
-        trio.running().all(|store| {
+        cluster.running().all(|store| {
             let view = store.view();
             store.txn().check_unchanged("/none", &view).commit().is_ok()
         })
     });
     std::thread::scope(|scope| {
-        for (n, store) in trio.running().enumerate() {
+        for (n, store) in cluster.running().enumerate() {
             scope.spawn(move || {
                 let mut random = Random::new(n as u64 + 1);
                 for _ in 0..30 {
@@ -193,7 +194,7 @@ fn edits_at_several_members_cannot_store_a_bad_combination() {
             });
         }
     });
-    let last = trio.store(0).get_latest("/quota").unwrap();
+    let last = cluster.store(0).get_latest("/quota").unwrap();
     let mut values = std::collections::BTreeMap::new();
     for event in watch.try_iter() {
         let change = event.change().unwrap();
@@ -204,19 +205,19 @@ fn edits_at_several_members_cannot_store_a_bad_combination() {
 }
 
 fn edits_at_several_members_are_all_applied(edits: u32) {
-    let trio = Members::start(3);
-    trio.store(0).set("/workers", 1).unwrap();
+    let cluster = start_cluster(3, |builder| builder);
+    cluster.store(0).set("/workers", 1).unwrap();
     thread::scope(|scope| {
-        for store in trio.running() {
+        for store in cluster.running() {
             scope.spawn(move || {
-                let workers = workers(store).unwrap();
+                let workers = workers(&store).unwrap();
                 for _ in 0..edits {
                     workers.update(|workers| *workers += 1).wait().unwrap();
                 }
             });
         }
     });
-    assert_eq!(trio.store(0).get_latest("/workers").unwrap().parse(), Some(1 + 3 * edits));
+    assert_eq!(cluster.store(0).get_latest("/workers").unwrap().parse(), Some(1 + 3 * edits));
 }
 
 quick_and_long!(edits_at_several_members_are_all_applied, 8, 40);

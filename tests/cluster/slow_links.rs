@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::support::members::Members;
-use crate::support::proxy::Proxy;
+use crate::support::member_builders::MemberBuilders;
 use crate::support::{now, wait_until};
-use spinney::{Pending, Store};
+use spinney::Pending;
+use spinney::testing::internals::Proxy;
 
 /// Bytes a second between any two members.
 const RATE: u32 = 1 << 19;
@@ -21,14 +21,13 @@ const ELECTION: (Duration, Duration) = (Duration::from_millis(1_400), Duration::
 #[test]
 #[ignore = "long"]
 fn heartbeats_and_reads_are_not_delayed_by_large_writes() {
-    let mut members = Members::prepare(3, |builder| {
+    let mut members = MemberBuilders::new(3, |builder| {
         builder.election_timeout(ELECTION.0, ELECTION.1).request_timeout(10 * TAKES)
     });
     let links: Vec<Proxy> =
         members.listening.iter().map(|&address| Proxy::throttled(address, RATE)).collect();
     members.peers.iter_mut().zip(&links).for_each(|(peer, link)| peer.1 = link.address().to_string());
-    members.start_all();
-    let stores: Vec<&Store> = members.running().collect();
+    let stores = members.open_all();
     let mut leader = None;
     wait_until("all members know a leader", || {
         leader = stores.iter().find(|store| store.cluster().unwrap().is_leader());

@@ -3,14 +3,13 @@
 use std::fs;
 use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::refusal;
 use crate::support::addresses::free_addresses;
 use crate::support::certificates::Authority;
-use crate::support::members::Members;
+use crate::support::cluster::{restart, start_cluster, wait_for_leader};
 use crate::support::{directory, quick_and_long, wait_until, with_quick_sizes};
 use rcgen::CertificateParams;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
@@ -77,38 +76,36 @@ quick_and_long!(members_with_certificates_replicate_and_elect_leaders, 1, 5);
 
 fn members_with_certificates_replicate_and_elect_leaders(rounds: u32) {
     let authority = Authority::new("members");
-    let options = Arc::new(OnceLock::new());
-    let shared = Arc::clone(&options);
-    let mut trio = Members::prepare(3, move |builder| {
-        builder.segment_bytes(8 << 20).value_bytes(1 << 20).peer_tls(PeerTls::clone(shared.get().unwrap()))
+    let hosts = ["n1.test", "n2.test", "n3.test"].map(str::to_owned);
+    authority.sign_as("member", CertificateParams::new(hosts).unwrap());
+    let options = tls(&authority, "member");
+    let cluster = start_cluster(3, move |builder| {
+        builder.segment_bytes(8 << 20).value_bytes(1 << 20).peer_tls(options.clone())
     });
-    authority.sign_for("member", &trio.listening[0].ip().to_string());
-    options.set(tls(&authority, "member")).unwrap();
-    trio.start_all();
     // Several frames, in both directions at the same time.
     let large = "0123456789abcdef".repeat(50_000);
     thread::scope(|scope| {
         for n in 0..3 {
-            let (trio, large) = (&trio, &large);
+            let (cluster, large) = (&cluster, &large);
             scope.spawn(move || {
                 for round in 1..=rounds {
-                    trio.store(n).set(format!("/large/{n}"), large.as_str()).unwrap();
-                    trio.store(n).set(format!("/small/{n}"), round).unwrap();
+                    cluster.store(n).set(format!("/large/{n}"), large.as_str()).unwrap();
+                    cluster.store(n).set(format!("/small/{n}"), round).unwrap();
                 }
             });
         }
     });
-    for store in trio.running() {
+    for store in cluster.running() {
         for n in 0..3 {
             assert_eq!(store.get_latest(format!("/small/{n}")).unwrap().parse(), Some(rounds));
             assert!(store.get(format!("/large/{n}")).unwrap().text() == Some(&large));
         }
     }
-    let leader = trio.leader();
-    trio.stores[leader] = None;
-    trio.store((leader + 1) % 3).set("/after", "1").unwrap();
-    trio.start_member(leader);
-    assert_eq!(trio.store(leader).get_latest("/after").unwrap().text(), Some("1"));
+    let leader = wait_for_leader(&cluster);
+    cluster.stop(leader);
+    cluster.store((leader + 1) % 3).set("/after", "1").unwrap();
+    restart(&cluster, leader);
+    assert_eq!(cluster.store(leader).get_latest("/after").unwrap().text(), Some("1"));
 }
 
 #[test]

@@ -16,8 +16,8 @@ use spinney::internals::tree::v3::{self, Action};
 use spinney::internals::{BootId, codec, submit_v3};
 use spinney::{ClusterId, Error, MemberId, RESTORE_INDEX_JUMP, Store};
 
+use crate::support::cluster::{grow_to_three, restart, restart_without_the_last, start_cluster};
 use crate::support::http_client::HANG_TIMEOUT;
-use crate::support::members::Members;
 use crate::support::v3::{grant, put, put_with_lease, revision, revoke, txn_of, value_and_lease};
 use crate::support::{retry_while_locked, small_builder, wait_until, with_small_sizes};
 
@@ -81,27 +81,27 @@ fn wait_for_refusal(store: &Store) {
 /// The note proves that the missing member knows version 4, but no more.
 #[test]
 fn v3_is_not_enabled_while_a_member_is_unknown_or_older() {
-    let mut members = Members::grow_from_one(3);
-    let last = members.cluster(2).member_id();
-    wait_until("a note is written", || members.store(0).txn().set("/a", 1).note("why").commit().is_ok());
-    members.restart_without_the_last();
-    wait_for_refusal(members.store(0));
+    let cluster = grow_to_three();
+    let last = cluster.store(2).cluster().unwrap().member_id();
+    wait_until("a note is written", || cluster.store(0).txn().set("/a", 1).note("why").commit().is_ok());
+    restart_without_the_last(&cluster);
+    wait_for_refusal(&cluster.store(0));
 
     // The member may end a connection that stays silent.
     let mut sockets = Vec::new();
     wait_until("an earlier version is connected", || {
-        sockets = Vec::from_iter(connect(members.store(0), EARLIER, Some(last)));
+        sockets = Vec::from_iter(connect(&cluster.store(0), EARLIER, Some(last)));
         thread::sleep(Duration::from_millis(50));
-        members.cluster(0).members().iter().all(|member| member.is_reachable)
+        cluster.store(0).cluster().unwrap().members().iter().all(|member| member.is_reachable)
     });
-    wait_for_refusal(members.store(0));
-    assert!(!members.running().any(Store::is_v3_enabled));
+    wait_for_refusal(&cluster.store(0));
+    assert!(!cluster.running().any(|store| store.is_v3_enabled()));
 }
 
 #[test]
 fn a_cluster_with_a_stamp_refuses_earlier_versions_and_says_why() {
-    let members = Members::start(3);
-    let store = members.store(0);
+    let cluster = start_cluster(3, |builder| builder);
+    let store = &cluster.store(0);
     wait_until("the cluster has begun", || store.set("/a", 1).is_ok());
     wait_until("an earlier version is refused", || {
         connect(store, VERSION_WITH_V3, Some(MemberId::new(77))).err() == Some(Refusal::Version)
@@ -114,8 +114,8 @@ fn a_cluster_with_a_stamp_refuses_earlier_versions_and_says_why() {
 
 #[test]
 fn with_v3_an_earlier_version_cannot_connect_or_join_and_is_told_why() {
-    let members = Members::start(1);
-    let store = members.store(0);
+    let cluster = start_cluster(1, |builder| builder);
+    let store = &cluster.store(0);
     enable(store);
     let stranger = Some(MemberId::new(77));
     wait_until("an earlier version is refused", || {
@@ -127,38 +127,37 @@ fn with_v3_an_earlier_version_cannot_connect_or_join_and_is_told_why() {
         Some(other) => panic!("{other:?}"),
         None => false,
     });
-    assert_eq!(members.cluster(0).members().len(), 1);
+    assert_eq!(cluster.store(0).cluster().unwrap().members().len(), 1);
 }
 
 #[test]
 fn v3_works_after_a_restart_without_one_member_which_then_gets_a_snapshot() {
-    let mut members = Members::prepare(3, with_small_sizes);
-    members.start_all();
-    enable(members.store(1));
-    members.restart_without_the_last();
-    enable(members.store(0));
-    insist(members.store(0), &grant(1));
-    insist(members.store(1), &txn_of([put("/a", "1"), put_with_lease("/a/lock", "me", 1)]));
+    let cluster = start_cluster(3, with_small_sizes);
+    enable(&cluster.store(1));
+    restart_without_the_last(&cluster);
+    enable(&cluster.store(0));
+    insist(&cluster.store(0), &grant(1));
+    insist(&cluster.store(1), &txn_of([put("/a", "1"), put_with_lease("/a/lock", "me", 1)]));
     // These writes replace the logs by snapshots.
-    (0..40).for_each(|_| insist(members.store(0), &txn_of([put("/filler", [b'x'; 8_000])])));
-    members.running().for_each(|store| store.snapshot().unwrap());
-    members.start_member(2);
+    (0..40).for_each(|_| insist(&cluster.store(0), &txn_of([put("/filler", [b'x'; 8_000])])));
+    cluster.running().for_each(|store| store.snapshot().unwrap());
+    restart(&cluster, 2);
 
-    insist(members.store(2), &revoke(1));
-    let root = members.store(2).view().root().clone();
-    wait_until("all members agree", || members.running().all(|store| *store.view().root() == root));
-    assert_eq!(members.store(2).get("/a").unwrap().text(), Some("1"), "the file has moved back");
-    assert_eq!(value_and_lease(members.store(2), "/a/lock"), None);
+    insist(&cluster.store(2), &revoke(1));
+    let root = cluster.store(2).view().root().clone();
+    wait_until("all members agree", || cluster.running().all(|store| *store.view().root() == root));
+    assert_eq!(cluster.store(2).get("/a").unwrap().text(), Some("1"), "the file has moved back");
+    assert_eq!(value_and_lease(&cluster.store(2), "/a/lock"), None);
 }
 
 #[test]
 fn the_recovery_of_a_cluster_raises_the_revision() {
-    let mut members = Members::start(3);
-    enable(members.store(0));
-    insist(members.store(0), &txn_of([put("/a", "1")]));
-    members.stores.fill(None);
-    retry_while_locked(|| Store::recover_cluster(members.path(0))).unwrap().recover().unwrap();
-    let store = retry_while_locked(|| small_builder().dir(members.path(0)).open()).unwrap();
+    let cluster = start_cluster(3, |builder| builder);
+    enable(&cluster.store(0));
+    insist(&cluster.store(0), &txn_of([put("/a", "1")]));
+    (0..3).for_each(|member| cluster.stop(member));
+    retry_while_locked(|| Store::recover_cluster(cluster.path(0))).unwrap().recover().unwrap();
+    let store = retry_while_locked(|| small_builder().dir(cluster.path(0)).open()).unwrap();
     assert!(revision(&store) > RESTORE_INDEX_JUMP as i64);
     assert_eq!(v3::compacted(store.view().root()), revision(&store));
     assert_eq!(value_and_lease(&store, "/a"), Some(("1".to_owned(), 0)));

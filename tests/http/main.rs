@@ -19,11 +19,12 @@ mod harness;
 mod history;
 mod manual;
 mod permissions;
-#[cfg(feature = "cluster")]
+#[cfg(feature = "testing")]
 mod quorum;
 mod replay;
 mod server;
 mod snapshots;
+#[cfg(feature = "testing")]
 mod stalled_disk;
 #[path = "../support/mod.rs"]
 mod support;

@@ -4,8 +4,8 @@ use std::thread;
 use std::time::Duration;
 
 use crate::harness;
+use crate::support::cluster::start_cluster;
 use crate::support::http_client::Client;
-use crate::support::members::Members;
 use crate::support::wait_until;
 
 /// Requests whose response must contain all acknowledged writes.
@@ -21,14 +21,13 @@ const LOCAL: [&str; 3] = ["/v2/keys/a", "/v2/keys/a?quorum=false", "/spinney/v1/
 
 #[test]
 fn only_linearizable_reads_need_a_quorum() {
-    let mut members = Members::prepare(2, |builder| builder.request_timeout(Duration::from_millis(500)));
-    members.start_all();
-    wait_until("a write within the timeout", || members.store(0).set("/a", "1").is_ok());
-    let (_running, address) = harness::serve(members.store(0));
+    let cluster = start_cluster(2, |builder| builder.request_timeout(Duration::from_millis(500)));
+    wait_until("a write within the timeout", || cluster.store(0).set("/a", "1").is_ok());
+    let (_running, address) = harness::serve(&cluster.store(0));
     let get = |target| Client::new(address).unwrap().call("GET", target, None).unwrap();
     wait_until("a linearizable read within the timeout", || get(LINEARIZABLE[0]).head.status == 200);
 
-    members.stores[1] = None;
+    cluster.stop(1);
     thread::scope(|scope| {
         for target in LINEARIZABLE {
             scope.spawn(move || {

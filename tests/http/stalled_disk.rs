@@ -5,34 +5,34 @@ use std::sync::Arc;
 
 use crate::harness;
 use crate::support::http_client::Client;
-use crate::support::slow_disk::{DiskControl, SlowDisk, Syncs};
 use crate::support::{directory, wait_until};
 use spinney::Store;
 use spinney::internals::open_on;
+use spinney::testing::internals::{FaultyDisk, Syncs};
 
 /// Ends the stall when it is dropped, also if the test fails: the store could not be closed otherwise.
-struct Stall(Arc<DiskControl>);
+struct Stall(FaultyDisk);
 
 impl Drop for Stall {
     fn drop(&mut self) {
-        self.0.set(Syncs::Normal);
+        self.0.set_syncs(Syncs::Normal);
     }
 }
 
 /// Serves a store, and calls `then` with the server's address while a write waits for the disk.
 fn while_a_write_waits<T>(then: impl FnOnce(SocketAddr) -> T) -> T {
-    let (directory, control) = (directory(), Arc::<DiskControl>::default());
-    let disk = SlowDisk::open(directory.path(), Arc::clone(&control));
-    let store = open_on(Arc::new(disk), Store::builder()).unwrap();
+    let directory = directory();
+    let disk = FaultyDisk::open(directory.path()).unwrap();
+    let store = open_on(Arc::new(disk.clone()), Store::builder()).unwrap();
     let (_running, address) = harness::serve(&store);
     let mut writer = Client::new(address).unwrap();
     for _ in 0..100 {
         writer.call("PUT", "/v2/keys/a", Some("value=1")).unwrap();
     }
-    let stall = Stall(Arc::clone(&control));
-    control.set(Syncs::BlockedWithWrites);
+    let stall = Stall(disk.clone());
+    disk.set_syncs(Syncs::BlockedWithWrites);
     let writing = std::thread::spawn(move || writer.call("PUT", "/v2/keys/a", Some("value=2")).unwrap());
-    wait_until("a write that waits", || control.has_blocked_write());
+    wait_until("a write that waits", || disk.has_blocked_write());
     let result = then(address);
     drop(stall);
     assert_eq!(writing.join().unwrap().head.status, 200);

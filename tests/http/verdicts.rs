@@ -95,16 +95,18 @@ fn a_user_gets_only_the_verdicts_of_directories_that_it_may_wholly_read() {
     }
 }
 
-#[cfg(feature = "cluster")]
+#[cfg(feature = "testing")]
 #[test]
 fn a_member_answers_for_an_edit_that_was_just_made_through_another() {
-    let members = crate::support::members::Members::start(3);
-    let leader = members.leader();
-    let _app = follow(members.store(leader), "/app");
-    let (_server, address) = serve(members.store((leader + 1) % 3));
+    use crate::support::cluster::{start_cluster, wait_for_leader};
+
+    let cluster = start_cluster(3, |builder| builder);
+    let leader = wait_for_leader(&cluster);
+    let _app = follow(&cluster.store(leader), "/app");
+    let (_server, address) = serve(&cluster.store((leader + 1) % 3));
     let mut client = Client::new(address).unwrap();
     for pool in 0..10 {
-        let index = crate::support::retry_while_locked(|| members.store(leader).set("/app/pool", pool))
+        let index = crate::support::retry_while_locked(|| cluster.store(leader).set("/app/pool", pool))
             .unwrap()
             .index();
         let body = final_verdicts(&mut client, &format!("/app?index={index}"));

@@ -1,24 +1,23 @@
-//! Helpers that the test programs share.
+//! Helpers that the test binaries share.
 //!
 //! | to do this | use |
 //! | --- | --- |
-//! | run a cluster in this process, and kill, isolate or slow down its members | `spinney::testing::Cluster` |
-//! | open members one by one, each with its own options | `members` |
+//! | run a cluster in this process, and kill, partition or slow down its members | `spinney::testing::Cluster`, through `cluster` |
+//! | run a cluster of `spinney serve` processes | `tests/cli/processes/cluster.rs` |
+//! | test how members open, each with its own options | `member_builders` |
+//! | corrupt, throttle or reset connections, or disturb only one direction | `Cluster::links`, or `testing::internals::Proxy` |
+//! | fill a disk, block its writes, or delay only its snapshots | `Cluster::disk`, or `testing::internals::FaultyDisk` |
 //! | keep a server or another process running beside the test | `launcher` |
-//! | run a command to its end | `run` |
-//! | run this test program again | `this_program` |
-//! | corrupt, throttle or reset connections, or disturb only one direction | `proxy`, and `links` for a whole cluster |
-//! | fill a disk, block its writes, or delay only its snapshots | `slow_disk` |
-//!
-//! Prefer `testing::Cluster`. The last two rows exist for the faults that it does not offer, and for stores that it
-//! does not own, such as members in other processes.
+//! | run a command until it exits | `run` |
+//! | run this test binary again | `this_program` |
 #![allow(dead_code, reason = "each test program uses some of it")]
 
 pub(crate) mod addresses;
 #[cfg(feature = "tls")]
 pub(crate) mod certificates;
+#[cfg(feature = "testing")]
+pub(crate) mod cluster;
 pub(crate) mod directories;
-pub(crate) mod faulty_line;
 // The client is that of hyper, which `ui` adds.
 #[cfg(all(feature = "v3", feature = "ui"))]
 pub(crate) mod grpc;
@@ -26,14 +25,10 @@ pub(crate) mod http_client;
 pub(crate) mod jobs;
 pub(crate) mod launcher;
 #[cfg(feature = "cluster")]
-pub(crate) mod links;
-#[cfg(feature = "cluster")]
-pub(crate) mod members;
-pub(crate) mod proxy;
+pub(crate) mod member_builders;
 pub(crate) mod recorded;
 pub(crate) mod run;
 pub(crate) mod scripts;
-pub(crate) mod slow_disk;
 pub(crate) mod small_file_system;
 pub(crate) mod this_program;
 #[cfg(feature = "http")]

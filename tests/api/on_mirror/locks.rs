@@ -5,11 +5,11 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use spinney::locks::Loss;
+use spinney::testing::internals::Proxy;
 use spinney::{Error, Store};
 
 use super::{Member, TIMEOUT, assert_not_mirrored};
 use crate::support::jobs::{JobThread, LONG_TTL, YEARLY, completed_periods};
-use crate::support::proxy::{Direction, Proxy};
 use crate::support::wait_until;
 
 /// Shortest TTL on a mirror with default options.
@@ -111,7 +111,7 @@ fn a_lock_survives_the_lost_answer_of_a_renewal() {
     let member = Member::start();
     let (mirror, proxy) = member.mirror_behind_proxy("/jobs");
     let lock = mirror.lock("/jobs/nightly").ttl(Duration::from_secs(12)).acquire().wait().unwrap();
-    proxy.freeze(Direction::ToCaller);
+    proxy.downstream().freeze();
     await_renewal(&member.store, lock.key());
     proxy.cut();
     wait_until("the mirror has no member", || mirror.status().mirror.unwrap().member.is_none());
@@ -193,7 +193,7 @@ fn a_job_finds_out_that_its_commit_was_applied_although_the_response_was_lost() 
     let link = Arc::clone(&proxy);
     let first_run = Once::new();
     let replica = JobThread::start(&mirror, "every 100ms".parse().unwrap(), LONG_TTL, move |_| {
-        first_run.call_once(|| link.freeze(Direction::ToCaller));
+        first_run.call_once(|| link.downstream().freeze());
         Ok(())
     });
 

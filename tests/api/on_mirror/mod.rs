@@ -9,10 +9,10 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use spinney::http::{Running, Server};
+use spinney::testing::internals::Proxy;
 use spinney::{Connector, Error, Store};
 
 use crate::support::addresses::listener;
-use crate::support::proxy::Proxy;
 use crate::support::run::Run as _;
 use crate::support::this_program;
 

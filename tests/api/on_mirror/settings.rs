@@ -8,7 +8,6 @@ use spinney::settings::Live;
 use spinney::{Error, Index, Store};
 
 use super::{Member, TIMEOUT, assert_not_mirrored};
-use crate::support::proxy::Direction;
 use crate::support::{directory, now, wait_until};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -69,7 +68,7 @@ fn applied_waits_for_each_mirror_and_members_sums_them_up() {
     let (on_member, on_fast, on_slow) = (start(&member.store), start(&fast), start(&slow));
     wait_until("both are counted", || mirrors(&on_member) == 2);
 
-    proxy.freeze(Direction::ToCaller);
+    proxy.downstream().freeze();
     let index = edit(&member.store, "80", 4);
     for app in [&on_member, &on_fast] {
         assert_eq!(app.applied(index).wait_timeout(Duration::from_millis(300)).unwrap(), None);

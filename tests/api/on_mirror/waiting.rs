@@ -3,7 +3,6 @@
 use spinney::Store;
 
 use super::{Member, TIMEOUT};
-use crate::support::proxy::Direction;
 use crate::waiting::{begin, block_on};
 
 #[test]
@@ -18,7 +17,7 @@ fn calls_of_a_mirror_do_not_block_while_its_member_is_silent() {
     let connector = Store::connector([format!("http://{}", proxy.address())]).request_timeout(TIMEOUT);
 
     // This thread lets the answers through only after each call has returned to it.
-    proxy.freeze(Direction::ToCaller);
+    proxy.downstream().freeze();
     let latest = begin(mirror.get_latest_async("/app/workers"));
     let earlier = begin(mirror.get_at_async("/app/workers", old));
     let history = begin(mirror.history_async("/app/workers"));

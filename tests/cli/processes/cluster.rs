@@ -8,6 +8,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
+use spinney::testing::internals::Links;
 use tempfile::TempDir;
 
 use crate::servers::set_sizes_of_run;
@@ -16,7 +17,6 @@ use crate::support::addresses::{free_address, unique_host};
 use crate::support::http_client::{Client, Reply};
 pub(crate) use crate::support::launcher::spinney;
 use crate::support::launcher::{Launch as _, Process, clean_command, signal_process};
-use crate::support::links::Links;
 use crate::support::run::Run as _;
 use crate::support::{MALLOC_VARIABLES, becomes_true, directory, directory_on_disk, wait_until};
 
@@ -70,9 +70,9 @@ impl Cluster {
         // Faults should also happen during syncs.
         cluster.directory = directory_on_disk();
         let addresses: Vec<_> = cluster.members.iter().map(|member| member.peers).collect();
-        let links = Links::between(&addresses);
-        for (number, member) in cluster.members.iter_mut().enumerate() {
-            member.proxy = Some(links.address(number));
+        let (links, proxies) = Links::between(&addresses).unwrap();
+        for (member, proxy) in cluster.members.iter_mut().zip(proxies) {
+            member.proxy = Some(proxy);
         }
         cluster.links = Some(links);
         cluster.bootstrap();

@@ -174,37 +174,34 @@ fn inject(cluster: &mut Cluster, load: &Load, fault: Fault, random: &mut Random)
         }
         Fault::Isolate => {
             let links = cluster.links();
-            links
-                .lines(&[leader], &others)
-                .chain(links.lines(&others, &[leader]))
-                .for_each(|line| line.cut());
+            links.each(&[leader], &others).chain(links.each(&others, &[leader])).for_each(|link| link.cut());
             goes_on_without(cluster);
         }
         Fault::LoseSent => {
-            cluster.links().lines(&[leader], &others).for_each(|line| line.freeze());
+            cluster.links().each(&[leader], &others).for_each(|link| link.freeze());
             goes_on_without(cluster);
         }
         Fault::LoseReceived => {
-            cluster.links().lines(&others, &[leader]).for_each(|line| line.freeze());
+            cluster.links().each(&others, &[leader]).for_each(|link| link.freeze());
             goes_on_without(cluster);
         }
         Fault::CutPair => {
-            cluster.links().line(leader, second).cut();
-            cluster.links().line(second, leader).cut();
+            cluster.links().link(leader, second).cut();
+            cluster.links().link(second, leader).cut();
             goes_on("during");
         }
         Fault::Delay => {
-            cluster.links().lines(&all, &all).for_each(|line| line.delay(Duration::from_millis(30)));
+            cluster.links().each(&all, &all).for_each(|link| link.delay(Duration::from_millis(30)));
             goes_on("during");
         }
         Fault::Truncate | Fault::Corrupt => {
-            let lines: Vec<_> = cluster.links().lines(&all, &all).collect();
+            let links: Vec<_> = cluster.links().each(&all, &all).collect();
             for _ in 0..DAMAGED_MESSAGES {
-                let line = lines[random.below(lines.len() as u64) as usize];
+                let link = random.pick(&links);
                 if matches!(fault, Fault::Truncate) {
-                    line.truncate_next()
+                    link.truncate_next()
                 } else {
-                    line.corrupt_next()
+                    link.corrupt_next()
                 }
                 thread::sleep(DAMAGE_PAUSE);
             }

@@ -11,14 +11,14 @@ use std::process::{Command, Stdio};
 
 use spinney::Store;
 use spinney::http::{Running, Server as HttpServer};
+use spinney::testing::internals::Proxy;
 use tempfile::TempDir;
 
 use crate::own::{Outcome, good, run};
 use crate::servers::{Server, spinney};
 use crate::support::addresses::free_addresses;
+use crate::support::cluster::{restart, start_cluster};
 use crate::support::launcher::{Launch as _, Process, signal_process};
-use crate::support::members::Members;
-use crate::support::proxy::Proxy;
 use crate::support::run::Run as _;
 use crate::support::{becomes_true, directory, wait_until};
 
@@ -434,19 +434,19 @@ fn a_watch_keeps_the_file_while_the_store_is_older_and_follows_when_it_is_back()
 #[test]
 #[ignore = "long"]
 fn a_member_without_a_leader_is_not_rendered() {
-    let (mut members, address) = (Members::start(3), free_addresses(1)[0]);
+    let (cluster, address) = (start_cluster(3, |builder| builder), free_addresses(1)[0]);
     let set = |store: &Store, port: u32| wait_until("a write", || store.set("/app/port", port).is_ok());
-    set(members.store(0), 80);
-    members.stores[0].take().unwrap().close();
-    set(members.store(1), 81);
-    (1..3).for_each(|member| members.stores[member].take().unwrap().close());
-    members.start_member(0);
-    let _server = serve_at(members.store(0), address);
+    set(&cluster.store(0), 80);
+    cluster.stop(0);
+    set(&cluster.store(1), 81);
+    (1..3).for_each(|member| cluster.stop(member));
+    restart(&cluster, 0);
+    let _server = serve_at(&cluster.store(0), address);
     let site = Site::new(&format!("http://{address}"), PORT);
     site.refuses(&["--total-timeout", "2s"], 2, "");
 
     let _watching = site.watch(&["--reload", "cat out >> reloads"]);
-    members.start_member(1);
+    restart(&cluster, 1);
     site.wait_for("reloads", "port");
     assert_eq!(site.read("reloads"), "port 81\n");
 }

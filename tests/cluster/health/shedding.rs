@@ -5,19 +5,22 @@ use std::net::TcpListener;
 
 use spinney::Store;
 use spinney::http::{Running, Server};
+use spinney::testing::Cluster;
+use spinney::testing::internals::Syncs;
 
-use super::trio::{Trio, for_three_elections};
+use super::helpers::{for_three_elections, problems_at, start_healthy, wait_for_problem, with_small_logs};
+use super::logs::write_batch;
+use crate::support::cluster::wait_for_leader;
 use crate::support::http_client::{Client, Reply};
-use crate::support::slow_disk::Syncs;
 use crate::support::wait_until;
 
 /// The preface of HTTP/2, and an empty frame of settings.
 const HTTP2_HANDSHAKE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// Three members with HTTP servers. All have applied `/a = old`.
-struct ServingTrio {
+struct Served {
     // This field is dropped first, because a server cannot stop while its disk is blocked.
-    trio: Trio,
+    cluster: Cluster,
     servers: Vec<Running>,
 }
 
@@ -29,29 +32,29 @@ struct OpenClients {
     http2: Client,
 }
 
-impl ServingTrio {
-    fn new(trio: Trio) -> Self {
-        let serve = |store: &Store| {
+impl Served {
+    fn new(cluster: Cluster) -> Self {
+        let serve = |store: Store| {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-            Server::new(store.clone()).listen(listener).start().unwrap()
+            Server::new(store).listen(listener).start().unwrap()
         };
-        let servers = trio.stores.iter().map(serve).collect();
+        let servers = cluster.running().map(serve).collect();
         wait_until("all members have published their client URLs", || {
-            let members = trio.stores[0].cluster().unwrap().members();
+            let members = cluster.store(0).cluster().unwrap().members();
             members.iter().all(|member| !member.client_urls.is_empty())
         });
-        trio.stores[0].set("/a", "old").unwrap();
-        for store in &trio.stores {
+        cluster.store(0).set("/a", "old").unwrap();
+        for store in cluster.running() {
             store.get_latest("/a").unwrap();
         }
-        Self { trio, servers }
+        Self { cluster, servers }
     }
 
     fn connect(&self, member: usize) -> Client {
         Client::new(self.servers[member].addresses()[0]).unwrap()
     }
 
-    /// Repeats a request whose connection is reset.
+    /// Retries a request whose connection is reset.
     fn call(&self, member: usize, method: &str, target: &str) -> Reply {
         let mut reply = None;
         wait_until("a response", || {
@@ -83,8 +86,8 @@ impl ServingTrio {
         }
     }
 
-    fn write_at_majority(&self, sick: usize) {
-        wait_until("the majority writes", || self.trio.stores[(sick + 1) % 3].set("/a", "new").is_ok());
+    fn write_at_quorum(&self, stalled: usize) {
+        wait_until("the quorum writes", || self.cluster.store((stalled + 1) % 3).set("/a", "new").is_ok());
     }
 
     fn assert_sheds(&self, member: usize, clients: &OpenClients) {
@@ -116,9 +119,9 @@ impl ServingTrio {
             assert_eq!(self.call(member, "GET", target).head.status, status, "{target}");
         }
 
-        self.trio.wait_for_problem(member, "has fallen behind");
+        wait_for_problem(&self.cluster, member, "has fallen behind");
         assert_eq!(
-            self.trio.stores[member].get("/a").unwrap().text(),
+            self.cluster.store(member).get("/a").unwrap().text(),
             Some("old"),
             "reads in the process go on"
         );
@@ -136,8 +139,8 @@ impl ServingTrio {
     }
 
     fn assert_recovers(&self, member: usize) {
-        self.trio.disks[member].set(Syncs::Normal);
-        self.trio.disks[member].set_full(false);
+        self.cluster.disk(member).set_syncs(Syncs::Normal);
+        self.cluster.disk(member).set_full(false);
         assert!(self.first_read(member).contains(r#""value":"new""#));
         wait_until("HTTP/2 is served again", || self.connect_http2(member).is_some());
     }
@@ -152,13 +155,13 @@ fn assert_reset(client: &Client) {
 #[ignore = "long"]
 fn a_follower_sheds_its_clients_while_its_fsyncs_or_writes_block() {
     for fault in [Syncs::Blocked, Syncs::BlockedWithWrites] {
-        let cluster = ServingTrio::new(Trio::new());
-        let follower = (cluster.trio.leader() + 1) % 3;
-        let clients = cluster.open_clients(follower);
-        cluster.trio.disks[follower].set(fault);
-        cluster.write_at_majority(follower);
-        cluster.assert_sheds(follower, &clients);
-        cluster.assert_recovers(follower);
+        let served = Served::new(start_healthy(|builder| builder));
+        let follower = (wait_for_leader(&served.cluster) + 1) % 3;
+        let clients = served.open_clients(follower);
+        served.cluster.disk(follower).set_syncs(fault);
+        served.write_at_quorum(follower);
+        served.assert_sheds(follower, &clients);
+        served.assert_recovers(follower);
     }
 }
 
@@ -167,57 +170,57 @@ fn a_follower_sheds_its_clients_while_its_fsyncs_or_writes_block() {
 #[ignore = "long"]
 fn a_former_leader_sheds_its_clients_while_its_fsyncs_or_writes_block() {
     for fault in [Syncs::Blocked, Syncs::BlockedWithWrites] {
-        let cluster = ServingTrio::new(Trio::new());
-        let leader = cluster.trio.leader();
-        let clients = cluster.open_clients(leader);
-        let mut writer = cluster.connect(leader);
-        cluster.trio.disks[leader].set(fault);
+        let served = Served::new(start_healthy(|builder| builder));
+        let leader = wait_for_leader(&served.cluster);
+        let clients = served.open_clients(leader);
+        let mut writer = served.connect(leader);
+        served.cluster.disk(leader).set_syncs(fault);
         writer.send("PUT", "/v2/keys/b?value=1", &[], None).unwrap();
         assert_reset(&writer);
-        cluster.write_at_majority(leader);
-        cluster.assert_sheds(leader, &clients);
+        served.write_at_quorum(leader);
+        served.assert_sheds(leader, &clients);
 
         // A blocked member learns of commits only once per second.
-        for_three_elections(|_| assert_eq!(cluster.call(leader, "GET", "/v2/keys/a").head.status, 503));
-        cluster.assert_recovers(leader);
+        for_three_elections(|_| assert_eq!(served.call(leader, "GET", "/v2/keys/a").head.status, 503));
+        served.assert_recovers(leader);
     }
 }
 
 #[test]
 #[ignore = "long"]
 fn a_follower_with_a_full_disk_sheds_its_clients_and_mirrors() {
-    let cluster = ServingTrio::new(Trio::with_small_logs());
-    let leader = cluster.trio.leader();
+    let served = Served::new(start_healthy(with_small_logs));
+    let leader = wait_for_leader(&served.cluster);
     let follower = (leader + 1) % 3;
-    let clients = cluster.open_clients(follower);
-    let url = format!("http://{}", cluster.servers[follower].addresses()[0]);
+    let clients = served.open_clients(follower);
+    let url = format!("http://{}", served.servers[follower].addresses()[0]);
     let mirror = Store::connect([url]).unwrap();
 
-    cluster.trio.disks[follower].set_full(true);
+    served.cluster.disk(follower).set_full(true);
     wait_until("the follower has used up its reserve", || {
-        cluster.trio.write(leader, 0).unwrap();
-        cluster.trio.problems(follower).iter().any(|problem| problem.starts_with("only deletes"))
+        write_batch(&served.cluster, leader, 0).unwrap();
+        problems_at(&served.cluster, follower).iter().any(|problem| problem.starts_with("only deletes"))
     });
-    cluster.write_at_majority(follower);
-    cluster.assert_sheds(follower, &clients);
+    served.write_at_quorum(follower);
+    served.assert_sheds(follower, &clients);
     wait_until("the mirror has moved", || mirror.get("/a").unwrap().text() == Some("new"));
-    cluster.assert_recovers(follower);
+    served.assert_recovers(follower);
 }
 
 #[test]
 #[ignore = "long"]
 fn shedding_ends_with_the_majority() {
     for fault in [Syncs::Blocked, Syncs::BlockedWithWrites] {
-        let cluster = ServingTrio::new(Trio::new());
-        let follower = (cluster.trio.leader() + 1) % 3;
-        cluster.trio.disks[follower].set(fault);
-        cluster.write_at_majority(follower);
-        cluster.trio.wait_for_problem(follower, "has fallen behind");
+        let served = Served::new(start_healthy(|builder| builder));
+        let follower = (wait_for_leader(&served.cluster) + 1) % 3;
+        served.cluster.disk(follower).set_syncs(fault);
+        served.write_at_quorum(follower);
+        wait_for_problem(&served.cluster, follower, "has fallen behind");
 
         for other in [1, 2] {
-            cluster.trio.stores[(follower + other) % 3].close();
+            served.cluster.stop((follower + other) % 3);
         }
-        assert!(cluster.first_read(follower).contains(r#""value":"old""#));
+        assert!(served.first_read(follower).contains(r#""value":"old""#));
     }
 }
 
@@ -225,16 +228,16 @@ fn shedding_ends_with_the_majority() {
 #[ignore = "long"]
 fn no_member_sheds_while_all_disks_block() {
     for fault in [Syncs::Blocked, Syncs::BlockedWithWrites] {
-        let cluster = ServingTrio::new(Trio::new());
-        let mut writer = cluster.connect(cluster.trio.leader());
-        cluster.trio.disks.iter().for_each(|disk| disk.set(fault));
+        let served = Served::new(start_healthy(|builder| builder));
+        let mut writer = served.connect(wait_for_leader(&served.cluster));
+        (0..3).for_each(|n| served.cluster.disk(n).set_syncs(fault));
         writer.send("PUT", "/v2/keys/b?value=1", &[], None).unwrap();
         for_three_elections(|count| {
-            let problems = cluster.trio.problems(count as usize % 3);
+            let problems = problems_at(&served.cluster, count as usize % 3);
             assert!(problems.iter().all(|problem| !problem.contains("has fallen behind")), "{problems:?}");
         });
         for member in 0..3 {
-            assert_eq!(cluster.call(member, "GET", "/v2/keys/a").head.status, 200);
+            assert_eq!(served.call(member, "GET", "/v2/keys/a").head.status, 200);
         }
     }
 }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use spinney::internals::net::{NetConfig, Priority, Rejection, SendError};
+use spinney::testing::internals::Proxy;
 
 use super::member::{Member, exchange_messages, id, identity, number, options, secret};
-use crate::support::proxy::{Direction, Proxy};
 use crate::support::wait_until;
 
 #[test]
@@ -50,9 +50,9 @@ fn a_damaged_connection_is_closed_and_replaced() {
             let broken = |member: &Member| member.endpoint.stats().broken_frames;
             let before = (broken(&one), broken(&two));
             match round % 3 {
-                0 => proxy.corrupt_next(Direction::ToTarget),
-                1 => proxy.corrupt_next(Direction::ToCaller),
-                _ => proxy.truncate_next(Direction::ToTarget),
+                0 => proxy.upstream().corrupt_next(),
+                1 => proxy.downstream().corrupt_next(),
+                _ => proxy.upstream().truncate_next(),
             }
             // The damaged bytes may come a few messages later.
             wait_until("the session ends", || {
@@ -92,7 +92,7 @@ fn a_silent_link_is_detected() {
         std::thread::sleep(Duration::from_millis(1800));
         session.is_some() && one.session(2) == session
     });
-    proxy.freeze(Direction::ToCaller);
+    proxy.downstream().freeze();
     one.disconnected(2);
     two.disconnected(1);
     proxy.heal();
@@ -105,8 +105,8 @@ fn a_slow_link_delivers_all_messages() {
     let one = Member::start(1);
     let two = Member::start(2);
     let proxy = Proxy::start(two.address());
-    proxy.delay(Direction::ToTarget, Duration::from_millis(20));
-    proxy.delay(Direction::ToCaller, Duration::from_millis(20));
+    proxy.upstream().delay(Duration::from_millis(20));
+    proxy.downstream().delay(Duration::from_millis(20));
     one.peers(&[(2, proxy.address())]);
     one.connected(2);
     for n in 0..500_u64 {

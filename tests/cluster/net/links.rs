@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use spinney::internals::SmallMap;
 use spinney::internals::net::{Event, Priority, Refusal, SendError};
+use spinney::testing::internals::Proxy;
 
 use super::member::{Member, exchange_messages, id, identity, nowhere, number, options, pair_with, secret};
-use crate::support::proxy::{Direction, Proxy};
 use crate::support::wait_until;
 
 #[test]
@@ -106,7 +106,7 @@ fn a_later_life_replaces_an_earlier_one_and_nothing_of_that_comes_after() {
     let first = one.connected(2);
     earlier.connected(1);
     // The link holds back the messages of the earlier process, and the end of its connection.
-    proxy.freeze(Direction::ToTarget);
+    proxy.upstream().freeze();
     for _ in 0..100 {
         earlier.send(1, Priority::Data, b"earlier".to_vec()).unwrap();
     }

@@ -44,11 +44,11 @@ fn an_absent_learner_is_a_problem_with_a_remedy() {
     assert!(cluster["counters"]["commits"].as_u64() > Some(0), "{cluster}");
 }
 
-#[cfg(feature = "cluster")]
+#[cfg(feature = "testing")]
 #[test]
 fn each_member_knows_the_lag_and_the_mirrors_of_all() {
-    let members = crate::support::members::Members::start(3);
-    let sites: Vec<_> = members.running().cloned().map(Site::of).collect();
+    let cluster = crate::support::cluster::start_cluster(3, |builder| builder);
+    let sites: Vec<_> = cluster.running().map(Site::of).collect();
     for site in &sites {
         crate::support::wait_until("the others have answered", || {
             let is_known = |member: &serde_json::Value| member["lag"] == 0 && member["mirrors"] == 0;

@@ -233,19 +233,19 @@ fn one_range_may_exceed_the_buffers_but_a_transaction_cannot_multiply_it() {
     assert!(error.message.contains("was applied") && store.get("/a").is_ok(), "{error:?}");
 }
 
-#[cfg(feature = "cluster")]
+#[cfg(feature = "testing")]
 #[test]
 fn only_serializable_reads_work_without_a_quorum() {
-    use crate::support::{members::Members, wait_until};
+    use crate::support::cluster::start_cluster;
+    use crate::support::wait_until;
 
     let timeout = std::time::Duration::from_millis(500);
-    let mut members = Members::prepare(2, move |builder| builder.request_timeout(timeout));
-    members.start_all();
-    wait_until("v3 is enabled", || members.store(0).enable_v3().is_ok());
-    wait_until("a write within the timeout", || members.store(0).set("/a", "1").is_ok());
-    let (_running, address) = crate::harness::serve(members.store(0));
+    let cluster = start_cluster(2, move |builder| builder.request_timeout(timeout));
+    wait_until("v3 is enabled", || cluster.store(0).enable_v3().is_ok());
+    wait_until("a write within the timeout", || cluster.store(0).set("/a", "1").is_ok());
+    let (_running, address) = crate::harness::serve(&cluster.store(0));
     let client = Client::grpc(address);
-    members.stores[1] = None;
+    cluster.stop(1);
 
     let local = merged(key("/a"), json!({"serializable": true}));
     assert_eq!(keys_of(&client.call("kv/range", local.clone()).unwrap()["kvs"]), ["/a"]);

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use spinney::Store;
 use spinney::testing::Cluster;
+use spinney::testing::internals::Proxy;
 
 use super::{Member, PATIENCE, is_unknown, url, wait_for_problem};
-use crate::support::proxy::{Direction, Proxy};
 use crate::support::wait_until;
 
 #[test]
@@ -35,7 +35,7 @@ fn a_mirror_reports_and_leaves_a_connection_that_delivers_changes_but_takes_no_r
     let connector = Store::connector([member.url(), url(spare.address())]);
     let mirror = connector.request_timeout(Duration::from_secs(7_200)).connect().unwrap();
 
-    member.link.freeze(Direction::ToTarget);
+    member.link.upstream().freeze();
     thread::scope(|scope| {
         let lost = scope.spawn(|| mirror.set("/a", "lost"));
         scope.spawn(|| {

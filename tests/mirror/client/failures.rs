@@ -13,7 +13,6 @@ use spinney::testing::Cluster;
 use spinney::{Error, Event, Store};
 
 use super::{Member, PATIENCE, is_unknown, text, url, wait_for_problem, wait_for_text};
-use crate::support::proxy::Direction;
 use crate::support::{backup_of, directory, retry_while_locked, small_builder, wait_until};
 
 fn members_of(cluster: &Cluster) -> Vec<Member> {
@@ -84,7 +83,7 @@ fn an_unknown_write_is_not_applied_after_its_fence_has_expired() {
 fn a_mirror_leaves_a_member_that_reads_nothing_of_large_writes() {
     let member = Member::start();
     let mirror = member.mirror("/");
-    member.link.freeze(Direction::ToTarget);
+    member.link.upstream().freeze();
     let writes: Vec<_> = (0..8).map(|_| mirror.put("/a").value(vec![0; 1 << 20]).submit()).collect();
     let mut results = writes.into_iter().map(|write| write.wait());
     let error = results.next().unwrap().unwrap_err();

@@ -16,10 +16,10 @@ mod v3;
 use std::time::Duration;
 
 use spinney::http::{Running, Server};
+use spinney::testing::internals::Proxy;
 use spinney::{Connector, Error, Store};
 
 use crate::support::addresses::{listener, url};
-use crate::support::proxy::Proxy;
 use crate::support::wait_until;
 
 /// Longer than a busy machine needs.

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use spinney::testing::internals::Proxy;
 use spinney::{Event, Index, Key, Node, Store, Transaction, View};
 
 use super::{Member, PATIENCE, url};
-use crate::support::proxy::Proxy;
 use crate::support::{Random, quick_and_long, run_seeds_in_parallel, seeds};
 
 const NAMES: [&str; 3] = ["a", "b", "_c"];

@@ -8,11 +8,11 @@ use spinney::Store;
 use spinney::http::{Limits, Server};
 use spinney::internals::mirror::{Ask, ToMirror};
 use spinney::testing::Cluster;
+use spinney::testing::internals::Proxy;
 
 use super::wire::{Wire, hello, set};
 use super::{Member, key};
 use crate::support::http_client::HANG_TIMEOUT;
-use crate::support::proxy::Proxy;
 use crate::support::wait_until;
 
 const VALUE_BYTES: usize = 1 << 20;
