@@ -1,7 +1,7 @@
 //! Servers for the tests: `spinney serve`, and etcd if it is installed.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
@@ -184,8 +184,8 @@ impl Server {
         Some(answer)
     }
 
-    fn address(&self) -> &str {
-        self.url.strip_prefix("http://").unwrap()
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.url.strip_prefix("http://").unwrap().replace("localhost", "127.0.0.1").parse().unwrap()
     }
 
     /// Raises the index by writes, so that the sessions can tell indexes from other numbers.

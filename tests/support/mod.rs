@@ -7,6 +7,7 @@
 //! | test how members open, each with its own options | `member_builders` |
 //! | corrupt, throttle or reset connections, or disturb only one direction | `Cluster::links`, or `testing::internals::Proxy` |
 //! | fill a disk, block its writes, or delay only its snapshots | `Cluster::disk`, or `testing::internals::FaultyDisk` |
+//! | call etcd's v3 API | `v3_client`, or `v3` for a store without a server |
 //! | keep a server or another process running beside the test | `launcher` |
 //! | run a command until it exits | `run` |
 //! | run this test binary again | `this_program` |
@@ -18,9 +19,6 @@ pub(crate) mod certificates;
 #[cfg(feature = "testing")]
 pub(crate) mod cluster;
 pub(crate) mod directories;
-// The client is that of hyper, which `ui` adds.
-#[cfg(all(feature = "v3", feature = "ui"))]
-pub(crate) mod grpc;
 pub(crate) mod http_client;
 pub(crate) mod jobs;
 pub(crate) mod launcher;
@@ -34,6 +32,9 @@ pub(crate) mod this_program;
 #[cfg(feature = "http")]
 pub(crate) mod transcripts;
 pub(crate) mod v3;
+// It needs the client of hyper, which `ui` adds.
+#[cfg(all(feature = "v3", feature = "ui"))]
+pub(crate) mod v3_client;
 
 #[allow(unused_macros, reason = "not every test program has tests in two sizes")]
 mod sizes;

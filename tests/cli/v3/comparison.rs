@@ -7,12 +7,11 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::client::{Client, Stream, Wire};
-use super::protobuf::{base64, bytes, list, number, readable};
 use super::requests::{Call, Requests, passes};
 use crate::servers::{Server, installed};
 use crate::skipped;
-use crate::support::{run_seeds_in_parallel, seeds};
+use crate::support::v3_client::{Client, Stream, b64, bytes, items, number};
+use crate::support::{http_client, run_seeds_in_parallel, seeds};
 
 /// Number of seeds, of rounds per seed, and of random requests per round: 33,600 in all.
 const SEEDS: u64 = 2;
@@ -30,13 +29,13 @@ fn etcd_and_spinney_give_equal_responses_and_events() {
     }
     run_seeds_in_parallel(seeds(0..SEEDS), |seed| {
         let (etcd, mut spinney) = (Server::etcd().unwrap(), Server::with_default_sizes(&[]));
-        let mut run = Run::new(seed, [&etcd.url, &spinney.url]);
+        let mut run = Run::new(seed, [&etcd, &spinney]);
         for round in 0..ROUNDS {
             run.round();
             if round == ROUNDS / 2 {
                 spinney.kill();
                 spinney = Server::serve(crate::servers::spinney(), spinney.wait().2, &[]);
-                run.clients[1] = Client::connect(&spinney.url);
+                run.clients[1] = Clients::connect(&spinney);
             }
         }
         assert!(run.differences.is_empty(), "{}", run.differences.join("\n"));
@@ -50,11 +49,25 @@ fn etcd_and_spinney_give_equal_responses_and_events() {
 struct Run {
     seed: u64,
     requests: Requests,
-    clients: [Client; 2],
+    clients: [Clients; 2],
     differences: Vec<String>,
     calls: usize,
     errors: usize,
     events: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Wire {
+    Grpc,
+    Json,
+}
+
+/// The clients of one server.
+struct Clients {
+    grpc: Client,
+    json: Client,
+    /// For single calls by JSON, whose whole responses are compared, also those with errors.
+    http: http_client::Client,
 }
 
 /// A stream of watches at both servers.
@@ -74,8 +87,8 @@ struct Side {
 }
 
 impl Run {
-    fn new(seed: u64, urls: [&str; 2]) -> Self {
-        let (requests, clients) = (Requests::new(seed), urls.map(Client::connect));
+    fn new(seed: u64, servers: [&Server; 2]) -> Self {
+        let (requests, clients) = (Requests::new(seed), servers.map(Clients::connect));
         Self { seed, requests, clients, differences: Vec::new(), calls: 0, errors: 0, events: 0 }
     }
 
@@ -89,7 +102,7 @@ impl Run {
             self.call(&call);
         }
         streams.into_iter().for_each(|watching| self.end_watches(watching));
-        self.call(&("Range", json!({"key": base64([0]), "range_end": base64([0])})));
+        self.call(&("kv/range", json!({"key": b64([0]), "range_end": b64([0])})));
         // No watch is open, because a compaction would race with its delivery.
         if self.requests.random.one_in(3) {
             let call = self.requests.compaction();
@@ -126,8 +139,8 @@ impl Run {
             (0..=self.requests.random.below(3)).map(|_| self.requests.watch()).collect();
         let requests: Vec<Value> = watches.iter().map(|watch| json!({"create_request": watch})).collect();
         let sides = self.clients.each_mut().map(|client| {
-            let mut side = Side::new(client.open(wire, "Watch", &requests));
-            side.receive_until(client, |side| side.created.len() == watches.len());
+            let mut side = Side::new(client.watch(wire, &requests));
+            side.receive_until(|side| side.created.len() == watches.len());
             side
         });
         let created = sides.each_ref().map(|side| json!(side.created));
@@ -143,16 +156,14 @@ impl Run {
         for (id, watch) in active {
             let is_compacted = self.requests.is_compacted(&watch);
             let last = if is_compacted { 0 } else { self.cause_event(&watch) };
-            let [etcd, spinney] = [0, 1].map(|place| {
-                let (side, client) = (&mut sides[place], &self.clients[place]);
-                side.receive_until(client, |side| {
-                    side.canceled.contains_key(&id) || side.newest(id) >= last.max(1)
-                });
+            let [etcd, spinney] = sides.each_mut().map(|side| {
+                side.receive_until(|side| side.canceled.contains_key(&id) || side.newest(id) >= last.max(1));
                 // Later events may or may not have arrived.
                 let mut events = side.events.remove(&id).unwrap_or_default();
                 events.retain(|event| number(&event["kv"]["mod_revision"]) <= last);
-                if !is_compacted && side.stream.send(&json!({"cancel_request": {"watch_id": id}})) {
-                    side.receive_until(client, |side| side.canceled.contains_key(&id));
+                if !is_compacted && wire == Wire::Grpc {
+                    side.stream.send(json!({"cancel_request": {"watch_id": id}}));
+                    side.receive_until(|side| side.canceled.contains_key(&id));
                 }
                 events.extend(side.canceled.remove(&id));
                 events
@@ -168,12 +179,50 @@ impl Run {
     /// Makes a change that `watch` gets, and returns its revision. All earlier events arrive before it.
     fn cause_event(&mut self, watch: &Value) -> i64 {
         // A watch takes the empty key for the least one.
-        let key = if bytes(&watch["key"]).is_empty() { base64([0]) } else { watch["key"].clone() };
-        self.call(&("Put", json!({"key": key})));
+        let key = if bytes(&watch["key"]).is_empty() { json!(b64([0])) } else { watch["key"].clone() };
+        self.call(&("kv/put", json!({"key": key})));
         if !passes(watch, "PUT") {
-            self.call(&("DeleteRange", json!({"key": key})));
+            self.call(&("kv/deleterange", json!({"key": key})));
         }
         self.requests.revision
+    }
+}
+
+impl Clients {
+    fn connect(server: &Server) -> Self {
+        let [grpc, json] = Client::both(server.address());
+        Self { grpc, json, http: http_client::Client::new(server.address()).unwrap() }
+    }
+
+    /// Returns the response to one request. An error has `code` and `message`, and in JSON the HTTP `status`.
+    fn call(&mut self, wire: Wire, method: &str, request: &Value) -> Value {
+        if wire == Wire::Grpc {
+            let response = self.grpc.call(method, request.clone());
+            return response.unwrap_or_else(|error| json!({"code": error.code, "message": error.message}));
+        }
+        self.http.send("POST", &format!("/v3/{method}"), &[], Some(request.to_string().as_bytes())).unwrap();
+        let reply = self.http.reply("POST").unwrap();
+        let mut response: Value =
+            serde_json::from_slice(&reply.body).unwrap_or_else(|_| panic!("{method}: {}", reply.text()));
+        if reply.head.status != 200 {
+            response["status"] = json!(reply.head.status);
+        }
+        if method == "lease/keepalive" { response.get_mut("result").unwrap().take() } else { response }
+    }
+
+    /// Starts a stream of watches. Only with gRPC can further requests follow.
+    fn watch(&self, wire: Wire, requests: &[Value]) -> Stream {
+        if wire == Wire::Grpc {
+            let stream = self.grpc.stream("watch");
+            requests.iter().for_each(|request| stream.send(request.clone()));
+            return stream;
+        }
+        // etcd stops reading the body when it begins to respond, so all requests must arrive at once.
+        let body: String = requests.iter().map(|request| format!("{request}\n")).collect();
+        let mut stream = self.json.with("content-length", &body.len().to_string()).stream("watch");
+        stream.send_bytes(body);
+        stream.close();
+        stream
     }
 }
 
@@ -190,12 +239,11 @@ impl Side {
             .map_or(0, |event| number(&event["kv"]["mod_revision"]))
     }
 
-    fn receive_until(&mut self, client: &Client, is_done: impl Fn(&Self) -> bool) {
+    fn receive_until(&mut self, is_done: impl Fn(&Self) -> bool) {
         while !is_done(self) {
-            let mut response = client.receive(&mut self.stream);
-            assert!(response.get("code").is_none(), "the stream has ended: {response}");
-            normalize("Watch", &Value::Null, &mut response);
-            let (id, events) = (number(&response["watch_id"]), list(&response["events"]));
+            let mut response = self.stream.next().unwrap().expect("the stream is open");
+            normalize("watch", &Value::Null, &mut response);
+            let (id, events) = (number(&response["watch_id"]), items(&response["events"]));
             if response["created"] == true {
                 self.created.push(response);
             } else if response["canceled"] == true {
@@ -225,15 +273,15 @@ fn normalize(method: &str, request: &Value, response: &mut Value) {
         }
     }
     match method {
-        "LeaseTimeToLive" if (1..=number(&response["grantedTTL"])).contains(&number(&response["TTL"])) => {
+        "lease/timetolive" if (1..=number(&response["grantedTTL"])).contains(&number(&response["TTL"])) => {
             response["TTL"] = json!("some");
         }
-        "Range" => order_ties(request, response),
-        "Txn" => {
-            let branch = list(&request[if response["succeeded"] == true { "success" } else { "failure" }]);
+        "kv/range" => order_ties(request, response),
+        "kv/txn" => {
+            let branch = items(&request[if response["succeeded"] == true { "success" } else { "failure" }]);
             let responses = response.get_mut("responses").and_then(Value::as_array_mut);
             for (request, response) in branch.iter().zip(responses.into_iter().flatten()) {
-                for (method, name) in [("Range", "range"), ("Txn", "txn")] {
+                for (method, name) in [("kv/range", "range"), ("kv/txn", "txn")] {
                     if let Some(response) = response.get_mut(format!("response_{name}")) {
                         normalize(method, &request[format!("request_{name}")], response);
                     }
@@ -260,5 +308,20 @@ fn order_ties(request: &Value, response: &mut Value) {
     groups.iter_mut().for_each(|group| group.sort_by_key(|pair| bytes(&pair["key"])));
     if is_cut && let Some(last) = groups.pop() {
         last.iter_mut().for_each(|pair| *pair = pair[target].clone());
+    }
+}
+
+/// Returns `value` with escaped text in place of base64, for the message of a failed test.
+fn readable(value: &Value) -> Value {
+    let field = |(name, value): (&String, &Value)| match name.as_str() {
+        "key" | "range_end" | "value" | "name" if value.is_string() => {
+            (name.clone(), json!(bytes(value).escape_ascii().to_string()))
+        }
+        _ => (name.clone(), readable(value)),
+    };
+    match value {
+        Value::Object(fields) => Value::Object(fields.iter().map(field).collect()),
+        Value::Array(elements) => elements.iter().map(readable).collect(),
+        other => other.clone(),
     }
 }

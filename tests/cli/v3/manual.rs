@@ -6,12 +6,11 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::json;
 
-use super::client::{Client, Wire};
-use super::protobuf::base64;
 use crate::servers::{Server, clear_variables, installed};
 use crate::skipped;
 use crate::support::run::Run as _;
 use crate::support::transcripts::{Step, transcript};
+use crate::support::v3_client::{Client, b64};
 use crate::support::{becomes_true, wait_until};
 
 const PAGE: &str = "docs/guides/coming-from-etcd.md";
@@ -103,9 +102,7 @@ fn the_sessions_with_etcdctl_are_correct() {
 
 #[test]
 fn an_existing_store_gets_v3_by_the_flag_that_the_refusal_names() {
-    let read = |server: &Server| {
-        Client::connect(&server.url).call(Wire::Grpc, "Range", &json!({"key": base64("/a")}))
-    };
+    let read = |server: &Server| Client::grpc(server.address()).call("kv/range", json!({"key": b64("/a")}));
     let restart = |server: Server, flags| {
         server.signal("TERM");
         Server::spinney_in(server.wait().2, flags)
@@ -113,14 +110,11 @@ fn an_existing_store_gets_v3_by_the_flag_that_the_refusal_names() {
     let server = Server::spinney(&["--enable-v3=false"]);
     server.request("PUT", "/v2/keys/a", "value=1");
     let server = restart(server, &[]);
-    let refusal = read(&server);
-    assert!(
-        refusal["code"] == 9 && refusal["message"].as_str().unwrap().contains("--enable-v3"),
-        "{refusal}"
-    );
+    let refusal = read(&server).unwrap_err();
+    assert!(refusal.code == 9 && refusal.message.contains("--enable-v3"), "{refusal:?}");
 
     let server = restart(server, &["--enable-v3"]);
-    wait_until("v3 is enabled", || read(&server).get("code").is_none());
-    let existing = json!([{"key": base64("/a"), "create_revision": "1", "mod_revision": "1", "version": "1", "value": base64("1")}]);
-    assert_eq!(read(&restart(server, &[]))["kvs"], existing);
+    wait_until("v3 is enabled", || read(&server).is_ok());
+    let existing = json!([{"key": b64("/a"), "create_revision": "1", "mod_revision": "1", "version": "1", "value": b64("1")}]);
+    assert_eq!(read(&restart(server, &[])).unwrap()["kvs"], existing);
 }

@@ -2,13 +2,12 @@
 
 use serde_json::{Value, json};
 
-use super::client::{Client, Wire};
-use super::protobuf::base64;
 use crate::servers::{Server, installed};
 use crate::skipped;
 use crate::support::addresses::free_address;
 use crate::support::directory;
 use crate::support::launcher::start_etcd;
+use crate::support::v3_client::{Client, b64};
 use crate::tutorial::shell::Shell;
 
 const PAGE: &str = "docs/guides/coming-from-etcd.md";
@@ -26,14 +25,13 @@ done"#;
 
 /// Writes the 300 keys of the page. One deletion of `/gone/` or of
 /// the lease of `/events/` exceeds the default limit of a transaction.
-fn fill(url: &str) {
-    let mut client = Client::connect(url);
+fn fill(client: &Client) {
     for lease in ["1", "2"] {
-        client.call(Wire::Grpc, "LeaseGrant", &json!({"ID": lease, "TTL": "3600"}));
+        client.call("lease/grant", json!({"ID": lease, "TTL": "3600"})).unwrap();
     }
 
     let put = |key: &[u8], lease: &str| -> Value {
-        json!({"request_put": {"key": base64(key), "value": base64(key), "lease": lease}})
+        json!({"request_put": {"key": b64(key), "value": b64(key), "lease": lease}})
     };
     let odd = [&b"greeting"[..], b"/app", b"/app/", b"/app//x", b"/_spinney/users", b"\xff"];
     let mut puts = odd.map(|key| put(key, "0")).to_vec();
@@ -43,7 +41,7 @@ fn fill(url: &str) {
         puts.extend((0..count).map(|n| put(format!("/{name}/{n}").as_bytes(), lease)));
     }
     for puts in puts.chunks(100) {
-        assert_eq!(client.call(Wire::Grpc, "Txn", &json!({"success": puts}))["succeeded"], true);
+        assert_eq!(client.call("kv/txn", json!({"success": puts})).unwrap()["succeeded"], true);
     }
 }
 
@@ -62,7 +60,7 @@ fn keys_users_and_a_watching_client_move_from_etcd_as_described() {
     let data = directory();
     let address = format!("{}:2379", shell.host()).parse().unwrap();
     let mut etcd = start_etcd(&data.path().join("etcd"), address, free_address(shell.host())).unwrap();
-    fill(&format!("http://{address}"));
+    fill(&Client::grpc(address));
 
     shell.follow(PAGE, "v3, step 1: prepare a private copy");
     for words in [

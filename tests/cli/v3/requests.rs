@@ -5,8 +5,8 @@
 
 use serde_json::{Value, json};
 
-use super::protobuf::{base64, bytes, list, number};
 use crate::support::Random;
+use crate::support::v3_client::{b64, bytes, items, number};
 
 /// Parts of keys: names that sort around the slash, and each kind that the tree has to escape or might confuse.
 const PARTS: [&[u8]; 28] = [
@@ -85,10 +85,10 @@ impl Requests {
         }
         self.revision = self.revision.max(number(&response["header"]["revision"]));
         match *method {
-            "Compaction" => self.compacted = number(&request["revision"]),
-            "LeaseGrant" => self.leases.push(number(&request["ID"])),
-            "LeaseRevoke" => self.leases.retain(|&lease| lease != number(&request["ID"])),
-            "Campaign" => self.leader = Some(response["leader"].clone()),
+            "kv/compaction" => self.compacted = number(&request["revision"]),
+            "lease/grant" => self.leases.push(number(&request["ID"])),
+            "kv/lease/revoke" => self.leases.retain(|&lease| lease != number(&request["ID"])),
+            "election/campaign" => self.leader = Some(response["leader"].clone()),
             _ => {}
         }
     }
@@ -98,18 +98,18 @@ impl Requests {
             self.replace_key();
         }
         match self.random.below(100) {
-            0..30 => ("Put", self.put()),
-            30..55 => ("Range", self.range(Place::Alone)),
-            55..63 => ("DeleteRange", self.delete(Place::Alone)),
-            63..83 => ("Txn", self.transaction(Place::WritingTransaction, 2)),
-            83..88 => ("Txn", self.transaction(Place::ReadingTransaction, 2)),
+            0..30 => ("kv/put", self.put()),
+            30..55 => ("kv/range", self.range(Place::Alone)),
+            55..63 => ("kv/deleterange", self.delete(Place::Alone)),
+            63..83 => ("kv/txn", self.transaction(Place::WritingTransaction, 2)),
+            83..88 => ("kv/txn", self.transaction(Place::ReadingTransaction, 2)),
             88..97 => self.lease_call(),
             _ => self.lock_call(),
         }
     }
 
     pub(super) fn compaction(&mut self) -> Call {
-        ("Compaction", json!({"revision": self.some_revision().max(1), "physical": self.random.one_in(2)}))
+        ("kv/compaction", json!({"revision": self.some_revision().max(1), "physical": self.random.one_in(2)}))
     }
 
     /// Returns the request that creates a watch.
@@ -136,7 +136,7 @@ impl Requests {
     }
 
     fn put(&mut self) -> Value {
-        let mut put = json!({"key": base64(self.key())});
+        let mut put = json!({"key": b64(self.key())});
         let (keeps_value, keeps_lease) = (self.random.one_in(16), self.random.one_in(16));
         if !keeps_value || self.random.one_in(8) {
             put["value"] = self.value();
@@ -175,7 +175,7 @@ impl Requests {
 
     fn delete(&mut self, place: Place) -> Value {
         let mut delete =
-            if self.random.one_in(4) { self.interval(8) } else { json!({"key": base64(self.key())}) };
+            if self.random.one_in(4) { self.interval(8) } else { json!({"key": b64(self.key())}) };
         // etcd overlooks that such a range has a key of a put, and then writes the key twice.
         if place != Place::Alone && !is_bounded(&delete) {
             delete["range_end"] = json!("");
@@ -191,7 +191,7 @@ impl Requests {
 
     fn branch(&mut self, place: Place, depth: u32) -> Vec<Value> {
         if self.random.one_in(500) {
-            let read = json!({"request_range": {"key": base64(self.key())}});
+            let read = json!({"request_range": {"key": b64(self.key())}});
             return vec![read; self.pick(&[127, 128, 129])];
         }
         let mut operations: Vec<Value> = (0..self.random.below(4)).map(|_| self.operation(place)).collect();
@@ -213,7 +213,7 @@ impl Requests {
 
     fn comparison(&mut self) -> Value {
         let mut compare =
-            if self.random.one_in(5) { self.interval(8) } else { json!({"key": base64(self.key())}) };
+            if self.random.one_in(5) { self.interval(8) } else { json!({"key": b64(self.key())}) };
         let revision = if self.random.one_in(2) { 0 } else { self.some_revision() };
         let (target, field, operand) = match self.random.below(5) {
             0 => ("VERSION", "version", json!(self.random.below(4))),
@@ -234,11 +234,11 @@ impl Requests {
         let id = json!(self.pick(&LEASES).to_string());
         match self.random.below(9) {
             // No lease ends by itself during the test.
-            0..3 => ("LeaseGrant", json!({"ID": id, "TTL": self.pick(&[7_200_i64, 86_400, 9_000_000_001])})),
-            3 => ("LeaseRevoke", json!({"ID": id})),
-            4 | 5 => ("LeaseKeepAlive", json!({"ID": id})),
-            6 | 7 => ("LeaseTimeToLive", json!({"ID": id, "keys": self.random.one_in(2)})),
-            _ => ("LeaseLeases", json!({})),
+            0..3 => ("lease/grant", json!({"ID": id, "TTL": self.pick(&[7_200_i64, 86_400, 9_000_000_001])})),
+            3 => ("kv/lease/revoke", json!({"ID": id})),
+            4 | 5 => ("lease/keepalive", json!({"ID": id})),
+            6 | 7 => ("lease/timetolive", json!({"ID": id, "keys": self.random.one_in(2)})),
+            _ => ("lease/leases", json!({})),
         }
     }
 
@@ -248,17 +248,20 @@ impl Requests {
             return self.lease_call();
         }
         let lease = self.pick(&self.leases.clone());
-        let (lock, election) = (format!("/lock{lease}"), base64(format!("election{lease}")));
+        let (lock, election) = (format!("/lock{lease}"), b64(format!("election{lease}")));
         let sign = if lease < 0 { "-" } else { "" };
         match (self.random.below(6), self.leader.clone()) {
-            (0, _) => ("Lock", json!({"name": base64(lock), "lease": lease.to_string()})),
-            (1, _) => ("Unlock", json!({"key": base64(format!("{lock}/{sign}{:x}", lease.abs()))})),
-            (2, _) => ("Leader", json!({"name": election})),
+            (0, _) => ("lock/lock", json!({"name": b64(lock), "lease": lease.to_string()})),
+            (1, _) => ("lock/unlock", json!({"key": b64(format!("{lock}/{sign}{:x}", lease.abs()))})),
+            (2, _) => ("election/leader", json!({"name": election})),
             (3, Some(leader)) if self.leases.contains(&number(&leader["lease"])) => {
-                ("Proclaim", json!({"leader": leader, "value": self.value()}))
+                ("election/proclaim", json!({"leader": leader, "value": self.value()}))
             }
-            (4, Some(leader)) => ("Resign", json!({"leader": leader})),
-            _ => ("Campaign", json!({"name": election, "lease": lease.to_string(), "value": self.value()})),
+            (4, Some(leader)) => ("election/resign", json!({"leader": leader})),
+            _ => (
+                "election/campaign",
+                json!({"name": election, "lease": lease.to_string(), "value": self.value()}),
+            ),
         }
     }
 
@@ -266,7 +269,7 @@ impl Requests {
     fn interval(&mut self, single: u64) -> Value {
         let (mut key, mut other) = (self.key(), self.key());
         if self.random.one_in(single) {
-            return json!({"key": base64(key)});
+            return json!({"key": b64(key)});
         }
         // A bound need not be a key, nor end where a part ends.
         for bound in [&mut key, &mut other] {
@@ -283,7 +286,7 @@ impl Requests {
             3..7 => (key.clone().min(other.clone()), key.max(other)),
             _ => (key.clone(), end_of_prefix(key)),
         };
-        json!({"key": base64(key), "range_end": base64(end)})
+        json!({"key": b64(key), "range_end": b64(end)})
     }
 
     fn key(&mut self) -> Vec<u8> {
@@ -312,9 +315,9 @@ impl Requests {
 
     fn value(&mut self) -> Value {
         if self.random.one_in(100) {
-            return base64(vec![b'v'; self.random.below(2_000) as usize]);
+            return b64(vec![b'v'; self.random.below(2_000) as usize]).into();
         }
-        base64(self.pick(&VALUES))
+        b64(self.pick(&VALUES)).into()
     }
 
     fn lease(&mut self) -> Value {
@@ -364,5 +367,5 @@ fn is_bounded(interval: &Value) -> bool {
 
 /// Whether a watch gets events of the type `kind`: `PUT` or `DELETE`.
 pub(super) fn passes(watch: &Value, kind: &str) -> bool {
-    !list(&watch["filters"]).contains(&json!(format!("NO{kind}")))
+    !items(&watch["filters"]).contains(&json!(format!("NO{kind}")))
 }

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use spinney::Store;
 
-use super::client::{Client, Error, Stream, number};
 use super::requests::{by_both, etcd_error, key};
 use crate::harness::manage;
+use crate::support::v3_client::{Client, Error, Stream, number};
 use crate::support::wait_until;
 
 fn request_snapshot(client: &Client) -> Stream {

@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use spinney::Store;
 use spinney::http::Running;
 
-use super::client::{Client, Error, b64};
-use super::requests::{etcd_error, items, key, merged, pair, range};
+use super::requests::{etcd_error, key, merged, pair, range};
 use crate::harness::{basic, call_as, manage};
+use crate::support::v3_client::{Client, Error, b64, items};
 
 /// Server with the users `root` and `amy`, who has the role `app`. Guests may read `/public/*`.
 struct Protected {

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use spinney::http::Running;
 use spinney::testing::Cluster;
 
-use super::client::{Client, Error, Stream, b64, number};
-use super::requests::{etcd_error, items, key, merged};
+use super::requests::{etcd_error, key, merged};
 use crate::harness::{self, call_as};
+use crate::support::v3_client::{Client, Error, Stream, b64, items, number};
 use crate::support::{make_leader, wait_until, with_quick_sizes};
 
 /// Starts three members with v3, and a server for each.

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::client::{Client, Error, Stream, b64, text};
 use super::requests::{by_both, key};
+use crate::support::v3_client::{Client, Error, Stream, b64, text};
 use crate::support::wait_until;
 
 fn candidate(lease: i64, value: &str) -> Value {

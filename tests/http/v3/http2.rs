@@ -9,12 +9,11 @@ use serde_json::{Value, json};
 use spinney::Store;
 use spinney::http::{Limits, Server};
 
-use super::client::{Client, b64, text};
-use super::requests::items;
 use super::serve_with;
 use crate::buffers::reserved_bytes;
 use crate::harness;
 use crate::support::http_client::HANG_TIMEOUT;
+use crate::support::v3_client::{Client, b64, items, text};
 use crate::support::wait_until;
 
 const DATA: u8 = 0;

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::client::{Client, b64, number, text};
-use super::requests::{by_both, etcd_error, items, key, keys_of, merged, pair, range, revision};
+use super::requests::{by_both, etcd_error, key, keys_of, merged, pair, range, revision};
+use crate::support::v3_client::{Client, b64, items, number, text};
 
 #[test]
 fn clients_and_the_library_have_the_same_keys() {

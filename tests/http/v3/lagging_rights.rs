@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use spinney::testing::Cluster;
 use spinney::{Error, Store};
 
-use super::client::b64;
 use super::requests::{key, pair};
 use crate::harness::{self, call_as, manage};
+use crate::support::v3_client::b64;
 use crate::support::{Random, is_long_run, seeds, wait_until, with_quick_sizes};
 
 const AMY: &str = "/_spinney/auth/users/amy";

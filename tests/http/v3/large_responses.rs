@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use serde_json::{Value, json};
 use spinney::Store;
 
-use super::client::{Client, Stream, b64, number, text};
-use super::requests::{by_both, items, keys_of, merged, pair, range, revision};
+use super::requests::{by_both, keys_of, merged, pair, range, revision};
 use super::watch::next;
 use super::{serve, serve_store, serve_with};
 use crate::buffers::reserved_bytes;
+use crate::support::v3_client::{Client, Stream, b64, items, number, text};
 use crate::support::{http_client, wait_until};
 
 /// Returns a request to watch the keys below `/d`, unless `options` name other keys.

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::client::{b64, number};
-use super::requests::{by_both, etcd_error, items, key, merged, revision};
+use super::requests::{by_both, etcd_error, key, merged, revision};
+use crate::support::v3_client::{b64, items, number};
 use crate::support::wait_until;
 
 #[test]
@@ -64,7 +64,7 @@ fn a_stream_answers_each_renewal_in_order_and_ends_with_its_requests() {
 #[test]
 fn a_lease_without_renewals_ends_with_its_keys() {
     let (_store, _running, address) = super::serve();
-    let client = super::client::Client::grpc(address);
+    let client = crate::support::v3_client::Client::grpc(address);
     wait_until("a put within the TTL", || {
         let id = client.call("lease/grant", json!({"TTL": 2})).unwrap()["ID"].clone();
         client.call("kv/put", merged(key("a"), json!({"lease": id}))).is_ok()

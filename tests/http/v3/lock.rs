@@ -5,8 +5,8 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use super::client::{Client, Stream, b64, number, text};
 use super::requests::{by_both, etcd_error, key};
+use crate::support::v3_client::{Client, Stream, b64, number, text};
 use crate::support::wait_until;
 
 fn request(lease: i64) -> Value {

@@ -10,8 +10,6 @@ use crate::support::retry_while_locked;
 
 mod admin;
 mod auth;
-#[allow(dead_code, reason = "some calls are for tests that need other features")]
-mod client;
 #[cfg(feature = "testing")]
 mod cluster;
 mod election;
@@ -34,9 +32,10 @@ mod users_and_roles;
 mod watch;
 mod wire;
 
-// The client encodes messages with the server's code. Tests with etcd and with fixed bytes check that code.
+// The server's codec is private, so `wire.rs` tests this copy.
 #[path = "../../../src/http/v3/wire/json.rs"]
 mod json;
+#[allow(dead_code, reason = "the server uses the rest")]
 #[path = "../../../src/http/v3/wire/messages.rs"]
 mod messages;
 #[path = "../../../src/http/v3/wire/protobuf.rs"]

@@ -6,10 +6,10 @@ use serde_json::json;
 use spinney::Store;
 use spinney::http::Server;
 
-use super::client::{Client, b64};
-use super::requests::{by_both, etcd_error, items, key, keys_of, merged, range, revision};
+use super::requests::{by_both, etcd_error, key, keys_of, merged, range, revision};
 use super::serve_with;
 use crate::harness::{self, manage};
+use crate::support::v3_client::{Client, b64, items};
 
 #[test]
 fn an_idle_watch_gets_progress_at_the_configured_interval() {

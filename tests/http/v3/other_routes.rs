@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use spinney::Store;
 use spinney::http::Running;
 
-use super::client::{Client, b64};
 use super::requests::{key, merged, range};
 use crate::harness::{call_as, manage};
+use crate::support::v3_client::{Client, b64};
 use crate::support::{Random, is_long_run, seeds};
 
 struct Site {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::client::{Client, Error, b64, number, text};
+use crate::support::v3_client::{Client, Error, b64, items, number, text};
 
 /// Runs `test` by gRPC and by JSON, each time with a new store.
 pub(super) fn by_both(test: impl Fn(&spinney::Store, &Client)) {
@@ -32,11 +32,6 @@ pub(super) fn pair(key: impl AsRef<[u8]>, value: &str) -> Value {
 
 pub(super) fn revision(response: &Value) -> i64 {
     number(&response["header"]["revision"])
-}
-
-/// Returns the items of a list, which is omitted if it is empty.
-pub(super) fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
 }
 
 pub(super) fn keys_of(list: &Value) -> Vec<String> {

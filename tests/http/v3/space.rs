@@ -7,8 +7,8 @@ use spinney::internals::open_on;
 use spinney::internals::wal::SimulatedDisk;
 use spinney::{Builder, Store};
 
-use super::client::{Client, Error};
-use super::requests::{etcd_error, items, pair, range};
+use super::requests::{etcd_error, pair, range};
+use crate::support::v3_client::{Client, Error, items};
 use crate::support::{small_builder, wait_until};
 
 fn no_space() -> Result<Value, Error> {

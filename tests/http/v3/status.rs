@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::client::{Client, number};
 use super::requests::{by_both, revision};
+use crate::support::v3_client::{Client, number};
 
 #[test]
 fn a_store_without_a_cluster_is_its_only_member_and_leader() {

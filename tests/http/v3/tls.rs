@@ -14,11 +14,10 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use super::client::{Client, Error, block_on, text};
 use super::requests::{etcd_error, key};
 use crate::harness::manage;
 use crate::support::certificates::Authority;
-use crate::support::grpc;
+use crate::support::v3_client::{self, Client, Error, block_on, text};
 use crate::tls::serve;
 
 /// A CA with certificates for the server and for the user `amy`.
@@ -52,7 +51,7 @@ fn connect(
     config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     let (connector, name) = (TlsConnector::from(Arc::new(config)), "localhost".try_into().unwrap());
     // In TLS 1.3, the client's handshake ends before the server checks its certificate.
-    block_on(async { connector.connect(name, grpc::connect(address).await).await.unwrap() })
+    block_on(async { connector.connect(name, v3_client::connect(address).await).await.unwrap() })
 }
 
 #[test]

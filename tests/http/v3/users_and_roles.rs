@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::client::{Client, Error, b64};
-use super::requests::{by_both, etcd_error, items, key, merged, range};
+use super::requests::{by_both, etcd_error, key, merged, range};
+use crate::support::v3_client::{Client, Error, b64, items};
 
 fn auth(client: &Client, method: &str, request: Value) -> Result<Value, Error> {
     client.call(&format!("auth/{method}"), request)

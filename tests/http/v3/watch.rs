@@ -5,10 +5,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use spinney::Store;
 
-use super::client::{Client, Stream, b64, number, text};
 use super::requests::revision;
 use super::{serve, serve_store, serve_with};
 use crate::harness::manage;
+use crate::support::v3_client::{Client, Stream, b64, number, text};
 
 pub(super) fn next(stream: &mut Stream) -> Value {
     stream.next().unwrap().expect("the stream goes on")

@@ -8,12 +8,11 @@ use serde_json::{Value, json};
 use spinney::Store;
 use spinney::http::{Cors, Limits, Server};
 
-use super::client::{Client, Error, b64, number, text};
 use super::messages::*;
 use super::{json, protobuf, serve, serve_with};
 use crate::harness::{self, manage};
-use crate::support::grpc::with_prefix;
 use crate::support::http_client;
+use crate::support::v3_client::{Client, Error, b64, number, text, with_prefix};
 use crate::support::wait_until;
 
 fn post(address: SocketAddr, target: &str, headers: &[(&str, &str)], body: &str) -> (u16, String) {
