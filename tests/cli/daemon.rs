@@ -1,7 +1,7 @@
 //! `examples/daemon.rs`, as an operator uses it: with real files, a second process and a crash.
 
 use crate::support::launcher::ignored_test;
-use crate::tutorial::shell::Shell;
+use crate::support::transcripts::Shell;
 
 #[expect(dead_code, reason = "the test harness has the arguments that `main` would read")]
 #[path = "../../examples/daemon.rs"]

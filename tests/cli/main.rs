@@ -20,6 +20,8 @@ mod guards;
 mod history;
 mod lists;
 mod manual;
+#[cfg(target_os = "linux")]
+mod manual_clusters;
 mod migration;
 mod operating;
 mod outgoing;
@@ -28,6 +30,7 @@ mod processes;
 mod render;
 #[cfg(target_os = "linux")]
 mod resources;
+#[cfg(target_os = "linux")]
 mod runbook;
 mod secrets;
 mod servers;
@@ -41,6 +44,7 @@ mod snapshots;
 mod support;
 mod terminal;
 mod tls;
+#[cfg(target_os = "linux")]
 mod tutorial;
 mod unix_socket;
 mod v3;

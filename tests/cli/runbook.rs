@@ -1,25 +1,19 @@
 //! Runs the commands for v2 in docs/guides/coming-from-etcd.md as they are printed, and compares their output.
 
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::fs;
 use std::time::Duration;
 
 use crate::own::good;
 use crate::servers::{Server, installed, spinney};
 use crate::skipped;
-use crate::support::launcher::Launch as _;
 use crate::support::run::Run as _;
-use crate::support::transcripts::{Step, transcript};
+use crate::support::transcripts::{Shell, Step, transcript};
 use crate::support::{now, wait_until};
 
 const PAGE: &str = "docs/guides/coming-from-etcd.md";
 
 /// Maximum time during which writes may fail. The page has the time for an idle machine.
 const LOCKED_MAX: Duration = Duration::from_secs(10);
-
-/// Shell function that gives commands more time. On a busy machine, etcd takes seconds to check a password.
-const LONG_TIMEOUTS: &str = r#"spinney() { command spinney --timeout 1m --total-timeout 1m "$@"; }"#;
 
 /// Beginnings of the lines that commands print only for etcd.
 const ONLY_WITH_ETCD: [&str; 2] = ["omitted hidden keys", "warning: the history"];
@@ -35,6 +29,7 @@ fn comparable(text: &str) -> String {
 
 /// A migration from `old`, which is etcd or another server of this version.
 struct Migration {
+    shell: Shell,
     old: Server,
     new: Server,
     is_from_etcd: bool,
@@ -51,47 +46,33 @@ impl Migration {
         ] {
             good(&old, words);
         }
-        Self { old, new: Server::spinney(&[]), is_from_etcd }
+        let new = Server::spinney(&[]);
+
+        let mut shell = Shell::start();
+        shell.mask(comparable);
+        shell.replace("http://10.0.0.1:2379", &old.url);
+        shell.replace("http://10.0.0.2:2379", &new.url);
+        shell.run(&format!("export OLD={} NEW={} ETCD_DATA_DIR={}", old.url, new.url, old.data().display()));
+        Self { shell, old, new, is_from_etcd }
     }
 
-    /// Returns a shell with the variables of the page.
-    fn shell(&self, command: &str) -> Command {
-        let programs = Path::new(env!("CARGO_BIN_EXE_spinney")).parent().unwrap();
-        let path = std::env::var_os("PATH").unwrap();
-        let path = [PathBuf::from(programs)].into_iter().chain(std::env::split_paths(&path));
-        let mut shell = Command::new("sh");
-        for (name, _) in spinney().get_envs() {
-            shell.env_remove(name);
-        }
-        shell.env("PATH", std::env::join_paths(path).unwrap()).current_dir(self.new.scratch());
-        shell.env("OLD", &self.old.url).env("NEW", &self.new.url).env("ETCD_DATA_DIR", self.old.data());
-        shell.args(["-c", &format!("{LONG_TIMEOUTS}; {command}")]);
-        shell
-    }
-
-    fn play(&self, steps: &[Step]) {
+    /// Runs the steps that apply to the old server.
+    fn play(&mut self, steps: &[Step]) {
         for (command, printed) in steps {
             // These steps are about the files of etcd, and about hidden keys, which etcd cannot list.
             if !self.is_from_etcd && command.starts_with("grep ") {
                 continue;
             }
-            let is_said = |line: &&str| {
+            let is_printed = |line: &&str| {
                 self.is_from_etcd || !ONLY_WITH_ETCD.iter().any(|start| line.starts_with(start))
             };
-            let printed: String = printed.split_inclusive('\n').filter(is_said).collect();
-            let run = || {
-                let said = self.shell(&format!("{{ {command}; }} 2>&1")).run().stdout;
-                comparable(&String::from_utf8(said).unwrap())
-            };
-            let mut said = run();
-            // On a busy machine, the lock loses seconds of its TTL while both stores are compared.
-            for _ in 0..5 {
-                if said == comparable(&printed) || !command.contains("--dry-run") {
-                    break;
-                }
-                said = run();
+            let printed: String = printed.split_inclusive('\n').filter(is_printed).collect();
+            if command.contains("--dry-run") {
+                // On a busy machine, the lock loses seconds of its TTL while both stores are compared.
+                self.shell.expect(command, &printed);
+            } else {
+                self.shell.assert_prints(command, &printed);
             }
-            assert_eq!(said, comparable(&printed), "{command}");
         }
     }
 }
@@ -110,15 +91,14 @@ fn parts<const N: usize>(title: &str, beginnings: [&str; N]) -> [Vec<Step>; N] {
 }
 
 fn there_and_back(old: Server, is_from_etcd: bool) {
-    let moved = Migration::new(old, is_from_etcd);
-    let (old, new) = (&moved.old, &moved.new);
+    let mut moved = Migration::new(old, is_from_etcd);
     let [copy, prepare, lock, _proxy] =
         parts("v2: move the keys", ["export --all", "user add root", "auth enable", "proxy"]);
     moved.play(&copy);
 
-    good(old, &["role", "add", "editor"]);
-    good(old, &["role", "grant", "editor", "--path", "/app/*", "--readwrite"]);
-    good(old, &["set", "/_coreos.com/machine", "1"]);
+    good(&moved.old, &["role", "add", "editor"]);
+    good(&moved.old, &["role", "grant", "editor", "--path", "/app/*", "--readwrite"]);
+    good(&moved.old, &["set", "/_coreos.com/machine", "1"]);
     if installed("curl").is_some() {
         moved.play(&transcript(PAGE, "v2: users, roles and hidden keys"));
     } else {
@@ -126,21 +106,21 @@ fn there_and_back(old: Server, is_from_etcd: bool) {
     }
 
     moved.play(&prepare);
-    good(old, &["set", "/app/port", "9090"]);
-    good(old, &["rm", "/app/name"]);
-    good(old, &["mk", "--in-order", "/queue", "third"]);
+    good(&moved.old, &["set", "/app/port", "9090"]);
+    good(&moved.old, &["rm", "/app/name"]);
+    good(&moved.old, &["mk", "--in-order", "/queue", "third"]);
     moved.play(&lock);
-    good(new, &["mk", "--in-order", "/queue", "fourth"]);
-    let jobs = good(new, &["export", "/queue"]);
+    good(&moved.new, &["mk", "--in-order", "/queue", "fourth"]);
+    let jobs = good(&moved.new, &["export", "/queue"]);
     let order = ["first", "second", "third", "fourth"].map(|job| jobs.find(job).unwrap());
     assert!(order.is_sorted(), "{jobs}");
 
-    (0..30).for_each(|n| drop(good(new, &["set", "/app/port", &n.to_string()])));
+    (0..30).for_each(|n| drop(good(&moved.new, &["set", "/app/port", &n.to_string()])));
     let [copy, lock] = parts("v2: return to etcd", ["export --all", "auth enable"]);
     moved.play(&copy);
-    good(new, &["set", "/app/port", "the last value"]);
+    good(&moved.new, &["set", "/app/port", "the last value"]);
     moved.play(&lock);
-    good(old, &["set", "/app/port", "after all"]);
+    good(&moved.old, &["set", "/app/port", "after all"]);
 }
 
 #[test]
@@ -162,12 +142,13 @@ fn clients_can_write_again_at_the_address_of_etcd() {
     let Some(etcd) = Server::etcd() else { return skipped("etcd") };
     let mut moved = Migration::new(etcd, true);
     let many: String = (0..2_000).map(|n| format!("key{n}={n}\n")).collect();
-    fs::write(moved.new.scratch().join("many.env"), many).unwrap();
-    let fill = "spinney --endpoints $OLD import --one-by-one --yes /many many.env";
-    assert!(moved.shell(fill).run().status.success());
+    let file = moved.new.scratch().join("many.env");
+    fs::write(&file, many).unwrap();
+    let fill = "spinney --endpoints $OLD import --one-by-one --yes /many";
+    moved.shell.run(&format!("{fill} {} > /dev/null 2>&1", file.display()));
     let [copy, lock, proxy] = parts("v2: move the keys", ["export --all", "auth enable", "proxy"]);
-    for step in &copy {
-        assert!(moved.shell(&step.0).run().status.success(), "{}", step.0);
+    for (command, _) in &copy {
+        moved.shell.run(&format!("{{ {command}; }} >> copy.log 2>&1"));
     }
     for words in [&["set", "/app/port", "1"][..], &["rm", "/app/name"], &["mk", "/more", "1"]] {
         good(&moved.old, words);
@@ -177,17 +158,13 @@ fn clients_can_write_again_at_the_address_of_etcd() {
     moved.play(&lock);
     let url = moved.old.url.clone();
     moved.old.kill();
-    let said = moved.new.scratch().join("proxy.log");
-    let mut command = moved.shell(&format!("exec {}", proxy[0].0));
-    let _running = command.stderr(File::create(&said).unwrap()).launch();
+    moved.shell.run(&format!("{} 2> proxy.log & true", proxy[0].0));
     wait_until("clients can write", || {
         let mut command = spinney();
         command.args(["--endpoints", &url, "--no-sync", "set", "/app/port", "2"]).run().status.success()
     });
     let locked = began.elapsed();
-    let printed =
-        proxy[0].1.replace("http://10.0.0.1:2379", &url).replace("http://10.0.0.2:2379", &moved.new.url);
-    wait_until("the log of the proxy is as in the manual", || fs::read_to_string(&said).unwrap() == printed);
+    moved.shell.expect("cat proxy.log", &proxy[0].1);
     println!("writes failed for {locked:?}");
     assert!(locked < LOCKED_MAX, "writes failed for {locked:?}");
 }

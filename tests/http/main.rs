@@ -17,6 +17,7 @@ mod go_json;
 mod guards;
 mod harness;
 mod history;
+#[cfg(unix)]
 mod manual;
 mod permissions;
 #[cfg(feature = "testing")]

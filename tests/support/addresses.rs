@@ -52,6 +52,18 @@ pub(crate) fn unique_host() -> String {
     panic!("port {LOCK_PORT} is taken on all loopback addresses");
 }
 
+/// Like [`unique_host`], for a test that needs fixed ports or a second address. Without such an address, prints
+/// that the test is skipped, and returns `None`.
+#[cfg(target_os = "linux")]
+pub(crate) fn exclusive_host() -> Option<String> {
+    let host = unique_host();
+    if host == SHARED_HOST {
+        eprintln!("skipped: {SHARED_HOST} is the only loopback address");
+        return None;
+    }
+    Some(host)
+}
+
 /// Returns an unused port of `host`. Each port is returned once.
 pub(crate) fn free_address(host: &str) -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(LOCK_PORT + 1);

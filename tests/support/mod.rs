@@ -8,6 +8,7 @@
 //! | corrupt, throttle or reset connections, or disturb only one direction | `Cluster::links`, or `testing::internals::Proxy` |
 //! | fill a disk, block its writes, or delay only its snapshots | `Cluster::disk`, or `testing::internals::FaultyDisk` |
 //! | call etcd's v3 API | `v3_client`, or `v3` for a store without a server |
+//! | play a transcript of the manual | `transcripts` |
 //! | keep a server or another process running beside the test | `launcher` |
 //! | run a command until it exits | `run` |
 //! | run this test binary again | `this_program` |
@@ -29,7 +30,7 @@ pub(crate) mod run;
 pub(crate) mod scripts;
 pub(crate) mod small_file_system;
 pub(crate) mod this_program;
-#[cfg(feature = "http")]
+#[cfg(all(unix, feature = "http"))]
 pub(crate) mod transcripts;
 pub(crate) mod v3;
 // It needs the client of hyper, which `ui` adds.

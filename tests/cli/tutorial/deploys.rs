@@ -4,7 +4,8 @@
 use std::thread;
 use std::time::Duration;
 
-use super::shell::Shell;
+use super::start_shell;
+use crate::support::transcripts::Shell;
 
 const PEERS: &str = "peers=web-1=127.0.0.1:7001,web-2=127.0.0.1:7002,web-3=127.0.0.1:7003";
 
@@ -49,7 +50,7 @@ fn assert_is_one_service(shell: &mut Shell, replicas: [u16; 3]) {
 
 /// Starts three members in `order`. The single process runs until the first member takes its directory.
 fn grow(order: [u16; 3], is_together: bool) {
-    let shell = &mut Shell::start();
+    let Some(shell) = &mut start_shell() else { return };
     start(shell, 1, "dir:web-1?serve=127.0.0.1:8001");
     wait_until_up(shell, 1);
     talk_to(shell, 1);
@@ -96,7 +97,7 @@ fn one_process_becomes_three_replicas_in_each_order() {
 #[test]
 #[ignore = "long"]
 fn three_replicas_are_replaced_by_three_with_new_names() {
-    let shell = &mut Shell::start();
+    let Some(shell) = &mut start_shell() else { return };
     for n in 1..=3 {
         start_member(shell, n, PEERS);
     }
@@ -121,7 +122,7 @@ fn three_replicas_are_replaced_by_three_with_new_names() {
 #[ignore = "long"]
 fn a_killed_mirror_is_replaced() {
     const SERVER: &str = "http://127.0.0.1:8000";
-    let shell = &mut Shell::start();
+    let Some(shell) = &mut start_shell() else { return };
     shell.run(&format!("spinney serve --listen-client-urls {SERVER} 2> server.log & server=$!"));
     talk_to(shell, 0);
     shell.expect("spinney set /app/workers 8", "8");
@@ -137,7 +138,7 @@ fn a_killed_mirror_is_replaced() {
 
 #[test]
 fn a_refused_registration_is_printed_once() {
-    let shell = &mut Shell::start();
+    let Some(shell) = &mut start_shell() else { return };
     shell.run("spinney serve --listen-client-urls http://127.0.0.1:8000 2> server.log & server=$!");
     talk_to(shell, 0);
     shell.expect("spinney set /services in-the-way", "in-the-way");

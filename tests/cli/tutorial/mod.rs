@@ -1,12 +1,15 @@
 //! Follows `docs/tutorial.md` in a real shell, with the commands and the output that the page shows.
 
 mod deploys;
-pub(crate) mod shell;
+#[path = "../../../examples/service.rs"]
+mod example;
 
 use std::io::{Write, read_to_string};
 use std::net::TcpStream;
 
-use shell::Shell;
+use crate::support::addresses::exclusive_host;
+use crate::support::launcher::ignored_test;
+use crate::support::transcripts::Shell;
 
 const PAGE: &str = include_str!("../../../docs/tutorial.md");
 const EXAMPLE: &str = include_str!("../../../examples/service.rs");
@@ -15,8 +18,32 @@ const EXAMPLE: &str = include_str!("../../../examples/service.rs");
 const STEPS: [&str; 6] =
     ["One process", "A live edit", "A refused typo", "Three replicas", "A killed leader", "Mirrors"];
 
-fn follow(steps: &[&str]) {
+/// Variable that tells this test binary to run the example.
+const CHILD_VARIABLE: &str = "RUN_SERVICE_EXAMPLE";
+
+/// Runs the example, if a [`Shell`] has started this process. `cargo test --tests` does not build examples.
+#[test]
+#[ignore = "runs in a child process"]
+fn service() {
+    if std::env::var_os(CHILD_VARIABLE).is_some() {
+        example::main().unwrap();
+    }
+}
+
+/// Starts a shell with the example as `./service`, and with a loopback address on which all ports are free.
+fn start_shell() -> Option<Shell> {
+    let host = exclusive_host()?;
     let mut shell = Shell::start();
+    shell.replace("127.0.0.1", &host);
+
+    let service = ignored_test("tutorial::service");
+    let arguments = Vec::from_iter(service.get_args().map(|argument| argument.to_str().unwrap())).join(" ");
+    shell.install("service", &format!(r#"{CHILD_VARIABLE}=1 exec "$TESTS" {arguments} > /dev/null"#));
+    Some(shell)
+}
+
+fn follow(steps: &[&str]) {
+    let Some(mut shell) = start_shell() else { return };
     for title in steps {
         shell.follow("docs/tutorial.md", title);
     }
@@ -29,7 +56,7 @@ fn one_process_applies_an_edit_and_refuses_a_typo() {
 
 #[test]
 fn an_open_request_is_answered_after_sigterm() {
-    let mut shell = Shell::start();
+    let Some(mut shell) = start_shell() else { return };
     shell.follow("docs/tutorial.md", STEPS[0]);
     shell.expect("spinney ls /services", "/services/web-1");
     let address = shell.output_of("spinney get /services/web-1");

@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 
 use crate::servers::{Server, installed};
 use crate::skipped;
-use crate::support::addresses::free_address;
+use crate::support::addresses::{exclusive_host, free_address};
 use crate::support::directory;
 use crate::support::launcher::start_etcd;
+use crate::support::transcripts::Shell;
 use crate::support::v3_client::{Client, b64};
-use crate::tutorial::shell::Shell;
 
 const PAGE: &str = "docs/guides/coming-from-etcd.md";
 
@@ -51,15 +51,17 @@ fn keys_users_and_a_watching_client_move_from_etcd_as_described() {
     let (Some(back), Some(etcdctl)) = (Server::etcd(), installed("etcdctl")) else {
         return skipped("etcd, or etcdctl");
     };
+    let Some(host) = exclusive_host() else { return };
     let mut shell = Shell::start();
+    shell.replace("127.0.0.1", &host);
     shell.install(
         "etcdctl",
         &format!(r#"exec {} --dial-timeout 1m --command-timeout 1m "$@""#, etcdctl.display()),
     );
     shell.install("controller", CONTROLLER);
     let data = directory();
-    let address = format!("{}:2379", shell.host()).parse().unwrap();
-    let mut etcd = start_etcd(&data.path().join("etcd"), address, free_address(shell.host())).unwrap();
+    let address = format!("{host}:2379").parse().unwrap();
+    let mut etcd = start_etcd(&data.path().join("etcd"), address, free_address(&host)).unwrap();
     fill(&Client::grpc(address));
 
     shell.follow(PAGE, "v3, step 1: prepare a private copy");

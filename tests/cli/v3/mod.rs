@@ -2,5 +2,6 @@
 
 mod comparison;
 mod manual;
+#[cfg(target_os = "linux")]
 mod migration;
 mod requests;
