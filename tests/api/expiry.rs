@@ -1,14 +1,16 @@
 //! Expiry of keys: automatic, in order, never early, and the same after a restart.
 
+#[cfg(target_os = "linux")]
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use crate::support::{
-    NEW_STORE_INDEX, Random, directory, in_own_process, quick_and_long, retry_while_locked, small_builder,
-    store_threads, wait_until,
+    NEW_STORE_INDEX, Random, directory, quick_and_long, retry_while_locked, small_builder, wait_until,
 };
+#[cfg(target_os = "linux")]
+use crate::support::{in_own_process, store_threads};
 use spinney::{Action, Change, Error, Event, Store, Timestamp, Watch};
 
 const LONG: Duration = Duration::from_secs(3600);
@@ -230,6 +232,7 @@ fn a_write_replaces_the_ttl() {
 }
 
 /// Number of times that each of the store's threads has gone to sleep.
+#[cfg(target_os = "linux")]
 fn sleeps() -> BTreeMap<u32, u64> {
     let count = |id: u32| {
         let status = std::fs::read_to_string(format!("/proc/self/task/{id}/status")).ok()?;
@@ -240,6 +243,7 @@ fn sleeps() -> BTreeMap<u32, u64> {
 }
 
 /// Runs in a process of its own, because the stores of other tests have busy threads.
+#[cfg(target_os = "linux")]
 #[test]
 #[ignore = "long"]
 fn an_idle_store_does_not_wake_up() {
@@ -267,8 +271,8 @@ fn an_idle_store_does_not_wake_up() {
     drop(watches);
 }
 
+#[cfg(target_os = "linux")]
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "it counts threads in /proc")]
 fn threads_are_named_after_the_store() {
     if !in_own_process() {
         return;

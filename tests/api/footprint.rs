@@ -1,24 +1,31 @@
 //! What a small use of the store costs its program: files and threads. Times are measured in `benches/store`.
 
+#[cfg(target_os = "linux")]
 use std::collections::BTreeMap;
+#[cfg(target_os = "linux")]
 use std::sync::Arc;
+#[cfg(target_os = "linux")]
 use std::sync::atomic::{AtomicUsize, Ordering};
+#[cfg(target_os = "linux")]
 use std::task::{Context, Waker};
 use std::time::Duration;
 
 use crossbeam_channel::unbounded;
 use spinney::Store;
+#[cfg(target_os = "linux")]
 use spinney::locks::Schedule;
 
-use crate::support::{
-    directory, directory_bytes, in_own_process, retry_while_locked, store_threads, wait_until,
-};
+use crate::support::{directory, directory_bytes, retry_while_locked};
+#[cfg(target_os = "linux")]
+use crate::support::{in_own_process, store_threads, wait_until};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Number of jobs, directories or subscriptions. It is far above the number of threads that they may have.
+#[cfg(target_os = "linux")]
 const MANY: usize = 50;
 
+#[cfg(target_os = "linux")]
 fn threads_called(name: &str) -> usize {
     store_threads().iter().filter(|(_, other)| other == name).count()
 }
@@ -37,8 +44,8 @@ fn a_store_with_one_key_takes_less_than_a_megabyte_and_grows_for_a_large_value()
     assert!(open().get("/large").unwrap().value() == large);
 }
 
+#[cfg(target_os = "linux")]
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "it counts threads in /proc")]
 fn idle_async_jobs_share_one_timer_thread() {
     if !in_own_process() {
         return;
@@ -71,8 +78,8 @@ fn idle_async_jobs_share_one_timer_thread() {
     wait_until("the timer ends", || threads_called("spinney-timer") == 0);
 }
 
+#[cfg(target_os = "linux")]
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "it counts threads in /proc")]
 fn idle_settings_share_their_threads_and_slow_checks_delay_no_other_directory() {
     if !in_own_process() {
         return;

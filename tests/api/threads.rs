@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use crate::support::{Random, directory, in_own_process, retry_while_locked, small_builder, wait_until};
+#[cfg(target_os = "linux")]
+use crate::support::in_own_process;
+use crate::support::{Random, directory, retry_while_locked, small_builder, wait_until};
 use spinney::{Change, Durability, Error, Event, Index, Store, Watch};
 
 const WRITERS: u64 = 4;
@@ -262,6 +264,7 @@ fn with_snapshots_but_without_syncs() {
 }
 
 /// Each snapshot starts a thread. Ended threads must free their memory.
+#[cfg(target_os = "linux")]
 #[test]
 #[ignore = "long"]
 fn ended_threads_free_their_memory() {

@@ -190,6 +190,7 @@ fn a_duration_without_a_unit_is_reported_with_one() {
     }
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 #[ignore = "long"]
 fn bash_completes_files_directories_and_flags_where_they_belong() {

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use crate::support::addresses::free_addresses;
 use crate::support::launcher::{Launch as _, Process, clean_command, start_etcd};
 pub(crate) use crate::support::launcher::{PEER_URL, clear_variables, installed, signal_process, spinney};
-use crate::support::{QUICK_SEGMENT_BYTES, is_long_run};
+use crate::support::{QUICK_SEGMENT_BYTES, directory, is_long_run};
 
 /// Flags of a client that wait long enough for a busy machine, where the hash of a password takes seconds.
 pub(crate) const LONG_TIMEOUTS: [&str; 4] = ["--timeout", "30s", "--total-timeout", "30s"];
@@ -56,7 +56,7 @@ pub(crate) fn set_sizes_of_run(command: &mut Command) {
 impl Server {
     /// Starts `spinney serve` with a new data directory and with `flags`.
     pub(crate) fn spinney(flags: &[&str]) -> Self {
-        let directory = tempfile::tempdir().unwrap();
+        let directory = directory();
         Self::spinney_in(directory, flags)
     }
 
@@ -69,7 +69,7 @@ impl Server {
 
     /// As [`Server::spinney`], with the default sizes in the quick run too.
     pub(crate) fn with_default_sizes(flags: &[&str]) -> Self {
-        Self::serve(spinney(), tempfile::tempdir().unwrap(), flags)
+        Self::serve(spinney(), directory(), flags)
     }
 
     /// Starts `command`, which is the program, with the data directory `data` in `directory`.
@@ -87,7 +87,7 @@ impl Server {
 
     /// Starts etcd, if it is installed.
     pub(crate) fn etcd() -> Option<Self> {
-        let directory = tempfile::tempdir().unwrap();
+        let directory = directory();
         let addresses = free_addresses(2);
         let child = start_etcd(&directory.path().join("data"), addresses[0], addresses[1])?;
 

@@ -1,10 +1,15 @@
 //! `spinney serve` as a service: service manager, signals, file descriptors, limits and environment files.
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+#[cfg(target_os = "linux")]
+use std::io::BufReader;
+use std::io::{BufRead as _, Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
+#[cfg(target_os = "linux")]
+use std::process::Stdio;
+#[cfg(target_os = "linux")]
 use std::thread;
 use std::time::Duration;
 
@@ -12,6 +17,7 @@ use crate::servers::{Server, signal_process, spinney};
 use crate::support::certificates::Authority;
 use crate::support::http_client::Client;
 use crate::support::launcher::Launch as _;
+#[cfg(target_os = "linux")]
 use crate::support::now;
 use crate::support::run::{Run as _, wait_for_exit};
 
@@ -49,6 +55,7 @@ fn the_service_manager_is_notified_of_start_and_stop() {
     assert_eq!(wait_for_exit(&mut server).unwrap().code(), Some(0));
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 #[ignore = "long"]
 fn a_lack_of_file_descriptors_is_logged() {
@@ -197,6 +204,7 @@ fn config_files_of_etcd_are_read() {
     }
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn exec_watch_stops_its_programs() {
     let server = Server::spinney(&[]);

@@ -8,13 +8,17 @@ use crate::skipped;
 use crate::support::run::Run as _;
 
 /// Runs a command on a terminal, and returns its output and exit code. `prompt` has the end of a prompt and
-/// the text to type there. Returns `None` if the program `script`, which provides the terminal, is not
+/// the text to type there. Returns `None` if util-linux's `script`, which provides the terminal, is not
 /// installed.
 pub(crate) fn on_terminal(
     client: &Command,
     words: &[&str],
     prompt: (&str, &str),
 ) -> Option<(String, Option<i32>)> {
+    // The `script` of macOS has other flags.
+    if !cfg!(target_os = "linux") {
+        return None;
+    }
     let mut command = Command::new(installed("script")?);
     let program = client.get_program().to_str().unwrap();
     let line = [&[program], words].concat().iter().map(|word| format!("'{word}' ")).collect::<String>();

@@ -1,5 +1,6 @@
 //! Faults of `spinney::testing`: each is real for the member that it hits, and ends with the cluster.
 
+#[cfg(target_os = "linux")]
 use std::path::Path;
 use std::time::Duration;
 
@@ -7,7 +8,9 @@ use spinney::Error;
 use spinney::testing::Cluster;
 
 use crate::start_cluster;
-use crate::support::{in_own_process, make_leader, now, store_threads, wait_until};
+#[cfg(target_os = "linux")]
+use crate::support::{in_own_process, store_threads};
+use crate::support::{make_leader, now, wait_until};
 
 fn start() -> Cluster {
     start_cluster(3, |builder| builder)
@@ -142,6 +145,7 @@ fn a_frozen_member_does_nothing_and_may_miss_the_time() {
 }
 
 /// Runs in a process of its own, because it counts threads.
+#[cfg(target_os = "linux")]
 #[test]
 fn a_dropped_cluster_leaves_no_thread_and_no_open_file() {
     if !in_own_process() {

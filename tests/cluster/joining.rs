@@ -9,7 +9,9 @@ use spinney::{Builder, Error, Store};
 use crate::refusal;
 use crate::support::addresses::free_addresses;
 use crate::support::cluster::{start_cluster, wait_for_leader};
-use crate::support::{directory, in_own_process, small_builder, thread_count, wait_until, with_small_sizes};
+#[cfg(target_os = "linux")]
+use crate::support::thread_count;
+use crate::support::{directory, in_own_process, small_builder, wait_until, with_small_sizes};
 
 /// Timeout of requests that must succeed, also on a busy machine.
 const LONG: Duration = Duration::from_secs(60);
@@ -123,12 +125,14 @@ fn a_cluster_has_at_most_128_members() {
     joiner().open().unwrap();
 }
 
+#[cfg(target_os = "linux")]
 fn resident_megabytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with("VmRSS")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() / 1024
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 #[ignore = "long"]
 fn learners_that_have_ended_cost_little_and_nothing_after_their_removal() {
@@ -169,7 +173,9 @@ fn a_learner_that_was_away_for_long_is_dialled_again() {
     // More attempts than a dialler makes in a row.
     for _ in 0..9 {
         wait_until("the next attempt", || {
-            listener.accept().is_ok_and(|(mut socket, _)| socket.read_exact(&mut [0; GREETING_BYTES]).is_ok())
+            let Ok((mut socket, _)) = listener.accept() else { return false };
+            // On macOS, the socket inherits the mode of its listener.
+            socket.set_nonblocking(false).is_ok() && socket.read_exact(&mut [0; GREETING_BYTES]).is_ok()
         });
     }
 }

@@ -1,6 +1,7 @@
 //! Clusters of a few members: writes, watches, leases, and clean shutdown.
 
 use std::net::TcpListener;
+#[cfg(target_os = "linux")]
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,9 @@ use crate::support::cluster::{
 };
 use crate::support::member_builders::MemberBuilders;
 use crate::support::quick_and_long;
-use crate::support::{directory, in_own_process, now, store_threads, wait_until, with_quick_sizes};
+use crate::support::{directory, now, wait_until, with_quick_sizes};
+#[cfg(target_os = "linux")]
+use crate::support::{in_own_process, store_threads};
 use spinney::internals::net::{self, Endpoint, LocalIdentity, Priority};
 use spinney::internals::{BootId, open_on};
 use spinney::testing::internals::{FaultyDisk, Syncs};
@@ -184,6 +187,7 @@ fn messages_that_cannot_be_decoded_are_counted_and_ignored() {
 }
 
 /// Runs in a process of its own, because it counts threads.
+#[cfg(target_os = "linux")]
 #[test]
 #[ignore = "long"]
 fn closed_members_leave_no_thread_and_no_open_file() {

@@ -1,6 +1,8 @@
 //! Connections: bursts, half-closed ones, unescaped targets, invalid heads, aborted responses and large ones.
 
-use std::io::{ErrorKind, Read, Write};
+#[cfg(target_os = "linux")]
+use std::io::ErrorKind;
+use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use crate::harness;
 use crate::support::http_client::{Client, HANG_TIMEOUT};
 use crate::support::{quick_and_long, wait_until};
 use spinney::Store;
+#[cfg(target_os = "linux")]
 use spinney::http::{Limits, Server};
 
 /// Sends a request and closes the sending side.
@@ -142,12 +145,13 @@ fn a_connection_serves_further_requests_after_an_ignored_body() {
     }
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn a_burst_of_connections_fits_into_the_backlog() {
     const CLIENTS: usize = 300;
     let limit = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap_or_default();
     if limit.trim().parse().unwrap_or(0) < CLIENTS {
-        return;
+        return eprintln!("skipped: net.core.somaxconn is below {CLIENTS}");
     }
     let mut limits = Limits::default();
     limits.connections = 1;

@@ -2,6 +2,7 @@
 
 use crate::harness::{self, open_watch};
 use crate::support::http_client::Client;
+#[cfg(target_os = "linux")]
 use crate::support::quick_and_long;
 use spinney::Store;
 
@@ -13,6 +14,7 @@ fn next_index(client: &mut Client) -> u64 {
 }
 
 /// Returns the maximum number of file descriptors of this process.
+#[cfg(target_os = "linux")]
 fn descriptors_max() -> usize {
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let line = limits.lines().find(|line| line.starts_with("Max open files"));
@@ -67,6 +69,7 @@ fn a_gap_in_the_history_is_an_error() {
     assert!(last.starts_with("{\"errorCode\":401,") && last.ends_with("}\n"), "{last:.200}");
 }
 
+#[cfg(target_os = "linux")]
 fn waiting_clients_need_no_threads_and_get_only_events_of_their_key(clients_max: usize) {
     if !crate::support::in_own_process() {
         return;
@@ -92,6 +95,7 @@ fn waiting_clients_need_no_threads_and_get_only_events_of_their_key(clients_max:
     crate::support::wait_until("no watch is left", || store.status().watches.watchers == 0);
 }
 
+#[cfg(target_os = "linux")]
 quick_and_long!(waiting_clients_need_no_threads_and_get_only_events_of_their_key, 300, 2_000);
 
 #[test]

@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use crate::support::small_file_system::SmallFileSystem;
 use crate::support::{
-    SMALL_SEGMENT_BYTES, backup_of, directory_bytes, directory_on_disk, in_own_process, quick_and_long,
-    retry_while_locked, run_seeds_in_parallel, small_builder, store_threads, wait_until,
+    SMALL_SEGMENT_BYTES, backup_of, directory_bytes, directory_on_disk, quick_and_long, retry_while_locked,
+    run_seeds_in_parallel, small_builder, wait_until,
 };
+#[cfg(target_os = "linux")]
+use crate::support::{in_own_process, store_threads};
 use spinney::internals::open_on;
 use spinney::internals::wal::{Disk, Region, SimulatedDisk, Sink, Source};
 use spinney::{Action, Error, Store};
@@ -123,8 +125,8 @@ fn deletes_make_room_although_the_history_keeps_the_deleted_values() {
     assert!(store.get("/n").is_err() && store.get("/again").is_ok(), "reopening recovers this state");
 }
 
+#[cfg(target_os = "linux")]
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "it counts threads in /proc")]
 fn a_store_on_a_full_disk_is_idle_between_writes() {
     if !in_own_process() {
         return;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::support::{
     NEW_STORE_INDEX, Random, SMALL_SEGMENT_BYTES, backup_of, directory_bytes, directory_on_disk,
-    in_own_process, now, quick_and_long, retry_while_locked, small_builder, store_threads, wait_until,
+    in_own_process, now, quick_and_long, retry_while_locked, small_builder, wait_until,
 };
 use spinney::{BackupInfo, Error, Event, RESTORE_INDEX_JUMP, Store, WalError};
 
@@ -113,9 +113,10 @@ fn repeated_opening_leaks_nothing(count: u64) {
         directory_bytes(directory.path())
     );
 
-    if cfg!(target_os = "linux") {
+    #[cfg(target_os = "linux")]
+    {
         // The operating system removes a joined thread with a small delay.
-        wait_until("the end of all threads", || store_threads().is_empty());
+        wait_until("the end of all threads", || crate::support::store_threads().is_empty());
         let open_files = Path::new("/proc/self/fd").read_dir().unwrap().count();
         assert!(open_files < 50, "{open_files}");
     }

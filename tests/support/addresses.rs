@@ -34,10 +34,11 @@ static CLAIMS: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
 /// [`SHARED_HOST`].
 pub(crate) fn unique_host() -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
+    super::raise_open_file_limit();
     let first = std::process::id().wrapping_mul(PROCESS_DISTANCE);
     for _ in 0..1_000 {
-        let place = first.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
-        let number = |power: u32| (place / ADDRESS_BYTE_MAX.pow(power) % ADDRESS_BYTE_MAX + 1) as u8;
+        let position = first.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
+        let number = |power: u32| (position / ADDRESS_BYTE_MAX.pow(power) % ADDRESS_BYTE_MAX + 1) as u8;
         let host = Ipv4Addr::new(127, number(2), number(1), number(0));
         // There are more process ids than addresses, so two processes can get the same one.
         match TcpListener::bind((host, LOCK_PORT)) {
@@ -118,5 +119,6 @@ pub(crate) fn url(address: SocketAddr) -> String {
 }
 
 pub(crate) fn listener() -> TcpListener {
+    super::raise_open_file_limit();
     TcpListener::bind("127.0.0.1:0").unwrap()
 }

@@ -129,7 +129,7 @@ impl Client {
         }
         let length = usize::from_str_radix(&self.line()?, 16).map_err(io::Error::other)?;
         if length == 0 {
-            // Trailers may follow the last piece.
+            // Trailers may follow the last chunk.
             while !self.line()?.is_empty() {}
             return Ok(None);
         }

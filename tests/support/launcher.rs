@@ -2,7 +2,7 @@
 //!
 //! Take a command from [`spinney`], [`etcd`] or [`ignored_test`], add its flags, and call [`Launch::launch`]. The
 //! process is killed when its [`Process`] is dropped, so even a test that fails leaves no server behind. For a
-//! command that ends by itself, use `run.rs` instead.
+//! command that exits by itself, use `run.rs` instead.
 //!
 //! The benchmarks include this file too, so it depends on the standard library only.
 
@@ -54,7 +54,7 @@ impl Launch for Command {
 
 impl Process {
     /// Reads the log up to the end of the next line that contains `words`, and returns all that it has read.
-    /// Panics if the process ends first.
+    /// Panics if the process exits first.
     pub(crate) fn log_until(&mut self, words: &str) -> String {
         let pipe = self.0.stderr.as_mut().expect("the process was started by `launch_with_log`");
 
@@ -63,7 +63,7 @@ impl Process {
         let mut log = String::new();
         while !log.contains(words) {
             let bytes = reader.read_line(&mut log).expect("the log is text");
-            assert_ne!(bytes, 0, "the process ended before it logged {words:?}: {log}");
+            assert_ne!(bytes, 0, "the process exited before it logged {words:?}: {log}");
         }
         log
     }
@@ -77,7 +77,7 @@ impl Process {
         url.trim().to_owned()
     }
 
-    /// Kills the process with SIGKILL, and waits until it has ended. Does nothing if it has ended already.
+    /// Kills the process with SIGKILL, and waits until it has exited. Does nothing if it has exited already.
     pub(crate) fn kill_and_wait(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -137,17 +137,17 @@ pub(crate) fn clean_command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Returns a command that runs the `spinney` program of this build.
+/// Returns a command that runs the `spinney` binary of this build.
 #[cfg(feature = "client")]
 pub(crate) fn spinney() -> Command {
     clean_command(env!("CARGO_BIN_EXE_spinney"))
 }
 
-/// Returns a command that runs one `#[ignore]` test of this test program.
+/// Returns a command that runs one `#[ignore]` test of this test binary.
 ///
 /// This is how a test runs its own code in a process that it can freeze or kill.
 pub(crate) fn ignored_test(name: &str) -> Command {
-    let mut command = Command::new(std::env::current_exe().expect("this program has a path"));
+    let mut command = Command::new(std::env::current_exe().expect("this binary has a path"));
     command.args(["--exact", name, "--ignored", "--nocapture"]);
     command
 }
@@ -176,7 +176,7 @@ pub(crate) fn start_etcd(data: &Path, clients: SocketAddr, peers: SocketAddr) ->
     let started = std::time::Instant::now();
     while !is_healthy(clients).unwrap_or(false) {
         if let Ok(Some(status)) = process.try_wait() {
-            panic!("etcd ended with {status}: {command:?}");
+            panic!("etcd exited with {status}: {command:?}");
         }
         assert!(started.elapsed() < ETCD_START_TIMEOUT, "etcd did not become healthy: {command:?}");
         std::thread::sleep(HEALTH_CHECK_INTERVAL);

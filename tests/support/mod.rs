@@ -12,7 +12,7 @@
 //! | keep a server or another process running beside the test | `launcher` |
 //! | run a command until it exits | `run` |
 //! | run this test binary again | `this_program` |
-#![allow(dead_code, reason = "each test program uses some of it")]
+#![allow(dead_code, reason = "each test binary uses some of it")]
 
 pub(crate) mod addresses;
 #[cfg(feature = "tls")]
@@ -37,7 +37,7 @@ pub(crate) mod v3;
 #[cfg(all(feature = "v3", feature = "ui"))]
 pub(crate) mod v3_client;
 
-#[allow(unused_macros, reason = "not every test program has tests in two sizes")]
+#[allow(unused_macros, reason = "not every test binary has tests in two sizes")]
 mod sizes;
 
 use std::ops::Range;
@@ -133,19 +133,30 @@ pub(crate) fn run_seeds_in_parallel(seeds: Range<u64>, test: impl Fn(u64) + Sync
     });
 }
 
+/// Raises the soft limit on open files, because 16 tests at a time need more than the 256 of macOS.
+///
+/// A test binary has no `main` of ours, so the helpers that hand out directories, addresses and processes call this.
+/// The tests that build without the feature `testing` open few files.
+pub(crate) fn raise_open_file_limit() {
+    #[cfg(feature = "testing")]
+    spinney::testing::internals::raise_open_file_limit();
+}
+
 /// Creates a directory in `TMPDIR`, which may be in memory.
 pub(crate) fn directory() -> TempDir {
+    raise_open_file_limit();
     tempfile::tempdir().unwrap()
 }
 
-/// Creates a directory on the disk of the build, for tests that need a real file system and the time of its syncs.
+/// Creates a directory on the disk of the build, for tests that need a real file system and the time of its fsyncs.
 pub(crate) fn directory_on_disk() -> TempDir {
+    raise_open_file_limit();
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
 
 /// Waits until `holds` returns true. The timeout only ends tests that would hang.
 pub(crate) fn wait_until(what: impl std::fmt::Display, holds: impl FnMut() -> bool) {
-    assert!(becomes_true(holds), "this never came: {what}");
+    assert!(becomes_true(holds), "timed out waiting for: {what}");
 }
 
 /// Waits like [`wait_until`], but returns false after the timeout, so that the caller can print logs before it fails.
@@ -207,6 +218,7 @@ pub(crate) fn directory_bytes(directory: &Path) -> u64 {
 }
 
 /// Returns the number of threads of this process, including those that have not begun to run.
+#[cfg(target_os = "linux")]
 pub(crate) fn thread_count() -> usize {
     tasks().count()
 }
@@ -215,6 +227,7 @@ pub(crate) fn thread_count() -> usize {
 ///
 /// A thread sets its own name when it begins to run, and is missing here until then. So wait for the threads that you
 /// expect, and use [`thread_count`] for a number that you compare with a later one.
+#[cfg(target_os = "linux")]
 pub(crate) fn store_threads() -> Vec<(u32, String)> {
     let named = tasks().filter_map(|task| {
         let name = std::fs::read_to_string(task.path().join("comm")).ok()?;
@@ -224,6 +237,7 @@ pub(crate) fn store_threads() -> Vec<(u32, String)> {
 }
 
 /// Lists the directories of this process's threads in `/proc`.
+#[cfg(target_os = "linux")]
 fn tasks() -> impl Iterator<Item = std::fs::DirEntry> {
     assert!(
         std::env::var_os(OWN_PROCESS_VARIABLE).is_some(),

@@ -1,4 +1,4 @@
-//! Runs a command to its end, with a timeout. For a process that keeps running beside the test, see `launcher.rs`.
+//! Runs a command until it exits, with a timeout. For a process that keeps running beside the test, see `launcher.rs`.
 
 use std::io::Read;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
@@ -9,17 +9,18 @@ use std::time::Duration;
 /// Timeout of a child process. It only ends tests that would hang.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Interval between two checks whether a process has ended.
+/// Interval between two checks whether a process has exited.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Command or child process that can be run to its end.
+/// Command or child process that can be run until it exits.
 pub(crate) trait Run {
-    /// Waits until the process has ended, and returns its output. After the timeout, kills it and panics.
+    /// Waits until the process has exited, and returns its output. After the timeout, kills it and panics.
     fn run(&mut self) -> Output;
 }
 
 impl Run for Command {
     fn run(&mut self) -> Output {
+        super::raise_open_file_limit();
         let mut child =
             self.stdout(Stdio::piped()).stderr(Stdio::piped()).stdin(Stdio::null()).spawn().unwrap();
         child.run()
@@ -35,7 +36,7 @@ impl Run for Child {
             [stdout, stderr].map(|pipe| pipe.map_or_else(Vec::new, |pipe| output_of(&pipe)));
         let Some(status) = status else {
             let output = [&stdout, &stderr].map(|output| String::from_utf8_lossy(output));
-            panic!("the process does not end; its output is {output:?}");
+            panic!("the process does not exit; its output is {output:?}");
         };
         Output { status, stdout, stderr }
     }
@@ -55,7 +56,7 @@ pub(crate) fn wait_for_exit(child: &mut Child) -> Option<ExitStatus> {
     None
 }
 
-/// Returns the output of a process that has ended. Its own children may keep the pipe open.
+/// Returns the output of a process that has exited. Its own children may keep the pipe open.
 fn output_of(pipe: &Receiver<Vec<u8>>) -> Vec<u8> {
     pipe.recv_timeout(TIMEOUT).expect("another process keeps the pipe open")
 }

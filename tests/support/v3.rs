@@ -67,7 +67,7 @@ pub(crate) fn revision(store: &Store) -> Revision {
     v3::revision(store.view().root())
 }
 
-/// Returns value and stamp of a key.
+/// Returns the value and the v3 metadata of a key.
 pub(crate) fn get(store: &Store, key: &str) -> Option<(String, Stamp)> {
     v3::get(store.view().root(), key.as_bytes())
         .map(|file| (file.text().unwrap().to_owned(), v3::stamp(file)))

@@ -3,7 +3,7 @@
 use super::Site;
 use crate::servers::{Server, etcdctl};
 use crate::skipped;
-use crate::support::addresses::unique_host;
+use crate::support::addresses::free_addresses;
 use crate::support::certificates::Authority;
 use crate::support::wait_until;
 
@@ -100,7 +100,7 @@ fn nested_wrappers_inherit_a_socket_and_certificates_from_flags() {
 #[ignore = "long"]
 fn a_service_outlasts_a_cluster_that_loses_its_data_and_keeps_its_variables() {
     // The address is this test's own, so it is still free for the second server.
-    let url = format!("http://{}:2379", unique_host());
+    let url = format!("http://{}", free_addresses(1)[0]);
     let mut site = Site::of(Server::spinney(&["--listen-client-urls", &url]));
     site.server.raise_index(100);
     site.store.set("/app/a", 1).unwrap();

@@ -1,16 +1,25 @@
 //! Stopping an endpoint, and the end of a peer's process.
 
+#[cfg(target_os = "linux")]
 use std::net::TcpStream;
 use std::time::Duration;
 
-use spinney::internals::net::{NetConfig, Priority, SendError};
+use spinney::internals::net::NetConfig;
+#[cfg(target_os = "linux")]
+use spinney::internals::net::{Priority, SendError};
 
-use super::member::{Member, identity, nowhere, options, pair_with};
-use crate::support::{in_own_process, now, quick_and_long, store_threads, wait_until};
+use super::member::{Member, identity, options};
+#[cfg(target_os = "linux")]
+use super::member::{nowhere, pair_with};
+use crate::support::now;
+#[cfg(target_os = "linux")]
+use crate::support::{in_own_process, quick_and_long, store_threads, wait_until};
 
+#[cfg(target_os = "linux")]
 quick_and_long!(stopping_leaves_no_thread_and_waits_for_no_timeout, 2, 10);
 
 /// Runs in a process of its own, because it counts threads.
+#[cfg(target_os = "linux")]
 fn stopping_leaves_no_thread_and_waits_for_no_timeout(rounds: u32) {
     if !in_own_process() {
         return;

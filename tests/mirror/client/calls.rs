@@ -8,7 +8,9 @@ use spinney::http::Server;
 use spinney::{Action, Error, Store};
 
 use super::{Member, PATIENCE, text, wait_for_text};
-use crate::support::{directory, in_own_process, store_threads, wait_until};
+use crate::support::{directory, wait_until};
+#[cfg(target_os = "linux")]
+use crate::support::{in_own_process, store_threads};
 
 #[test]
 fn a_mirror_starts_with_content_and_history_and_follows_changes() {
@@ -221,6 +223,7 @@ fn a_mirror_connects_to_a_unix_socket() {
     wait_for_text(&mirror, "/a", "1");
 }
 
+#[cfg(target_os = "linux")]
 #[test]
 fn closing_completes_writes_and_ends_watches_and_both_threads() {
     if !in_own_process() {

@@ -28,7 +28,7 @@ fn vanishing(member: &Member) -> Wire {
 fn mirrors_come_and_go_and_leave_nothing() {
     const MIRRORS: usize = 30_000;
     const AT_ONCE: usize = 50;
-    if !cfg!(target_os = "linux") || !in_own_process() {
+    if !in_own_process() {
         return;
     }
     let member = Member::start();
@@ -53,7 +53,7 @@ fn mirrors_come_and_go_and_leave_nothing() {
 #[test]
 fn a_connected_mirror_takes_no_thread_and_less_than_30_kb() {
     const MIRRORS: usize = 400;
-    if !cfg!(target_os = "linux") || !in_own_process() {
+    if !in_own_process() {
         return;
     }
     let member = Member::start();

@@ -1,5 +1,6 @@
 //! The member's side of the protocol, seen from a socket.
 
+#[cfg(target_os = "linux")]
 mod bounds;
 mod content;
 mod permissions;
