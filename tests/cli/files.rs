@@ -245,6 +245,8 @@ fn wrong_arguments_of_imports_and_exports_are_explained() {
     let file = server.scratch().join("app.json");
     fs::write(&file, "{}").unwrap();
     let (file, directory) = (file.to_str().unwrap(), server.scratch().to_str().unwrap());
+    let elsewhere = crate::support::directory();
+    let copy = elsewhere.path().join("copy");
     for (words, why) in [
         (&["import", file, "/app"][..], "; the key comes first, and then the file\n"),
         (&["import", "/app", directory], "is a directory; name a file\n"),
@@ -253,7 +255,7 @@ fn wrong_arguments_of_imports_and_exports_are_explained() {
         (&["export", "/app", "-o", "app.json"], "--output app.json is unknown; use --format"),
         (&["snapshot", "save", "-"], "a backup cannot be written to stdout"),
         (
-            &["backup", "--data-dir", directory, "--backup-dir", "copy"],
+            &["backup", "--data-dir", directory, "--backup-dir", copy.to_str().unwrap()],
             "is not a data directory: it contains",
         ),
         (&["recover", directory], "is not a data directory: it contains"),

@@ -1,8 +1,8 @@
 //! `spinney serve` as a service: service manager, signals, file descriptors, limits and environment files.
 
+use std::io::Write as _;
 #[cfg(target_os = "linux")]
-use std::io::BufReader;
-use std::io::{BufRead as _, Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
