@@ -22,10 +22,12 @@ mod bodies {
     #[cfg(feature = "http")]
     pub(crate) mod http_request;
     pub(crate) mod image;
-    #[cfg(feature = "cluster")]
+    #[cfg(feature = "testing")]
     pub(crate) mod joining;
     pub(crate) mod key;
+    #[cfg(feature = "testing")]
     pub(crate) mod log_recovery;
+    #[cfg(feature = "testing")]
     pub(crate) mod message;
     #[cfg(feature = "connect")]
     pub(crate) mod mirror;
@@ -35,6 +37,7 @@ mod bodies {
     pub(crate) mod proxy_events;
     #[cfg(feature = "cli")]
     pub(crate) mod settings_json;
+    #[cfg(feature = "testing")]
     pub(crate) mod snapshot;
     pub(crate) mod tree_model;
     #[cfg(feature = "v3")]
@@ -65,11 +68,13 @@ fn image() {
     replay("image", bodies::image::run);
 }
 
+#[cfg(feature = "testing")]
 #[test]
 fn log_recovery() {
     replay("log_recovery", bodies::log_recovery::run);
 }
 
+#[cfg(feature = "testing")]
 #[test]
 fn snapshot() {
     replay("snapshot", bodies::snapshot::run);
@@ -87,12 +92,13 @@ fn handshake() {
     replay("handshake", bodies::handshake::run);
 }
 
+#[cfg(feature = "testing")]
 #[test]
 fn message() {
     replay("message", bodies::message::run);
 }
 
-#[cfg(feature = "cluster")]
+#[cfg(feature = "testing")]
 #[test]
 #[ignore = "long"]
 fn joining() {

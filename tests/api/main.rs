@@ -38,6 +38,8 @@ mod tree_scripts;
 mod v0_1;
 mod v0_3;
 mod v0_4;
+mod v0_5;
+mod v0_6;
 mod v2_conformance;
 mod v3;
 mod waiting;

@@ -9,10 +9,16 @@ fn root() -> &'static Path {
 
 /// Returns the paths of all pages.
 fn pages() -> Vec<PathBuf> {
-    let mut pages =
-        ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "src/http/ui/README.md"]
-            .map(|page| root().join(page))
-            .to_vec();
+    let mut pages = [
+        "README.md",
+        "ARCHITECTURE.md",
+        "CHANGELOG.md",
+        "CONTRIBUTING.md",
+        "SECURITY.md",
+        "src/http/ui/README.md",
+    ]
+    .map(|page| root().join(page))
+    .to_vec();
     for folder in ["docs", "docs/guides", "docs/operations", "docs/reference", "docs/design"] {
         let files = fs::read_dir(root().join(folder)).unwrap().map(|file| file.unwrap().path());
         pages.extend(files.filter(|file| file.extension().is_some_and(|extension| extension == "md")));
@@ -89,5 +95,17 @@ fn examples_can_be_copied() {
             let hidden = example.lines().find(|line| line.starts_with("# "));
             assert_eq!(hidden, None, "{}", page.display());
         }
+    }
+}
+
+/// `src/manual/links.js` derives the name of a page's module from the name of its file.
+#[test]
+fn rustdoc_has_each_page() {
+    let modules = fs::read_to_string(root().join("src/manual/mod.rs")).unwrap();
+    for page in pages().iter().filter(|page| !page.ends_with("README.md")) {
+        let Ok(path) = page.strip_prefix(root().join("docs")) else { continue };
+        let module = path.file_stem().unwrap().to_str().unwrap().replace('-', "_");
+        let declaration = format!("page!({module}, {:?}", path.to_str().unwrap().replace('\\', "/"));
+        assert!(modules.contains(&declaration), "src/manual/mod.rs lacks {declaration})");
     }
 }

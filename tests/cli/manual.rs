@@ -15,7 +15,7 @@ use crate::support::wait_until;
 #[test]
 fn the_user_of_the_manual_has_the_rights_of_a_mirror() {
     let server = Server::spinney(&[]);
-    Shell::with_server(server.address()).play(&transcript("docs/guides/mirrors.md", "Users and rights"));
+    Shell::with_server(server.address()).play(&transcript("docs/guides/mirrors.md", "Users and permissions"));
     let connector = Store::connector([&server.url])
         .user("web", "PASSWORD")
         .request_timeout(crate::support::http_client::HANG_TIMEOUT);
@@ -42,7 +42,7 @@ fn the_service_in_the_readme_follows_one_edit_and_refuses_the_other() {
     let app =
         store.settings("/app").defaults(App { workers: 4 }).check(check).guard().start().wait().unwrap();
     let (_server, url) = serve(&store);
-    for (command, printed) in transcript("README.md", "A service with live settings") {
+    for (command, printed) in transcript("README.md", "Application config") {
         for mut client in clients() {
             client.args(["--endpoints", &url, "--timeout", "30s", "--total-timeout", "30s"]);
             let output = client.args(command.split(' ').skip(1)).run();

@@ -252,7 +252,7 @@ fn change_the_secret(flags: &[&str], variable: Option<(&str, &str)>) {
     reader.start_cluster(here);
     let commands = steps(START, here).into_iter().map(|(command, _)| command);
     let commands: Vec<_> = commands.filter(|command| command.starts_with("spinney serve")).take(3).collect();
-    for step in &steps(("docs/operations/security.md", "Change the secret"), here) {
+    for step in &steps(("docs/operations/security.md", "Rotate the secret"), here) {
         reader.follow(step);
         if !step.0.starts_with("mv") && !step.0.starts_with("rm") {
             continue;
@@ -313,7 +313,7 @@ fn the_transcripts_of_a_cluster_and_its_recovery_are_correct() {
     let Reader { variables, mut servers, .. } = reader;
 
     servers.iter_mut().for_each(Serving::interrupt);
-    let steps = self::steps(("docs/operations/recovery.md", "When the majority is lost"), here);
+    let steps = self::steps(("docs/operations/recovery.md", "Recover from quorum loss"), here);
     let [(command, printed)] = &steps[..] else { panic!("{steps:?}") };
     assert_eq!(
         comparable(&recover(command, directory.path())),

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use spinney::internals::entry::MemberAddresses;
-use spinney::internals::joining::{JoinMessage, JoinQuestion, JoinResponse};
+use spinney::internals::joining::{JoinMessage, JoinRequestBody, JoinResponse};
 use spinney::internals::net::Refusal;
 use spinney::internals::net::wire::{
     CLOSING_BYTES, Decoder, Encoder, FrameMac, GREETING_BYTES, Hello, Kind, Proof, Purpose, Verdict,
@@ -61,13 +61,13 @@ fn connect(store: &Store, version: u16, member: Option<MemberId>) -> Result<TcpS
 /// Asks `store` to add a server of an earlier version. Returns `None` if it does not respond.
 fn join_as_earlier(store: &Store) -> Option<JoinResponse> {
     let addresses = MemberAddresses { name: "old".to_owned(), ..MemberAddresses::default() };
-    let request = codec::encode(&JoinMessage::new(JoinQuestion::Join(addresses)));
+    let request = codec::encode(&JoinMessage::new(JoinRequestBody::Join(addresses)));
     let (mut socket, mut bytes, mut spans) = (connect(store, EARLIER, None).unwrap(), Vec::new(), Vec::new());
     Encoder::new(FrameMac::Crc).encode(Kind::JoinRequest, &request, &mut bytes);
     socket.write_all(&bytes).unwrap();
     bytes.clear();
     socket.read_to_end(&mut bytes).ok()?;
-    Decoder::new(FrameMac::Crc, &[Kind::JoinAnswer], 1 << 20).decode(&bytes, &mut spans).unwrap();
+    Decoder::new(FrameMac::Crc, &[Kind::JoinResponse], 1 << 20).decode(&bytes, &mut spans).unwrap();
     spans.first().map(|span| codec::decode(&bytes[span.start..span.end]).unwrap())
 }
 

@@ -21,8 +21,8 @@ use spinney::internals::raft::{
 use spinney::internals::replica::ClockReading;
 use spinney::internals::replica::wire::{self, Extras, SpaceReport};
 use spinney::internals::tree::{
-    AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, NodeImages, Operation, Put,
-    PutMode, Signature, Signed, Transaction, Tree, Value,
+    AdvanceIndex, AttributedTransaction, Attribution, Check, Command, Condition, CreateInOrder, Delete,
+    Expect, NodeImages, Operation, Put, PutMode, Transaction, Tree, Value,
 };
 use spinney::{Index, LogIndex, MemberId, Store, Term, Timestamp};
 
@@ -91,9 +91,12 @@ fn commands() {
         &Command::AdvanceIndex(AdvanceIndex { transaction, to: Index::new(300) }),
         "05000102022f71000000fb2c01",
     );
-    let signature =
-        Signature { author: Some(spinney::Author::User("u".to_owned())), note: Some("n".to_owned()) };
-    assert_golden(&Command::from(Signed { signature, ..Signed::default() }), "060000000100017501016e");
+    let attribution =
+        Attribution { author: Some(spinney::Author::User("u".to_owned())), note: Some("n".to_owned()) };
+    assert_golden(
+        &Command::from(AttributedTransaction { attribution, ..AttributedTransaction::default() }),
+        "060000000100017501016e",
+    );
 }
 
 #[test]
@@ -138,16 +141,16 @@ fn messages() {
     let entries = vec![Entry { id: last, time: clock, proposal_id: None, payload: Payload::Noop }];
     let matched = AppendOutcome::Matched(log_index);
     let missing = AppendOutcome::Missing { prev: log_index, hint: last };
-    let answer = |outcome| Message::AppendAnswer { outcome, round: 4, lease_until: clock, space: 5 };
+    let answer = |outcome| Message::AppendResponse { outcome, round: 4, lease_until: clock, space: 5 };
     let commands = vec![raft::Command(b"command".as_slice().into())];
     let change = Request::Change { changes: vec![raft::Change::Promote(MemberId::new(3))], expected: None };
     let changed = LeaderResponse::Change { entry: last, added: Some(MemberId::new(4)) };
     let bytes = b"part".as_slice().into();
     for (message, expected) in [
         (Message::PreVote { term: Term::new(6), last }, "000602fbe803"),
-        (Message::PreVoteAnswer { term: Term::new(6), granted: true }, "010601"),
+        (Message::PreVoteResponse { term: Term::new(6), granted: true }, "010601"),
         (Message::Vote { boot, last, is_transfer: true }, "02fb2c0102fbe80301"),
-        (Message::VoteAnswer { boot, granted: true }, "03fb2c0101"),
+        (Message::VoteResponse { boot, granted: true }, "03fb2c0101"),
         (
             Message::Append {
                 prev: last,
@@ -165,9 +168,9 @@ fn messages() {
             Message::Forward { boot, first: 1, applied_sequence: 2, commands, deadline: None },
             "06fb2c0101020107636f6d6d616e64",
         ),
-        (Message::ForwardAnswer { boot, next: Some(3) }, "07fb2c010103"),
+        (Message::ForwardResponse { boot, next: Some(3) }, "07fb2c010103"),
         (Message::ReadIndex { boot, number: 8 }, "08fb2c0108"),
-        (Message::ReadIndexAnswer { boot, number: 8, index: log_index }, "09fb2c0108fbe703"),
+        (Message::ReadIndexResponse { boot, number: 8, index: log_index }, "09fb2c0108fbe703"),
         (Message::SnapshotOffer { snapshot: last }, "0a02fbe803"),
         (Message::SnapshotRequest { snapshot: last, offset: 9 }, "0b02fbe80309"),
         (
@@ -175,14 +178,20 @@ fn messages() {
             "0c02fbe80309047061727401",
         ),
         (Message::TimeoutNow { last }, "0d02fbe803"),
-        (Message::Ask { token: 1, request: change }, "0e010001010300"),
-        (Message::Ask { token: 1, request: Request::Transfer(Some(MemberId::new(3))) }, "0e01010103"),
-        (Message::Answer { token: 1, result: Ok(changed) }, "0f01000002fbe8030104"),
+        (Message::LeaderRequest { token: 1, request: change }, "0e010001010300"),
         (
-            Message::Answer { token: 1, result: Ok(LeaderResponse::Transfer { to: MemberId::new(3) }) },
+            Message::LeaderRequest { token: 1, request: Request::Transfer(Some(MemberId::new(3))) },
+            "0e01010103",
+        ),
+        (Message::LeaderResponse { token: 1, result: Ok(changed) }, "0f01000002fbe8030104"),
+        (
+            Message::LeaderResponse {
+                token: 1,
+                result: Ok(LeaderResponse::Transfer { to: MemberId::new(3) }),
+            },
             "0f01000103",
         ),
-        (Message::Answer { token: 1, result: Err(LeaderError::Unanswered) }, "0f010108"),
+        (Message::LeaderResponse { token: 1, result: Err(LeaderError::Unanswered) }, "0f010108"),
         (Message::Removed { committed: log_index }, "10fbe703"),
         (Message::Committed { upto: last }, "1102fbe803"),
     ] {

@@ -7,14 +7,19 @@
 
 mod backups;
 mod data_directory;
+#[cfg(feature = "testing")]
 mod failed_sync;
 mod fork;
+#[cfg(feature = "testing")]
 mod full_disk;
 mod golden_bytes;
 mod lifecycle;
+#[cfg(feature = "testing")]
 mod log_scripts;
+#[cfg(feature = "testing")]
 mod power_loss;
 mod reopen;
 #[path = "../support/mod.rs"]
 mod support;
+#[cfg(feature = "testing")]
 mod v3;

@@ -136,7 +136,7 @@ impl Mark {
             },
             Command::Expire
             | Command::AdvanceIndex(_)
-            | Command::Signed(_)
+            | Command::Attributed(_)
             | Command::V3(_)
             | Command::BeginLineage(_)
             | Command::EnableGrace => return None,

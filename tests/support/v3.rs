@@ -3,7 +3,8 @@
 use spinney::internals::submit_v3;
 use spinney::internals::tree::Value;
 use spinney::internals::tree::v3::{
-    self, Action, Compare, KeyRange, LeaseId, Op, Put, Relation, Reply, Revision, Stamp, Target, Txn,
+    self, Action, CommandOutput, Compare, KeyRange, LeaseId, Op, Put, Relation, Revision, Target, Txn,
+    V3Metadata,
 };
 use spinney::{Builder, Error, Store};
 
@@ -48,12 +49,12 @@ pub(crate) fn revoke(id: LeaseId) -> Action {
 }
 
 /// Runs an action that must be valid for the tree. Errors of the store, such as a timeout, are returned.
-pub(crate) fn try_run(store: &Store, action: Action) -> Result<Reply, Error> {
+pub(crate) fn try_run(store: &Store, action: Action) -> Result<CommandOutput, Error> {
     submit_v3(store, action, None).wait().map(Result::unwrap)
 }
 
 #[track_caller]
-pub(crate) fn run(store: &Store, action: Action) -> Reply {
+pub(crate) fn run(store: &Store, action: Action) -> CommandOutput {
     try_run(store, action).unwrap()
 }
 
@@ -68,12 +69,12 @@ pub(crate) fn revision(store: &Store) -> Revision {
 }
 
 /// Returns the value and the v3 metadata of a key.
-pub(crate) fn get(store: &Store, key: &str) -> Option<(String, Stamp)> {
+pub(crate) fn get(store: &Store, key: &str) -> Option<(String, V3Metadata)> {
     v3::get(store.view().root(), key.as_bytes())
-        .map(|file| (file.text().unwrap().to_owned(), v3::stamp(file)))
+        .map(|file| (file.text().unwrap().to_owned(), v3::metadata(file)))
 }
 
 /// Returns value and lease of a key.
 pub(crate) fn value_and_lease(store: &Store, key: &str) -> Option<(String, LeaseId)> {
-    get(store, key).map(|(value, stamp)| (value, stamp.lease))
+    get(store, key).map(|(value, metadata)| (value, metadata.lease))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arbitrary::Unstructured;
-use spinney::internals::tree::{Command, EditLimits, EditLog, Signature, Tree, undo_edits};
+use spinney::internals::tree::{Attribution, Command, EditLimits, EditLog, Tree, undo_edits};
 use spinney::{Edit, Index, Key, Node, Timestamp};
 
 use crate::model::comparison::content_of;
@@ -30,13 +30,14 @@ struct Run {
 impl Run {
     fn apply(&mut self, time: u64, mut command: Command) {
         let note = Some(format!("after {}", self.model.index));
-        let signature = command.take_signature(Arc::new(Signature { author: None, note: note.clone() }));
-        self.has_cleaned_up |= signature.is_none();
+        let attribution =
+            command.take_attribution(Arc::new(Attribution { author: None, note: note.clone() }));
+        self.has_cleaned_up |= attribution.is_none();
         let mut effects = Vec::new();
         let own =
             self.tree.apply(Timestamp::new(time), command.clone(), &mut effects).unwrap_or(effects.len());
-        self.complete.record(&effects, own, signature.clone());
-        self.limited.record(&effects, own, signature.clone());
+        self.complete.record(&effects, own, attribution.clone());
+        self.limited.record(&effects, own, attribution.clone());
 
         let _ = self.model.apply(time, Command::Expire);
         let before = self.model.content.clone();

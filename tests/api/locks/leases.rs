@@ -151,7 +151,7 @@ fn waiting_puts_do_not_time_out_one_after_the_other() {
             Output::Write(write, _) => {
                 timeouts += 1;
                 let error = Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::NoLeader) };
-                ledger.step(&now, Input::Answer(write, Err(error)), &mut outputs);
+                ledger.step(&now, Input::Response(write, Err(error)), &mut outputs);
             }
             Output::Done(_, Err(Error::Unavailable { .. })) => failures += 1,
             output => panic!("{output:?}"),

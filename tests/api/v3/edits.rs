@@ -83,7 +83,7 @@ fn the_library_can_delete_the_file_of_a_lease() {
 /// Returns path and value of the files at and below `top`, with or without those that have a lease.
 fn files(top: Option<&Node>, with_leased: bool) -> Vec<(String, Vec<u8>)> {
     let nodes = top.into_iter().flat_map(|top| std::iter::once(top).chain(top.descendants_with_hidden()));
-    let files = nodes.filter(|node| !node.is_dir() && (with_leased || v3::stamp(node).lease == 0));
+    let files = nodes.filter(|node| !node.is_dir() && (with_leased || v3::metadata(node).lease == 0));
     files.map(|file| (file.key().to_string(), file.value().to_vec())).collect()
 }
 
@@ -130,7 +130,7 @@ fn a_revert_restores_all_permanent_keys_and_no_leased_one_or_names_the_obstacle(
         let before = store.view();
         if let Err(error) = store.revert("/t", earlier.index()).wait() {
             let Error::NotADirectory { key, .. } = error else { panic!("seed {seed}: {error}") };
-            assert_ne!(v3::stamp(&store.get(key).unwrap()).lease, 0, "seed {seed}");
+            assert_ne!(v3::metadata(&store.get(key).unwrap()).lease, 0, "seed {seed}");
             assert_eq!(store.index(), before.index());
             continue;
         }
@@ -139,7 +139,7 @@ fn a_revert_restores_all_permanent_keys_and_no_leased_one_or_names_the_obstacle(
             views.iter().flat_map(Node::descendants_with_hidden).filter_map(|node| v3::key_of(node.key()))
         {
             let [earlier, before, after] = [0, 1, 2]
-                .map(|at| v3::get(&views[at], &key).map(|file| (file.value(), v3::stamp(file).lease)));
+                .map(|at| v3::get(&views[at], &key).map(|file| (file.value(), v3::metadata(file).lease)));
             let is_leased = |found: &(_, i64)| found.1 != 0;
             let expected = before.filter(is_leased).or(earlier.filter(|found| !is_leased(found)));
             assert_eq!(after, expected, "seed {seed}, {key:?}: first {earlier:?}, then {before:?}");

@@ -2,7 +2,7 @@
 
 use spinney::Timestamp;
 use spinney::internals::codec;
-use spinney::internals::tree::v3::{self, Action, Error, KeyRange, Op, PARTS_MAX, Reply, Txn};
+use spinney::internals::tree::v3::{self, Action, CommandOutput, Error, KeyRange, Op, PARTS_MAX, Txn};
 use spinney::internals::tree::{
     Check, Command, Delete, Expect, NodeImages, Operation, Put, PutMode, Transaction, Tree, Value,
 };
@@ -10,7 +10,7 @@ use spinney::internals::tree::{
 use crate::support::hex;
 use crate::support::v3::{delete, put, txn_of};
 
-pub(super) fn run(tree: &mut Tree, command: impl Into<v3::Command>) -> Result<Reply, Error> {
+pub(super) fn run(tree: &mut Tree, command: impl Into<v3::Command>) -> Result<CommandOutput, Error> {
     let reply = tree.apply_v3(Timestamp::new(0), command.into(), &mut Vec::new());
     tree.update_derived(usize::MAX);
     reply

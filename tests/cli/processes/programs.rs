@@ -23,7 +23,7 @@ use crate::support::transcripts::transcript;
 use crate::support::{becomes_true, directory};
 
 const PAGE: &str = "docs/guides/programs.md";
-const SECTIONS: [&str; 4] = ["A password", "Two backends", "The proxy", "A job"];
+const SECTIONS: [&str; 4] = ["Pass a password", "Two backends", "The proxy", "A job"];
 const BACKENDS: [&str; 2] = ["web1", "web2"];
 
 /// Pause between two requests, and between two looks at a condition.

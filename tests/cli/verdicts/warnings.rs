@@ -18,7 +18,7 @@ fn the_transcripts_of_the_manual_are_correct() {
     let _replicas = [fleet.guarded::<App>(), fleet.guarded::<App>()];
     // Reports are writes, too, so the index in the undo command differs between runs.
     let without_index = |text: &str| text.split(" --to ").next().unwrap().to_owned();
-    for title in ["Read the verdict", "Take a refused edit back"] {
+    for title in ["Read the verdict", "Revert a refused edit"] {
         for (command, printed) in transcript("docs/operations/editing-settings.md", title) {
             let words: Vec<_> = command.split(' ').skip(1).collect();
             let Some((shown, _)) = on_terminal(&fleet.program(), &patient(&words), ("", "")) else {

@@ -97,12 +97,7 @@ fn bulk_messages_have_their_own_connection_a_rate_limit_and_backpressure() {
             Ok(()) => sent += 1,
             Err(unsent) => {
                 assert_eq!(unsent, SendError::Full);
-                let room = loop {
-                    if let Event::BulkWritable { member } = one.event() {
-                        break member;
-                    }
-                };
-                assert_eq!(room, id(2));
+                std::thread::sleep(Duration::from_millis(1));
             }
         }
     }
@@ -131,7 +126,7 @@ fn bulk_messages_have_their_own_connection_a_rate_limit_and_backpressure() {
 }
 
 #[test]
-fn bulk_messages_to_an_unreachable_peer_are_dropped_and_reported() {
+fn bulk_messages_to_an_unreachable_peer_are_dropped() {
     let one = Member::start_as(identity(1, 1), None, NetConfig { outgoing_messages_max: 2, ..options() });
     one.peers(&[(2, nowhere())]);
     assert_eq!(one.send(2, Priority::Data, vec![1]), Err(SendError::NotConnected));
@@ -139,8 +134,7 @@ fn bulk_messages_to_an_unreachable_peer_are_dropped_and_reported() {
         // All at once, because the queue is emptied as soon as dialling has failed.
         let send = || one.send(2, Priority::Bulk, vec![1]) == Err(SendError::Full);
         wait_until("the queue is full", || (0..10).any(|_| send()));
-        let Event::BulkWritable { member } = one.event() else { panic!() };
-        assert_eq!(member, id(2));
+        wait_until("the queue is emptied", || one.endpoint.stats().peers[&id(2)].waiting_messages == 0);
     }
 }
 

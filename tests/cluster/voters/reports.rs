@@ -45,7 +45,7 @@ fn a_count_of_absence_outlasts_a_peer_that_closes_before_the_next_tick() {
 /// Lets the leader run a request. Returns whether it has to report.
 fn ask(raft: &mut Raft, voters: &mut Voters, request: Request) -> bool {
     voters.note_membership(raft);
-    step(raft, Input::Ask { token: 0, request });
+    step(raft, Input::LeaderRequest { token: 0, request });
     voters.note_membership(raft)
 }
 

@@ -24,6 +24,7 @@ mod options;
 #[cfg(feature = "connect")]
 mod other_routes;
 mod requests;
+#[cfg(feature = "testing")]
 mod space;
 mod status;
 #[cfg(feature = "tls")]

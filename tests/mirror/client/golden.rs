@@ -8,12 +8,12 @@ use serde::de::DeserializeOwned;
 use spinney::internals::codec;
 use spinney::internals::lineage::Lineage;
 use spinney::internals::mirror::{
-    self, Ask, Cache, CacheHeader, CachedSettings, Candidate, ChangeId, Changes, ConnectionId,
-    FRAME_BYTES_MAX, FallbackPlan, FallbackQuestion, Fence, Hello, Image, MemberAnswer, MemberState,
+    self, Cache, CacheHeader, CachedSettings, Candidate, ChangeId, Changes, ConnectionId, FRAME_BYTES_MAX,
+    FallbackPlan, FallbackRequest, Fence, Hello, Image, MemberResponse, MemberSettingsState, MirrorCall,
     Position, Prefixes, Reply, Report, ReportedSettings, Request, SavedState, SentEdit, SentError, SentNode,
     SettingsProgress, StateSource, ToMember, ToMirror, Welcome,
 };
-use spinney::internals::tree::{Command, EditLimits, EditLog, Put, PutMode, Signature, Tree, Value};
+use spinney::internals::tree::{Attribution, Command, EditLimits, EditLog, Put, PutMode, Tree, Value};
 use spinney::{Author, ClusterId, Error, Index, Key, Timestamp};
 
 /// Returns a line with `bytes` in hexadecimal.
@@ -83,14 +83,14 @@ fn frames_and_the_cache_keep_their_bytes() {
         timeout_ms: 8,
     }));
     for ask in [
-        Ask::Write(Command::Put(put.clone())),
-        Ask::Latest,
-        Ask::Node(key.clone()),
-        Ask::Revert(key.clone(), index, "n".to_owned()),
-        Ask::Members(key.clone()),
-        Ask::Applied(key.clone(), index),
-        Ask::Edits(key.clone()),
-        Ask::NodeAt(key.clone(), index),
+        MirrorCall::Write(Command::Put(put.clone())),
+        MirrorCall::Latest,
+        MirrorCall::Node(key.clone()),
+        MirrorCall::Revert(key.clone(), index, "n".to_owned()),
+        MirrorCall::Members(key.clone()),
+        MirrorCall::Applied(key.clone(), index),
+        MirrorCall::Edits(key.clone()),
+        MirrorCall::NodeAt(key.clone(), index),
     ] {
         lines += &frame(ToMember::Request(Request { number: 3, deadline: time, ask }));
     }
@@ -114,17 +114,17 @@ fn frames_and_the_cache_keep_their_bytes() {
         has_leader,
         version: 3,
     }));
-    let members = vec![MemberState { member: "m".to_owned(), mirrors: 2, state, is_reachable: true }];
+    let members = vec![MemberSettingsState { member: "m".to_owned(), mirrors: 2, state, is_reachable: true }];
     let mut log = EditLog::new(EditLimits::NONE, Index::new(0));
     let permanent = Put { ttl_ms: None, ..put };
     tree.apply(time, Command::Put(permanent), &mut effects).unwrap();
-    let signature = Signature { author: Some(Author::User("u".to_owned())), note: Some("n".to_owned()) };
-    log.record(&effects, 0, Some(Arc::new(signature)));
+    let attribution = Attribution { author: Some(Author::User("u".to_owned())), note: Some("n".to_owned()) };
+    log.record(&effects, 0, Some(Arc::new(attribution)));
     let edits = Reply::Edits(log.edits(tree.index(), |_| true).map(SentEdit).collect());
     for reply in
         [Reply::Done, Reply::Changes(changes), Reply::Node(node.clone()), Reply::Members(members), edits]
     {
-        lines += &frame(ToMirror::Answer(MemberAnswer { number: 3, result: Ok(reply) }));
+        lines += &frame(ToMirror::Answer(MemberResponse { number: 3, result: Ok(reply) }));
     }
     let details = |error: &Error| {
         let current = if let Error::CompareFailed { current, .. } = error { current.as_ref() } else { None };
@@ -135,7 +135,7 @@ fn frames_and_the_cache_keep_their_bytes() {
         let sent = details(&error);
         let failure = SentError::from(error);
         assert_eq!(details(&Error::from(failure.clone())), sent);
-        lines += &frame(ToMirror::Answer(MemberAnswer { number: 3, result: Err(failure) }));
+        lines += &frame(ToMirror::Answer(MemberResponse { number: 3, result: Err(failure) }));
     }
     lines += &frame(ToMirror::Goodbye(Some(Error::Closed.into())));
 
@@ -162,16 +162,16 @@ fn the_additions_of_version_2_keep_their_bytes() {
     let saved = SavedState { index, record: Some("m".to_owned()) };
 
     let mut lines = String::new();
-    let question = FallbackQuestion { directory: key.clone(), problem, cached: vec![standing.clone()] };
-    for ask in [Ask::Fallback(question), Ask::SavedState(key.clone(), saved.clone())] {
+    let question = FallbackRequest { directory: key.clone(), problem, cached: vec![standing.clone()] };
+    for ask in [MirrorCall::Fallback(question), MirrorCall::SavedState(key.clone(), saved.clone())] {
         lines += &frame(ToMember::Request(Request { number: 3, deadline: time, ask }));
     }
     let sources = [StateSource::History, StateSource::Cache(4), StateSource::Saved(saved)];
     let candidates = sources.map(|source| Candidate { index, source, may_be_missing: false }).to_vec();
     let plan = FallbackPlan { floor: Some(index), awaits_reports: true, candidates };
-    lines += &frame(ToMirror::Answer(MemberAnswer { number: 3, result: Ok(Reply::Fallback(plan)) }));
+    lines += &frame(ToMirror::Answer(MemberResponse { number: 3, result: Ok(Reply::Fallback(plan)) }));
 
-    let lineage = Lineage::stamped(ClusterId::new(5), 8, time);
+    let lineage = Lineage::with_incarnation(ClusterId::new(5), 8, time);
     lines += &frame(ToMirror::Lineage(lineage.clone()));
 
     let mut tree = Tree::new();

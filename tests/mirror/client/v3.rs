@@ -1,6 +1,6 @@
 //! Mirrors of a store with etcd's v3 API.
 
-use spinney::internals::tree::v3::{self, Stamp};
+use spinney::internals::tree::v3::{self, V3Metadata};
 use spinney::{Error, Event, Store};
 
 use super::Member;
@@ -8,11 +8,11 @@ use crate::support::v3::{delete, grant, open, put, put_with_lease, revoke, run, 
 use crate::support::{Random, seeds};
 
 /// Returns path, value and stamp of the files at and below `prefix`, without the store's own.
-fn files(store: &Store, prefix: &str) -> Vec<(String, Vec<u8>, Stamp)> {
+fn files(store: &Store, prefix: &str) -> Vec<(String, Vec<u8>, V3Metadata)> {
     let top = store.latest().wait().unwrap().get(prefix).ok();
     let nodes = top.iter().flat_map(|top| std::iter::once(top).chain(top.descendants_with_hidden()));
     let files = nodes.filter(|node| !node.is_dir() && !node.key().starts_with("/_spinney"));
-    files.map(|file| (file.key().to_string(), file.value().to_vec(), v3::stamp(file))).collect()
+    files.map(|file| (file.key().to_string(), file.value().to_vec(), v3::metadata(file))).collect()
 }
 
 /// The keys lie below each other, so files move into, out of and above the prefixes.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use socket2::SockRef;
-use spinney::internals::mirror::Ask;
+use spinney::internals::mirror::MirrorCall;
 
 use super::Member;
 use super::wire::Wire;
@@ -36,7 +36,7 @@ fn mirrors_come_and_go_and_leave_nothing() {
     let come_and_go = |mirrors: usize| {
         for _ in 0..mirrors / AT_ONCE {
             let mut wires = [(); AT_ONCE].map(|()| vanishing(&member));
-            wires.iter_mut().for_each(|wire| wire.submit(Ask::Latest));
+            wires.iter_mut().for_each(|wire| wire.submit(MirrorCall::Latest));
         }
         member.wait_for_mirrors(0);
         wait_until("no watch is left", || member.store.status().watches.watchers == 0);

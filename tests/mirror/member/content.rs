@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use spinney::cluster::ClusterId;
 use spinney::http::Limits;
-use spinney::internals::mirror::{Ask, Hello, Position, Reply, ToMirror};
+use spinney::internals::mirror::{Hello, MirrorCall, Position, Reply, ToMirror};
 use spinney::testing::Cluster;
 use spinney::{Index, Store};
 
@@ -64,10 +64,13 @@ fn renewals_and_other_keys_only_advance_the_position() {
         member.store.set("/other", 1).unwrap();
         member.store.put("/app/here").ttl(ttl).refresh().send().unwrap();
     }
-    assert_eq!(wire.ask(Ask::Latest).unwrap(), Reply::Done);
+    assert_eq!(wire.ask(MirrorCall::Latest).unwrap(), Reply::Done);
     assert_eq!((wire.position().index, wire.changes.len()), (member.store.index(), 0));
     assert!(resume(&member, wire.position()).images.is_empty(), "a quiet prefix needs no image");
-    assert_eq!(wire.ask(Ask::Node(key("/app"))).unwrap(), Reply::Node(member.store.get("/app").unwrap()));
+    assert_eq!(
+        wire.ask(MirrorCall::Node(key("/app"))).unwrap(),
+        Reply::Node(member.store.get("/app").unwrap())
+    );
 }
 
 #[test]
@@ -113,7 +116,7 @@ fn a_member_without_a_leader_says_so_and_lets_no_mirror_go_back() {
     cluster.isolate(&[0]);
     // Heartbeats are frequent while a request waits.
     wait_until("a heartbeat has no leader", || {
-        wire.submit(Ask::Latest);
+        wire.submit(MirrorCall::Latest);
         matches!(wire.next().unwrap(), ToMirror::Changes(frame) if !frame.has_leader)
     });
     let ahead = Position { index: Index::new(u64::MAX), ..position };

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use spinney::internals::mirror::{Ask, Fence, Hello, Reply};
+use spinney::internals::mirror::{Fence, Hello, MirrorCall, Reply};
 use spinney::internals::tree::{Check, Command, Delete, Expect, Transaction};
 use spinney::{Error, Index};
 
@@ -46,9 +46,9 @@ fn mirror_as(member: &Member, user: Option<&str>, prefixes: &[&str]) -> Wire {
     Wire::upgrade(member.address, user).unwrap().ready(hello(prefixes))
 }
 
-fn check(path: &str, expect: Expect) -> Ask {
+fn check(path: &str, expect: Expect) -> MirrorCall {
     let checks = vec![Check { key: key(path), expect }];
-    Ask::Write(Command::Transaction(Transaction { checks, operations: Vec::new() }))
+    MirrorCall::Write(Command::Transaction(Transaction { checks, operations: Vec::new() }))
 }
 
 #[test]
@@ -60,24 +60,24 @@ fn no_byte_of_the_stores_own_directory_is_sent_even_to_root() {
     member.store.set("/app/a", 2).unwrap();
 
     assert!(
-        matches!(wire.ask(Ask::Node(key("/"))), Ok(Reply::Node(root)) if root.descendants_with_hidden().count() == 2)
+        matches!(wire.ask(MirrorCall::Node(key("/"))), Ok(Reply::Node(root)) if root.descendants_with_hidden().count() == 2)
     );
     assert!(matches!(wire.ask(check("/", Expect::Absent)), Err(Error::CompareFailed { .. })));
     assert!(
-        matches!(wire.ask(Ask::Revert(key("/"), before, String::new())), Ok(Reply::Changes(changes)) if changes.len() == 1)
+        matches!(wire.ask(MirrorCall::Revert(key("/"), before, String::new())), Ok(Reply::Changes(changes)) if changes.len() == 1)
     );
     assert!(!wire.has_received("_spinney"));
 
     let (index, user) = (member.store.index(), "/_spinney/auth/users/root");
     let remove = Delete { key: key("/_spinney"), dir: true, recursive: true, condition: None };
     for ask in [
-        Ask::Node(key(user)),
-        Ask::Revert(key("/_spinney"), before, String::new()),
-        Ask::Members(key("/_spinney")),
-        Ask::Edits(key("/_spinney")),
-        Ask::NodeAt(key(user), before),
+        MirrorCall::Node(key(user)),
+        MirrorCall::Revert(key("/_spinney"), before, String::new()),
+        MirrorCall::Members(key("/_spinney")),
+        MirrorCall::Edits(key("/_spinney")),
+        MirrorCall::NodeAt(key(user), before),
         set("/_spinney/auth/enabled", "false"),
-        Ask::Write(Command::Delete(remove)),
+        MirrorCall::Write(Command::Delete(remove)),
         check(user, Expect::Index(Index::new(1))),
     ] {
         assert!(matches!(wire.ask(ask.clone()), Err(Error::Unauthorized { .. })), "{ask:?}");
@@ -117,10 +117,10 @@ fn a_guest_reads_and_writes_no_more_than_its_role_allows() {
     assert!(!guest.greet(Hello { fence, ..hello(&["/public"]) }).unwrap().is_fenced);
     guest.read_until(index);
     for ask in [
-        Ask::Node(key("/exact")),
-        Ask::Node(key("/app/a")),
-        Ask::Revert(key("/public"), index, String::new()),
-        Ask::Applied(key("/app"), index),
+        MirrorCall::Node(key("/exact")),
+        MirrorCall::Node(key("/app/a")),
+        MirrorCall::Revert(key("/public"), index, String::new()),
+        MirrorCall::Applied(key("/app"), index),
         set("/public/a", "1"),
         check("/public", Expect::Absent),
     ] {

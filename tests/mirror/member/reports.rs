@@ -2,7 +2,9 @@
 
 use spinney::Index;
 use spinney::internals::codec;
-use spinney::internals::mirror::{Ask, MemberState, Reply, Report, ReportedSettings, ToMember};
+use spinney::internals::mirror::{
+    MemberSettingsState, MirrorCall, Reply, Report, ReportedSettings, ToMember,
+};
 
 use super::wire::Wire;
 use super::{Member, key};
@@ -13,13 +15,13 @@ fn report(wire: &mut Wire, directory: &str, state: Option<ReportedSettings>) {
 }
 
 /// Returns the row that sums up the mirrors of `directory`.
-fn summary(wire: &mut Wire, directory: &str) -> Option<MemberState> {
-    let Ok(Reply::Members(rows)) = wire.ask(Ask::Members(key(directory))) else { panic!("no rows") };
+fn summary(wire: &mut Wire, directory: &str) -> Option<MemberSettingsState> {
+    let Ok(Reply::Members(rows)) = wire.ask(MirrorCall::Members(key(directory))) else { panic!("no rows") };
     rows.into_iter().find(|row| row.mirrors > 0)
 }
 
 /// Follows `directory`, and waits for its summary. Directories take turns in the order of their keys.
-fn follow(wire: &mut Wire, directory: &str, state: ReportedSettings) -> MemberState {
+fn follow(wire: &mut Wire, directory: &str, state: ReportedSettings) -> MemberSettingsState {
     report(wire, directory, Some(state));
     wait_until(format_args!("{directory} has a summary"), || summary(wire, directory).is_some());
     summary(wire, directory).unwrap()

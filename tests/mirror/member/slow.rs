@@ -6,7 +6,7 @@ use std::time::Duration;
 use socket2::SockRef;
 use spinney::Store;
 use spinney::http::{Limits, Server};
-use spinney::internals::mirror::{Ask, ToMirror};
+use spinney::internals::mirror::{MirrorCall, ToMirror};
 use spinney::testing::Cluster;
 use spinney::testing::internals::Proxy;
 
@@ -91,8 +91,8 @@ fn a_member_reads_no_further_request_while_1024_are_in_progress() {
     cluster.kill(1);
     wait_until("there is no leader", || member.store.cluster().unwrap().leader().is_none());
     let deadline = member.store.now().after(Duration::from_millis(500));
-    (0..1_024).for_each(|_| wire.submit_until(Ask::Latest, deadline));
-    wire.submit(Ask::Members(key("/app")));
+    (0..1_024).for_each(|_| wire.submit_until(MirrorCall::Latest, deadline));
+    wire.submit(MirrorCall::Members(key("/app")));
     assert!(wire.answer().is_err(), "the last request needs no leader, but has to wait for an earlier one");
     assert!((0..1_024).any(|_| wire.answer().is_ok()));
 }
@@ -110,7 +110,7 @@ fn the_ninth_image_waits_with_heartbeats_but_no_change_and_no_request_does() {
     connected.read_until(index);
 
     let mut waiting = queue_for_long(&member);
-    for ask in [set("/small", "2"), Ask::Latest] {
+    for ask in [set("/small", "2"), MirrorCall::Latest] {
         let mut asking = Wire::upgrade(member.address, None).unwrap();
         asking.greet(hello(&["/small"])).unwrap();
         asking.submit_until(ask, member.store.now().after(HANG_TIMEOUT));

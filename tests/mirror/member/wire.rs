@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use base64::Engine as _;
 use spinney::internals::mirror::{
-    self, Ask, ConnectionId, FRAME_BYTES_MAX, Hello, Image, ImageLoader, Position, Prefixes, Reply, Request,
-    ToMember, ToMirror, Welcome,
+    self, ConnectionId, FRAME_BYTES_MAX, Hello, Image, ImageLoader, MirrorCall, Position, Prefixes, Reply,
+    Request, ToMember, ToMirror, Welcome,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::{Change, Error, Index, Timestamp};
@@ -57,8 +57,8 @@ pub(super) fn put(path: &str, value: impl AsRef<[u8]>) -> Put {
     }
 }
 
-pub(super) fn set(path: &str, value: impl AsRef<[u8]>) -> Ask {
-    Ask::Write(Command::Put(put(path, value)))
+pub(super) fn set(path: &str, value: impl AsRef<[u8]>) -> MirrorCall {
+    MirrorCall::Write(Command::Put(put(path, value)))
 }
 
 /// Returns the value of the header `Authorization` for `name:password`.
@@ -179,11 +179,11 @@ impl Wire {
     }
 
     /// Sends a request with plenty of time.
-    pub(super) fn submit(&mut self, ask: Ask) {
+    pub(super) fn submit(&mut self, ask: MirrorCall) {
         self.submit_until(ask, self.time.after(HANG_TIMEOUT));
     }
 
-    pub(super) fn submit_until(&mut self, ask: Ask, deadline: Timestamp) {
+    pub(super) fn submit_until(&mut self, ask: MirrorCall, deadline: Timestamp) {
         self.requests += 1;
         self.send(&ToMember::Request(Request { number: self.requests, deadline, ask }));
     }
@@ -199,7 +199,7 @@ impl Wire {
         }
     }
 
-    pub(super) fn ask(&mut self, ask: Ask) -> Result<Reply, Error> {
+    pub(super) fn ask(&mut self, ask: MirrorCall) -> Result<Reply, Error> {
         self.submit(ask);
         self.answer()
     }

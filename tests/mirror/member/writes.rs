@@ -1,7 +1,7 @@
 //! Writes: their answers, limits, guards, deadlines and fences.
 
 use spinney::http::Limits;
-use spinney::internals::mirror::{Ask, Fence, Hello, Reply, Request, ToMember};
+use spinney::internals::mirror::{Fence, Hello, MirrorCall, Reply, Request, ToMember};
 use spinney::internals::tree::{Command, Operation, Transaction};
 use spinney::{Error, Store};
 
@@ -37,7 +37,7 @@ fn the_limits_and_guards_of_the_member_apply() {
     let mut wire = Wire::mirror(member.address, &[]);
     let transaction = |path: &str, bytes, count| {
         let operations = vec![Operation::Put(put(path, vec![0; bytes])); count];
-        Ask::Write(Command::Transaction(Transaction { checks: Vec::new(), operations }))
+        MirrorCall::Write(Command::Transaction(Transaction { checks: Vec::new(), operations }))
     };
     for (ask, expected) in [
         (set("/a", [0; 101]), "value_bytes"),
@@ -76,12 +76,12 @@ fn a_fence_stops_writes_and_reverts_of_the_earlier_connection() {
     new.read_until(member.store.index());
     new.ask(set("/app/a", "new")).unwrap();
 
-    for ask in [set("/app/a", "old"), Ask::Revert(key("/app"), first, String::new())] {
+    for ask in [set("/app/a", "old"), MirrorCall::Revert(key("/app"), first, String::new())] {
         assert!(is_timed_out_and_not_applied(&old.ask(ask).unwrap_err()));
     }
     assert_eq!(member.store.get("/app/a").unwrap().text(), Some("new"));
     assert!(!old.has_received("fences"));
-    new.ask(Ask::Revert(key("/app"), first, String::new())).unwrap();
+    new.ask(MirrorCall::Revert(key("/app"), first, String::new())).unwrap();
     assert_eq!(member.store.get("/app/a").unwrap().text(), Some("first"));
 }
 
@@ -128,7 +128,7 @@ fn a_mirror_may_not_send_a_command_of_v3() {
 
     let member = Member::of(v3::open(Store::builder()), Limits::default());
     let command = Command::V3(Box::new(v3::txn_of([v3::put("/a", "1")]).into()));
-    let error = Wire::mirror(member.address, &[]).ask(Ask::Write(command)).unwrap_err();
+    let error = Wire::mirror(member.address, &[]).ask(MirrorCall::Write(command)).unwrap_err();
     assert!(error.to_string().contains("a mirror cannot write through the v3 API"), "{error}");
     assert_eq!(v3::revision(&member.store), 1);
 }
@@ -143,7 +143,7 @@ fn a_key_to_remove_must_fit_into_a_log_record() {
     };
     let long = super::key(&format!("/{}", "a".repeat(limit)));
     let delete = Command::Delete(Delete { key: long, dir: false, recursive: false, condition: None });
-    let error = Wire::mirror(member.address, &[]).ask(Ask::Write(delete)).unwrap_err();
+    let error = Wire::mirror(member.address, &[]).ask(MirrorCall::Write(delete)).unwrap_err();
     assert!(matches!(error, Error::TooLarge { actual, .. } if actual == limit + 1));
 }
 
@@ -158,13 +158,13 @@ fn large_lists_of_edits_share_the_buffers_of_the_server() {
     }
     member.store.set("/edited", vec![7_u8; 100 << 10]).unwrap();
     let mut slow = Wire::mirror(member.address, &[]);
-    slow.submit(Ask::Node(super::key("/large")));
+    slow.submit(MirrorCall::Node(super::key("/large")));
     crate::support::wait_until("the answer takes the three quarters that one response may reserve", || {
         member.get("/metrics").text().contains("\nspinney_http_buffer_bytes 115712\n")
     });
 
     let mut other = Wire::mirror(member.address, &[]);
-    let edits = Ask::Edits(super::key("/edited"));
+    let edits = MirrorCall::Edits(super::key("/edited"));
     assert!(matches!(other.ask(edits.clone()), Err(Error::Busy)));
     drop(slow);
     crate::support::wait_until("the buffers are free again", || other.ask(edits.clone()).is_ok());

@@ -70,11 +70,12 @@ impl World {
     fn pass_without_store(&mut self, period: Duration) {
         let step = period / 10;
         for _ in 0..10 {
-            self.clocks = Time { running: self.clocks.running + step, wall: self.clocks.wall.after(step) };
+            self.clocks =
+                Time { monotonic: self.clocks.monotonic + step, wall: self.clocks.wall.after(step) };
             self.step(Input::Tick);
             self.store.time_out(false);
             while let Some((write, answer)) = self.store.take_answer(&mut self.random) {
-                self.step(Input::Answer(write, answer));
+                self.step(Input::Response(write, answer));
             }
         }
     }

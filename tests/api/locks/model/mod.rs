@@ -141,7 +141,7 @@ impl World {
             patience: 1 + random.below(4),
             is_disturbed: random.one_in(2),
             random,
-            clocks: Time { running: Duration::ZERO, wall: store.time() },
+            clocks: Time { monotonic: Duration::ZERO, wall: store.time() },
             cluster: ClusterId::default(),
             transaction_bytes,
             ledger: Ledger::new(transaction_bytes),
@@ -321,7 +321,7 @@ impl World {
 
     fn answer(&mut self) {
         if let Some((write, answer)) = self.store.take_answer(&mut self.random) {
-            self.step(Input::Answer(write, answer));
+            self.step(Input::Response(write, answer));
         }
     }
 
@@ -386,7 +386,8 @@ impl World {
             self.answer_until(Timestamp::new(self.store.time().get() - TIME_STEP.as_millis() as u64));
         }
         self.store.pass(period);
-        self.clocks = Time { running: self.clocks.running + period, wall: self.clocks.wall.after(period) };
+        self.clocks =
+            Time { monotonic: self.clocks.monotonic + period, wall: self.clocks.wall.after(period) };
         if self.ledger.time_left(self.clocks) == Some(Duration::ZERO) && (is_calm || !self.random.one_in(4)) {
             self.step(Input::Tick);
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use spinney::Node;
 use spinney::internals::tree::v3::{
-    self, Action, Compare, Error, KeyRange, Op, OpResult, Relation, Reply, Stamp, Target, Txn,
+    self, Action, CommandOutput, Compare, Error, KeyRange, Op, OpResult, Relation, Target, Txn, V3Metadata,
 };
 
 pub(super) type Keys = BTreeMap<Vec<u8>, Entry>;
@@ -12,7 +12,7 @@ pub(super) type Keys = BTreeMap<Vec<u8>, Entry>;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Entry {
     pub(super) value: Vec<u8>,
-    pub(super) stamp: Stamp,
+    pub(super) metadata: V3Metadata,
     pub(super) deadline: Option<u64>,
 }
 
@@ -20,7 +20,7 @@ impl Entry {
     pub(super) fn of(file: &Node) -> Self {
         Self {
             value: file.value().to_vec(),
-            stamp: v3::stamp(file),
+            metadata: v3::metadata(file),
             deadline: file.deadline().map(|at| at.get()),
         }
     }
@@ -37,7 +37,7 @@ pub(super) enum Answer {
 }
 
 impl Answer {
-    pub(super) fn of(action: &Action, reply: &Reply) -> Self {
+    pub(super) fn of(action: &Action, reply: &CommandOutput) -> Self {
         match action {
             Action::Txn(_) => Self::Txn(reply.succeeded, reply.results.iter().map(Self::of_op).collect()),
             _ => Self::Lease(reply.ttl_s),
@@ -120,12 +120,16 @@ impl Flat {
     }
 
     pub(super) fn keys_of(&self, lease: i64) -> Vec<Vec<u8>> {
-        self.keys.iter().filter(|(_, entry)| entry.stamp.lease == lease).map(|(key, _)| key.clone()).collect()
+        self.keys
+            .iter()
+            .filter(|(_, entry)| entry.metadata.lease == lease)
+            .map(|(key, _)| key.clone())
+            .collect()
     }
 
     pub(super) fn end_leases(&mut self, ends: impl Fn(i64) -> bool) {
         self.leases.retain(|&id, _| !ends(id));
-        self.delete(self.revision + 1, |_, entry| entry.stamp.lease != 0 && ends(entry.stamp.lease));
+        self.delete(self.revision + 1, |_, entry| entry.metadata.lease != 0 && ends(entry.metadata.lease));
     }
 
     pub(super) fn delete(
@@ -150,12 +154,12 @@ impl Flat {
         lease: i64,
         deadline: Option<u64>,
     ) {
-        let old = self.keys.get(key).map(|entry| entry.stamp);
+        let old = self.keys.get(key).map(|entry| entry.metadata);
         let (create_revision, version) =
             old.map_or((revision, 1), |old| (old.create_revision, old.version + 1));
-        let stamp = Stamp { create_revision, mod_revision: revision, version, lease };
-        let stamp = if self.revision == 0 { Stamp::INITIAL } else { stamp };
-        self.keys.insert(key.to_vec(), Entry { value, stamp, deadline });
+        let metadata = V3Metadata { create_revision, mod_revision: revision, version, lease };
+        let metadata = if self.revision == 0 { V3Metadata::INITIAL } else { metadata };
+        self.keys.insert(key.to_vec(), Entry { value, metadata, deadline });
         self.note(revision, key);
     }
 
@@ -201,9 +205,13 @@ impl Flat {
             Op::Read { .. } => Answer::Read(before.keys.clone(), before.revision),
             Op::Put(put) => {
                 let old = self.keys.get(&put.key).cloned();
-                let kept =
-                    old.clone().unwrap_or(Entry { value: Vec::new(), stamp: Stamp::MISSING, deadline: None });
-                let (lease, deadline) = put.lease.map_or((kept.stamp.lease, kept.deadline), |id| (id, None));
+                let kept = old.clone().unwrap_or(Entry {
+                    value: Vec::new(),
+                    metadata: V3Metadata::MISSING,
+                    deadline: None,
+                });
+                let (lease, deadline) =
+                    put.lease.map_or((kept.metadata.lease, kept.deadline), |id| (id, None));
                 let value = put.value.as_ref().map_or(kept.value, |value| value.0.to_vec());
                 self.put(next, &put.key, value, lease, deadline);
                 Answer::Put(old, next)
@@ -220,19 +228,19 @@ impl Flat {
     fn holds(&self, txn: &Txn) -> bool {
         txn.compares.iter().all(|Compare { range, relation, target }| {
             let found = self.keys.iter().filter(|(key, _)| is_in(range, key));
-            let mut found: Vec<_> = found.map(|(_, entry)| (&entry.value[..], entry.stamp)).collect();
+            let mut found: Vec<_> = found.map(|(_, entry)| (&entry.value[..], entry.metadata)).collect();
             if found.is_empty() {
                 if matches!(target, Target::Value(_)) {
                     return false;
                 }
-                found.push((&[], Stamp::MISSING));
+                found.push((&[], V3Metadata::MISSING));
             }
-            found.into_iter().all(|(value, stamp)| {
+            found.into_iter().all(|(value, metadata)| {
                 let order = match target {
-                    Target::Version(other) => stamp.version.cmp(other),
-                    Target::Create(other) => stamp.create_revision.cmp(other),
-                    Target::Mod(other) => stamp.mod_revision.cmp(other),
-                    Target::Lease(other) => stamp.lease.cmp(other),
+                    Target::Version(other) => metadata.version.cmp(other),
+                    Target::Create(other) => metadata.create_revision.cmp(other),
+                    Target::Mod(other) => metadata.mod_revision.cmp(other),
+                    Target::Lease(other) => metadata.lease.cmp(other),
                     Target::Value(other) => value.cmp(&other.0),
                 };
                 match relation {

@@ -204,8 +204,9 @@ impl World {
 
     /// Checks that a command of v3 has removed only its own directories, and left none that is not needed.
     fn check_directories(&self, before: &Node, effects: &[Effect]) {
-        let is_ours =
-            |directory: &Node| v3::stamp(directory) == v3::Stamp::MISSING && directory.deadline().is_none();
+        let is_ours = |directory: &Node| {
+            v3::metadata(directory) == v3::V3Metadata::MISSING && directory.deadline().is_none()
+        };
         for directory in before.descendants_with_hidden().filter(|node| node.is_dir() && !is_ours(node)) {
             let now = self.tree.get(directory.key()).unwrap();
             assert_eq!((now.created(), now.deadline()), (directory.created(), directory.deadline()));

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use spinney::internals::mirror::{
-    self, Ask, Attempt, Changes, ConnectError, FRAME_BYTES_MAX, MemberAnswer, Prefixes, Reply, Request,
-    Session, ToMember,
+    self, Attempt, Changes, ConnectError, FRAME_BYTES_MAX, MemberResponse, MirrorCall, Prefixes, Reply,
+    Request, Session, ToMember,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::{Change, Error, Key, Store, Timestamp};
@@ -254,7 +254,7 @@ impl World {
         let refresh = call == Call::Renewal;
         let put = Put { key, mode: PutMode::Set, value: Value::default(), ttl_ms, dir: false, refresh };
         let deadline = time(self.now + self.request_timeout);
-        self.session.submit(time(self.now), Ask::Write(Command::Put(put)), deadline, call).unwrap();
+        self.session.submit(time(self.now), MirrorCall::Write(Command::Put(put)), deadline, call).unwrap();
     }
 
     /// Ends the attempts that have a result, and starts those that are due.
@@ -306,7 +306,7 @@ impl World {
         {
             rest = &rest[length..];
             let connection = self.connection.as_mut().unwrap();
-            let takes = if request.ask == Ask::Latest { 0 } else { self.write_time };
+            let takes = if request.ask == MirrorCall::Latest { 0 } else { self.write_time };
             if connection.fault != Some(Fault::RequestsAreLost) {
                 connection.running.push((request, self.now + takes));
                 connection.heartbeat_at = connection.heartbeat_at.min(self.now + 500);
@@ -340,7 +340,7 @@ impl World {
         self.connection = Some(connection);
     }
 
-    fn finish_requests(&self, connection: &mut Connection) -> Vec<MemberAnswer> {
+    fn finish_requests(&self, connection: &mut Connection) -> Vec<MemberResponse> {
         let mut answers = Vec::new();
         let works = self.works(connection.member);
         connection.running.retain(|(request, ready_at)| {
@@ -348,18 +348,18 @@ impl World {
                 Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::TimedOut) }.into())
             } else if !works || self.now < *ready_at {
                 return true;
-            } else if request.ask == Ask::Latest {
+            } else if request.ask == MirrorCall::Latest {
                 Ok(Reply::Done)
             } else {
                 Ok(Reply::Changes(vec![Arc::clone(&self.change)]))
             };
-            answers.push(MemberAnswer { number: request.number, result });
+            answers.push(MemberResponse { number: request.number, result });
             false
         });
         answers
     }
 
-    fn deliver(&mut self, index: u64, has_leader: bool, answers: Vec<MemberAnswer>) {
+    fn deliver(&mut self, index: u64, has_leader: bool, answers: Vec<MemberResponse>) {
         let now = time(self.now);
         let frame = Changes {
             changes: Vec::new(),
@@ -372,7 +372,7 @@ impl World {
         self.session.set_position(now, position(index));
         self.session.handle_status(now, &frame);
         for answer in answers {
-            self.session.handle_answer(now, answer).unwrap();
+            self.session.handle_response(now, answer).unwrap();
         }
         self.session.mark_listening(now);
     }

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spinney::internals::mirror::{
-    self, Address, Ask, Attempt, Changes, ConnectError, ConnectionId, FRAME_BYTES_MAX, Greeting,
-    MemberAnswer, Position, Prefixes, Reply, Request, SentError, Session, ToMember, ToMirror, Welcome,
+    self, Address, Attempt, Changes, ConnectError, ConnectionId, FRAME_BYTES_MAX, Greeting, MemberResponse,
+    MirrorCall, Position, Prefixes, Reply, Request, SentError, Session, ToMember, ToMirror, Welcome,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::{Change, ClusterId, Error, Index, Key, Store, Timestamp};
@@ -194,11 +194,11 @@ impl World {
         let value = Value::new(self.calls.len().to_le_bytes());
         let put = Put { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
         let ask = match kind {
-            Kind::Read => Ask::Latest,
+            Kind::Read => MirrorCall::Latest,
             Kind::Renewal | Kind::Refresh => {
-                Ask::Write(Command::Put(Put { ttl_ms: Some(1), refresh: true, ..put }))
+                MirrorCall::Write(Command::Put(Put { ttl_ms: Some(1), refresh: true, ..put }))
             }
-            Kind::Write => Ask::Write(Command::Put(put)),
+            Kind::Write => MirrorCall::Write(Command::Put(put)),
         };
         let deadline = self.now + TIMEOUT;
         self.session.submit(time(self.now), ask, time(deadline), self.calls.len()).unwrap();
@@ -285,7 +285,7 @@ impl World {
             && !self.fault(2)
         {
             let result = self.run(connection.id, request).map_err(SentError::from);
-            answers.push(ToMirror::Answer(MemberAnswer { number: request.number, result }));
+            answers.push(ToMirror::Answer(MemberResponse { number: request.number, result }));
             connection.running.pop_front();
         }
         let (position, time) =
@@ -297,7 +297,7 @@ impl World {
         if connection.is_leaving && (connection.running.is_empty() || self.fault(3)) {
             let unknown = || Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) };
             let answer =
-                |request: &Request| MemberAnswer { number: request.number, result: Err(unknown().into()) };
+                |request: &Request| MemberResponse { number: request.number, result: Err(unknown().into()) };
             connection.to_mirror.extend(connection.running.iter().map(answer).map(ToMirror::Answer));
             connection.frozen_until = self.now + self.random.below(3_000);
             connection.to_mirror.push_back(ToMirror::Goodbye(None));
@@ -309,7 +309,7 @@ impl World {
         if is_fenced || request.deadline <= self.log_time() {
             return Err(Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::TimedOut) });
         }
-        let Ask::Write(Command::Put(put)) = &request.ask else { return Ok(Reply::Done) };
+        let MirrorCall::Write(Command::Put(put)) = &request.ask else { return Ok(Reply::Done) };
         let number = number_of(put);
         let is_overtaken = |call: &Call| call.kind == Kind::Write && call.needs.is_some();
         assert!(
@@ -341,7 +341,7 @@ impl World {
                     self.has_heard = true;
                     self.session.handle_status(now, &changes);
                 }
-                ToMirror::Answer(answer) => self.session.handle_answer(now, answer).unwrap(),
+                ToMirror::Answer(answer) => self.session.handle_response(now, answer).unwrap(),
                 _ => return self.leave(|session, now| session.handle_goodbye(now, None)),
             }
             self.session.mark_listening(now);
@@ -354,7 +354,7 @@ impl World {
         while let Some((ToMember::Request(request), length)) = mirror::decode(rest, FRAME_BYTES_MAX).unwrap()
         {
             let connection = self.connections.iter_mut().find(|one| Some(one.id) == self.current).unwrap();
-            if let Ask::Write(Command::Put(put)) = &request.ask {
+            if let MirrorCall::Write(Command::Put(put)) = &request.ask {
                 let (earlier, own) = self.calls.split_at_mut(number_of(put));
                 let is_unsent = |call: &Call| {
                     call.kind == Kind::Write
@@ -436,7 +436,7 @@ fn pauses_are_random_and_double_up_to_a_limit_that_a_request_lowers() {
         let addresses = vec!["member:1".parse().unwrap()];
         let mut session = Session::new(String::new(), Prefixes::all(), addresses, Timestamp::new(0), seed);
         if is_waiting {
-            session.submit(Duration::ZERO, Ask::Latest, Duration::MAX, ()).unwrap();
+            session.submit(Duration::ZERO, MirrorCall::Latest, Duration::MAX, ()).unwrap();
         }
         let mut now = Duration::ZERO;
         [(); 10].map(|()| {

@@ -29,7 +29,7 @@ struct Data {
 impl Data {
     fn empty(now: u64) -> Self {
         Self {
-            lineage: Lineage::stamped(ClusterId::new(0), now, Timestamp::new(now)),
+            lineage: Lineage::with_incarnation(ClusterId::new(0), now, Timestamp::new(now)),
             founded_at: now,
             restored_at: 0,
             index: 1,
