@@ -23,7 +23,8 @@ const LAYERS: &[&[&str]] = &[
 ];
 
 /// Files that only declare and export the modules below them.
-const DECLARATIONS: &[&str] = &["lib.rs", "main.rs", "base/mod.rs", "consensus/mod.rs", "state/mod.rs"];
+const DECLARATIONS: &[&str] =
+    &["lib.rs", "main.rs", "base/mod.rs", "consensus/mod.rs", "manual/mod.rs", "state/mod.rs"];
 
 /// Imports that point up: the file, and the module that it imports.
 const EXCEPTIONS: &[(&str, &str)] = &[
