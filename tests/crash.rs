@@ -1,5 +1,5 @@
-//! kill -9, in mid-write, a hundred times: real processes on real files. Everything that was acknowledged is there
-//! when the directory is opened again, and nothing is there that could not be.
+//! Kills real processes with `kill -9` while they write to real files, a hundred times. After reopening, the
+//! directory must contain every acknowledged write, and nothing that cannot have been written.
 
 #[path = "support/sizes.rs"]
 mod test_sizes;
@@ -21,7 +21,7 @@ const CHILD: &str = "SPINNEY_CRASH_CHILD";
 const WRITERS: usize = 3;
 
 fn open(path: &Path) -> Store {
-    // Small, so that segments are left and snapshots taken every few hundred writes.
+    // Small, so that segments rotate and snapshots are taken every few hundred writes.
     let builder = Store::builder().dir(path).segment_bytes(64 << 10).log_bytes(128 << 10).history(50);
     let builder = builder.key_bytes(256).value_bytes(4096).transaction_bytes(16 << 10);
     // The kernel keeps what a killed process has written: `Process` promises the same here.
@@ -29,7 +29,7 @@ fn open(path: &Path) -> Store {
     builder.durability(if process { Durability::Process } else { Durability::Disk }).open().expect("it opens")
 }
 
-/// The child: says `writer number index` of each write that was acknowledged, until it is killed.
+/// Child process: prints `writer number index` for each acknowledged write, until it is killed.
 #[test]
 fn child() {
     let Ok(path) = std::env::var("SPINNEY_CRASH_PATH") else { return };
@@ -67,14 +67,14 @@ fn child() {
 
 /// What one child acknowledged before it was killed.
 #[derive(Default)]
-struct Heard {
+struct ChildReport {
     opened_at: Option<u64>,
-    /// For each writer, its newest number and that one's index.
+    /// For each writer, its newest number and the index of that write.
     acknowledged: BTreeMap<usize, (u64, u64)>,
 }
 
 /// Runs a child, and kills it when it has acknowledged `lines` writes, while it is busy with others.
-fn run_child(path: &Path, mode: &str, lines: u64) -> Heard {
+fn run_child(path: &Path, mode: &str, lines: u64) -> ChildReport {
     let mut child = this_program::command()
         .args(["--exact", "child", "--nocapture"])
         .env("SPINNEY_CRASH_PATH", path)
@@ -83,21 +83,21 @@ fn run_child(path: &Path, mode: &str, lines: u64) -> Heard {
         .spawn()
         .expect("it starts");
     let mut output = BufReader::new(child.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
-    let mut heard = Heard::default();
-    let acknowledged = output.by_ref().filter(|line| heard.hear(line)).take(lines as usize).count();
+    let mut report = ChildReport::default();
+    let acknowledged = output.by_ref().filter(|line| report.parse_line(line)).take(lines as usize).count();
     child.kill().expect("it can be killed");
     for line in output {
-        heard.hear(&line);
+        report.parse_line(&line);
     }
     child.wait().expect("it ends");
     assert_eq!(acknowledged as u64, lines, "the child has ended before it was killed");
-    heard
+    report
 }
 
-impl Heard {
-    /// Takes in a line; whether it was an acknowledgement.
-    fn hear(&mut self, line: &str) -> bool {
-        // The test harness of the child speaks on the same line at first.
+impl ChildReport {
+    /// Parses a line of the child's output. Returns whether the line was an acknowledgement.
+    fn parse_line(&mut self, line: &str) -> bool {
+        // The child's test harness prints a prefix on the first line.
         let Some(at) = line.find("open ").or_else(|| line.find("ack ")) else { return false };
         let words: Vec<&str> = line[at..].split(' ').collect();
         let number = |at: usize| words.get(at).and_then(|word| word.parse::<u64>().ok());
@@ -107,7 +107,7 @@ impl Heard {
                 self.acknowledged.insert(writer as usize, (n, index));
                 return true;
             }
-            // Cut off in the middle by the kill.
+            // The kill has truncated the line.
             _ => {}
         }
         false
@@ -119,16 +119,16 @@ fn kill(rounds: u64, mode: &str) {
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("there is room");
     let mut index = 0;
     for round in 0..rounds {
-        let heard = run_child(directory.path(), mode, round * 37 % 101);
+        let report = run_child(directory.path(), mode, round * 37 % 101);
         match Store::verify(directory.path()) {
-            // Killed before there was anything.
-            Err(Error::Log(WalError::NoLog { .. })) if heard.opened_at.is_none() && index == 0 => {}
+            // The child was killed before it created the log.
+            Err(Error::Log(WalError::NoLog { .. })) if report.opened_at.is_none() && index == 0 => {}
             verified => drop(verified.expect("what a kill leaves is whole")),
         }
         let store = open(directory.path());
-        assert!(heard.opened_at.is_none_or(|at| at >= index), "round {round}: the index went back");
+        assert!(report.opened_at.is_none_or(|at| at >= index), "round {round}: the index went back");
         index = store.index().get();
-        for (writer, &(n, at)) in &heard.acknowledged {
+        for (writer, &(n, at)) in &report.acknowledged {
             let node = store.get(format!("/writer/{writer}")).expect("what was acknowledged is there");
             let last: u64 = node.parse().expect("it is a number");
             assert!(last >= n, "round {round}: writer {writer} lost {n}, the last is {last}");

@@ -1,7 +1,8 @@
-//! What the operating system is asked for, and in which order: a process whose calls are written down.
+//! Traces the system calls of a process, and checks their order.
 //!
-//! The simulated disk shows that the log is right if every sync does what it says. Here it is seen that each of them reaches
-//! the system, on the file that it is about, before anybody is told; and that nothing else is asked for.
+//! The simulated disk shows that the log is correct if every fsync works. These tests check that each fsync
+//! reaches the kernel, for the right file and before the acknowledgement, and that the store touches nothing
+//! else.
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on should not")]
 
@@ -19,8 +20,8 @@ use spinney::{Durability, Store};
 use support::run::Run as _;
 use support::{SMALL_SEGMENT_BYTES, directory_on_disk, small_builder, this_program};
 
-/// Put before the C library: writes down each call that succeeded, once it has.
-const WITNESS: &str = r#"
+/// Preloaded library that logs each successful call after it has returned.
+const TRACER: &str = r#"
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -127,21 +128,21 @@ int mkdir(const char *path, mode_t mode) {
 }
 "#;
 
-/// What the child does, by name.
+/// Environment variable that names the child's scenario.
 const CHILD: &str = "CALLS_CHILD";
 const LOG: &str = "CALLS_LOG";
 const PATH: &str = "CALLS_PATH";
 
-/// A line of the log: a call, or what the child says.
+/// A line of the trace: a call, or a message from the child.
 #[derive(Debug, PartialEq, Eq)]
 struct Line {
     call: String,
-    /// Below the directory in which everything happens.
+    /// Relative to the test's directory.
     path: String,
     to: String,
 }
 
-/// The child.
+/// Child process, whose calls are traced.
 #[test]
 fn child() {
     let Ok(task) = std::env::var(CHILD) else { return };
@@ -167,7 +168,7 @@ fn child() {
             let store = store(Durability::Process);
             store.set("/a", "x").unwrap();
             say("acknowledged");
-            // Nothing else happens that would have it synced.
+            // Nothing else happens that would trigger an fsync.
             let is_synced = || {
                 lines(&log, &path)
                     .iter()
@@ -180,11 +181,11 @@ fn child() {
                 is_synced()
             }));
             say("synced");
-            // As a kill would have it: closing syncs, too.
+            // Exit as if killed, because closing the store would fsync, too.
             std::process::exit(0);
         }
         "all" => {
-            // What the store must not do, to see that it would be seen.
+            // Do what the store must not do, to prove that the tracer would record it.
             drop(TcpListener::bind("127.0.0.1:0").unwrap());
             assert!(Command::new("true").status().unwrap().success());
             for store in [store(Durability::Disk), Store::in_memory()] {
@@ -207,8 +208,8 @@ fn is_sync_of_log(line: &Line) -> bool {
     line.call == "fdatasync" && line.path.ends_with(".wal")
 }
 
-/// A segment of the log goes, or is made into another one.
-fn is_gone(line: &Line) -> bool {
+/// Whether `line` removes or recycles a log segment.
+fn removes_segment(line: &Line) -> bool {
     matches!(&*line.call, "rename" | "unlink") && line.path.ends_with(".wal")
 }
 
@@ -236,13 +237,13 @@ fn lines(log: &Path, base: &Path) -> Vec<Line> {
     text.lines().map(line).collect()
 }
 
-/// Runs the child under the eyes of the witness.
-fn witnessed(task: &str) -> Vec<Line> {
+/// Runs the child with the tracer preloaded.
+fn run_traced(task: &str) -> Vec<Line> {
     let directory = directory_on_disk();
     let base = directory.path().canonicalize().unwrap();
     let log = base.join("log");
     fs::write(&log, "").unwrap();
-    let child = this_program::command_with_preloaded(WITNESS, &base)
+    let child = this_program::command_with_preloaded(TRACER, &base)
         .args(["--exact", "child"])
         .env(CHILD, task)
         .env(LOG, &log)
@@ -264,7 +265,7 @@ fn comes(
 
 #[test]
 fn what_is_acknowledged_was_synced_first() {
-    let lines = witnessed("writes");
+    let lines = run_traced("writes");
     let is = |call: &'static str| move |line: &Line| line.call == call;
 
     let mut is_synced = false;
@@ -283,7 +284,7 @@ fn what_is_acknowledged_was_synced_first() {
     let mut renamed = [0, 0];
     for (place, line) in lines.iter().enumerate() {
         match &*line.call {
-            // A directory that was made is durable in the one above before anything is promised.
+            // A new directory is durable in its parent before any write is acknowledged.
             "mkdir" => {
                 let above = Path::new(&line.path).parent().unwrap().to_str().unwrap();
                 let is_synced = |line: &Line| {
@@ -292,7 +293,7 @@ fn what_is_acknowledged_was_synced_first() {
                 };
                 assert!(comes(&lines, place, is_synced, is("open")), "nobody synced what is above {line:?}");
             }
-            // What gets its name is whole, and its name is durable before it is relied on.
+            // A file is complete before it is renamed, and the rename is durable before the file is used.
             "rename" if line.path.ends_with(".tmp") => {
                 let is_synced = |other: &Line| other.call.ends_with("sync") && other.path == line.path;
                 let before = lines[..place].iter().rev().take_while(|other| other.to != line.path);
@@ -312,9 +313,9 @@ fn what_is_acknowledged_was_synced_first() {
                 );
                 renamed[usize::from(is_snapshot)] += 1;
             }
-            // A segment goes only when a snapshot covers it, and the snapshot's name and mark are durable. A
-            // newer snapshot may be under way.
-            _ if is_gone(line) => {
+            // A segment is removed only when a snapshot covers it, and the snapshot's name and mark are
+            // durable. A newer snapshot may be under way.
+            _ if removes_segment(line) => {
                 let (before, writes) = (&lines[..place], writes_until_end_of(&line.path, &lines));
                 let saved = before.iter().position(|other| number_of(&other.to, ".snap") >= Some(writes));
                 let saved = saved.unwrap_or_else(|| panic!("{line:?}: no snapshot covers {writes} writes"));
@@ -334,15 +335,15 @@ fn what_is_acknowledged_was_synced_first() {
 
 #[test]
 fn what_need_not_wait_for_the_disk_is_synced_soon_afterwards() {
-    let lines = witnessed("behind");
+    let lines = run_traced("behind");
     assert_eq!(lines.last().map(|line| &*line.call), Some("synced"));
 }
 
 #[test]
 fn nothing_is_touched_that_was_not_named() {
-    let lines = witnessed("all");
+    let lines = run_traced("all");
     let below = |path: &str| path == "above" || path.starts_with("above/");
-    // From the first that the store does until it is gone; then the one that has no directory.
+    // Check the calls from the store's first until it is closed, and then those of the in-memory store.
     let first = lines.iter().position(|line| below(&line.path)).unwrap();
     let (before, calls) = lines.split_at(first);
     for call in ["socket", "spawn"] {

@@ -1,4 +1,4 @@
-//! Errors: how a program tells their kinds apart, and messages that need no list of causes.
+//! Errors: how an application tells their kinds apart, and messages that need no list of causes.
 
 use std::error::Error as _;
 use std::io;
@@ -30,10 +30,9 @@ fn the_root_cause_of_other_errors_is_the_error_itself() {
     assert!(matches!(Error::Busy.root_cause(), Error::Busy));
 }
 
-/// A program may replace a damaged directory by a backup. That would lose data after a return to an earlier
-/// version.
+/// An application may replace a corrupt directory by a backup. Doing so after a downgrade would lose data.
 #[test]
-fn only_changed_or_missing_data_counts_as_damage() {
+fn only_changed_or_missing_data_counts_as_corruption() {
     let path = PathBuf::from("data");
     let io = |action| WalError::Io {
         action,
@@ -48,7 +47,7 @@ fn only_changed_or_missing_data_counts_as_damage() {
     assert!(!error.is_damage(), "{error:?}");
 }
 
-/// Programs write messages to logs, and settings record theirs in the store.
+/// Applications write messages to logs, and settings record their messages in the store.
 #[test]
 fn messages_have_only_the_beginning_of_a_long_value() {
     let store = Store::in_memory();
@@ -77,7 +76,7 @@ fn errors_of_keys_become_errors_of_the_store() {
 }
 
 #[test]
-fn a_program_can_return_the_problem_of_settings_and_the_loss_of_a_lock() {
+fn an_application_can_return_the_problem_of_settings_and_the_loss_of_a_lock() {
     let store = Store::in_memory();
     store.set("/workers", 4).unwrap();
     let workers = store.settings::<u32>("/workers").start().wait().unwrap();

@@ -42,7 +42,7 @@ fn keys_expire_in_order_of_deadline_and_age_and_never_early() {
     let mut random = Random::new(7);
     let mut expected = Vec::new();
     for n in 0..300 {
-        // None expires before the last one is written, also on a busy machine.
+        // No key expires before the last one is written, also on a busy machine.
         let ttl = millis(2000 + random.below(700));
         let change = store.put(format!("/{n}")).value(n).ttl(ttl).send().unwrap();
         let deadline = change.node.deadline().unwrap();
@@ -107,7 +107,8 @@ fn an_expired_lock_is_free_for_the_next_command() {
                 holders += 1;
                 held = taken;
             }
-            // The write was refused at a log time before the deadline. After it, that would be an error.
+            // The write was refused at a log time before the deadline. A refusal after the deadline would be
+            // a bug.
             Err(Error::KeyExists { .. }) => {
                 let view = store.view();
                 assert!(view.get("/lock").is_err() || view.time() < held.node.deadline().unwrap());

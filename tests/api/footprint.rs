@@ -1,4 +1,5 @@
-//! What a small use of the store costs its program: files and threads. Times are measured in `benches/store`.
+//! What a small use of the store costs the application: files and threads. Times are measured in
+//! `benches/store`.
 
 #[cfg(target_os = "linux")]
 use std::collections::BTreeMap;
@@ -99,11 +100,11 @@ fn idle_settings_share_their_threads_and_slow_checks_delay_no_other_directory() 
         store.settings(format!("/tenants/{number}")).check(check).start().wait().unwrap()
     };
     let tenants: Vec<_> = (0..MANY).map(start).collect();
-    // If the test fails, this is dropped before the settings, which would otherwise wait for their checks.
+    // If the test fails, `proceed` is dropped before the settings, which would otherwise wait for their checks.
     let proceed = proceed;
     wait_until("few threads", || threads_called("spinney-watch") <= 2);
 
-    // All directories but the first are stuck in their checks at the same time.
+    // All directories but the first are blocked in their checks at the same time.
     for number in 1..MANY {
         store.set(format!("/tenants/{number}/slow"), 1).unwrap();
     }
@@ -135,7 +136,7 @@ fn subscriptions_that_come_and_go_get_each_event_once_and_in_order() {
         let (brief, received) = subscribe();
         store.set("/a", number).unwrap();
         drop(brief);
-        // The callback was dropped with its subscription, or this would never end.
+        // The callback was dropped with its subscription, or this iterator would never end.
         assert!(received.iter().is_sorted_by(|a, b| a + 1 == *b));
     }
 

@@ -1,4 +1,4 @@
-//! Limits of the tree and of the queues, what they leave to renewals, and settings without a limit.
+//! Limits of the tree and of the queues, how they treat renewals, and settings without a limit.
 
 use std::sync::mpsc::channel;
 use std::sync::{Arc, OnceLock};

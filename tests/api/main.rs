@@ -1,8 +1,8 @@
 //! Public API of a store without a cluster: reads, writes, conditions, transactions, watches, expiry, and the
 //! tree.
 //!
-//! Tests belong here if they check what a program can rely on, independent of disks and other members. A test that gets
-//! its store from `any_store` runs on a mirror, too.
+//! Tests belong here if they check what an application can rely on, independent of disks and other members. A
+//! test that gets its store from `any_store` runs on a mirror, too.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 

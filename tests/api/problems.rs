@@ -143,7 +143,7 @@ fn a_job_prints_its_failures_unless_it_has_a_callback() {
     assert!(line.starts_with("job /job cannot start: ") && line.contains("the TTL is 0ns"), "{line}");
 }
 
-/// The program's own folder `cli` may write to stderr as it likes.
+/// The folder `cli` belongs to the `spinney` binary, which may write to stderr.
 #[test]
 fn the_library_writes_to_stderr_in_one_place() {
     let writes = |code: &str| ["eprint!", "eprintln!", "stderr()"].iter().any(|call| code.contains(call));

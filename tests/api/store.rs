@@ -312,15 +312,15 @@ fn a_key_to_delete_must_fit_a_record() {
 fn writes_beyond_the_queue_limit_are_refused() {
     let store = Store::builder().queue_bytes(1000).open().unwrap();
     let writes: Vec<_> = (0..20_000).map(|n| store.put("/n").value(n).submit()).collect();
-    let answers: Vec<_> = writes.into_iter().map(Pending::wait).collect();
-    let done = answers.iter().filter(|answer| answer.is_ok()).count();
+    let outcomes: Vec<_> = writes.into_iter().map(Pending::wait).collect();
+    let done = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
     assert!(
-        answers
+        outcomes
             .iter()
-            .flat_map(|answer| answer.as_ref().err())
+            .flat_map(|outcome| outcome.as_ref().err())
             .all(|error| { matches!(error, Error::Busy) && error.is_retryable() })
     );
-    assert!(0 < done && done < answers.len(), "{done} done");
+    assert!(0 < done && done < outcomes.len(), "{done} done");
     assert_eq!(store.index().get(), NEW_STORE_INDEX + done as u64);
     store.put("/n").value("again").submit().wait().unwrap();
     store.set("/n", "written after the queue is empty").unwrap();
@@ -480,7 +480,7 @@ fn a_status_is_serialized() {
     assert_eq!((&backup["cluster"], &backup["files"]), (&json["cluster"], &0.into()));
 }
 
-/// A program needs no dependency on the crate of the channel.
+/// An application needs no dependency on the crate of the channel.
 #[test]
 fn the_end_of_a_watch_is_an_error_of_the_store() {
     fn next(watch: &spinney::Watch) -> Result<spinney::Event, Error> {

@@ -149,7 +149,7 @@ fn read(store: &Store, done: &AtomicBool, reads: &AtomicU64) {
         index = view.index();
         assert!(view.root().descendants_with_hidden().all(|node| node.modified() <= index));
         assert_eq!(view.get("/pair/a").ok().map(number), view.get("/pair/b").ok().map(number));
-        // Leave the processors to the writers.
+        // Leave the CPUs to the writers.
         thread::sleep(Duration::from_micros(200));
     }
 }
@@ -263,11 +263,11 @@ fn with_snapshots_but_without_syncs() {
     with_snapshots(Durability::Process);
 }
 
-/// Each snapshot starts a thread. Ended threads must free their memory.
+/// Each snapshot starts a thread. Threads that have exited must free their memory.
 #[cfg(target_os = "linux")]
 #[test]
 #[ignore = "long"]
-fn ended_threads_free_their_memory() {
+fn exited_threads_free_their_memory() {
     if !in_own_process() {
         return;
     }
@@ -291,7 +291,7 @@ fn ended_threads_free_their_memory() {
 
 /// The thread-local values of a thread are dropped one by one. Access to a dropped one would abort the process.
 #[test]
-fn a_thread_local_value_can_use_the_store_when_its_thread_ends() {
+fn a_thread_local_value_can_use_the_store_when_its_thread_exits() {
     struct Counter(Store);
 
     impl Counter {

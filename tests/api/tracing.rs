@@ -1,4 +1,4 @@
-//! Events for `tracing`, under targets that programs can rely on.
+//! Events for `tracing`, under targets that applications can rely on.
 
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
@@ -208,7 +208,7 @@ mod cluster {
             wait_until("the mirror works", || mirror.store().set("/a", "1").is_ok());
         }
 
-        // These can be right on an overloaded machine, where an election may take many seconds.
+        // These warnings can be justified on an overloaded machine, where an election may take many seconds.
         let from_overload = ["disk", "no leader is known", "may be old", "writes make no progress"];
         let mut warnings = events.with("WARN");
         warnings.retain(|warning| !from_overload.iter().any(|text| warning.contains(text)));

@@ -15,7 +15,7 @@ use crate::tree_replay::Replay;
 
 /// Cases that are skipped. A colon and a number select a single step, counted from 0.
 ///
-/// Each group has the reason why the tree cannot answer it.
+/// Each group has the reason why the tree cannot serve its requests.
 const NOT_THE_TREE: &[(&str, &[&str])] = &[
     (
         "the HTTP API checks users and roles",

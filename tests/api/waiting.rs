@@ -149,7 +149,7 @@ fn a_task_opens_saves_and_closes_a_store() {
 
 #[cfg(feature = "cluster")]
 #[test]
-fn calls_of_a_member_do_not_block_while_it_has_no_majority() {
+fn calls_of_a_member_do_not_block_while_it_has_no_quorum() {
     let directory = directory();
     let peers = crate::support::addresses::initial_members(2);
     let open = |(name, address): &(String, String)| {

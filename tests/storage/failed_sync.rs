@@ -1,4 +1,4 @@
-//! A disk that fails a sync. The affected writes return an unknown outcome, later writes are refused, reads
+//! A disk that fails an fsync. The affected writes return an unknown outcome, later writes are refused, reads
 //! still work, and reopening recovers all acknowledged writes.
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use spinney::{Builder, Durability, Error, Store};
 fn open(disk: &SimulatedDisk, builder: Builder) -> Result<Store, Error> {
     disk.restart();
     let store = open_on(Arc::new(disk.clone()), builder)?;
-    // Wait until no spare segment is being created, so that the next sync is one of the log.
+    // Wait until no spare segment is being created, so that the next fsync is one of the log.
     let mut syncs = 0;
     wait_until("no more syncs", || {
         std::thread::sleep(Duration::from_millis(3));
@@ -22,8 +22,8 @@ fn open(disk: &SimulatedDisk, builder: Builder) -> Result<Store, Error> {
 }
 
 /// Whether the store refused this write for good, without applying it.
-fn is_refused(answer: &Result<impl Sized, Error>) -> bool {
-    match answer {
+fn is_refused(outcome: &Result<impl Sized, Error>) -> bool {
+    match outcome {
         Err(error @ Error::Unavailable { may_have_applied: false, .. }) => !error.is_retryable(),
         _ => false,
     }
@@ -39,14 +39,14 @@ fn assert_failed(store: &Store) {
     let problems = store.status().problems;
     assert!(problems.iter().any(|what| what.contains("nothing can be written")), "{problems:?}");
     assert!(problems.iter().any(|what| what.contains("sync")), "{problems:?}");
-    // The newest snapshot may have everything already. There can be no other one.
+    // The newest snapshot may have everything already. No further snapshot can be taken.
     match store.snapshot() {
         Ok(()) => assert!(store.status().log.is_some_and(|log| log.saved == log.applied)),
         refused => assert!(matches!(refused, Err(Error::NotSaved { .. })), "{refused:?}"),
     }
 }
 
-/// Checks that `/n/0` to `/n/count` are recovered after a crash or a loss of power.
+/// Checks that `/n/0` to `/n/count` are recovered after a crash or a power loss.
 fn assert_recovers(disk: &SimulatedDisk, seed: u64, count: u64) {
     for image in [disk.power_loss(seed), disk.power_loss(!seed), disk.copy()] {
         let store = open(&image, small_builder()).unwrap();
@@ -66,7 +66,7 @@ fn no_write_succeeds_after_a_failed_sync(seeds: u64) {
         let mut count = 0;
         store.set("/n/0", 0).unwrap();
         disk.fail_sync(seed % 20);
-        // Large values, so that the failing sync may be one of a new segment or a snapshot.
+        // Large values, so that the failing fsync may be one of a new segment or a snapshot.
         let failed = (1..100).find_map(|n| {
             count = n;
             let txn = store.txn().set(format!("/n/{n}"), n).set("/large", vec![b'x'; 9000]);
@@ -80,7 +80,7 @@ fn no_write_succeeds_after_a_failed_sync(seeds: u64) {
                 unknown += 1;
                 cause
             }
-            // The failing sync was the one of a snapshot mark.
+            // The failing fsync was for a snapshot mark.
             Error::Unavailable { cause, .. } => cause,
             other => panic!("{other:?}"),
         };
@@ -105,23 +105,23 @@ fn all_submitted_writes_get_a_result(seeds: u64) {
         store.set("/n/0", 0).unwrap();
         disk.fail_sync(random.below(3));
         let writes: Vec<_> = (1..300).map(|n| store.put(format!("/n/{n}")).value(n).submit()).collect();
-        let mut answers: Vec<_> = writes.into_iter().map(|write| write.wait()).collect();
-        // The failing sync may be one of a new segment. Some writes then fail for lack of space.
-        let all = answers.len();
-        answers.retain(|answer| !matches!(answer, Err(Error::NoSpace { .. })));
-        if answers.len() < all {
-            assert!(answers.iter().all(Result::is_ok), "seed {seed}: the log has not failed");
+        let mut outcomes: Vec<_> = writes.into_iter().map(|write| write.wait()).collect();
+        // The failing fsync may be one of a new segment. Some writes then fail for lack of space.
+        let all = outcomes.len();
+        outcomes.retain(|outcome| !matches!(outcome, Err(Error::NoSpace { .. })));
+        if outcomes.len() < all {
+            assert!(outcomes.iter().all(Result::is_ok), "seed {seed}: the log has not failed");
             wait_until("space for a write", || store.set("/n/1", 1).is_ok());
             continue;
         }
-        let done = answers.iter().take_while(|answer| answer.is_ok()).count();
-        let unknown = answers[done..]
+        let done = outcomes.iter().take_while(|outcome| outcome.is_ok()).count();
+        let unknown = outcomes[done..]
             .iter()
-            .take_while(|answer| matches!(answer, Err(Error::Unavailable { may_have_applied: true, .. })));
+            .take_while(|outcome| matches!(outcome, Err(Error::Unavailable { may_have_applied: true, .. })));
         let unknown = unknown.count();
-        let other = answers[done + unknown..].iter().find(|answer| !is_refused(answer));
+        let other = outcomes[done + unknown..].iter().find(|outcome| !is_refused(outcome));
         assert!(other.is_none(), "seed {seed}: {done} done, {unknown} unknown, then {other:?}");
-        if done < answers.len() {
+        if done < outcomes.len() {
             assert!(unknown > 0);
             assert_failed(&store);
             failed += 1;
@@ -139,7 +139,8 @@ fn a_failed_background_sync_stops_writes() {
     for seed in 0..3 {
         let disk = SimulatedDisk::new();
         let store = open(&disk, small_builder().durability(Durability::Process)).unwrap();
-        // The spare segment gets its name after its syncs, so these cannot take the failure that is meant for the log.
+        // The spare segment gets its name after its fsyncs, so they cannot take the failure that is meant for
+        // the log.
         wait_until("a spare segment", || {
             disk.names().unwrap().iter().filter(|name| name.ends_with(".wal")).count() >= 2
         });
@@ -149,10 +150,10 @@ fn a_failed_background_sync_stops_writes() {
         disk.fail_sync(0);
         let mut count = 1;
         wait_until("a failed background sync", || {
-            let answer = store.set(format!("/n/{count}"), count);
-            match answer {
+            let outcome = store.set(format!("/n/{count}"), count);
+            match outcome {
                 Ok(_) => count += 1,
-                // The write came between the failed sync and its report.
+                // The write came between the failed fsync and its report.
                 Err(Error::Unavailable { may_have_applied: true, .. }) => {}
                 refused => assert!(is_refused(&refused), "{refused:?}"),
             }
@@ -160,7 +161,7 @@ fn a_failed_background_sync_stops_writes() {
         });
         assert_failed(&store);
         drop(store);
-        // With this durability, acknowledged writes survive a crash, but not a loss of power.
+        // With this durability, acknowledged writes survive a crash, but not a power loss.
         let store = open(&disk.copy(), small_builder()).unwrap();
         assert!((0..count).all(|n| store.get(format!("/n/{n}")).is_ok()), "seed {seed}");
         drop(open(&disk.power_loss(seed), small_builder()).unwrap());
@@ -170,7 +171,7 @@ fn a_failed_background_sync_stops_writes() {
 #[test]
 fn a_failed_sync_of_a_snapshot_is_harmless_unless_the_log_fails() {
     let (mut harmless, mut fatal) = (0, 0);
-    // Which file the nth sync is for depends on the threads, so one round may miss a case.
+    // Which file the nth fsync is for depends on the threads, so one round may miss a case.
     for failing in (0..8).cycle().take(400) {
         if failing == 0 && harmless > 0 && fatal > 0 {
             break;
@@ -194,7 +195,7 @@ fn a_failed_sync_of_a_snapshot_is_harmless_unless_the_log_fails() {
                 assert!(store.status().problems.is_empty(), "the problem is solved by the next snapshot");
             }
             refused => {
-                // The log's own sync failed, but it contained no write of a caller.
+                // The log's own fsync failed, but it contained no write of a caller.
                 fatal += 1;
                 assert!(is_refused(&refused), "{refused:?}");
                 assert_failed(&store);

@@ -19,10 +19,10 @@ const PATH: &str = "FORK_PATH";
 
 /// Calls the store in the fork. Each result says whether the call returned the right error, within a second.
 #[allow(clippy::disallowed_methods, reason = "measures whether the fork blocks on a lock")]
-fn answers(store: Store, pending: bool) -> Vec<String> {
+fn check_calls(store: Store, pending: bool) -> Vec<String> {
     let is_forked = |result: Result<(), Error>| matches!(result, Err(Error::Forked));
     let started = Instant::now();
-    let mut answers = vec![
+    let mut checks = vec![
         ("set", is_forked(store.set("/fork", "x".repeat(5_000)).map(drop))),
         ("submit", is_forked(store.put("/fork").submit().wait().map(drop))),
         ("delete", is_forked(store.delete("/before").map(drop))),
@@ -31,11 +31,11 @@ fn answers(store: Store, pending: bool) -> Vec<String> {
         ("backup", is_forked(store.backup(Vec::new()).map(drop))),
     ];
     if !pending {
-        answers.push(("get", store.get("/before").is_ok()));
+        checks.push(("get", store.get("/before").is_ok()));
     }
     drop(store);
-    answers.push(("time", started.elapsed() < Duration::from_secs(1)));
-    answers.iter().map(|(what, is_right)| format!("{what} {is_right}")).collect()
+    checks.push(("time", started.elapsed() < Duration::from_secs(1)));
+    checks.iter().map(|(what, is_right)| format!("{what} {is_right}")).collect()
 }
 
 /// Child process: opens stores, forks, and continues to write.
@@ -56,7 +56,7 @@ fn child() {
     std::thread::sleep(Duration::from_millis(20));
     if std::os::unix::process::parent_id() == 0 {
         drop((watch, subscription));
-        let results = [answers(on_disk, true), answers(in_memory, false)].concat();
+        let results = [check_calls(on_disk, true), check_calls(in_memory, false)].concat();
         fs::write(path.join("results.new"), results.join("\n")).unwrap();
         fs::rename(path.join("results.new"), path.join("results")).unwrap();
         std::process::exit(0);
@@ -64,7 +64,7 @@ fn child() {
     for n in 0..20 {
         on_disk.set(format!("/parent/{n}"), n).unwrap();
     }
-    wait_until("the fork's answers", || path.join("results").exists());
+    wait_until("the fork's checks", || path.join("results").exists());
     assert!(matches!(Store::open(path.join("data")), Err(Error::Log(_))), "the parent still holds the lock");
     writing.join().unwrap();
     on_disk.set("/after", 1).unwrap();

@@ -115,7 +115,7 @@ fn a_full_disk_refuses_writes_and_recovers() {
 }
 
 #[test]
-fn deletes_make_room_although_the_history_keeps_the_deleted_values() {
+fn deletes_free_space_although_the_history_keeps_the_deleted_values() {
     let disk = SimulatedDisk::new();
     disk.set_capacity(Some(12 * SEGMENT_BYTES + REMAINING_SPACE));
     let store = open_on(Arc::new(disk.clone()), small_builder().history(10_000)).unwrap();
@@ -131,9 +131,9 @@ fn a_store_on_a_full_disk_is_idle_between_writes() {
     if !in_own_process() {
         return;
     }
-    // The first field is the processor time of the thread, in nanoseconds.
+    // The first field is the CPU time of the thread, in nanoseconds.
     let time_of = |(id, _): (u32, String)| {
-        // The thread that prints a notice may have ended meanwhile.
+        // The thread that prints a notice may have exited meanwhile.
         let fields = std::fs::read_to_string(format!("/proc/self/task/{id}/schedstat")).ok()?;
         Some(Duration::from_nanos(fields.split(' ').next().unwrap().parse().unwrap()))
     };
@@ -208,7 +208,7 @@ fn a_store_on_a_full_disk_can_be_read_and_backed_up(seeds: u64) {
         let store = open(&disk);
         assert_eq!((store.index(), store.list("/n").unwrap().len() as u64), (index, count));
         Store::verify_backup(&backup_of(&store)[..]).unwrap();
-        // A snapshot that was complete before the power loss makes room for this write.
+        // A snapshot that was complete before the power loss frees space for this write.
         if let Err(error) = store.set("/again", "1") {
             assert!(is_full(&error) && !store.status().problems.is_empty());
             refused.fetch_add(1, Ordering::Relaxed);

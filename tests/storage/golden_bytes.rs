@@ -141,7 +141,8 @@ fn messages() {
     let entries = vec![Entry { id: last, time: clock, proposal_id: None, payload: Payload::Noop }];
     let matched = AppendOutcome::Matched(log_index);
     let missing = AppendOutcome::Missing { prev: log_index, hint: last };
-    let answer = |outcome| Message::AppendResponse { outcome, round: 4, lease_until: clock, space: 5 };
+    let append_response =
+        |outcome| Message::AppendResponse { outcome, round: 4, lease_until: clock, space: 5 };
     let commands = vec![raft::Command(b"command".as_slice().into())];
     let change = Request::Change { changes: vec![raft::Change::Promote(MemberId::new(3))], expected: None };
     let changed = LeaderResponse::Change { entry: last, added: Some(MemberId::new(4)) };
@@ -162,8 +163,8 @@ fn messages() {
             },
             "0402fbe8030102fbe803070000fbe703fbe7030407",
         ),
-        (answer(matched), "0500fbe703040705"),
-        (answer(missing), "0501fbe70302fbe803040705"),
+        (append_response(matched), "0500fbe703040705"),
+        (append_response(missing), "0501fbe70302fbe803040705"),
         (
             Message::Forward { boot, first: 1, applied_sequence: 2, commands, deadline: None },
             "06fb2c0101020107636f6d6d616e64",

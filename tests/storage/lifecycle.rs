@@ -1,4 +1,4 @@
-//! Opening and closing: repeated, on damaged, read-only, unfinished or other directories, and with backups. A
+//! Opening and closing: repeated, on corrupt, read-only, unfinished or other directories, and with backups. A
 //! directory that cannot be opened is refused with a reason and not changed.
 
 use std::collections::BTreeMap;
@@ -268,9 +268,9 @@ fn a_flipped_bit_is_detected_or_harmless(flips: usize) {
 
 quick_and_long!(a_flipped_bit_is_detected_or_harmless, 3, 60);
 
-/// Closing a store adds an end marker. So damage to the last write is not mistaken for a torn write.
+/// Closing a store adds an end marker. So corruption of the last write is not mistaken for a torn write.
 #[test]
-fn damage_to_the_last_write_before_closing_is_detected() {
+fn corruption_of_the_last_write_before_closing_is_detected() {
     let directory = directory_on_disk();
     let store = open(directory.path()).unwrap();
     store.set("/first", "1").unwrap();
@@ -392,7 +392,7 @@ fn a_backup_is_consistent_during_writes(backups: usize) {
 quick_and_long!(a_backup_is_consistent_during_writes, 4, 20);
 
 #[test]
-fn truncated_and_damaged_backups_are_refused() {
+fn truncated_and_corrupt_backups_are_refused() {
     let store = Store::builder().history(5).open().unwrap();
     for n in 0..10 {
         store.set(format!("/{n}"), n).unwrap();
@@ -492,7 +492,7 @@ fn restoring_needs_an_empty_directory() {
 
 /// A restore creates the log last. Without it, the directory is not mistaken for an empty store.
 #[test]
-fn an_interrupted_restore_is_refused_until_it_is_repeated() {
+fn an_interrupted_restore_is_refused_until_it_is_retried() {
     let directory = directory_on_disk();
     let store = Store::in_memory();
     store.set("/a", 1).unwrap();

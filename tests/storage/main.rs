@@ -1,4 +1,4 @@
-//! Data directories: opening, reopening, backups, full and failing disks, loss of power, and the bytes of
+//! Data directories: opening, reopening, backups, full and failing disks, power loss, and the bytes of
 //! each format.
 //!
 //! Tests belong here if they are about the data of one store on a real or simulated disk.

@@ -109,14 +109,14 @@ impl Disk for Recorder {
 
 /// Identifies a step of the client in the log.
 #[derive(Debug, PartialEq)]
-enum Mark {
+enum StepId {
     /// The step writes a value that starts with this number.
     Number(u64),
     /// The step has no value. It concerns this key.
     Key(String),
 }
 
-impl Mark {
+impl StepId {
     fn of(command: &Command) -> Option<Self> {
         if *command == Command::begin() {
             return None;
@@ -155,8 +155,8 @@ enum StepResult {
 }
 
 impl StepResult {
-    fn of<T>(answer: &Result<T, Error>, index: impl Fn(&T) -> Index) -> Self {
-        match answer {
+    fn of<T>(outcome: &Result<T, Error>, index: impl Fn(&T) -> Index) -> Self {
+        match outcome {
             Ok(done) => Self::Known(Some(index(done))),
             Err(refused) if refused.index().is_some() => Self::Known(None),
             Err(Error::Unavailable { may_have_applied: true, .. }) => Self::Unknown,
@@ -167,7 +167,7 @@ impl StepResult {
 }
 
 /// Steps of the client in order, with their results.
-type Steps = Arc<Mutex<Vec<(Mark, StepResult)>>>;
+type Steps = Arc<Mutex<Vec<(StepId, StepResult)>>>;
 
 struct Run {
     seed: u64,
@@ -262,7 +262,7 @@ impl Run {
         let bytes = if self.random.one_in(5) { self.random.below(20_000) } else { self.random.below(200) };
         let value = format!("{number} {}", "x".repeat(bytes as usize));
         let ttl = Duration::from_millis(1 + self.random.below(8));
-        let by_number = Mark::Number(number);
+        let by_number = StepId::Number(number);
         let wait = self.random.one_in(3);
         match self.random.below(12) {
             0..=3 => self.record_result(by_number, store.put(&key).value(value).submit(), wait, |change| {
@@ -282,17 +282,17 @@ impl Run {
                     |change| change.index(),
                 );
             }
-            7 => self.record_result(Mark::Key(key.clone()), store.remove(&key).submit(), wait, |change| {
+            7 => self.record_result(StepId::Key(key.clone()), store.remove(&key).submit(), wait, |change| {
                 change.index()
             }),
             8 => {
                 let directory = key[..2].to_owned();
                 let removal = store.remove(&directory).recursive().submit();
-                self.record_result(Mark::Key(directory), removal, wait, |change| change.index());
+                self.record_result(StepId::Key(directory), removal, wait, |change| change.index());
             }
             9 => {
                 let refresh = store.put(&key).refresh().ttl(ttl).submit();
-                self.record_result(Mark::Key(key), refresh, wait, |change| change.index());
+                self.record_result(StepId::Key(key), refresh, wait, |change| change.index());
             }
             10 => {
                 let queue = format!("/{}", self.random.below(4));
@@ -308,38 +308,38 @@ impl Run {
         }
     }
 
-    fn begin(&self, mark: Mark) -> usize {
+    fn begin(&self, step_id: StepId) -> usize {
         let mut steps = self.steps.lock().unwrap();
-        steps.push((mark, StepResult::Unknown));
+        steps.push((step_id, StepResult::Unknown));
         steps.len() - 1
     }
 
     /// Records the result of a step when it is known.
     fn record_result<T: Outcome>(
         &self,
-        mark: Mark,
+        step_id: StepId,
         write: Pending<T>,
         wait: bool,
         index: impl Fn(&T) -> Index + Send + 'static,
     ) {
-        let at = self.begin(mark);
+        let at = self.begin(step_id);
         if wait {
             let result = StepResult::of(&write.wait(), index);
             self.steps.lock().unwrap()[at].1 = result;
         } else {
             let steps = Arc::clone(&self.steps);
-            write.on_done(move |answer| steps.lock().unwrap()[at].1 = StepResult::of(&answer, index));
+            write.on_done(move |outcome| steps.lock().unwrap()[at].1 = StepResult::of(&outcome, index));
         }
     }
 
-    /// Continues with the disk as a loss of power leaves it now. Results that arrive later are ignored.
+    /// Continues with the disk as a power loss leaves it now. Results that arrive later are ignored.
     fn fail_power(&mut self) {
         let steps = self.steps.lock().unwrap();
         let image = self.disk.disk.power_loss(self.random.next_u64());
         self.disk = self.disk.continued_on(image);
-        let kept = steps.iter().map(|(mark, result)| match mark {
-            Mark::Number(number) => (Mark::Number(*number), *result),
-            Mark::Key(key) => (Mark::Key(key.clone()), *result),
+        let kept = steps.iter().map(|(step_id, result)| match step_id {
+            StepId::Number(number) => (StepId::Number(*number), *result),
+            StepId::Key(key) => (StepId::Key(key.clone()), *result),
         });
         let kept = Arc::new(Mutex::new(kept.collect()));
         drop(steps);
@@ -351,7 +351,7 @@ impl Run {
         self.cycles += 1;
     }
 
-    /// Writes without a sync may be lost with the power, so their results are no longer certain.
+    /// Writes without an fsync may be lost with the power, so their results are no longer certain.
     fn mark_results_unknown(&mut self) {
         let mut steps = self.steps.lock().unwrap();
         let done = steps.iter_mut().filter(|(_, result)| *result != StepResult::NotApplied);
@@ -359,7 +359,7 @@ impl Run {
         self.views.clear();
     }
 
-    /// Ends a run: by closing, by a crash, or by a loss of power.
+    /// Ends a run: by closing, by a crash, or by a power loss.
     fn end(&mut self, store: Option<Store>) {
         if self.random.one_in(2) {
             self.fail_power();
@@ -394,22 +394,22 @@ impl Run {
         let mut found = 0;
         for entry in &*log {
             let Some((command, own)) = known.apply(entry) else { continue };
-            let Some(mark) = Mark::of(&command) else { continue };
+            let Some(step_id) = StepId::of(&command) else { continue };
             found = (found..steps.len())
                 .find(|at| steps[*at].1 != StepResult::NotApplied)
-                .unwrap_or_else(|| panic!("seed {seed}: no step wrote {mark:?}"));
+                .unwrap_or_else(|| panic!("seed {seed}: no step wrote {step_id:?}"));
             let (expected, result) = &mut steps[found];
-            assert_eq!(expected, &mark, "seed {seed}: the steps are in another order");
-            if let StepResult::Known(answer) = *result {
-                assert_eq!(answer, own, "seed {seed}: {mark:?} has another result");
+            assert_eq!(expected, &step_id, "seed {seed}: the steps are in another order");
+            if let StepResult::Known(outcome) = *result {
+                assert_eq!(outcome, own, "seed {seed}: {step_id:?} has another result");
             }
-            known.answers.push((found, own));
+            known.outcomes.push((found, own));
             found += 1;
         }
-        for (mark, result) in &steps[found..] {
+        for (step_id, result) in &steps[found..] {
             assert!(
                 !matches!(result, StepResult::Known(_)),
-                "seed {seed}: {mark:?} was acknowledged and is lost"
+                "seed {seed}: {step_id:?} was acknowledged and is lost"
             );
         }
         steps.truncate(found);
@@ -428,7 +428,7 @@ impl Run {
         let seed = self.seed;
         // Opening makes the recovered data durable, so these results are certain now.
         let mut steps = self.steps.lock().unwrap();
-        known.answers.iter().for_each(|(at, own)| steps[*at].1 = StepResult::Known(*own));
+        known.outcomes.iter().for_each(|(at, own)| steps[*at].1 = StepResult::Known(*own));
         drop(steps);
         let view = store.view();
         let index = known.tree.index();
@@ -457,7 +457,7 @@ impl Run {
                 Ok(Event::Change(again)) => {
                     assert_eq!(&again, change, "seed {seed}: the history has changed")
                 }
-                // Expired nodes, or a write without a sync, may have removed it from the history.
+                // Expired nodes, or a write without an fsync, may have removed it from the history.
                 other => panic!("seed {seed}: expected {change:?}, got {other:?}"),
             }
         }
@@ -471,7 +471,7 @@ struct ExpectedState {
     roots: BTreeMap<Index, Node>,
     changes: Vec<Arc<Change>>,
     /// Steps of the client that are in the log, with their results.
-    answers: Vec<(usize, Option<Index>)>,
+    outcomes: Vec<(usize, Option<Index>)>,
 }
 
 impl ExpectedState {
@@ -481,8 +481,8 @@ impl ExpectedState {
         let Payload::Command(bytes) = &entry.payload else { return None };
         let command: Command = codec::decode(bytes).unwrap();
         let mut effects = Vec::new();
-        let answer = self.tree.apply(entry.time, command.clone(), &mut effects);
-        let own = answer.ok().and_then(|from| effects[from..].last()).map(|effect| effect.change.index());
+        let outcome = self.tree.apply(entry.time, command.clone(), &mut effects);
+        let own = outcome.ok().and_then(|from| effects[from..].last()).map(|effect| effect.change.index());
         self.changes.extend(effects.into_iter().map(|effect| effect.change));
         self.roots.insert(self.tree.index(), self.tree.root().clone());
         Some((command, own))

@@ -43,7 +43,7 @@ fn snapshots_and_backups_get_version_4_only_with_v3() {
 }
 
 #[test]
-fn keys_stamps_leases_and_edits_return_from_the_log_and_from_a_snapshot() {
+fn keys_v3_metadata_leases_and_edits_return_from_the_log_and_from_a_snapshot() {
     for takes_snapshot in [false, true] {
         let directory = directory();
         let store = open(small_builder().dir(directory.path()));
@@ -63,7 +63,7 @@ fn keys_stamps_leases_and_edits_return_from_the_log_and_from_a_snapshot() {
 }
 
 #[test]
-fn a_restore_raises_the_revision_and_keeps_stamps_and_leases() {
+fn a_restore_raises_the_revision_and_keeps_v3_metadata_and_leases() {
     let store = open(Store::builder());
     fill(&store);
     let (backup, directory) = (backup_of(&store), directory());

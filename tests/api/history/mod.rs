@@ -114,7 +114,7 @@ fn a_revert_beyond_the_last_changes_leaves_keys_with_a_ttl() {
 }
 
 #[test]
-fn a_directory_beyond_the_limit_of_bytes_loses_only_its_own_past() {
+fn a_directory_beyond_the_byte_limit_loses_only_its_own_history() {
     let store = Store::builder().history(0).history_bytes(40_000).open().unwrap();
     (0..5).for_each(|n| drop(store.set(format!("/large/{n}"), "x".repeat(5_000)).unwrap()));
     let before = store.set("/app", 1).unwrap().index();

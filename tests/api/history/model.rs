@@ -156,12 +156,12 @@ fn edits_lead_back_to_each_state(count: u64) {
             run.compare_states(&run.complete, &key, false);
             run.compare_states(&run.limited, &key, limits.bytes < usize::MAX);
         }
-        damage(&run, &mut random);
+        check_corruption(&run, &mut random);
     }
 }
 
-/// Checks that damaged bytes give an error or a log, and that undoing such a log does not panic.
-fn damage(run: &Run, random: &mut Random) {
+/// Checks that corrupt bytes give an error or a log, and that undoing such a log does not panic.
+fn check_corruption(run: &Run, random: &mut Random) {
     let bytes = run.complete.encode();
     for _ in 0..20 {
         let mut bytes = bytes.clone();

@@ -116,7 +116,8 @@ fn a_registration_survives_threads_that_set_it() {
     assert_eq!(here.lost().wait_timeout(Duration::ZERO).unwrap(), None);
 }
 
-/// A process that restarts registers the same key with the same value, perhaps before the old one has ended.
+/// A process that restarts registers the same key with the same value, perhaps before the old process has
+/// exited.
 #[test]
 fn a_registration_leaves_its_key_to_a_successor_with_the_same_value() {
     let store = any_store();
@@ -161,7 +162,7 @@ fn waiting_puts_do_not_time_out_one_after_the_other() {
 }
 
 #[test]
-fn a_release_that_finds_the_queue_full_is_repeated() {
+fn a_release_that_finds_the_queue_full_is_retried() {
     let directory = crate::support::directory();
     let store = Store::builder().dir(directory.path()).queue_bytes(1_000).open().unwrap();
     for _ in 0..3 {

@@ -3,7 +3,7 @@
 mod announce;
 mod jobs;
 mod leases;
-// Some of its views are those of a mirror.
+// Some of the model's views are those of a mirror.
 #[cfg(feature = "connect")]
 mod model;
 mod revert;
@@ -102,7 +102,7 @@ fn readers_share_a_lock_and_wait_behind_a_writer() {
 }
 
 #[test]
-fn a_contender_that_loses_its_place_fails_and_the_next_one_still_waits() {
+fn a_contender_that_loses_its_position_fails_and_the_next_one_still_waits() {
     let store = any_store();
     let holder = store.lock("/lock").acquire().wait().unwrap();
     let second = contend(&store, store.lock("/lock").acquire(), 2);
@@ -162,7 +162,7 @@ fn a_cancelled_acquire_leaves_no_contender() {
 }
 
 #[test]
-fn a_loss_is_told_with_its_reason_and_the_token_is_refused() {
+fn a_loss_is_reported_with_its_reason_and_the_token_is_refused() {
     let store = any_store();
     let lock = store.lock("/lock").value("web-1").acquire().wait().unwrap();
     let (lost, key) = (lock.lost(), lock.key().clone());

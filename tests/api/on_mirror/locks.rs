@@ -107,7 +107,7 @@ fn a_key_that_another_client_has_renewed_is_still_written_and_released() {
 
 #[test]
 #[ignore = "long"]
-fn a_lock_survives_the_lost_answer_of_a_renewal() {
+fn a_lock_survives_the_lost_response_of_a_renewal() {
     let member = Member::start();
     let (mirror, proxy) = member.mirror_behind_proxy("/jobs");
     let lock = mirror.lock("/jobs/nightly").ttl(Duration::from_secs(12)).acquire().wait().unwrap();
@@ -122,7 +122,7 @@ fn a_lock_survives_the_lost_answer_of_a_renewal() {
 
 #[test]
 #[ignore = "long"]
-fn a_mirror_that_is_cut_off_loses_its_lock_before_the_next_holder_gets_it() {
+fn a_partitioned_mirror_loses_its_lock_before_the_next_holder_gets_it() {
     let member = Member::start();
     let (mirror, proxy) = member.mirror_behind_proxy("/jobs");
     let lock = mirror.lock("/jobs/nightly").ttl(TTL_MIN).acquire().wait().unwrap();

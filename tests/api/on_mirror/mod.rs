@@ -1,4 +1,4 @@
-//! The API on a mirror: the other tests of this program once more, and what only a mirror has to get right.
+//! The API on a mirror: the other tests of this test binary once more, and what only a mirror has to get right.
 
 mod floor;
 mod locks;
@@ -34,7 +34,7 @@ impl Member {
     }
 
     fn serve(store: Store) -> Self {
-        // A mirror would learn the real URL, and pass by its proxy.
+        // A mirror would learn the real URL, and bypass its proxy.
         let server = Server::new(store.clone()).client_urls(["unix:none"]).listen(listener());
         Self { server: server.start().unwrap(), store }
     }
@@ -55,7 +55,7 @@ impl Member {
     }
 }
 
-/// Returns a mirror of all keys of `store`. Its server runs until the thread of the test ends.
+/// Returns a mirror of all keys of `store`. Its server runs until the thread of the test exits.
 pub(crate) fn mirror_for_this_test(store: Store) -> Store {
     thread_local!(static MEMBERS: RefCell<Vec<Member>> = RefCell::default());
     let member = Member::serve(store);
@@ -72,19 +72,19 @@ fn assert_not_mirrored<T>(result: Result<T, Error>, expected: &str) {
     }
 }
 
-/// Repeat one of them with `SPINNEY_ON_MIRROR=1 cargo test --all-features --test api NAME`.
+/// Rerun one of these tests with `SPINNEY_ON_MIRROR=1 cargo test --all-features --test api NAME`.
 #[test]
 #[ignore = "long"]
 fn the_tests_of_stores_settings_and_locks_pass_on_a_mirror() {
     let mut tests = this_program::command();
     tests.env(VARIABLE, "1").args(["store::", "waiting::", "settings::", "locks::"]);
-    // These open no mirror, or open their own.
+    // These modules open no mirror, or open their own.
     for module in [
         "on_mirror::",
         "_version::",
         "locks::model::",
         "jobs::model::",
-        "settings::laws::",
+        "settings::invariants::",
         "settings::file_writers::",
         "settings::round_trip::",
     ] {

@@ -1,4 +1,4 @@
-//! A task that uses a mirror is never blocked by a member that does not answer.
+//! A task that uses a mirror is never blocked by a member that does not respond.
 
 use spinney::Store;
 
@@ -7,7 +7,7 @@ use crate::waiting::{begin, block_on};
 
 #[test]
 fn calls_of_a_mirror_do_not_block_while_its_member_is_silent() {
-    // The history is too short for `old`, so the mirror has to ask its member for that value.
+    // The history is too short for `old`, so the mirror has to request that value from its member.
     let member = Member::serve(Store::builder().history(1).open().unwrap());
     let old = member.store.set("/app/workers", 1).unwrap().index();
     member.store.set("/app/workers", 2).unwrap();
@@ -16,7 +16,7 @@ fn calls_of_a_mirror_do_not_block_while_its_member_is_silent() {
     let workers = mirror.settings::<u32>("/app/workers").start().wait().unwrap();
     let connector = Store::connector([format!("http://{}", proxy.address())]).request_timeout(TIMEOUT);
 
-    // This thread lets the answers through only after each call has returned to it.
+    // This thread lets the responses through only after each call has returned to it.
     proxy.downstream().freeze();
     let latest = begin(mirror.get_latest_async("/app/workers"));
     let earlier = begin(mirror.get_at_async("/app/workers", old));

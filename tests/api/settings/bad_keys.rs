@@ -44,11 +44,11 @@ fn good_store() -> Store {
     store
 }
 
-/// Returns a store whose guard has started after `damage`.
-fn guard_after(damage: impl FnOnce(&Store)) -> (Store, Live<App>) {
+/// Returns a store whose guard has started after `corrupt`.
+fn guard_after(corrupt: impl FnOnce(&Store)) -> (Store, Live<App>) {
     let store = good_store();
     drop(settings(&store).start().wait().unwrap());
-    damage(&store);
+    corrupt(&store);
     let app = settings(&store).guard().start().wait().unwrap();
     assert!(app.problem().is_some());
     (store, app)

@@ -1,4 +1,4 @@
-//! Environment variables below the store. The laws cover their combinations with the other layers.
+//! Environment variables below the store. `invariants` covers their combinations with the other layers.
 
 use serde::{Deserialize, Serialize};
 use spinney::{Error, Live, Origin, Secret, Store};

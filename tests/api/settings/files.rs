@@ -96,7 +96,7 @@ fn each_replacement_of_the_file_is_one_update() {
     assert!(app.problem().unwrap().reason.contains("app.json: expected"), "{:?}", app.problem());
     wait_until("all members can see it", || app.members().unwrap()[0].problem == app.problem());
     assert_eq!(app.load().greeting, "2");
-    // An edit of the store does not hide it.
+    // An edit of the store does not hide the file's problem.
     store.set("/app/limits/free", 9).unwrap();
     assert_eq!(updates.recv().unwrap().limits["free"], 9);
     assert!(app.problem().is_some());
@@ -227,7 +227,7 @@ fn an_edit_cannot_delete_a_value_of_the_file() {
     assert!(app.update(delete).wait().is_err(), "the value of the file would return");
 }
 
-/// The working directory is that of a process of its own.
+/// Runs in its own process, because it changes the working directory.
 #[test]
 fn a_relative_file_is_followed_after_the_working_directory_has_changed() {
     let Ok(data) = std::env::var("DIRECTORY_WITH_SETTINGS") else {

@@ -1,4 +1,4 @@
-//! Guards: bad edits are refused for every way in, also if they are made at the same time.
+//! Guards: bad edits are refused on every write path, also if they are made concurrently.
 
 use std::thread;
 use std::time::Duration;

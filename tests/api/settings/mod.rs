@@ -11,9 +11,9 @@ mod first_values;
 mod flattened_options;
 mod guards;
 mod history;
+mod invariants;
 #[cfg(feature = "http")]
 mod keys;
-mod laws;
 mod layers;
 mod live;
 #[cfg(feature = "settings-file")]

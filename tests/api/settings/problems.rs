@@ -1,4 +1,4 @@
-//! `Live::problems` tells a program when an edit is refused, and when that is over.
+//! `Live::problems` tells an application when an edit is refused, and when the problem is resolved.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
@@ -43,7 +43,7 @@ fn each_problem_is_reported_once_and_so_is_its_end() {
     assert_eq!(problem.flatten().unwrap().key, "/limits/free");
     assert_eq!(limits.problems().recv(), Some(limits.problem()), "a new stream begins with the problem");
 
-    // Another edit finds the same problem again, which is no news.
+    // Another edit finds the same problem again, which is not reported twice.
     let index = store.set("/limits/paid", "more").unwrap().index();
     wait_until("the edit is read", || limits.problem().unwrap().index >= index);
     assert_eq!(problems.recv_timeout(Duration::ZERO), Err(RecvTimeoutError::Timeout));

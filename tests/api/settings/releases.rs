@@ -146,7 +146,7 @@ fn removing_the_newest_field_stops_no_later_release() {
 }
 
 #[test]
-fn records_of_version_0_5_are_read_and_damaged_ones_replaced() {
+fn records_of_version_0_5_are_read_and_corrupt_ones_replaced() {
     let listed = "format 1\nset current 0 /\nset current 1 /tls\nset current 0 /workers\n";
     for (record, tls) in [(listed, false), ("\n", true), ("yes, please", true)] {
         let store = any_store();
@@ -207,7 +207,7 @@ fn a_rename_within_one_type_is_noticed_after_an_upgrade() {
     store.set("/app/limit", 5_000).unwrap();
     let _old_version = store.settings::<serde_json::Value>("/app").guard().start().wait().unwrap();
 
-    // A block is no part of a type's name, so these two have the same one.
+    // A block is no part of a type's name, so these two types have the same name.
     {
         types! { struct App { limit: Option<u32> } }
         start(&store, App { limit: Some(10) }).unwrap();

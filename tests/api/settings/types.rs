@@ -248,7 +248,7 @@ fn the_time_to_read_tagged_entries_is_linear() {
     assert_eq!(READS.load(Ordering::Relaxed), 300, "each entry is read once, and once more for each number");
 }
 
-/// serde reads the fields of these types from a buffer, without a word about what they need.
+/// serde reads the fields of these types from a buffer, without type hints.
 #[test]
 fn flattened_lists_maps_and_variants_are_told_apart() {
     #[derive(Debug, PartialEq, Deserialize)]

@@ -1,14 +1,14 @@
 //! Replays the steps of a recorded case on a tree with a clock.
 
-mod answer;
 mod request;
+mod response;
 mod watch;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use answer::Answer;
 use request::ParsedRequest;
+use response::Response;
 use serde_json::Value;
 use spinney::internals::tree::{Command, Delete, Effect, Put, PutMode, Tree, TreeError};
 use spinney::{Index, Key, Timestamp};
@@ -101,8 +101,8 @@ impl Replay {
                 status => Err(format!("status {status} in a repeated request")),
             })
         } else if step.get("request").is_some() {
-            let answer = self.request(&step["request"], expected)?;
-            compare(&answer, &step["response"], expected)
+            let response = self.request(&step["request"], expected)?;
+            compare(&response, &step["response"], expected)
         } else if let Some(name) = field("expect") {
             self.expect(name, step, expected)
         } else if let Some(name) = field("quiet") {
@@ -124,24 +124,24 @@ impl Replay {
     }
 
     /// Returns the response to a request that does not wait for a later change.
-    fn request(&mut self, request: &Value, expected: &mut Expected) -> Result<Answer, String> {
+    fn request(&mut self, request: &Value, expected: &mut Expected) -> Result<Response, String> {
         let parsed = self.receive(request, expected);
         Ok(match parsed {
-            Err(bad) => answer::bad_request(&bad),
+            Err(bad) => response::bad_request(&bad),
             Ok(ParsedRequest::Get { key, recursive }) => match self.tree.get(&key) {
-                Ok(node) => answer::read(node, recursive, self.now, self.tree.index()),
-                Err(refused) => answer::refused(&refused),
+                Ok(node) => response::read(node, recursive, self.now, self.tree.index()),
+                Err(refused) => response::refused(&refused),
             },
             Ok(ParsedRequest::Watch(params)) => match Watch::open(params.clone(), &self.history) {
                 Ok(watch) => {
                     let change = watch.events.front().ok_or("the request waits for a later change")?;
-                    Answer { status: 200, index: self.tree.index(), body: answer::event(change) }
+                    Response { status: 200, index: self.tree.index(), body: response::event(change) }
                 }
-                Err(start) => answer::outdated(start, params.since, self.tree.index()),
+                Err(start) => response::outdated(start, params.since, self.tree.index()),
             },
             Ok(ParsedRequest::Write { command, no_value }) => match self.apply(command) {
-                Ok(effect) => answer::change(&effect.change, self.tree.index(), no_value),
-                Err(refused) => answer::refused(&refused),
+                Ok(effect) => response::change(&effect.change, self.tree.index(), no_value),
+                Err(refused) => response::refused(&refused),
             },
         })
     }
@@ -164,7 +164,7 @@ impl Replay {
         let watch =
             Watch::open(params, &self.history).map_err(|start| format!("the history starts at {start}"))?;
         self.watches.insert(name.to_owned(), watch);
-        let head = Answer { status: 200, index: self.tree.index(), body: Value::Null };
+        let head = Response { status: 200, index: self.tree.index(), body: Value::Null };
         compare(&head, &step["response"], expected)
     }
 
@@ -174,7 +174,7 @@ impl Replay {
             let change = self.watches.get_mut(name).and_then(|watch| watch.events.pop_front());
             let change = change.expect("waited for above");
             expected.clock.0 = change.time;
-            expected.compare(wanted, &answer::event(&change), "event")?;
+            expected.compare(wanted, &response::event(&change), "event")?;
         }
         let watch = &self.watches[name];
         match step["end"].as_bool() {
@@ -242,16 +242,16 @@ impl Replay {
 }
 
 /// Compares status, index and body. HTTP framing is tested elsewhere.
-fn compare(answer: &Answer, recorded: &Value, expected: &mut Expected) -> Result<(), String> {
-    expected.compare(&recorded["status"], &answer.status.into(), "status")?;
+fn compare(response: &Response, recorded: &Value, expected: &mut Expected) -> Result<(), String> {
+    expected.compare(&recorded["status"], &response.status.into(), "status")?;
     let headers = recorded["headers"].as_object().expect("headers");
     let index = headers.get("@node").or(headers.get("@error")).ok_or("no index was recorded")?;
     let wanted = Index::new(expected.index(index));
-    if answer.index != wanted {
-        return Err(format!("index: expected {wanted}, got {}", answer.index));
+    if response.index != wanted {
+        return Err(format!("index: expected {wanted}, got {}", response.index));
     }
     match recorded.get("json") {
-        Some(wanted) => expected.compare(wanted, &answer.body, "body"),
+        Some(wanted) => expected.compare(wanted, &response.body, "body"),
         None => Ok(()),
     }
 }

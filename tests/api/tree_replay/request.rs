@@ -115,11 +115,11 @@ struct Parameters(Vec<(Vec<u8>, Vec<u8>)>);
 impl Parameters {
     fn parse(form: &str, query: &str) -> Result<Self, BadRequest> {
         let mut pairs = Vec::new();
-        for piece in form.split('&').chain(query.split('&')).filter(|piece| !piece.is_empty()) {
-            if piece.contains(';') {
+        for pair in form.split('&').chain(query.split('&')).filter(|pair| !pair.is_empty()) {
+            if pair.contains(';') {
                 return Err(bad(210, "invalid semicolon separator in query"));
             }
-            let (name, value) = piece.split_once('=').unwrap_or((piece, ""));
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             pairs.push((unescape(name, true)?, unescape(value, true)?));
         }
         Ok(Self(pairs))
@@ -138,13 +138,14 @@ impl Parameters {
     }
 
     fn flag(&self, name: &str) -> Result<bool, BadRequest> {
-        let flag = self.read(name, truth).map_err(|()| bad(209, &format!("invalid value for \"{name}\"")))?;
+        let flag =
+            self.read(name, parse_bool).map_err(|()| bad(209, &format!("invalid value for \"{name}\"")))?;
         Ok(flag.unwrap_or(false))
     }
 
     /// Parses a flag that can be absent. etcd's error for these two has no quotes.
     fn nullable_flag(&self, name: &str) -> Result<Option<bool>, BadRequest> {
-        self.read(name, truth).map_err(|()| bad(209, &format!("invalid value for {name}")))
+        self.read(name, parse_bool).map_err(|()| bad(209, &format!("invalid value for {name}")))
     }
 
     fn read<T>(&self, name: &str, parse: impl Fn(&[u8]) -> Option<T>) -> Result<Option<T>, ()> {
@@ -152,7 +153,7 @@ impl Parameters {
     }
 }
 
-fn truth(value: &[u8]) -> Option<bool> {
+fn parse_bool(value: &[u8]) -> Option<bool> {
     match value {
         b"1" | b"t" | b"T" | b"TRUE" | b"true" | b"True" => Some(true),
         b"0" | b"f" | b"F" | b"FALSE" | b"false" | b"False" => Some(false),

@@ -7,7 +7,7 @@ use spinney::{Error, Store};
 use crate::support::v3::{delete, grant, open, put, put_with_lease, revoke, run, try_run, txn_of, write};
 
 #[test]
-fn enabling_takes_no_index_and_can_be_repeated() {
+fn enabling_takes_no_index_and_is_idempotent() {
     let store = Store::in_memory();
     let index = store.set("/a", 1).unwrap().index();
     assert!(!store.is_v3_enabled());
@@ -26,7 +26,7 @@ fn each_size_limit_names_its_setting() {
     let huge = "k".repeat(9 << 20);
     for (action, expected) in [
         (txn_of([put("/a/key/that/is/too/long", "")]), "key_bytes"),
-        // Its path has three bytes for each.
+        // The key's path has three bytes for each slash.
         (txn_of([put("////////", "")]), "key_bytes"),
         (txn_of([put("/a", [0; 401])]), "value_bytes"),
         (txn_of([put("/a", [0; 200]), put("/b", [0; 200])]), "transaction_bytes"),

@@ -1,4 +1,4 @@
-//! The tree against the model: the same steps on both, and everything that can be seen compared after each.
+//! Runs the same steps on the tree and on the model, and compares all observable state after each step.
 
 use arbitrary::Unstructured;
 use spinney::internals::tree::{Effect, Loader, NodeImages, Tree, TreeError};
@@ -7,20 +7,20 @@ use spinney::{Node, Timestamp};
 use super::steps::{self, Step};
 use super::{Content, Entry, Event, Model, Refusal};
 
-/// However many bytes there are, no more steps are played.
+/// Maximum number of steps, however long the input is.
 const STEPS_MAX: usize = 500;
 
-/// What the chunks of an image begin with, for whoever mixes them with others.
+/// First byte of each chunk of an image, which tells it apart from other kinds of chunks.
 const KIND: u8 = 7;
 
-/// How often timers may have to be looked at, at most, until the first deadline is known to the millisecond.
+/// Maximum number of timer refinements until the first deadline is known to the millisecond.
 const REFINEMENTS_MAX: usize = 20;
 
-/// Plays the steps that `bytes` stand for.
+/// Plays the steps that `bytes` encode.
 ///
 /// # Panics
 ///
-/// When the tree does not do what the model does.
+/// If the tree and the model differ.
 pub(crate) fn play(bytes: &[u8]) {
     let mut bytes = Unstructured::new(bytes);
     let (mut tree, mut model) = (Tree::new(), Model::default());
@@ -34,7 +34,7 @@ pub(crate) fn play(bytes: &[u8]) {
         played.0.push(format!("{step:?}"));
         take(step, &mut tree, &mut model);
         compare(&tree, &model);
-        // A view is held aside from time to time: nothing that follows may change it.
+        // Keep a view from time to time, to check that later steps do not change it.
         if played.0.len() % 8 == 1 {
             views.push((tree.root().clone(), model.content.clone()));
         }
@@ -45,7 +45,7 @@ pub(crate) fn play(bytes: &[u8]) {
     find_first_deadline(&mut tree, &model);
 }
 
-/// The steps so far, told when one of them panics.
+/// The steps so far, printed if one of them panics.
 #[derive(Default)]
 struct Played(Vec<String>);
 
@@ -109,7 +109,7 @@ fn compare(tree: &Tree, model: &Model) {
     assert!(wake <= first, "whoever wakes at {wake:?} misses {first:?}");
 }
 
-/// Whoever looks closer each time it wakes comes to the first deadline, and soon.
+/// Checks that refining the timers at each wake-up reaches the first deadline in few iterations.
 fn find_first_deadline(tree: &mut Tree, model: &Model) {
     let Some(first) = model.first_deadline() else { return };
     for _ in 0..REFINEMENTS_MAX {

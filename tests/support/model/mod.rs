@@ -12,7 +12,7 @@ use spinney::internals::tree::{
     Put, PutMode, Transaction,
 };
 
-/// What is below the root, by path.
+/// The nodes below the root, by path.
 pub(crate) type Content = BTreeMap<String, Entry>;
 
 /// A file or directory.
@@ -22,7 +22,7 @@ pub(crate) struct Entry {
     pub value: Option<Vec<u8>>,
     pub created: u64,
     pub modified: u64,
-    /// In milliseconds; `None` for ever.
+    /// In milliseconds; `None` if the node is permanent.
     pub deadline: Option<u64>,
 }
 
@@ -35,20 +35,20 @@ pub(crate) struct Event {
     pub previous: Option<Entry>,
     pub time: u64,
     pub refresh: bool,
-    /// Of a directory that was removed: what was in it.
+    /// The former content of a removed directory.
     pub removed: Option<Content>,
 }
 
 /// Why a command is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
-    /// etcd's code.
+    /// etcd's error code.
     pub code: u16,
     pub path: String,
     pub index: u64,
-    /// What a condition has to say: `[expected != found]`.
+    /// The message of a failed condition: `[expected != found]`.
     pub mismatch: Vec<u8>,
-    /// What a condition was put on.
+    /// The entry that the condition was checked against.
     pub current: Option<Entry>,
 }
 
@@ -61,7 +61,8 @@ pub(crate) struct Model {
 }
 
 impl Model {
-    /// Applies `command`; the events come with those of what expired first, and the number of those.
+    /// Applies `command`. The result has the events, starting with those of expired nodes, and the number of
+    /// expiries.
     pub(crate) fn apply(&mut self, time: u64, command: Command) -> (Vec<Event>, Result<usize, Refusal>) {
         self.time = self.time.max(time);
         let mut events = self.expire();
@@ -85,12 +86,12 @@ impl Model {
         (events, outcome.map(|()| expired))
     }
 
-    /// The first moment at which anything is due.
+    /// Returns the earliest deadline.
     pub(crate) fn first_deadline(&self) -> Option<u64> {
         self.content.values().filter_map(|entry| entry.deadline).min()
     }
 
-    /// What is at `path`, or which part of the way is missing (100) or a file (104).
+    /// Returns the entry at `path`. The error names the part of the path that is missing (100) or a file (104).
     pub(crate) fn get(&self, path: &str) -> Result<Entry, Refusal> {
         if path == "/" {
             return Ok(Entry { value: None, created: 0, modified: 0, deadline: None });
@@ -109,7 +110,7 @@ impl Model {
         Refusal { code, path: path.to_owned(), index: self.index, mismatch: Vec::new(), current: None }
     }
 
-    /// What is due goes, earliest first; among equals the one that was made first.
+    /// Removes the nodes that are due, in order of deadline and then of creation.
     fn expire(&mut self) -> Vec<Event> {
         let due = |(path, entry): (&String, &Entry)| {
             entry
@@ -220,7 +221,7 @@ impl Model {
         Ok(self.remove("delete", path))
     }
 
-    /// All or nothing: what is refused half-way leaves everything, the index too, as it was.
+    /// Applies a transaction atomically: a refusal leaves the content and the index unchanged.
     fn transact(&mut self, transaction: Transaction) -> Result<Vec<Event>, Refusal> {
         for check in &transaction.checks {
             self.check(check)?;
@@ -241,7 +242,7 @@ impl Model {
     fn check(&self, check: &Check) -> Result<(), Refusal> {
         let current = self.get(&check.key).ok();
         let value = current.as_ref().and_then(|entry| entry.value.clone());
-        // An index of 0 is that of nothing.
+        // A missing node has index 0.
         let index = current.as_ref().map_or(0, |entry| entry.modified);
         let (holds, mismatch) = match &check.expect {
             Expect::Present => (current.is_some(), Vec::new()),
@@ -261,7 +262,7 @@ impl Model {
         if holds { Ok(()) } else { Err(Refusal { mismatch, current, ..self.refusal(101, &check.key) }) }
     }
 
-    /// The file at `path`, when it meets `condition`.
+    /// Returns the file at `path`, if it meets `condition`.
     fn meets(&self, path: &str, condition: &Condition) -> Result<Entry, Refusal> {
         if path == "/" {
             return Err(self.refusal(107, path));
@@ -281,7 +282,7 @@ impl Model {
         Err(Refusal { mismatch: wrong.join(&b' '), current: Some(current), ..self.refusal(101, path) })
     }
 
-    /// Puts a new entry at `path`, with what is missing above it.
+    /// Puts a new entry at `path`, and creates missing parent directories.
     fn make(
         &mut self,
         action: &'static str,
@@ -340,13 +341,13 @@ impl Model {
         Event { action, path: path.to_owned(), entry, previous, time: self.time, refresh, removed: None }
     }
 
-    /// The end of time is for ever.
+    /// A deadline at the maximum timestamp means that the node never expires.
     fn deadline(&self, ttl_ms: Option<u64>) -> Option<u64> {
         ttl_ms.and_then(|ttl| self.time.checked_add(ttl)).filter(|&deadline| deadline < u64::MAX)
     }
 }
 
-/// What lies below the directory at `path`.
+/// Returns the entries below the directory at `path`.
 fn below(content: &Content, path: &str) -> Content {
     let inside = format!("{path}/");
     content

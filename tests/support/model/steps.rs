@@ -1,4 +1,4 @@
-//! Commands out of bytes: few keys, few values and close moments, so that they meet often.
+//! Generates commands from bytes. Few keys, few values and close timestamps make collisions frequent.
 
 use arbitrary::{Result, Unstructured};
 use spinney::internals::tree::{
@@ -9,21 +9,21 @@ use spinney::{Index, Key};
 
 use super::Model;
 
-/// The most files that `/a` begins with.
+/// Maximum initial number of files in `/a`.
 const CROWD_MAX: u64 = 150;
 
-/// What is done next.
+/// One step of a run.
 #[derive(Debug)]
 pub(crate) enum Step {
     /// A command of an entry with this time.
     Apply(u64, Command),
-    /// The timers are asked to look closer at this moment.
+    /// The timers are refined at this time.
     Refine(u64),
-    /// The tree is written to an image, and another one read from it.
+    /// The tree is written to an image, and reloaded from it.
     Reload,
 }
 
-/// The next step out of `bytes`. Moments and conditions go by what `model` holds, so that they are often right.
+/// Decodes the next step from `bytes`. Times and conditions are derived from `model`, so that they often match.
 pub(crate) fn next(bytes: &mut Unstructured<'_>, model: &Model) -> Result<Step> {
     Ok(match bytes.int_in_range(0..=15)? {
         0 => Step::Refine(moment(bytes, model)?),
@@ -33,12 +33,12 @@ pub(crate) fn next(bytes: &mut Unstructured<'_>, model: &Model) -> Result<Step> 
     })
 }
 
-/// How many files `/a` begins with: mostly none, now and then more than a page of it holds.
+/// Returns the initial number of files in `/a`: usually none, sometimes more than fit in a page.
 pub(crate) fn initial_file_count(bytes: &mut Unstructured<'_>) -> Result<u64> {
     if bytes.ratio(1, 32)? { bytes.int_in_range(1..=CROWD_MAX) } else { Ok(0) }
 }
 
-/// What makes the files that `/a` begins with.
+/// Creates one of the initial files of `/a`.
 pub(crate) fn create_initial_file(number: u64) -> Step {
     let key = Key::parse(&format!("/a/{number}")).unwrap();
     let (mode, value, ttl_ms) = (PutMode::Set, Value::default(), number.is_multiple_of(5).then_some(number));
@@ -117,7 +117,7 @@ fn transaction(bytes: &mut Unstructured<'_>, model: &Model) -> Result<Transactio
         let expect = match (value, index) {
             (Some(value), _) => Expect::Value(value),
             (None, Some(index)) => Expect::Index(index),
-            // Mostly what holds: a transaction that is refused at once shows little.
+            // Prefer checks that hold, because a transaction that is refused at once tests little.
             (None, None) if model.get(&key).is_ok() ^ bytes.ratio(1, 8)? => Expect::Present,
             (None, None) => Expect::Absent,
         };
@@ -162,7 +162,7 @@ fn ttl_ms(bytes: &mut Unstructured<'_>) -> Result<Option<u64>> {
     })
 }
 
-/// Half of the time what is there now.
+/// Returns a condition that matches the current state half of the time.
 fn condition(bytes: &mut Unstructured<'_>, model: &Model, key: &Key) -> Result<Condition> {
     let found = model.get(key).ok();
     let value = match bytes.int_in_range(0..=3)? {

@@ -100,7 +100,7 @@ fn a_runner_that_has_lost_its_lock_commits_nothing() {
 }
 
 #[test]
-fn a_damaged_record_is_restored_and_an_earlier_time_runs_the_job_again() {
+fn a_corrupt_record_is_restored_and_an_earlier_time_runs_the_job_again() {
     let store = any_store();
     let before = store.set("/other", "").unwrap().index();
     let (sender, runs) = mpsc::channel();
@@ -158,7 +158,7 @@ fn a_closing_store_releases_the_lock_only_when_the_work_has_returned() {
     }
 }
 
-/// Repeats `attempt` until it returns false. A stall delays some attempts, but a futile wait delays them all.
+/// Retries `attempt` until it returns false. A stall delays some attempts, but a futile wait delays them all.
 fn assert_no_timeout(attempt: impl Fn() -> bool) {
     assert!((0..10).any(|_| !attempt()), "the store waits for work that cannot end");
 }

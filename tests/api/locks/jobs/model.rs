@@ -1,8 +1,8 @@
 //! The planners of several replicas share a simulated store, under random kills, pauses, partitions, outages,
-//! skewed clocks, lost responses and actions of people.
+//! skewed clocks, lost responses and operator actions.
 //!
 //! The model checks that no period is completed twice, that none is skipped while a healthy replica and a
-//! majority are up, that missed periods are not run, and that nobody queues for a completed period.
+//! quorum are up, that missed periods are not run, and that nobody queues for a completed period.
 
 use std::collections::BTreeSet;
 use std::panic::catch_unwind;
@@ -61,7 +61,7 @@ struct JobReplica {
     /// The last valid record that this replica has read or written, and the cluster that had it.
     known: (Option<Timestamp>, u128),
     paused_until: u64,
-    cut_off_until: u64,
+    partitioned_until: u64,
     /// The error of its estimate of the cluster's time, plus `SKEW_MAX`.
     skew: u64,
     /// The speed of its monotonic clock in percent.
@@ -96,7 +96,7 @@ impl JobWorld {
             last_read: None,
             known: (None, self.cluster),
             paused_until: 0,
-            cut_off_until: 0,
+            partitioned_until: 0,
             skew: self.random.below(2 * SKEW_MAX),
             clock_speed: 90 + self.random.below(21),
             always_fails: self.random.one_in(3),
@@ -118,7 +118,7 @@ impl JobWorld {
             }
 
             let was_healthy = |replica: &JobReplica| {
-                let healthy_since = replica.started.max(replica.paused_until).max(replica.cut_off_until);
+                let healthy_since = replica.started.max(replica.paused_until).max(replica.partitioned_until);
                 !replica.always_fails && healthy_since <= period
             };
             if self.excused_until <= period && replicas.iter().any(was_healthy) {
@@ -133,7 +133,7 @@ impl JobWorld {
                 self.no_majority_until = self.now + self.random.below(3 * PERIOD);
                 self.excuse(self.no_majority_until);
             }
-            // Somebody deletes or garbles the record, or writes a time in the far future.
+            // Somebody deletes or corrupts the record, or writes a time in the far future.
             1..4 => self.record = None,
             4 => self.record = Some(Timestamp::new(2 * self.now)),
             // Somebody breaks the lock.
@@ -162,7 +162,7 @@ impl JobWorld {
         match self.random.below(rarity * self.calmness) {
             0 => *replica = self.start_replica(),
             1 => replica.paused_until = self.now + self.random.below(4 * TTL),
-            2 => replica.cut_off_until = self.now + self.random.below(PERIOD),
+            2 => replica.partitioned_until = self.now + self.random.below(PERIOD),
             _ => {}
         }
     }
@@ -182,8 +182,8 @@ impl JobWorld {
         if self.now < replica.paused_until {
             return;
         }
-        let is_connected = self.now >= replica.cut_off_until.max(self.no_majority_until);
-        if is_connected && let Some(place) = self.place_of(replica.token) {
+        let is_connected = self.now >= replica.partitioned_until.max(self.no_majority_until);
+        if is_connected && let Some(place) = self.position_of(replica.token) {
             self.queue[place].1 = self.now + TTL;
         }
 
@@ -197,7 +197,7 @@ impl JobWorld {
         let running = Duration::from_millis((self.now - replica.started) * replica.clock_speed / 100);
         replica.action = replica.planner.step(event, running);
         if !replica.planner.needs_lock()
-            && let Some(place) = self.place_of(replica.token.take())
+            && let Some(place) = self.position_of(replica.token.take())
             && is_connected
         {
             self.queue.remove(place);
@@ -261,7 +261,7 @@ impl JobWorld {
                     self.queue.push((self.last_token, self.now + TTL));
                     replica.token = Some(self.last_token);
                 }
-                match self.place_of(replica.token) {
+                match self.position_of(replica.token) {
                     Some(0) => JobEvent::Succeeded,
                     Some(_) => return None,
                     None => JobEvent::Failed,
@@ -274,7 +274,7 @@ impl JobWorld {
     fn send_commit(&mut self, replica: &mut JobReplica, period: Timestamp, is_connected: bool) -> JobEvent {
         let token = replica.token.expect("a commit needs the lock");
         if !is_connected {
-            return if self.place_of(replica.token).is_some() {
+            return if self.position_of(replica.token).is_some() {
                 JobEvent::Interrupted
             } else {
                 JobEvent::Failed
@@ -293,14 +293,14 @@ impl JobWorld {
 
     /// Applies a commit if the key of its contender still exists, and returns whether it did.
     fn commit(&mut self, token: u64, period: Timestamp) -> bool {
-        let Some(place) = self.place_of(Some(token)) else { return false };
+        let Some(place) = self.position_of(Some(token)) else { return false };
         self.queue.remove(place);
         self.record = Some(period);
         assert!(self.completed.insert(period), "period {} was completed twice", period.get());
         true
     }
 
-    fn place_of(&self, token: Option<u64>) -> Option<usize> {
+    fn position_of(&self, token: Option<u64>) -> Option<usize> {
         self.queue.iter().position(|(other, _)| Some(*other) == token)
     }
 }

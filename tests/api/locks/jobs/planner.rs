@@ -73,7 +73,7 @@ fn a_deploy_that_changes_the_schedule_neither_repeats_nor_skips_a_night() {
 }
 
 #[test]
-fn the_pause_after_a_failure_doubles_and_ends_with_the_period() {
+fn the_backoff_after_a_failure_doubles_and_ends_with_the_period() {
     let mut now = at(10, 0);
     let mut replica = TimedPlanner::start("every 1m", JobSpan::Forever, now);
     for seconds in [1, 2, 4, 8, 16, 29, 1] {
@@ -122,7 +122,7 @@ fn hosts_whose_cron_is_early_or_late_mean_the_same_period() {
     for (schedule, previous) in [("every 1h", at(10, 1)), ("daily at 02:00 UTC", at(9, 2))] {
         let start = |time| TimedPlanner::start(schedule, JobSpan::OnePeriod, time);
 
-        // The early host waits for the border, whether or not the previous period was completed.
+        // The early host waits for the period boundary, whether or not the previous period was completed.
         for done in [previous, at(1, 2)] {
             let mut host = start(early);
             assert_eq!(host.read(early, Some(done)), JobAction::Sleep(20 * SECOND));

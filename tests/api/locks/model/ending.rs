@@ -1,4 +1,4 @@
-//! The end of a history: the process shuts down or drops its leases, perhaps during an outage.
+//! The end of a run: the process shuts down or drops its leases, perhaps during an outage.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ impl World {
         } else if self.is_stormy {
             (0..3).for_each(|_| self.store.fail(&mut self.random));
         }
-        self.answer_until(self.store.time());
+        self.respond_until(self.store.time());
         self.check_released();
 
         // A shutdown waits only while the ledger is writing.
@@ -74,8 +74,8 @@ impl World {
                 Time { monotonic: self.clocks.monotonic + step, wall: self.clocks.wall.after(step) };
             self.step(Input::Tick);
             self.store.time_out(false);
-            while let Some((write, answer)) = self.store.take_answer(&mut self.random) {
-                self.step(Input::Response(write, answer));
+            while let Some((write, response)) = self.store.take_response(&mut self.random) {
+                self.step(Input::Response(write, response));
             }
         }
     }

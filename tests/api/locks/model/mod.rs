@@ -1,18 +1,18 @@
-//! The ledger of leases against the real tree, in random orders of calls, cancellations, answers and refusals.
+//! The ledger of leases against the real tree, in random orders of calls, cancellations, responses and refusals.
 //!
 //! ```text
 //!   callers ──► ledger ──► log ──► tree ◄── other clients        `store`
 //!                 ▲  ▲              │
-//!                 │  └── answers ◄──┤   in any order
+//!                 │  └─ responses ◄─┤   in any order
 //!                 └───── views ◄────┘   behind the tree; those of a mirror without renewals
 //! ```
-//! A history is calm or stormy. In a calm one each write is answered soon, so a lease may end only for its own
-//! reasons. A stormy one has timeouts, stalls and faulty clocks: a lease may expire, but never outlives a key.
-//! If other clients disturb a stormy history, they also restore backups. `ending` adds a shutdown and an outage.
-//! `laws` has all checks. `SPINNEY_SEED` and `SPINNEY_SEEDS` choose the histories.
+//! A run is calm or stormy. In a calm run each write completes soon, so a lease may end only for its own
+//! reasons. A stormy run has timeouts, stalls and faulty clocks: a lease may expire, but never outlives a key.
+//! If other clients disturb a stormy run, they also restore backups. `ending` adds a shutdown and an outage.
+//! `invariants` has all checks. `SPINNEY_SEED` and `SPINNEY_SEEDS` choose the runs.
 
 mod ending;
-mod laws;
+mod invariants;
 mod rare;
 mod store;
 
@@ -30,13 +30,13 @@ const STEPS: usize = 600;
 const LEASES_MAX: usize = 6;
 const TTLS: [Duration; 2] = [Duration::from_secs(6), Duration::from_secs(9)];
 
-/// Maximum step of time in a calm history. A write is answered within two steps.
+/// Maximum time step in a calm run. A write completes within two steps.
 const TIME_STEP: Duration = Duration::from_millis(200);
 
 /// Number of keys of a large lease: more than a put renews.
 const KEYS_OF_LARGE_LEASE: u64 = 40;
 
-fn leases_keep_their_laws(count: u64) {
+fn leases_keep_their_invariants(count: u64) {
     for seed in seeds(0..count) {
         for is_mirror in [false, true] {
             let result = catch_unwind(|| World::new(seed, is_mirror).run());
@@ -48,7 +48,7 @@ fn leases_keep_their_laws(count: u64) {
     }
 }
 
-quick_and_long!(leases_keep_their_laws, 20, 700);
+quick_and_long!(leases_keep_their_invariants, 20, 700);
 
 /// Returns a mirror with one lease of many keys.
 fn mirror_with_a_large_lease() -> (World, LeaseId) {
@@ -66,7 +66,7 @@ fn mirror_with_a_large_lease() -> (World, LeaseId) {
 }
 
 #[test]
-fn a_mirror_recovers_from_a_lost_answer_with_one_refused_renewal() {
+fn a_mirror_recovers_from_a_lost_response_with_one_refused_renewal() {
     let (mut world, id) = mirror_with_a_large_lease();
     while !world.store.has_write_from(world.store.time()) {
         world.pass(TIME_STEP, true);
@@ -90,7 +90,7 @@ fn leases_end_when_the_cluster_of_a_mirror_is_restored() {
 struct World {
     random: Random,
     is_stormy: bool,
-    /// Whether a fault of the clocks stops the monotonic one. Otherwise it sets the wall clock back.
+    /// Whether a clock fault stops the monotonic clock. Otherwise it sets the wall clock back.
     suspends: bool,
     /// Measure of how seldom callers put and release. Leases that are left alone depend on their renewals.
     patience: u64,
@@ -172,7 +172,7 @@ impl World {
                 self.pass(step, !self.is_stormy);
             }
             (25..43, _) => self.apply(),
-            (43..61, _) => self.answer(),
+            (43..61, _) => self.respond(),
             (61..65, _) => self.store.catch_up(),
             (65..71, _) if self.is_stormy => self.storm(),
             (65..71, _) => {}
@@ -319,20 +319,20 @@ impl World {
         }
     }
 
-    fn answer(&mut self) {
-        if let Some((write, answer)) = self.store.take_answer(&mut self.random) {
-            self.step(Input::Response(write, answer));
+    fn respond(&mut self) {
+        if let Some((write, response)) = self.store.take_response(&mut self.random) {
+            self.step(Input::Response(write, response));
         }
     }
 
     /// Completes the writes that were submitted up to `time`.
-    fn answer_until(&mut self, time: Timestamp) {
+    fn respond_until(&mut self, time: Timestamp) {
         for _ in 0..10_000 {
             if !self.store.has_write_from(time) {
                 return;
             }
             self.apply();
-            self.answer();
+            self.respond();
             self.check_leases();
         }
         panic!("the writes do not end");
@@ -380,10 +380,10 @@ impl World {
         self.step(Input::Tick);
     }
 
-    /// Advances the time. If `is_calm`, earlier writes are answered first, and no tick is late.
+    /// Advances the time. If `is_calm`, earlier writes complete first, and no tick is late.
     fn pass(&mut self, period: Duration, is_calm: bool) {
         if is_calm {
-            self.answer_until(Timestamp::new(self.store.time().get() - TIME_STEP.as_millis() as u64));
+            self.respond_until(Timestamp::new(self.store.time().get() - TIME_STEP.as_millis() as u64));
         }
         self.store.pass(period);
         self.clocks =
@@ -395,12 +395,12 @@ impl World {
 
     fn pass_calmly(&mut self, period: Duration) {
         for _ in 0..period.div_duration_f64(TIME_STEP) as u32 + 1 {
-            self.answer_until(self.store.time());
+            self.respond_until(self.store.time());
             self.store.catch_up();
             self.pass(TIME_STEP, true);
             self.check_leases();
         }
-        self.answer_until(self.store.time());
+        self.respond_until(self.store.time());
     }
 }
 

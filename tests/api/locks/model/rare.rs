@@ -1,4 +1,4 @@
-//! Orders of events that random histories hardly ever reach.
+//! Interleavings that random runs hardly ever reach.
 
 use spinney::internals::ledger::{Input, LeaseId, LeaseKind, Target};
 use spinney::{Key, Loss};
@@ -17,7 +17,7 @@ impl World {
     fn put_with_unknown_outcome(&mut self, id: LeaseId, key: &Key) {
         self.start_put(id, Target::Key(key.clone()), "up".to_owned());
         self.store.time_out(true);
-        self.answer();
+        self.respond();
     }
 
     fn look_at(&mut self, id: LeaseId) {
@@ -27,7 +27,7 @@ impl World {
 }
 
 #[test]
-fn a_put_is_repeated_if_a_missing_key_has_come_and_gone() {
+fn a_put_is_retried_if_a_missing_key_has_come_and_gone() {
     let (mut world, id, key) = world_with(LeaseKind::Registration);
     world.start_put(id, Target::Key(key.clone()), "first".to_owned());
     world.pass_calmly(TTLS[0]);
@@ -69,7 +69,7 @@ fn the_release_of_a_failed_registration_spares_the_next_attempt() {
     world.leases.remove(&failed);
     world.step(Input::Forget(failed));
     world.store.time_out(false);
-    world.answer();
+    world.respond();
 
     let next = world.open_empty(LeaseKind::Registration, TTLS[0]);
     world.start_put(next, Target::Key(key.clone()), "up".to_owned());

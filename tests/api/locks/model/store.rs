@@ -1,4 +1,4 @@
-//! A store as leases see it: writes are applied in order or never, answers come in any order, and views are behind.
+//! A store as leases see it: writes are applied in order or never, responses arrive in any order, and views lag.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -25,8 +25,8 @@ pub(super) struct Store {
     pub(super) conflicts: usize,
     /// Writes that were not applied yet.
     log: VecDeque<Write>,
-    /// Answers on their way, each with the time of its write and the index that the view must have by then.
-    answers: Vec<(WriteId, Timestamp, WriteResult, Index)>,
+    /// Responses in flight, each with the time of its write and the index that the view must have by then.
+    responses: Vec<(WriteId, Timestamp, WriteResult, Index)>,
     /// Current view, and the states of the tree after it.
     views: VecDeque<(Node, Index)>,
     /// Directories in which puts and renewals are refused.
@@ -38,7 +38,7 @@ pub(super) struct Store {
 }
 
 struct Write {
-    /// `None` if it was answered with an unknown outcome.
+    /// `None` if the write has already returned with an unknown outcome.
     id: Option<WriteId>,
     submitted: Timestamp,
     transaction: Transaction,
@@ -66,7 +66,7 @@ impl Store {
             mirror: is_mirror.then(Tree::new),
             conflicts: 0,
             log: VecDeque::new(),
-            answers: Vec::new(),
+            responses: Vec::new(),
             views,
             refused: Vec::new(),
             taken,
@@ -111,8 +111,8 @@ impl Store {
 
     /// Whether a write that was submitted up to `time` is not complete.
     pub(super) fn has_write_from(&self, time: Timestamp) -> bool {
-        let answers = self.answers.iter().map(|answer| answer.1);
-        self.log.iter().map(|write| write.submitted).chain(answers).any(|submitted| submitted <= time)
+        let responses = self.responses.iter().map(|response| response.1);
+        self.log.iter().map(|write| write.submitted).chain(responses).any(|submitted| submitted <= time)
     }
 
     /// Applies or refuses the next write. Returns its changes.
@@ -122,35 +122,35 @@ impl Store {
             Operation::Put(put) => self.refused.iter().find(|directory| put.key.is_below(directory)),
             _ => None,
         });
-        let answer = match refused {
+        let response = match refused {
             Some(key) => Err(Error::Refused { key: key.clone(), reason: "by the model".to_owned() }),
             None => self.run(self.time(), Command::Transaction(transaction)),
         };
-        self.conflicts += usize::from(matches!(answer, Err(Error::CompareFailed { .. })));
-        let changes = answer.as_ref().cloned().unwrap_or_default();
-        self.answers.extend(id.map(|id| (id, submitted, answer, self.tree.index())));
+        self.conflicts += usize::from(matches!(response, Err(Error::CompareFailed { .. })));
+        let changes = response.as_ref().cloned().unwrap_or_default();
+        self.responses.extend(id.map(|id| (id, submitted, response, self.tree.index())));
         changes
     }
 
-    pub(super) fn take_answer(&mut self, random: &mut Random) -> Option<(WriteId, WriteResult)> {
-        let nth = random.next_u64().checked_rem(self.answers.len() as u64)?;
-        let (id, _, answer, index) = self.answers.swap_remove(nth as usize);
+    pub(super) fn take_response(&mut self, random: &mut Random) -> Option<(WriteId, WriteResult)> {
+        let nth = random.next_u64().checked_rem(self.responses.len() as u64)?;
+        let (id, _, response, index) = self.responses.swap_remove(nth as usize);
         while self.views[0].1 < index {
             self.views.pop_front();
         }
-        Some((id, answer))
+        Some((id, response))
     }
 
     /// Lets one write fail. If its outcome is unknown, it may be applied before, later or never.
     pub(super) fn fail(&mut self, random: &mut Random) {
         let timeout =
             |may_have_applied| Error::Unavailable { may_have_applied, cause: Arc::new(Error::TimedOut) };
-        let Some(nth) = random.next_u64().checked_rem((self.log.len() + self.answers.len()) as u64) else {
+        let Some(nth) = random.next_u64().checked_rem((self.log.len() + self.responses.len()) as u64) else {
             return;
         };
         let Some(write) = self.log.get_mut(nth as usize) else {
-            let answer = &mut self.answers[nth as usize - self.log.len()];
-            (answer.2, answer.3) = (Err(timeout(true)), Index::default());
+            let response = &mut self.responses[nth as usize - self.log.len()];
+            (response.2, response.3) = (Err(timeout(true)), Index::default());
             return;
         };
         let (error, is_dropped) = match random.below(5) {
@@ -158,7 +158,7 @@ impl Store {
             1 => (timeout(false), true),
             outcome => (timeout(true), outcome == 2),
         };
-        self.answers.extend(write.id.take().map(|id| (id, write.submitted, Err(error), Index::default())));
+        self.responses.extend(write.id.take().map(|id| (id, write.submitted, Err(error), Index::default())));
         if is_dropped {
             self.log.remove(nth as usize);
         }
@@ -170,7 +170,7 @@ impl Store {
             let Some(id) = write.id.take() else { return true };
             let error =
                 Error::Unavailable { may_have_applied: has_reached_log, cause: Arc::new(Error::NoLeader) };
-            self.answers.push((id, write.submitted, Err(error), Index::default()));
+            self.responses.push((id, write.submitted, Err(error), Index::default()));
             has_reached_log
         });
     }
@@ -194,9 +194,9 @@ impl Store {
         self.foreign.clear();
     }
 
-    /// Whether the ledger has all answers, and its view shows all changes.
+    /// Whether the ledger has all responses, and its view shows all changes.
     pub(super) fn is_settled(&self) -> bool {
-        self.log.is_empty() && self.answers.is_empty() && self.views.len() == 1
+        self.log.is_empty() && self.responses.is_empty() && self.views.len() == 1
     }
 
     pub(super) fn refuse(&mut self, directory: Key) {

@@ -120,7 +120,7 @@ fn a_store_can_be_opened_again_while_a_check_still_runs() {
     assert!(matches!(n.update(|n| *n += 1).wait(), Err(Error::Closed)));
 }
 
-/// The record of a member contains no secret, and yet the old one is active after a restart.
+/// The settings record of a member contains no secret, and yet the old secret is active after a restart.
 #[test]
 fn secrets_are_not_recorded() {
     #[derive(Deserialize)]
@@ -217,7 +217,7 @@ fn values_that_the_type_does_not_know_are_neither_recorded_nor_reported() {
     assert!(!String::from_utf8_lossy(&record).contains("hunter"));
 }
 
-/// The store still has the bad value when the program starts again.
+/// The store still has the bad value when the application restarts.
 #[test]
 fn the_last_good_value_is_in_force_after_a_restart() {
     let data = directory();
@@ -243,7 +243,7 @@ fn the_last_good_value_is_in_force_after_a_restart() {
     assert_eq!(app.problem(), None);
 }
 
-/// Each has a record of its own, and the state of the member is that of both.
+/// Each type has its own settings record, and the member's state combines both.
 #[test]
 fn settings_of_two_types_can_follow_one_directory() {
     #[derive(Debug, Deserialize)]
@@ -338,7 +338,7 @@ fn values_that_are_too_large_for_a_record_still_count_for_the_floor() {
     assert_eq!(start(&store).unwrap().load().limits.len(), 100);
 }
 
-/// The variables are those of a process of its own.
+/// Runs in its own process, which has the environment variables.
 #[test]
 fn a_variable_replaces_a_value_of_the_store_on_this_member() {
     if std::env::var("APP__WORKERS").is_err() {

@@ -108,7 +108,7 @@ fn a_value_that_would_be_read_as_another_variant_is_refused() {
     assert_eq!(refused.unwrap_err().to_string(), format!("refused: /app/web: {reason}"));
 }
 
-/// The keys of another program can be nested as deeply as the store allows.
+/// The keys of another application can be nested as deeply as the store allows.
 #[test]
 fn a_deep_unknown_key_does_not_overflow_the_stack() {
     #[derive(Clone, Serialize, Deserialize)]

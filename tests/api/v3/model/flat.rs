@@ -28,15 +28,15 @@ impl Entry {
 
 /// Result of an operation, with the revision after it.
 #[derive(Debug, PartialEq)]
-pub(super) enum Answer {
+pub(super) enum FlatResponse {
     Read(Keys, i64),
     Put(Option<Entry>, i64),
     Delete(Vec<(Vec<u8>, Entry)>, i64),
-    Txn(bool, Vec<Answer>),
+    Txn(bool, Vec<FlatResponse>),
     Lease(u64),
 }
 
-impl Answer {
+impl FlatResponse {
     pub(super) fn of(action: &Action, reply: &CommandOutput) -> Self {
         match action {
             Action::Txn(_) => Self::Txn(reply.succeeded, reply.results.iter().map(Self::of_op).collect()),
@@ -80,7 +80,7 @@ impl Flat {
         now: u64,
         action: &Action,
         obstacle: &dyn Fn(&[u8]) -> Option<Error>,
-    ) -> Result<Answer, Error> {
+    ) -> Result<FlatResponse, Error> {
         let mut ttl = 0;
         match *action {
             Action::Enable => self.revision = self.revision.max(1),
@@ -116,7 +116,7 @@ impl Flat {
             Action::Compact { revision } if revision > self.revision => return Err(Error::FutureRevision),
             Action::Compact { revision } => self.compacted = revision,
         }
-        Ok(Answer::Lease(ttl))
+        Ok(FlatResponse::Lease(ttl))
     }
 
     pub(super) fn keys_of(&self, lease: i64) -> Vec<Vec<u8>> {
@@ -198,11 +198,11 @@ impl Flat {
             .collect()
     }
 
-    fn run(&mut self, txn: &Txn, before: &Self) -> Answer {
+    fn run(&mut self, txn: &Txn, before: &Self) -> FlatResponse {
         let (succeeded, next) = (before.holds(txn), before.revision + 1);
-        let answer = |op: &Op| match op {
-            Op::Read { revision: 0 } => Answer::Read(self.keys.clone(), self.revision),
-            Op::Read { .. } => Answer::Read(before.keys.clone(), before.revision),
+        let run_op = |op: &Op| match op {
+            Op::Read { revision: 0 } => FlatResponse::Read(self.keys.clone(), self.revision),
+            Op::Read { .. } => FlatResponse::Read(before.keys.clone(), before.revision),
             Op::Put(put) => {
                 let old = self.keys.get(&put.key).cloned();
                 let kept = old.clone().unwrap_or(Entry {
@@ -214,14 +214,16 @@ impl Flat {
                     put.lease.map_or((kept.metadata.lease, kept.deadline), |id| (id, None));
                 let value = put.value.as_ref().map_or(kept.value, |value| value.0.to_vec());
                 self.put(next, &put.key, value, lease, deadline);
-                Answer::Put(old, next)
+                FlatResponse::Put(old, next)
             }
-            Op::Delete(range) => Answer::Delete(self.delete(next, |key, _| is_in(range, key)), self.revision),
+            Op::Delete(range) => {
+                FlatResponse::Delete(self.delete(next, |key, _| is_in(range, key)), self.revision)
+            }
             Op::Txn(nested) => self.run(nested, before),
         };
-        Answer::Txn(
+        FlatResponse::Txn(
             succeeded,
-            if succeeded { &txn.success } else { &txn.failure }.iter().map(answer).collect(),
+            if succeeded { &txn.success } else { &txn.failure }.iter().map(run_op).collect(),
         )
     }
 
@@ -298,7 +300,7 @@ pub(super) fn pair(file: &Node) -> (Vec<u8>, Entry) {
     (decode(file.key()).unwrap_or_else(|| panic!("{file:?} has no key")), Entry::of(file))
 }
 
-/// Returns the keys at and below `node`, by a look at each file.
+/// Returns the keys at and below `node`, by visiting each file.
 pub(super) fn keys_in(node: &Node) -> Keys {
     let mut keys = Keys::new();
     for file in std::iter::once(node).chain(node.descendants_with_hidden()).filter(|node| !node.is_dir()) {

@@ -3,10 +3,10 @@
 //! ```text
 //!   command ──► tree      restarts from its image now and then
 //!           ──► twin      never restarts, decodes each command, and expires in small steps: must stay equal
-//!           ──► flat      must give the same replies, keys, revisions and events
+//!           ──► flat      must give the same responses, keys, revisions and events
 //!   effects ──► files     a copy that follows only the changes, as a watcher of the library does
 //! ```
-//! `SPINNEY_SEED` and `SPINNEY_SEEDS` choose the histories.
+//! `SPINNEY_SEED` and `SPINNEY_SEEDS` choose the runs.
 
 mod flat;
 mod steps;
@@ -23,7 +23,7 @@ use super::rules::run;
 use crate::model::comparison::reload;
 use crate::support::v3::{put, txn_of};
 use crate::support::{quick_and_long, seeds};
-use flat::{Answer, Entry, Flat, decode, encode, is_in, keys_in, pair};
+use flat::{Entry, Flat, FlatResponse, decode, encode, is_in, keys_in, pair};
 use steps::{LEASES, Steps};
 
 const STEPS: usize = 150;
@@ -135,7 +135,8 @@ impl World {
         self.flat.end_leases(|id| is_below(&format!("{}/{id:016x}", v3::LEASES)));
     }
 
-    /// Runs a command of the library. Other tests check what it does to values; the model derives stamps and events.
+    /// Runs a command of the library. Other tests check what it does to values; the model derives v3 metadata
+    /// and events.
     fn write_library(&mut self) {
         let (command, mut effects) = (self.steps.command(), Vec::new());
         let outcome = self.tree.apply(self.now, command.clone(), &mut effects);
@@ -173,7 +174,7 @@ impl World {
         let expected = self.flat.apply(self.now.get(), &action, &obstacle);
         let reply = self.tree.apply_v3(self.now, action.clone().into(), &mut effects);
         self.tree.update_derived(usize::MAX);
-        assert_eq!(reply.clone().map(|reply| Answer::of(&action, &reply)), expected, "{action:?}");
+        assert_eq!(reply.clone().map(|reply| FlatResponse::of(&action, &reply)), expected, "{action:?}");
         match &reply {
             Ok(reply) => assert_eq!(reply.revision, self.flat.revision),
             Err(_) => {
@@ -192,7 +193,7 @@ impl World {
         self.follow(&Command::V3(Box::new(action.into())), &effects);
     }
 
-    /// Checks that a guard is asked whenever its node changes.
+    /// Checks that a guard runs whenever its node changes.
     fn check_reach(&self, txn: &Txn, before: &Node) {
         let after = self.tree.root();
         for path in before.descendants_with_hidden().chain(after.descendants_with_hidden()).map(Node::key) {

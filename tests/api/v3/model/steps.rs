@@ -42,7 +42,7 @@ pub(super) const LEASES: &[i64] = &[1, 2, -1, i64::MAX];
 
 pub(super) struct Steps {
     pub(super) random: Random,
-    /// The parts of this history. With few of them, keys meet each other.
+    /// The key parts of this run. With few parts, keys collide often.
     parts: Vec<&'static [u8]>,
 }
 

@@ -1,4 +1,4 @@
-//! Promises of leases, as checks of the model.
+//! The invariants of leases that the model checks.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ impl World {
         }
     }
 
-    /// A lease ends only for its own reasons, and its holder is told.
+    /// A lease ends only for its own reasons, and its holder is notified.
     fn check_loss(&self, id: LeaseId, lease: &Lease, loss: &Loss) {
         assert!(lease.was_woken, "the holder of {id:?} was not woken");
         let is_disturbed = lease.disturbed.is_some_and(|time| self.store.time().since(time) < lease.ttl);
@@ -125,8 +125,8 @@ impl World {
         assert!(self.ledger.is_working());
     }
 
-    /// While a registration lives, its key is there, or it tells why not. It can only tell of another client's
-    /// write once that has reached its view.
+    /// While a registration lives, its key exists or it reports a problem. It can report another client's
+    /// write only once the write has reached its view.
     pub(super) fn check_problem(&mut self, id: LeaseId) {
         self.step(Input::Check(id));
         let lease = &self.leases[&id];

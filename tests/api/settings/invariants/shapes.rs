@@ -12,7 +12,7 @@ use crate::support::Random;
 /// Beginning of the text of each secret.
 pub(super) const SECRET: &str = "hunter";
 
-/// Texts that are often something else.
+/// Strings that could be parsed as another type.
 pub(super) const TEXTS: [&str; 11] =
     ["", "80", "70000", "1.5", "true", "30s", "[::1]:81", "[1]", "all", " 7", "ä b"];
 
@@ -267,7 +267,7 @@ fields! {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Backend {
-    /// No edit changes it, so it tells which item a stored key belongs to.
+    /// No edit changes the id, so it tells which item a stored key belongs to.
     id: u64,
     host: String,
     #[serde(default, alias = "share")]

@@ -1,4 +1,4 @@
-//! Laws 5 to 7: the keys that a replica reports, compared with the model of the layers.
+//! Invariants 5 to 7: the keys that a replica reports, compared with the model of the layers.
 
 use std::collections::BTreeSet;
 
@@ -52,22 +52,22 @@ pub(super) fn check<T: Settings>(
             && path.split('/').count() > 2;
         assert!(
             reported == [origin(&path).unwrap_or("default")] || is_replaced,
-            "law 5: {path}\n{}",
+            "invariant 5: {path}\n{}",
             context()
         );
         assert!(
             is_in_buffer || reported == ["default"] || is_read(&path),
-            "law 5: {path} is not read\n{}",
+            "invariant 5: {path} is not read\n{}",
             context()
         );
     }
     let listed = plain_paths(paths("keys"));
     for path in value.keys().filter(|path| !is_buffered || origin(path).is_some()) {
-        assert!(has(&listed, path), "law 5: {path} is not listed\n{}", context());
+        assert!(has(&listed, path), "invariant 5: {path} is not listed\n{}", context());
     }
 
     let newer = stored.keys().filter(|path| !is_buffered && path.ends_with(NEWER)).cloned();
-    assert_eq!(paths("unknown").collect::<BTreeSet<_>>(), newer.collect(), "law 6\n{}", context());
+    assert_eq!(paths("unknown").collect::<BTreeSet<_>>(), newer.collect(), "invariant 6\n{}", context());
 
     // Outside of buffers, this also holds for values that no layer has yet.
     let other = std::iter::repeat_with(|| T::random(random)).find(T::is_expressible).unwrap();
@@ -84,7 +84,7 @@ pub(super) fn check<T: Settings>(
                     && pattern.split('/').zip(key.split('/')).all(|(part, name)| part == "*" || part == name)
             });
         let is_right = if text.starts_with(SECRET) { is_masked } else { !is_masked || !is_traced(&path) };
-        assert!(is_right, "law 7: {path} with {patterns:?}\n{}", context());
+        assert!(is_right, "invariant 7: {path} with {patterns:?}\n{}", context());
     }
 }
 

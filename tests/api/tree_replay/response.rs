@@ -9,7 +9,7 @@ use spinney::{Action, Change, Index, Node, Timestamp};
 use super::request::BadRequest;
 
 /// Response to a client.
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) status: u16,
     /// Value of the index header.
     pub(crate) index: Index,
@@ -38,16 +38,16 @@ fn table(code: u16) -> (u16, &'static str) {
     }
 }
 
-fn error(code: u16, cause: &str, index: Index) -> Answer {
+fn error(code: u16, cause: &str, index: Index) -> Response {
     let (status, message) = table(code);
     let mut body = json!({"errorCode": code, "message": message, "cause": cause, "index": index.get()});
     if cause.is_empty() {
         body.as_object_mut().expect("an object").shift_remove("cause");
     }
-    Answer { status, index, body }
+    Response { status, index, body }
 }
 
-pub(crate) fn refused(refused: &TreeError) -> Answer {
+pub(crate) fn refused(refused: &TreeError) -> Response {
     match refused {
         TreeError::KeyNotFound { key, index } => error(100, key, *index),
         TreeError::CompareFailed { mismatch, index, .. } => error(101, &to_text(&mismatch.cause()), *index),
@@ -62,25 +62,25 @@ pub(crate) fn refused(refused: &TreeError) -> Answer {
     }
 }
 
-pub(crate) fn bad_request(bad: &BadRequest) -> Answer {
+pub(crate) fn bad_request(bad: &BadRequest) -> Response {
     error(bad.code, &bad.cause, Index::default())
 }
 
 /// Error of a watch from `since`, if the history starts at `start`.
-pub(crate) fn outdated(start: Index, since: Index, index: Index) -> Answer {
+pub(crate) fn outdated(start: Index, since: Index, index: Index) -> Response {
     error(401, &format!("the requested history has been cleared [{start}/{since}]"), index)
 }
 
-pub(crate) fn read(node: &Node, recursive: bool, now: Timestamp, index: Index) -> Answer {
+pub(crate) fn read(node: &Node, recursive: bool, now: Timestamp, index: Index) -> Response {
     let depth = if recursive { usize::MAX } else { 1 };
-    Answer { status: 200, index, body: json!({"action": "get", "node": fields(node, depth, now)}) }
+    Response { status: 200, index, body: json!({"action": "get", "node": fields(node, depth, now)}) }
 }
 
-pub(crate) fn change(change: &Change, index: Index, no_value: bool) -> Answer {
+pub(crate) fn change(change: &Change, index: Index, no_value: bool) -> Response {
     let made = change.action == Action::Create || change.action == Action::Set && change.prev_node.is_none();
     let short = no_value && !change.action.is_removal();
     let body = if short { json!({"action": change.action.as_str()}) } else { event(change) };
-    Answer { status: if made { 201 } else { 200 }, index, body }
+    Response { status: if made { 201 } else { 200 }, index, body }
 }
 
 /// Returns the change as a watcher gets it, with the TTL at the time of the change.

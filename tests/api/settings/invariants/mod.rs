@@ -1,4 +1,4 @@
-//! Laws of settings, for random values of many shapes, spread over the layers, and edited.
+//! Invariants of settings, for random values of many shapes, spread over the layers, and edited.
 //!
 //! 1. A value that is written is read back, or refused.
 //! 2. The meaning of a key depends neither on its siblings nor on its layer.
@@ -8,8 +8,8 @@
 //! 6. Exactly the keys that the type ignores are reported as unknown.
 //! 7. Each secret is masked, and outside of serde's buffers no other value is.
 //!
-//! `SPINNEY_SEED` and `SPINNEY_SEEDS` choose the seeds. Each batch of seeds runs in a process of its own, which has
-//! their environment variables.
+//! `SPINNEY_SEED` and `SPINNEY_SEEDS` choose the seeds. Each batch of seeds runs in a process of its own,
+//! which has their environment variables.
 
 mod layers;
 #[cfg(feature = "http")]
@@ -46,9 +46,9 @@ impl<T: Shape + Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send 
 {
 }
 
-quick_and_long!(settings_keep_their_laws, 1, 200);
+quick_and_long!(settings_keep_their_invariants, 1, 200);
 
-fn settings_keep_their_laws(count: u64) {
+fn settings_keep_their_invariants(count: u64) {
     let seeds = seeds(0..count);
     if std::env::var_os(BATCH_VARIABLE).is_some() {
         for seed in seeds {
@@ -71,7 +71,7 @@ fn settings_keep_their_laws(count: u64) {
     }
 }
 
-/// Functions for one type: the first returns the layers of a seed, and the second checks the laws.
+/// Functions for one type: the first returns the layers of a seed, and the second checks the invariants.
 type Functions = (fn(u64) -> Layers, fn(u64));
 
 fn shape(seed: u64) -> Functions {
@@ -112,8 +112,8 @@ fn check<T: Settings>(seed: u64) {
         std::fs::write(&path, json.to_string()).unwrap();
         settings.file(path, |text| serde_json::from_str::<serde_json::Value>(text))
     });
-    let live = settings.start().wait().unwrap_or_else(|error| panic!("law 2: {error}\n{layers:#?}"));
-    assert_eq!(*live.load(), value, "law 2: the layers have another meaning\n{layers:#?}");
+    let live = settings.start().wait().unwrap_or_else(|error| panic!("invariant 2: {error}\n{layers:#?}"));
+    assert_eq!(*live.load(), value, "invariant 2: the layers have another meaning\n{layers:#?}");
 
     #[cfg(feature = "http")]
     let api = super::keys::Api::start(&store);
@@ -138,10 +138,14 @@ fn check_edit<T: Settings>(store: &Store, live: &Live<T>, layers: &Layers, rando
     check_secrets(store, layers, &format!("{result:?} {:?} {:?}", live.load(), live.members()));
     let now = files(store);
     if let Err(error) = &result {
-        assert!(matches!(error, Error::Refused { key, .. } if key.starts_with(DIR)), "law 1: {}", context());
+        assert!(
+            matches!(error, Error::Refused { key, .. } if key.starts_with(DIR)),
+            "invariant 1: {}",
+            context()
+        );
         assert!(
             now == stored && *live.load() == before,
-            "law 1: a refused edit has an effect: {}",
+            "invariant 1: a refused edit has an effect: {}",
             context()
         );
         if !after.is_expressible() {
@@ -155,11 +159,11 @@ fn check_edit<T: Settings>(store: &Store, live: &Live<T>, layers: &Layers, rando
     if result.is_err() {
         return assert!(
             elsewhere.into_iter().any(is_named),
-            "law 1: refused without a reason: {}",
+            "invariant 1: refused without a reason: {}",
             context()
         );
     }
-    assert_eq!(*live.load(), after, "law 1: {}", context());
+    assert_eq!(*live.load(), after, "invariant 1: {}", context());
 
     for path in stored.keys().chain(now.keys()).filter(|path| stored.get(*path) != now.get(*path)) {
         // A default is written if the key above it is new, because the default of that key does not apply then.
@@ -169,21 +173,26 @@ fn check_edit<T: Settings>(store: &Store, live: &Live<T>, layers: &Layers, rando
         let is_in_new_variant = !stored.contains_key(path) && switched.any(|name| are_nested(name, path));
         assert!(
             is_named(path) || is_default || is_in_new_variant,
-            "law 3: {path} has changed: {}",
+            "invariant 3: {path} has changed: {}",
             context()
         );
     }
     if is_single {
         let (had, has) = (ids_with_newer_keys(&stored), ids_with_newer_keys(&now));
         let kept = had.into_iter().filter(|id| format!("{after:?}").contains(&format!("id: {id},")));
-        assert_eq!(has, kept.collect(), "law 3: keys of a newer version have not stayed: {}", context());
+        assert_eq!(
+            has,
+            kept.collect(),
+            "invariant 3: keys of a newer version have not stayed: {}",
+            context()
+        );
     }
 }
 
 /// Checks that the secrets of the file and the environment are nowhere in the store, and that records and `shown` have
 /// none at all.
 fn check_secrets(store: &Store, layers: &Layers, shown: &str) {
-    assert!(!shown.contains(SECRET), "law 4: a secret is shown: {shown}");
+    assert!(!shown.contains(SECRET), "invariant 4: a secret is shown: {shown}");
     let stored: BTreeSet<_> = layers.stored.values().flatten().collect();
     let elsewhere = layers.outside_store().flat_map(|(_, value)| value);
     let secrets: Vec<_> =
@@ -193,18 +202,18 @@ fn check_secrets(store: &Store, layers: &Layers, shown: &str) {
         let is_setting = node.key().starts_with(DIR);
         let has_leaked =
             text.contains(SECRET) && (!is_setting || secrets.iter().any(|secret| text.contains(*secret)));
-        assert!(!has_leaked, "law 4: a secret was copied to {}\n{layers:?}", node.key());
+        assert!(!has_leaked, "invariant 4: a secret was copied to {}\n{layers:?}", node.key());
     }
 }
 
 fn check_write<T: Settings>(value: &T) {
     let store = Store::in_memory();
     let transaction = store.txn().write_checked(DIR, value);
-    assert!(!format!("{transaction:?}").contains(SECRET), "law 4: {transaction:?}");
+    assert!(!format!("{transaction:?}").contains(SECRET), "invariant 4: {transaction:?}");
     match transaction.commit() {
-        Ok(_) => assert_eq!(store.get(DIR).unwrap().deserialize::<T>().unwrap(), *value, "law 1"),
+        Ok(_) => assert_eq!(store.get(DIR).unwrap().deserialize::<T>().unwrap(), *value, "invariant 1"),
         Err(Error::Refused { .. }) if !value.is_expressible() => assert!(store.get(DIR).is_err()),
-        Err(error) => panic!("law 1: refused without a reason: {error}\n{value:?}"),
+        Err(error) => panic!("invariant 1: refused without a reason: {error}\n{value:?}"),
     }
 }
 
@@ -228,8 +237,12 @@ fn check_siblings(random: &mut Random) {
     let dir = store_with(&keys).get(DIR).unwrap();
     let alone: BTreeMap<String, Port> =
         dir.children().map(|node| (node.name().to_owned(), node.deserialize().unwrap())).collect();
-    assert_eq!(dir.deserialize::<BTreeMap<String, Port>>().ok().as_ref(), Some(&alone), "law 2: {keys:?}");
-    assert_eq!(dir.deserialize::<Buffered>().ok().map(|all| all.ports), Some(alone), "law 2: {keys:?}");
+    assert_eq!(
+        dir.deserialize::<BTreeMap<String, Port>>().ok().as_ref(),
+        Some(&alone),
+        "invariant 2: {keys:?}"
+    );
+    assert_eq!(dir.deserialize::<Buffered>().ok().map(|all| all.ports), Some(alone), "invariant 2: {keys:?}");
 }
 
 fn store_with(files: &Files) -> Store {
