@@ -6,7 +6,7 @@
 // It compares two clusters. The small one contains 100 keys and is idle. The large one contains `--keys` keys,
 // a tenth of them in /big, and receives 1,000 writes per second. Each row of the output alternates between two
 // measurements, and reports the median of their ratios. The servers, the writers and the browser share one
-// machine, so the results for writers include the processor time that the browser takes from them.
+// machine, so the results for writers include the CPU time that the browser takes from them.
 
 import { once } from "node:events";
 import { Agent, request } from "node:http";
@@ -82,7 +82,7 @@ async function write({ url, keys, rate }) {
 async function whileWriting(load, work) {
   const worker = new Worker(new URL(import.meta.url), { workerData: load });
   await once(worker, "message");
-  // Let the worker warm up, because its JIT compiler competes for the processor at first.
+  // Let the worker warm up, because its JIT compiler competes for the CPU at first.
   await sleep(500);
   const result = await work();
   worker.postMessage("stop");

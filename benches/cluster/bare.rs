@@ -1,5 +1,5 @@
 //! Replication without Raft, as a baseline. A thread sends the queued records of all callers to two copies,
-//! and syncs them at the same time. It wakes the callers when it and one copy have synced.
+//! and fsyncs them at the same time. It wakes the callers when it and one copy have fsynced.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -56,8 +56,8 @@ impl Bare {
         Ok(Self { queue, thread })
     }
 
-    /// Returns a function for the calling thread. It appends one record, and returns when a majority has
-    /// synced it.
+    /// Returns a function for the calling thread. It appends one record, and returns when a quorum has
+    /// fsynced it.
     pub(crate) fn committer(&self) -> impl FnMut() {
         let caller = Arc::new(Caller { thread: thread::current(), is_durable: AtomicBool::new(false) });
         move || {
@@ -119,7 +119,7 @@ fn lead(mut log: RawLog, queue: &Mutex<Queue>, mut copies: Vec<TcpStream>, answe
     }
 }
 
-/// Runs a copy. It writes and syncs all received records at once, and replies with the number of batches.
+/// Runs a copy. It writes and fsyncs all received records at once, and responds with the number of batches.
 fn follow(listener: &TcpListener, mut log: RawLog) {
     let Ok((mut stream, _)) = listener.accept() else { return };
     let _ = stream.set_nodelay(true);

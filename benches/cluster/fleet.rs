@@ -16,7 +16,7 @@ const PROXIES: usize = 2;
 
 const KEY: &str = "/fleet";
 
-/// A running `spinney proxy`. Dropping this ends it.
+/// A running `spinney proxy`. Dropping this kills it.
 struct Proxy {
     address: SocketAddr,
     process: Process,

@@ -1,5 +1,5 @@
-//! Rows about three members in this process. The main baseline is a log that is replicated over TCP and synced by a
-//! majority, without Raft.
+//! Rows about three members in this process. The main baseline is a log that is replicated over TCP and fsynced by a
+//! quorum, without Raft.
 
 use spinney::Store;
 
@@ -69,7 +69,7 @@ pub(crate) fn gets(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         ],
     )?;
 
-    // A linearizable read needs the same round trip as a write, but no sync.
+    // A linearizable read needs the same round trip as a write, but no fsync.
     table
         .add(format!("linearizable get, {READERS} callers"), Unit::PerSecond, &latest)
         .baseline("writes to a replicated log", &commits)

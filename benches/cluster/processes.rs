@@ -28,7 +28,7 @@ pub(crate) enum Kind {
     Etcd,
 }
 
-/// Three servers. Dropping this ends them.
+/// Three servers. Dropping this kills them.
 pub(crate) struct Trio {
     kind: Kind,
     members: Vec<Member>,
@@ -134,7 +134,7 @@ impl Trio {
         Ok(took)
     }
 
-    /// Kills a member, without waiting for its end.
+    /// Kills a member, without waiting for it to exit.
     pub(crate) fn kill(&mut self, member: usize) -> Result<()> {
         Ok(self.members[member].child.as_mut().ok_or("it does not run")?.kill()?)
     }

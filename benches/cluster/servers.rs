@@ -43,7 +43,7 @@ impl Clusters {
     }
 }
 
-/// Measures the rate of writes, and the processor time of the whole machine for each.
+/// Measures the rate of writes, and the CPU time of the whole machine for each.
 pub(crate) fn puts(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let mut clusters = Clusters::start(bench)?;
     let requests: Vec<Vec<u8>> = (0..KEYS).map(put).collect();

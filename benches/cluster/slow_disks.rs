@@ -10,10 +10,10 @@ use crate::shared::throughput::per_second;
 use crate::shared::turns::in_turns;
 use crate::{Bench, Result};
 
-/// Number of syncs that a round lasts.
+/// Number of fsyncs that a round lasts.
 const SYNCS_PER_ROUND: u32 = 20;
 
-/// The baseline is the limit of such a disk: one write of each caller in each sync.
+/// The baseline is the limit of such a disk: one write of each caller in each fsync.
 pub(crate) fn sets(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let keys = keys();
     for sync in [10, 350].map(Duration::from_millis) {

@@ -24,7 +24,7 @@ pub(crate) const PUT_64: Threshold = AtLeast(1.5);
 pub(crate) const LEADER_KILLED: Threshold = AtMost(0.1);
 pub(crate) const LEADER_FROZEN: Threshold = AtMost(0.6);
 
-// Other rows about the program.
+// Other rows about the CLI.
 pub(crate) const MEMBER_MEMORY: Threshold = AtMost(1.3);
 pub(crate) const EVENT_THROUGH_PROXIES: Threshold = AtMost(1.6);
 pub(crate) const SET_COMMAND: Threshold = AtMost(1.4);

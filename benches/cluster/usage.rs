@@ -1,16 +1,16 @@
-//! Processor time and thread switches of the whole machine: members, clients and the kernel's own threads.
+//! CPU time and context switches of the whole machine: members, clients and the kernel's own threads.
 
 use std::fs;
 
 use crate::Result;
 
-/// Unit of processor time in `/proc`, in nanoseconds. It is the same on all common Linux systems.
+/// Unit of CPU time in `/proc`, in nanoseconds. It is the same on all common Linux systems.
 const KERNEL_TICK_NS: f64 = 1e7;
 
-/// Counters of all processors.
+/// Counters of all CPUs.
 #[derive(Clone, Copy)]
 pub(crate) struct Usage {
-    /// Time in programs, in nanoseconds.
+    /// Time in user mode, in nanoseconds.
     pub(crate) user_ns: f64,
     /// Time in system calls and interrupts, in nanoseconds.
     pub(crate) kernel_ns: f64,

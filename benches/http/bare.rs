@@ -1,4 +1,4 @@
-//! Baseline for the HTTP benchmark: a server that only receives, syncs and responds.
+//! Baseline for the HTTP benchmark: a server that only receives, fsyncs and responds.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
@@ -19,7 +19,7 @@ use crate::shared::servers::Contestant;
 pub(crate) const FLAG: &str = "--bare";
 
 /// Responses as long as etcd's: to a read or write, and to a long poll, in two parts.
-const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nAccess-Control-Allow-Headers: accept, content-type, authorization\r\n\
+const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\nAccess-Control-Allow-Headers: accept, content-type, authorization\r\n\
 Access-Control-Allow-Methods: POST, GET, OPTIONS, PUT, DELETE\r\nAccess-Control-Allow-Origin: *\r\n\
 Content-Type: application/json\r\nX-Etcd-Cluster-Id: cdf818194e3a8c32\r\nX-Etcd-Index: 12345678\r\n\
 X-Raft-Index: 12345678\r\nX-Raft-Term: 12345678\r\nDate: Mon, 23 Nov 2026 02:11:18 GMT\r\nContent-Length: 122\r\n\r\n\
@@ -35,9 +35,9 @@ const RECORD: [u8; 128] = [7; 128];
 const FILE_BYTES: u64 = 16 << 20;
 
 /// Number of polls before the thread sleeps. They take about 50 us.
-const LOOKS: usize = 100;
+const POLLS: usize = 100;
 
-/// Serves until the parent process ends.
+/// Serves until the parent process exits.
 pub(crate) fn serve(arguments: &[String]) -> Result<()> {
     let [path] = arguments else { return Err("a bare server wants a file".into()) };
     let listener = TcpListener::bind("127.0.0.1:0")?;
@@ -50,12 +50,12 @@ pub(crate) fn serve(arguments: &[String]) -> Result<()> {
     Bare::new(listener, Path::new(path))?.serve()
 }
 
-/// Starts a baseline server that syncs the file at `path`.
+/// Starts a baseline server that fsyncs the file at `path`.
 pub(crate) fn start(path: &Path) -> Result<Contestant> {
     Contestant::of_this_program("bare", [FLAG.as_ref(), path.as_os_str()])
 }
 
-/// The baseline server. One thread serves all connections: it reads the requests, syncs once if some are
+/// The baseline server. One thread serves all connections: it reads the requests, fsyncs once if some are
 /// writes, and responds. Several threads send events to waiting clients.
 struct Bare {
     listener: mio::net::TcpListener,
@@ -101,14 +101,14 @@ impl Bare {
                 self.tell();
             }
             for number in asked.drain(..) {
-                self.write(number, ANSWER);
+                self.write(number, RESPONSE);
             }
         }
     }
 
     /// Waits for events. It polls before it sleeps, because a wake-up takes longer than a request.
     fn look(&mut self, events: &mut Events) -> Result<()> {
-        for _ in 0..LOOKS {
+        for _ in 0..POLLS {
             self.poll.poll(events, Some(Duration::ZERO))?;
             if !events.is_empty() {
                 return Ok(());
@@ -140,7 +140,7 @@ impl Bare {
         }
     }
 
-    /// Sends the event to all waiting clients, with one thread for each processor.
+    /// Sends the event to all waiting clients, with one thread for each CPU.
     fn tell(&mut self) {
         let waiting = std::mem::take(&mut self.waiting);
         let threads = thread::available_parallelism().map_or(1, NonZero::get);
@@ -164,7 +164,7 @@ fn find(request: &[u8], mark: &[u8]) -> bool {
     request.windows(mark.len()).any(|window| window == mark)
 }
 
-/// A preallocated file, so that a sync writes no metadata.
+/// A preallocated file, so that an fsync writes no metadata.
 struct Disk {
     file: File,
     end: u64,
@@ -180,7 +180,7 @@ impl Disk {
         Ok(Self { file, end: 0 })
     }
 
-    /// Writes and syncs `count` records.
+    /// Writes and fsyncs `count` records.
     fn write(&mut self, count: usize) -> Result<()> {
         let records = RECORD.repeat(count);
         if self.end + records.len() as u64 > FILE_BYTES {

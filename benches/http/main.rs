@@ -3,11 +3,11 @@
 //! Run it with `cargo bench --features http --bench http`, or with `--features v3` to include the v3 API.
 //! [`shared::harness`] describes the options, and [`shared::table`] the output.
 //!
-//! Each server is a process. All use the same disk, and sync every write. The servers get the same load in
+//! Each server is a process. All use the same disk, and fsync every write. The servers get the same load in
 //! turns, from one thread of this process over keep-alive connections.
 //!
 //! Clients and servers share the machine, so the clients do as little work as possible. The server [`bare`]
-//! only receives, syncs and responds. It shows the best that this machine and these clients can do.
+//! only receives, fsyncs and responds. It shows the best that this machine and these clients can do.
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 

@@ -30,7 +30,7 @@ pub(crate) fn shuffled_numbers(count: usize) -> Vec<usize> {
 }
 
 /// Generator of values that differ from [`VALUE`] and from each other. Some stores, such as SQLite, neither
-/// write nor sync if a set changes nothing.
+/// write nor fsync if a set changes nothing.
 pub(crate) struct Values(u64);
 
 impl Values {

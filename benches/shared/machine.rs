@@ -10,7 +10,7 @@ use crate::Result;
 ///
 /// # Errors
 ///
-/// When `parent` is in memory. A sync costs nothing there, so the results would mean nothing.
+/// When `parent` is in memory. An fsync costs nothing there, so the results would mean nothing.
 pub(crate) fn scratch(parent: &Path) -> Result<tempfile::TempDir> {
     let file_system = file_system(parent)?;
     if matches!(file_system.as_deref(), Some("tmpfs" | "ramfs")) {

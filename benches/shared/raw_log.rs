@@ -21,7 +21,7 @@ pub(crate) struct RawLog {
 impl RawLog {
     pub(crate) fn create(path: &Path) -> Result<Self> {
         let mut file = File::create_new(path)?;
-        // Small writes avoid large folios in the page cache. With those, each sync of a record would write
+        // Small writes avoid large folios in the page cache. With those, each fsync of a record would write
         // back a whole folio.
         for _ in 0..LOG_BYTES / 4096 {
             file.write_all(&[0; 4096])?;

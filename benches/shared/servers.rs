@@ -19,7 +19,7 @@ pub(crate) const FLAG: &str = "--serve";
 /// Argument after the directory of a server, which enables the v3 API.
 pub(crate) const ENABLE_V3: &str = "--enable-v3";
 
-/// A running server. Dropping this ends it.
+/// A running server. Dropping this kills it.
 pub(crate) struct Contestant {
     pub(crate) name: &'static str,
     pub(crate) address: SocketAddr,
@@ -82,7 +82,7 @@ impl Contestant {
     }
 }
 
-/// Runs the server process until it is killed or its parent ends.
+/// Runs the server process until it is killed or its parent exits.
 pub(crate) fn serve(arguments: &[String]) -> Result<()> {
     let [directory, flags @ ..] = arguments else { return Err("a server wants its directory".into()) };
     let store = Store::open(directory)?;
@@ -96,7 +96,7 @@ pub(crate) fn serve(arguments: &[String]) -> Result<()> {
     }
     let running = Server::new(store).listen(TcpListener::bind("127.0.0.1:0")?).start()?;
     println!("{}", running.addresses()[0]);
-    // The parent never writes to this pipe, so the read returns only when the parent has ended.
+    // The parent never writes to this pipe, so the read returns only when the parent has exited.
     std::io::stdin().read_line(&mut String::new())?;
     running.stop();
     Ok(())
@@ -112,10 +112,10 @@ pub(crate) fn threads(process: &Child) -> Result<f64> {
     status(process, "Threads:")
 }
 
-/// Returns the processor time of the current threads of a process.
+/// Returns the CPU time of the current threads of a process.
 pub(crate) fn processor_time(process: &Child) -> Result<Duration> {
     let threads = std::fs::read_dir(format!("/proc/{}/task", process.id()))?;
-    // A thread may end while the directory is read.
+    // A thread may exit while the directory is read.
     let texts =
         threads.filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("schedstat")).ok());
     texts.map(|text| Ok(Duration::from_nanos(text.split(' ').next().ok_or("no value")?.parse()?))).sum()

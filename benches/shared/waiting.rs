@@ -7,7 +7,7 @@ use super::Result;
 use super::load::{Connection, Crowd, request};
 
 /// Interval between polls for the events of many clients.
-const GLANCE: Duration = Duration::from_micros(100);
+const POLL_INTERVAL: Duration = Duration::from_micros(100);
 
 /// Starts `count` watches, spread over `servers`. `target` returns the target of each.
 pub(crate) fn waiting(
@@ -40,9 +40,9 @@ pub(crate) fn told(clients: Vec<Connection>, member: SocketAddr, key: &str) -> R
             Ok(None::<&[u8]>)
         })?;
         // The pause avoids a wake-up of this thread for each client.
-        std::thread::sleep(GLANCE);
+        std::thread::sleep(POLL_INTERVAL);
     }
-    let elapsed = started.elapsed().saturating_sub(GLANCE);
+    let elapsed = started.elapsed().saturating_sub(POLL_INTERVAL);
     writer.answer()?;
     Ok(elapsed.as_secs_f64() * 1000.0)
 }

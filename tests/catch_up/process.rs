@@ -1,4 +1,4 @@
-//! Members in child processes. Each reads commands from its standard input, and answers on its standard error.
+//! Members in child processes. Each reads commands from its standard input, and responds on its standard error.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -22,7 +22,7 @@ pub(crate) fn segment_bytes(member: usize) -> u32 {
     256 << 10 << (2 * member)
 }
 
-/// Prefix that distinguishes answers from other output.
+/// Prefix that distinguishes responses from other output.
 const MARK: &str = "@ ";
 
 /// Maximum number of pending writes.
@@ -30,8 +30,8 @@ const IN_FLIGHT_MAX: usize = 2048;
 
 const VALUE_BYTES: usize = 100;
 
-/// Maximum time for an answer: a million writes on a busy machine.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(300);
+/// Maximum time for a response: a million writes on a busy machine.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Maximum time for one write: the transfer of a snapshot and of the log after it, on a busy machine.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -57,7 +57,7 @@ pub(crate) struct Processes {
 struct Running {
     child: Process,
     words: ChildStdin,
-    answers: mpsc::Receiver<String>,
+    responses: mpsc::Receiver<String>,
 }
 
 impl Processes {
@@ -79,41 +79,41 @@ impl Processes {
     }
 
     pub(crate) fn wait_until_open(&self, member: usize) {
-        assert_eq!(self.answer(member, "start"), "open");
+        assert_eq!(self.response(member, "start"), "open");
     }
 
     /// Starts a member whose store may take a while to open.
     pub(crate) fn begin_start(&mut self, member: usize) {
         let mut child = self.members.spawn(member, "process::a_member");
         let (words, said) = (child.stdin.take().unwrap(), child.stderr.take().unwrap());
-        let (sender, answers) = mpsc::channel();
+        let (sender, responses) = mpsc::channel();
         std::thread::spawn(move || {
             for line in BufReader::new(said).lines().map_while(Result::ok) {
                 match line.strip_prefix(MARK) {
-                    Some(answer) => drop(sender.send(answer.to_owned())),
+                    Some(response) => drop(sender.send(response.to_owned())),
                     None => println!("n{} says: {line}", member + 1),
                 }
             }
         });
-        self.running[member] = Some(Running { child, words, answers });
+        self.running[member] = Some(Running { child, words, responses });
     }
 
-    /// Sends a command to a member, and waits for its answer.
+    /// Sends a command to a member, and waits for its response.
     pub(crate) fn ask(&mut self, member: usize, what: &str) -> String {
         writeln!(self.running[member].as_mut().unwrap().words, "{what}").unwrap();
-        self.answer(member, what)
+        self.response(member, what)
     }
 
-    fn answer(&self, member: usize, what: &str) -> String {
-        let answers = &self.running[member].as_ref().unwrap().answers;
-        let answer = answers.recv_timeout(ANSWER_TIMEOUT);
-        answer.unwrap_or_else(|error| panic!("member {member} does not answer to {what:?}: {error}"))
+    fn response(&self, member: usize, what: &str) -> String {
+        let responses = &self.running[member].as_ref().unwrap().responses;
+        let response = responses.recv_timeout(RESPONSE_TIMEOUT);
+        response.unwrap_or_else(|error| panic!("member {member} does not answer to {what:?}: {error}"))
     }
 
     pub(crate) fn facts(&mut self, member: usize) -> Facts {
-        let answer = self.ask(member, "facts");
-        let numbers: Vec<u64> = answer.split(' ').map(|number| number.parse().unwrap()).collect();
-        let [is_leader, applied, saved, log_bytes, files] = numbers[..] else { panic!("{answer}") };
+        let response = self.ask(member, "facts");
+        let numbers: Vec<u64> = response.split(' ').map(|number| number.parse().unwrap()).collect();
+        let [is_leader, applied, saved, log_bytes, files] = numbers[..] else { panic!("{response}") };
         Facts { is_leader: is_leader == 1, applied, saved, log_bytes, files: files as usize }
     }
 

@@ -17,8 +17,8 @@ use spinney::testing::internals::Proxy;
 const LEFT_BEHIND: &str = "HTTP/1.1 503 X\r\nX-Spinney-Left-Behind: true\r\n\r\n\
     {\"errorCode\":300,\"message\":\"Raft Internal Error\",\"cause\":\"the disk is full\",\"index\":0}";
 
-/// Starts a mock member of the cluster `cluster_id`, whose other member advertises `peer_url`. It answers every
-/// request but that for the members with `response`, and runs until the test process ends.
+/// Starts a mock member of the cluster `cluster_id`, whose other member advertises `peer_url`. It responds to every
+/// request but that for the members with `response`, and runs until the test process exits.
 fn mock_member(cluster_id: &str, peer_url: &str, response: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -112,8 +112,8 @@ fn the_given_endpoint_comes_before_the_advertised_ones() {
 fn a_request_does_not_move_to_another_cluster() {
     for server in servers() {
         let index = server.index();
-        let stranger = mock_member("123", &server.url, LEFT_BEHIND);
-        for endpoints in [format!("{stranger},{}", server.url), stranger] {
+        let foreign_member = mock_member("123", &server.url, LEFT_BEHIND);
+        for endpoints in [format!("{foreign_member},{}", server.url), foreign_member] {
             for line in ["set /a 1", "get /_base", "watch /a", "snapshot save backup"] {
                 let (code, _, err) = run_at(&endpoints, &server, line);
                 assert!(code == 4 && err.contains("belongs to another cluster"), "{line}: {err}");

@@ -12,7 +12,7 @@ use crate::support::addresses::free_addresses;
 use crate::support::run::Run as _;
 
 /// Starts a server that responds to each request with `status` and `hello`. With status 0, it never responds.
-/// It runs until the test process ends.
+/// It runs until the test process exits.
 fn serve(status: u16) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -22,14 +22,14 @@ fn serve(status: u16) -> String {
             if status == 0 {
                 silent.push(connection);
             } else {
-                thread::spawn(move || answer(connection, status));
+                thread::spawn(move || respond(connection, status));
             }
         }
     });
     url
 }
 
-fn answer(mut connection: TcpStream, status: u16) {
+fn respond(mut connection: TcpStream, status: u16) {
     let mut lines = BufReader::new(connection.try_clone().unwrap()).lines();
     while lines.next().is_some_and(|line| line.is_ok_and(|line| !line.is_empty())) {}
     let head = format!("HTTP/1.1 {status} X\r\nContent-Length: 5\r\nConnection: close\r\n\r\nhello");
@@ -56,7 +56,7 @@ fn in_short(error: &str) -> String {
 }
 
 /// Starts a server without keys that closes the connection after it has received a write. It runs until the test process
-/// ends.
+/// exits.
 fn serve_without_results() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -127,7 +127,7 @@ fn a_revert_waits_for_its_response_beyond_the_header_timeout() {
     thread::spawn(move || {
         let (connection, _) = listener.accept().unwrap();
         thread::sleep(Duration::from_millis(100));
-        answer(connection, 200);
+        respond(connection, 200);
     });
 
     // Only a client that has waited for the response can complain about its body.

@@ -520,7 +520,7 @@ fn edit_rejects_values_that_are_not_utf8() {
 }
 
 #[test]
-fn a_file_that_may_be_cut_off_removes_nothing() {
+fn a_file_that_may_be_truncated_removes_nothing() {
     let server = with_services();
     let before = good(&server, &["export", "/app"]);
     let import = |name: &str, text: &str, flags: &[&str]| {

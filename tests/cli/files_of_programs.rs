@@ -244,7 +244,7 @@ fn a_dump_of_etcd_prunes_only_what_it_covers() {
 }
 
 #[test]
-fn an_export_that_is_cut_off_after_a_line_removes_nothing() {
+fn an_export_that_is_truncated_after_a_line_removes_nothing() {
     let keys = json!({"a": "1", "b": "two\nlines\n\n"});
     for flags in [&["yaml"][..], &["toml"], &["properties"], &["env"], &["env", "--env-prefix", "APP"]] {
         let app = App::with(&keys);

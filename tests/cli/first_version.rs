@@ -1,7 +1,7 @@
-//! Commands and flags of the program's first version, and the environment variables of its server. Scripts use
+//! Commands and flags of the CLI's first version, and the environment variables of its server. Scripts use
 //! them, so they must work in every later version.
 //!
-//! If a line fails, mend the program: a flag with a new name keeps the old one as an alias.
+//! If a line fails, mend the CLI: a flag with a new name keeps the old one as an alias.
 
 use crate::own::{Outcome, good, on, run};
 use crate::servers::{Server, spinney};

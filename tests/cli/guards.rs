@@ -1,4 +1,4 @@
-//! Guards of a program refuse an import or an edit before anything is written.
+//! Guards of an application refuse an import or an edit before anything is written.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -48,7 +48,7 @@ fn a_guard_refuses_a_large_import_before_the_first_change() {
     assert_eq!(store.get("/app/port").unwrap().text(), Some("80"));
 }
 
-/// The store's error for a value that is too large lacks the key. That of a guard has its own.
+/// The store's error for a value that is too large lacks the key. A guard's error names its own key.
 #[test]
 fn an_import_adds_the_key_only_to_errors_about_the_size_of_a_value() {
     let store = Store::builder().value_bytes(100).open().unwrap();

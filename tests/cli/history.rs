@@ -46,7 +46,7 @@ fn without_times(text: &str) -> String {
     text.lines().map(line).collect()
 }
 
-/// A proxy that ends with the test.
+/// A proxy that exits with the test.
 pub(crate) struct Proxy {
     pub(crate) url: String,
     _process: Process,

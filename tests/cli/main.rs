@@ -1,7 +1,7 @@
-//! Tests of the program `spinney`: its commands compared with etcdctl, its server compared with etcd, and
+//! Tests of the `spinney` binary: its commands compared with etcdctl, its server compared with etcd, and
 //! clusters of processes.
 //!
-//! A test belongs here if it starts the program.
+//! A test belongs here if it starts the binary.
 //!
 //! `UPDATE_SESSIONS=1 cargo test --all-features --test cli -- --include-ignored` records the sessions of
 //! etcdctl with etcd again. Both must be installed.

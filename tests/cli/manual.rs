@@ -13,7 +13,7 @@ use crate::support::wait_until;
 
 #[cfg(feature = "connect")]
 #[test]
-fn the_user_of_the_manual_has_the_rights_of_a_mirror() {
+fn the_user_of_the_manual_has_the_permissions_of_a_mirror() {
     let server = Server::spinney(&[]);
     Shell::with_server(server.address()).play(&transcript("docs/guides/mirrors.md", "Users and permissions"));
     let connector = Store::connector([&server.url])

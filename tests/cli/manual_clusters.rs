@@ -129,7 +129,7 @@ struct Reader<'a> {
     servers: Vec<Serving>,
     /// Number of started servers.
     started: usize,
-    /// Lines on the page for the last servers that were started. They are complete when a majority runs.
+    /// Lines on the page for the last servers that were started. They are complete when a quorum runs.
     unchecked: Vec<String>,
 }
 
@@ -317,7 +317,7 @@ fn the_transcripts_of_a_cluster_and_its_recovery_are_correct() {
     let [(command, printed)] = &steps[..] else { panic!("{steps:?}") };
     assert_eq!(
         comparable(&recover(command, directory.path())),
-        comparable(&printed.replace(ANSWER, QUESTION))
+        comparable(&printed.replace(ANSWER, RECOVER_PROMPT))
     );
     let mut words = self::steps(START, here);
     words.retain(|(command, _)| command.contains("serve --name n3"));
@@ -330,11 +330,11 @@ fn the_transcripts_of_a_cluster_and_its_recovery_are_correct() {
     });
 }
 
-/// The question of `spinney recover`, without and with the user's answer.
-const QUESTION: &str = "Make a new cluster of this member alone? [y/N] ";
+/// The prompt of `spinney recover`, without and with the user's answer.
+const RECOVER_PROMPT: &str = "Make a new cluster of this member alone? [y/N] ";
 const ANSWER: &str = "Make a new cluster of this member alone? [y/N] y\n";
 
-/// Runs `command` on a terminal, answers the question with yes, and returns the output. Without the program
+/// Runs `command` on a terminal, answers the prompt with yes, and returns the output. Without the program
 /// `script`, which provides the terminal, the command runs with `--yes`.
 fn recover(command: &str, directory: &Path) -> String {
     let program = spinney().get_program().to_str().unwrap().to_owned();
@@ -349,7 +349,7 @@ fn recover(command: &str, directory: &Path) -> String {
         let mut shell = Command::new("sh");
         let output = shell.args(["-c", &format!("{command} --yes")]).current_dir(directory).run();
         let said = String::from_utf8(output.stdout).unwrap();
-        return said.replacen("\nn3.spinney is", &format!("\n{QUESTION}n3.spinney is"), 1);
+        return said.replacen("\nn3.spinney is", &format!("\n{RECOVER_PROMPT}n3.spinney is"), 1);
     };
     terminal.stdin.take().unwrap().write_all(b"y\n").unwrap();
     let output = terminal.run();

@@ -230,7 +230,7 @@ fn a_queue_of_a_restored_store_raises_the_index() {
 
 #[test]
 #[ignore = "long"]
-fn the_way_back_warns_that_etcd_keeps_its_history() {
+fn moving_back_warns_that_etcd_keeps_its_history() {
     let Some(etcd) = Server::etcd() else { return crate::skipped("etcd") };
     let old = with_services();
     old.raise_index(50);

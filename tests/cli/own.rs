@@ -12,7 +12,7 @@ pub(crate) type Outcome = (i32, String, String);
 pub(crate) fn run(mut command: Command, words: &[&str], stdin: &str) -> Outcome {
     command.args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
-    // A command that does not read stdin may have ended already.
+    // A command that does not read stdin may have exited already.
     let _ = child.stdin.take().unwrap().write_all(stdin.as_bytes());
     let output = child.wait_with_output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -85,7 +85,7 @@ fn data_directories_of_etcd_are_rejected() {
     assert!(!scratch.path().join("copy").exists());
 }
 
-/// Returns the commands that the program's main help lists, under all its headings.
+/// Returns the commands that the CLI's main help lists, under all its headings.
 pub(crate) fn listed_commands(help: &str) -> Vec<&str> {
     let (commands, _flags) = help.split_once("\nOptions:\n").unwrap();
     let names = commands.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());

@@ -1,4 +1,4 @@
-//! Memory, processor time and threads of `spinney serve` under large, deep and slow requests, as Linux reports them.
+//! Memory, CPU time and threads of `spinney serve` under large, deep and slow requests, as Linux reports them.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -40,7 +40,7 @@ fn call(server: &Server, request: &str, headers: &[(&str, &str)], body: &str) ->
 #[derive(Clone, Copy, Debug)]
 struct Usage {
     peak_bytes: usize,
-    /// Processor time in hundredths of a second.
+    /// CPU time in hundredths of a second.
     ticks: usize,
 }
 
@@ -185,7 +185,7 @@ fn cases(percent: usize) -> Vec<(usize, Vec<Case>)> {
 
 /// Sends the requests of a group to a new server, and returns their cost.
 fn cost(bytes_per_byte: usize, group: &[Case]) -> Usage {
-    // Argon2 takes 19 MiB, and the pages of the log and of the program's code count, too.
+    // Argon2 takes 19 MiB, and the pages of the log and of the CLI's code count, too.
     const FIXED_BYTES: usize = 40 * MIB;
     let server = start(&["--tree-bytes", "32M"]);
     let usage = Usage::during(&server, || {
@@ -218,7 +218,7 @@ fn the_largest_input_of_each_route_takes_bounded_memory_and_linear_work() {
 
 /// No byte of the body is sent, so the response proves that the server has not waited for one.
 #[test]
-fn bodies_without_rights_or_of_ten_times_the_limit_are_refused_unread() {
+fn bodies_without_permissions_or_of_ten_times_the_limit_are_refused_unread() {
     let server = start(&[]);
     server.enable_authentication("reader", "/*");
     assert_eq!(call(&server, "DELETE /v2/auth/roles/guest", &[ROOT], "").head.status, 200);
@@ -299,7 +299,7 @@ fn concurrent_large_bodies_stay_within_buffer_bytes(writers: usize) {
 quick_and_long!(concurrent_large_bodies_stay_within_buffer_bytes, 4, 100);
 
 #[test]
-fn requests_are_answered_at_the_limit_of_threads() {
+fn requests_are_served_at_the_limit_of_threads() {
     /// The limit does not apply to root.
     const UNPRIVILEGED: u32 = 65_534;
     let Some(prlimit) = installed("prlimit") else { return crate::skipped("prlimit") };

@@ -72,7 +72,7 @@ impl Server {
         Self::serve(spinney(), directory(), flags)
     }
 
-    /// Starts `command`, which is the program, with the data directory `data` in `directory`.
+    /// Starts `command`, which is the CLI, with the data directory `data` in `directory`.
     pub(crate) fn serve(mut command: Command, directory: TempDir, flags: &[&str]) -> Self {
         command.args(["serve", "--listen-client-urls", "http://127.0.0.1:0", "--data-dir"]);
         command
@@ -138,12 +138,12 @@ impl Server {
         signal_process(&self.child, signal);
     }
 
-    /// Kills the process and waits for its end.
+    /// Kills the process and waits for it to exit.
     pub(crate) fn kill(&mut self) {
         self.child.kill_and_wait();
     }
 
-    /// Waits for the process to end. Returns its status, its log and its directory.
+    /// Waits for the process to exit. Returns its status, its log and its directory.
     pub(crate) fn wait(mut self) -> (ExitStatus, String, TempDir) {
         let mut said = String::new();
         if let Some(mut log) = self.child.stderr.take() {

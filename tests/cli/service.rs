@@ -229,7 +229,7 @@ fn exec_watch_stops_its_programs() {
     said.read_line(&mut process).unwrap();
     signal_process(&watch, "TERM");
     assert_eq!(wait_for_exit(&mut watch).unwrap().code(), None, "the signal ends the process");
-    // The program also holds the pipe, which closes when both have ended.
+    // The program also holds the pipe, which closes when both have exited.
     said.read_to_string(&mut String::new()).unwrap();
     let is_running = || {
         Path::new("/proc")

@@ -404,7 +404,7 @@ fn flags_that_change_what_clients_get_are_obeyed() {
 }
 
 #[test]
-fn probes_answer_as_in_etcd() {
+fn probes_respond_as_in_etcd() {
     let server = Server::spinney(&[]);
     for (method, path, body) in [
         ("GET", "/readyz", "ok\n"),

@@ -51,7 +51,7 @@ pub(crate) fn play(script: &str, server: &Server, client: &dyn Fn() -> Command) 
         process.arg("--endpoints").arg(&server.url).args(LONG_TIMEOUTS).args(words);
         process.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = process.spawn().unwrap();
-        // A command that does not read stdin may have ended already.
+        // A command that does not read stdin may have exited already.
         let _ = child.stdin.take().unwrap().write_all(stdin.as_bytes());
         let output = child.wait_with_output().unwrap();
         if !is_help {

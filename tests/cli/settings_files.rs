@@ -1,6 +1,6 @@
-//! The program and the file layer of settings.
+//! The CLI and the file layer of settings.
 //!
-//! The law of imports: a file means the same after an import as it does as the file layer, or else the import
+//! The invariant of imports: a file means the same after an import as it does as the file layer, or else the import
 //! names the key that differs.
 
 use std::collections::BTreeMap;

@@ -105,15 +105,15 @@ fn a_snapshot_restores_everything_to_a_server() {
     }
 }
 
-/// Starts a server that sends `answer` to one request and closes the connection.
-fn fake_server(answer: Vec<u8>) -> (String, thread::JoinHandle<()>) {
+/// Starts a server that sends `response` to one request and closes the connection.
+fn fake_server(response: Vec<u8>) -> (String, thread::JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let serve = move || {
         let (mut connection, _) = listener.accept().unwrap();
         let head = BufReader::new(connection.try_clone().unwrap()).lines();
         assert!(head.map_while(Result::ok).any(|line| line.is_empty()));
-        connection.write_all(&answer).unwrap();
+        connection.write_all(&response).unwrap();
     };
     (url, thread::spawn(serve))
 }
@@ -132,12 +132,12 @@ fn a_file_appears_after_it_is_complete() {
         [format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", half.len()).as_bytes(), half].concat();
     let etcd = b"HTTP/1.1 404 Not Found\r\nX-Etcd-Cluster-Id: 1\r\nContent-Length: 4\r\n\r\nnone".to_vec();
 
-    for (answer, why) in [
+    for (response, why) in [
         (cut.clone(), " bytes: EOF\n"),
         (short, "the server sent an incomplete backup"),
         (etcd, "The server cannot send backups: it is etcd, or an older version"),
     ] {
-        let (url, serving) = fake_server(answer);
+        let (url, serving) = fake_server(response);
         let words = ["--endpoints", &url, "--no-sync", "snapshot", "save", text(&file)];
         let (code, out, err) = run(spinney(), &words, "");
         serving.join().unwrap();
@@ -169,7 +169,7 @@ fn a_full_disk_and_missing_permissions_leave_no_file() {
     server.request("PUT", "/v2/keys/large", &format!("value={}", "x".repeat(100_000)));
     let scratch = directory();
     let file = scratch.path().join("a.snap");
-    // The limit on the size of files stands for a full disk.
+    // The file size limit simulates a full disk.
     let mut shell = Command::new("sh");
     let program = spinney().get_program().to_owned();
     shell.args(["-c", "trap '' XFSZ; ulimit -f 20; exec \"$0\" \"$@\""]).arg(program);
@@ -239,7 +239,7 @@ fn an_interrupted_save_leaves_no_file() {
     let mut command = spinney();
     command.args(["--endpoints", &format!("http://{}", listener.local_addr().unwrap()), "--no-sync"]);
     let mut child = command.args(["snapshot", "save"]).arg(scratch.path().join("a.snap")).spawn().unwrap();
-    // The server has answered nothing yet.
+    // The server has not responded yet.
     let _connection = listener.accept().unwrap();
     assert_eq!(names(scratch.path()).len(), 1, "what has come is in a file of another name");
     signal_process(&child, "TERM");

@@ -375,7 +375,7 @@ fn the_common_name_of_a_certificate_is_the_user() {
     let strict = [&root[..], &[("--trusted-ca-file", "ca.crt")]].concat();
     assert_users(&Proxy::start(&authority, &server.url, &strict).url);
 
-    // Clients do not get the rights of a proxy.
+    // Clients do not get the permissions of a proxy.
     let reader = [root[0], ("--cert-file", "reader.crt"), ("--key-file", "reader.key")];
     for files in [root, reader] {
         let proxy = Proxy::start(&authority, &server.url, &files);

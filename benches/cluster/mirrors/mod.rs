@@ -197,7 +197,7 @@ impl Mirrored {
         Ok(took)
     }
 
-    /// Returns the milliseconds from the request of an edit until the leader answers that all mirrors have applied it.
+    /// Returns the milliseconds from the request of an edit until the leader responds that all mirrors have applied it.
     fn edit_with_verdict(&mut self, crowd: &mut Crowd) -> Result<f64> {
         let leader = self.trio.addresses()[self.trio.leader()?];
         let count = self.count;

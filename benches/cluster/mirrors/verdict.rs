@@ -27,7 +27,7 @@ impl PendingVerdict {
         Ok(Self(stream))
     }
 
-    /// Waits for the verdict. Fails unless all `mirrors` have applied the edit, so that a wrong answer cannot count as
+    /// Waits for the verdict. Fails unless all `mirrors` have applied the edit, so that a wrong response cannot count as
     /// a fast one.
     pub(super) fn expect_applied(mut self, mirrors: usize) -> Result<()> {
         let mut response = String::new();

@@ -1,4 +1,4 @@
-//! Group commit without a store. Callers queue their records and sleep. A thread writes and syncs all queued
+//! Group commit without a store. Callers queue their records and sleep. A thread writes and fsyncs all queued
 //! records, and wakes the callers.
 
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! A pipelined log without a store. One caller submits records without waiting. A thread writes and syncs the
+//! A pipelined log without a store. One caller submits records without waiting. A thread writes and fsyncs the
 //! queued records, and publishes how many are durable.
 
 use std::path::Path;

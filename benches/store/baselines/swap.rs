@@ -1,4 +1,4 @@
-//! A value that is replaced at once, and read without a lock.
+//! A value that is replaced atomically, and read without a lock.
 
 use std::sync::Arc;
 

@@ -36,7 +36,7 @@ pub(crate) struct Change {
 }
 
 impl TwoMaps {
-    /// Creates it with `count` files.
+    /// Creates the maps with `count` files.
     pub(crate) fn filled(count: usize) -> Self {
         let files = Self::default();
         (0..count).for_each(|number| drop(files.set(&keys::key(number), &VALUE)));

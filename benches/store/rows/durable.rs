@@ -142,7 +142,7 @@ pub(super) fn device_bytes(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     Ok(())
 }
 
-/// Returns a function that writes one record to the file and syncs it.
+/// Returns a function that writes one record to the file and fsyncs it.
 fn raw_set(log: &Mutex<RawLog>) -> impl FnMut(&str) -> Result<()> {
     |_| {
         let mut log = log.lock();

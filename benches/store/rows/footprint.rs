@@ -1,4 +1,4 @@
-//! What a use of the store costs its program, at one size and at ten times that size.
+//! What a use of the store costs its application, at one size and at ten times that size.
 
 use std::fs;
 use std::path::Path;
@@ -10,7 +10,7 @@ use crate::shared::turns::{Series, in_warm_turns};
 use crate::subject::{Durability, Queue, Store};
 use crate::{Bench, Result, thresholds};
 
-/// Long enough for a spare segment to be written, and for surplus threads to end.
+/// Long enough for a spare segment to be written, and for surplus threads to exit.
 pub(super) const SETTLING: Duration = Duration::from_millis(1_500);
 
 /// Number of waiters in the short queue.

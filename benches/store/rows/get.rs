@@ -1,7 +1,7 @@
 //! Reads of files, by one and by two threads.
 //!
 //! Each contestant reads the value. In a map of shared values, increasing the reference count loads the value
-//! into the processor's cache. Getting a node does not.
+//! into the CPU's cache. Getting a node does not.
 
 use super::{MILLION, fill};
 use crate::baselines::Map;

@@ -1,4 +1,4 @@
-//! Writes with `Durability::Process`. They survive the end of the process, but not a power failure.
+//! Writes with `Durability::Process`. They survive a process crash, but not a power failure.
 
 use parking_lot::Mutex;
 

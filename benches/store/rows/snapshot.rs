@@ -42,7 +42,7 @@ pub(super) fn pauses(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         .add(title, Unit::Milliseconds, &during)
         .baseline("the whole snapshot", &took)
         .threshold(thresholds::PAUSE_IN_SNAPSHOT);
-    // A single slow sync decides each of these baselines, so they vary too much for a threshold.
+    // A single slow fsync decides each of these baselines, so they vary too much for a threshold.
     table.add(title, Unit::Milliseconds, &during).baseline("without a snapshot", &without);
     table.add(title, Unit::Milliseconds, &during).baseline("a log while a large file is written", &bare);
     Ok(())
@@ -82,7 +82,7 @@ fn longest_while(set: &mut impl FnMut() -> Result<()>, goes_on: impl Fn() -> boo
     Ok(longest)
 }
 
-/// Writes and syncs a file of about the size of the snapshot, without a rate limit.
+/// Writes and fsyncs a file of about the size of the snapshot, without a rate limit.
 fn write_file(path: &Path) -> Result<()> {
     let chunk = vec![1; 1 << 20];
     let mut file = File::create(path)?;

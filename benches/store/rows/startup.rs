@@ -69,7 +69,7 @@ fn write(directory: &Path, writes: usize) -> Result<Store> {
     Ok(store)
 }
 
-/// Copies a data directory and syncs the copy, so that its first start does not pay for that.
+/// Copies a data directory and fsyncs the copy, so that its first start does not pay for that.
 fn copy(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir(to)?;
     for file in fs::read_dir(from)? {

@@ -30,8 +30,8 @@ fn events_to(count: usize, label: &str, bench: &Bench<'_>, table: &mut Table) ->
     let store = Store::in_memory();
     let watchers = store.watch(KEY, count, || {})?;
 
-    // Watchers that start together lie at equal distances in memory, so the processor can load them ahead.
-    // A program that starts them over time allocates other things in between.
+    // Watchers that start together lie at equal distances in memory, so the CPU can load them ahead.
+    // An application that starts them over time allocates other things in between.
     let mut random = Random::new(1);
     let mut gaps: Vec<Vec<u8>> = Vec::new();
     let other_store = Store::in_memory();

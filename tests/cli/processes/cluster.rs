@@ -67,7 +67,7 @@ impl Cluster {
     /// Starts a new cluster of `count` members, whose connections can be disturbed.
     pub(crate) fn linked(count: usize, flags: &[&str]) -> Self {
         let mut cluster = Self::prepared(count, flags);
-        // Faults should also happen during syncs.
+        // Faults should also happen during fsyncs.
         cluster.directory = directory_on_disk();
         let addresses: Vec<_> = cluster.members.iter().map(|member| member.peers).collect();
         let (links, proxies) = Links::between(&addresses).unwrap();
@@ -169,13 +169,13 @@ impl Cluster {
         self.members[member].child.take().unwrap().kill_and_wait();
     }
 
-    /// Stops a member with SIGTERM, and waits for its end.
+    /// Stops a member with SIGTERM, and waits for it to exit.
     pub(crate) fn stop(&mut self, member: usize) {
         self.signal(member, "TERM");
         assert_eq!(self.ended(member), Some(0), "{}", self.said(member));
     }
 
-    /// Waits until a member ends, and returns its exit code.
+    /// Waits until a member exits, and returns its exit code.
     pub(crate) fn ended(&mut self, member: usize) -> Option<i32> {
         let child = &mut self.members[member].child;
         let mut ended = None;

@@ -29,7 +29,7 @@ pub(crate) struct Counted {
     applied_unknown: usize,
 }
 
-/// Increments a counter by compare-and-swap. Each write is repeated until it is known to be applied. A write
+/// Increments a counter by compare-and-swap. Each write is retried until it is known to be applied. A write
 /// that is applied twice, or lost, makes a later one fail.
 fn count(load: &Load, counter: usize) -> Counted {
     let _alarm = Alarm(load);

@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, call, json};
 use crate::support::wait_until;
 
-/// Whether a member answers a call of the v3 API. Otherwise it has to name the flag.
+/// Whether a member serves a call of the v3 API. Otherwise it has to name the flag.
 fn has_v3(cluster: &Cluster, member: usize) -> bool {
     let mut answer = None;
     wait_until("an answer", || {

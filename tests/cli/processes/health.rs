@@ -166,7 +166,7 @@ fn the_alerts_of_the_manual_read_metrics_that_exist() {
 }
 
 #[test]
-fn a_dead_member_is_not_healthy_although_its_url_answers() {
+fn a_dead_member_is_not_healthy_although_its_url_responds() {
     let mut cluster = Cluster::prepared(3, &[]);
     let shared = url(cluster.members[0].clients);
     cluster.flags.extend(["--advertise-client-urls".to_owned(), shared]);

@@ -18,7 +18,7 @@ fn leadership_moves_to_the_member_that_is_named() {
     let (next, last) = ((leader + 1) % 3, (leader + 2) % 3);
     let id = |member: usize| cluster.id(0, member);
 
-    // By name, asked of a member that takes no part in it.
+    // By name, through a member that takes no part in the transfer.
     let name = cluster.members[next].name.as_str();
     let leads = |member: usize| {
         format!("Member {} ({}) leads the cluster\n", id(member), cluster.members[member].name)

@@ -46,7 +46,7 @@ pub(crate) enum Verdict {
 }
 
 /// Searches for an order of `operations` that explains every result, starting from an empty register. If one operation
-/// was answered before another was called, it must come first.
+/// returned before another was called, it must come first.
 #[must_use]
 pub(crate) fn check(operations: &[Operation]) -> Verdict {
     let mut operations = operations.to_vec();
@@ -110,7 +110,7 @@ impl Search {
         }
     }
 
-    /// Whether all answered operations are placed. The others may never have taken effect.
+    /// Whether all completed operations are placed. The others may never have taken effect.
     fn is_done(&self) -> bool {
         (self.first..self.operations.len())
             .all(|at| self.is_taken(at) || self.operations[at].answered.is_none())
@@ -120,7 +120,7 @@ impl Search {
     /// its index, and the value of the register after it.
     fn next_candidate(&self, from: usize, state: Option<u64>) -> Option<(usize, Option<u64>)> {
         let waiting = || (self.first..self.operations.len()).filter(|at| !self.is_taken(*at));
-        // An operation that was called after another was answered cannot come before that one.
+        // An operation that was called after another returned cannot come before that one.
         let deadline = waiting().filter_map(|at| self.operations[at].answered).min().unwrap_or(u64::MAX);
         waiting()
             .filter(|at| *at >= from)
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_do_not_go_back() {
+    fn reads_are_monotonic() {
         let history = [
             operation(0, 1, Call::Write(1)),
             operation(2, 20, Call::Write(2)),

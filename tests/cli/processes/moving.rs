@@ -91,7 +91,7 @@ fn a_replacement_on_another_address_works_with_the_usual_initial_cluster() {
         assert_eq!(cluster.value(2, "/a").as_deref(), Some("1"));
         assert!(peer_urls(&cluster, 2).contains(&new), "{}", cluster.said(2));
     }
-    // It keeps the address at later starts, which publish their client URLs with it.
+    // The member keeps the address at later starts, which publish their client URLs with it.
     for state in ["existing", "new"] {
         cluster.stop(2);
         let advertised = format!("http://{state}.invalid:1");

@@ -43,7 +43,7 @@ fn take_copy(cluster: &Cluster, member: usize) {
     replace_by_copy(&cluster.data(member).with_extension("copy"), &cluster.data(member));
 }
 
-fn go_back_to_copy(cluster: &Cluster, member: usize) {
+fn restore_copy(cluster: &Cluster, member: usize) {
     replace_by_copy(&cluster.data(member), &cluster.data(member).with_extension("copy"));
 }
 
@@ -66,7 +66,7 @@ fn restore_backup(cluster: &Cluster, member: usize) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// The way out of most rows: the member joins with an empty directory.
+/// The remedy for most rows: the member joins with an empty directory.
 fn replace(cluster: &mut Cluster, member: usize, expected_key: &str) {
     wipe(cluster, &[member]);
     cluster.start(member, "existing");
@@ -171,11 +171,11 @@ fn a_member_booted_from_an_old_copy() {
     write(&cluster, 1, "/acknowledged");
     wait_for_key(&cluster, 0, "/acknowledged");
     cluster.kill(1);
-    go_back_to_copy(&cluster, 1);
+    restore_copy(&cluster, 1);
     start(&mut cluster, &[1]);
     let message = exit_message(&mut cluster, 1, LOST_DATA);
 
-    // Its supervisor starts it again while no member runs that knows better.
+    // Its supervisor starts it again while no member with newer information runs.
     cluster.kill(0);
     start(&mut cluster, &[2]);
     assert_eq!(refusal(&mut cluster, 1, LOST_DATA), message);
@@ -193,7 +193,7 @@ fn diverged_cluster() -> Cluster {
     start(&mut cluster, &[0, 1]);
     write(&cluster, 0, "/lost");
     stop(&mut cluster, &[0, 1]);
-    go_back_to_copy(&cluster, 1);
+    restore_copy(&cluster, 1);
     start(&mut cluster, &[1, 2]);
     write(&cluster, 2, "/after");
     start(&mut cluster, &[0]);
@@ -245,7 +245,7 @@ fn lost_members_booted_after_a_recovery() {
         exit_message(&mut cluster, member, SUPERSEDED);
     }
 
-    // They stay out while the recovered member is down, although they would be a majority of the former cluster.
+    // They stay out while the recovered member is down, although they would be a quorum of the former cluster.
     cluster.stop(0);
     refusal(&mut cluster, 1, SUPERSEDED);
     refusal(&mut cluster, 2, SUPERSEDED);
@@ -274,7 +274,7 @@ fn two_members_were_recovered() {
     start(&mut cluster, &[0]);
     exit_message(&mut cluster, 0, SUPERSEDED);
 
-    // A flag in a unit file must not turn the tables.
+    // A flag in a unit file must not reverse that decision.
     cluster.start_with(0, "new", &["--force-new-cluster"]);
     exit_message(&mut cluster, 0, SUPERSEDED);
 
@@ -289,7 +289,7 @@ fn two_members_were_recovered() {
 
 #[test]
 #[ignore = "long"]
-fn a_member_with_a_damaged_disk_is_told_to_join_and_not_to_restore() {
+fn a_member_with_a_corrupt_disk_is_told_to_join_and_not_to_restore() {
     let mut cluster = running_cluster();
     cluster.stop(2);
     let files = fs::read_dir(cluster.data(2)).unwrap().map(|file| file.unwrap().path());
@@ -401,7 +401,7 @@ fn a_directory_was_copied_to_another_machine() {
 
 #[test]
 #[ignore = "long"]
-fn a_member_was_removed_and_its_stop_reason_is_damaged() {
+fn a_member_was_removed_and_its_stop_reason_is_corrupt() {
     let mut cluster = running_cluster();
     super::removal::remove(&cluster, 0, 2);
     exit_message(&mut cluster, 2, "has been removed from the cluster");
@@ -465,7 +465,7 @@ fn wiped_disks_and_a_recovery_are_recognized_across_an_upgrade() {
     assert_eq!(cluster.ended(0), Some(1), "{}", cluster.said(0));
 
     // The directory that the earlier version has written has the lineage of the others.
-    go_back_to_copy(&cluster, 0);
+    restore_copy(&cluster, 0);
     cluster.members[0].program = None;
     recover(&cluster, 0);
     start(&mut cluster, &[0]);

@@ -29,7 +29,7 @@ const GAP_MAX: Duration = Duration::from_secs(15);
 /// Number of members that take part at some time.
 const MEMBERS: usize = 5;
 
-/// Limits with which a log needs few writes for a new segment, and for a snapshot. The history has room for the
+/// Limits with which a log needs few writes for a new segment, and for a snapshot. The history has capacity for the
 /// changes by which the watcher may be behind.
 pub(super) const LIMITS: [&str; 12] = [
     "--key-bytes",
@@ -280,7 +280,7 @@ impl Operations<'_> {
         for member in self.members.clone() {
             let others = self.others(member);
             let file = self.disks.path(member).join("other");
-            // The log has room until its last segment is full.
+            // The log has capacity until its last segment is full.
             wait_until("the member reports its full disk", || {
                 fill(&file);
                 self.write_large(others[0]);

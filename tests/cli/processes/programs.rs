@@ -26,13 +26,13 @@ const PAGE: &str = "docs/guides/programs.md";
 const SECTIONS: [&str; 4] = ["Pass a password", "Two backends", "The proxy", "A job"];
 const BACKENDS: [&str; 2] = ["web1", "web2"];
 
-/// Pause between two requests, and between two looks at a condition.
+/// Pause between two requests, and between two checks of a condition.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Shell function that gives commands more time. A write that has timed out may not print the same when it is repeated.
+/// Shell function that gives commands more time. A write that has timed out may not print the same when it is retried.
 const LONG_TIMEOUTS: &str = r#"spinney() { command spinney --timeout 1m --total-timeout 1m "$@"; }"#;
 
-/// A job that does not end by itself and ignores SIGTERM, as does its child. Both have the file `guard` locked, so a
+/// A job that does not exit by itself and ignores SIGTERM, as does its child. Both have the file `guard` locked, so a
 /// second job finds out whether any process of the first is left. It ends with the directory of the test.
 const STUBBORN_JOB: &str = r#"
 trap '' TERM
@@ -126,7 +126,7 @@ impl Host {
         self.services[service].child = Some(shell.launch());
     }
 
-    /// Kills the process `victim`, or else the service's own. The service has to end, and is kept down.
+    /// Kills the process `victim`, or else the service's own. The service has to exit, and is kept down.
     fn kill(&mut self, service: usize, victim: Option<u32>) {
         let child = self.services[service].child.as_mut().unwrap();
         let victim = victim.unwrap_or(child.id()).to_string();
@@ -138,7 +138,7 @@ impl Host {
         self.services[service].child = None;
     }
 
-    /// Waits until `holds`, and restarts the services that end meanwhile. Returns false after the timeout.
+    /// Waits until `holds`, and restarts the services that exit meanwhile. Returns false after the timeout.
     fn comes(&mut self, mut holds: impl FnMut(&Self) -> bool) -> bool {
         becomes_true(|| {
             thread::sleep(PAUSE);
@@ -250,7 +250,7 @@ impl Traffic {
         self.outcomes.lock().unwrap().get(&format!("hello from {backend}\n")).copied().unwrap_or(0)
     }
 
-    /// Waits until the proxy has the backends in its file, and each has answered more requests.
+    /// Waits until the proxy has the backends in its file, and each has served more requests.
     fn wait_for(&self, host: &mut Host, backends: &[&str]) {
         host.wait_until(&format!("proxy.conf has just {backends:?}"), |host| {
             BACKENDS.iter().all(|name| host.read("proxy.conf").contains(name) == backends.contains(name))

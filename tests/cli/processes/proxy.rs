@@ -200,7 +200,7 @@ fn clients_of_several_proxies_share_one_watch() {
     assert_eq!(refused.head.status, 400, "{}", refused.text());
     let metrics = second.call("GET", "/metrics", None).text();
     assert!(metrics.contains("\nspinney_proxy_watches 1\n"), "{metrics}");
-    // One without an index waits for changes after its request.
+    // A client without an index waits for changes after its request.
     let mut late = poll(None);
     set(3);
     assert_eq!(next_key(&mut late).as_deref(), Some("/w/3"));
@@ -209,7 +209,7 @@ fn clients_of_several_proxies_share_one_watch() {
 /// The proxy could go on to serve them from the watch of a client that came earlier.
 #[test]
 #[ignore = "long"]
-fn clients_that_lose_their_rights_cannot_share_a_watch() {
+fn clients_that_lose_their_permissions_cannot_share_a_watch() {
     let server = crate::servers::Server::spinney(&[]);
     let member = address_of(&server);
     let proxy = Proxy::start(&[member], &["--proxy-refresh-interval", "0"]);

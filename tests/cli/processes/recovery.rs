@@ -10,7 +10,7 @@ fn recover(cluster: &Cluster, member: usize, flags: &[&str]) -> (Option<i32>, St
 }
 
 /// Starts three members, writes a key and kills two of them.
-fn without_majority() -> Cluster {
+fn without_quorum() -> Cluster {
     let mut cluster = Cluster::of_three(&[]);
     assert!(cluster.set(0, "/a", "1"));
     wait_until("the remaining member has the key", || cluster.value(2, "/a").is_some());
@@ -25,7 +25,7 @@ fn without_majority() -> Cluster {
 
 #[test]
 fn recover_lists_the_losses_and_the_member_works_again() {
-    let mut cluster = without_majority();
+    let mut cluster = without_quorum();
     let (code, _, err) = recover(&cluster, 2, &["--yes"]);
     assert!(code == Some(1) && err.contains("is in use by another process"), "{err}");
     cluster.kill(2);
@@ -55,7 +55,7 @@ fn recover_lists_the_losses_and_the_member_works_again() {
 
 #[test]
 #[ignore = "long"]
-fn force_new_cluster_is_refused_for_good_if_other_members_answer() {
+fn force_new_cluster_is_refused_for_good_if_other_members_respond() {
     let scratch = crate::support::directory();
     let secret = scratch.path().join("secret");
     std::fs::write(&secret, "a secret of many words").unwrap();

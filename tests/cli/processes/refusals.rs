@@ -17,7 +17,7 @@ fn refused(cluster: &Cluster, at: usize, words: &[&str]) -> (Option<i32>, String
 
 #[test]
 #[ignore = "long"]
-fn a_change_without_a_reachable_majority_is_rejected_at_once() {
+fn a_change_without_a_reachable_quorum_is_rejected_at_once() {
     let mut cluster = Cluster::of_three(STEADY_LEADER);
     let leader = cluster.leader(&[0, 1, 2]);
     let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -45,7 +45,7 @@ fn a_change_without_a_reachable_majority_is_rejected_at_once() {
     assert_eq!(cluster.listed(leader).len(), 3);
     assert!(cluster.set(other, "/a", "1"));
 
-    // The lost member can be removed. Then both remaining members are needed for a majority.
+    // The lost member can be removed. Then both remaining members are needed for a quorum.
     let id = cluster.id(leader, lost);
     wait_until("the lost member is removed", || {
         cluster

@@ -29,7 +29,7 @@ fn assert_exits(cluster: &mut Cluster, member: usize, before: usize, reason: &st
 
 #[test]
 #[ignore = "long"]
-fn a_member_with_an_old_copy_of_its_directory_exits_without_an_old_answer() {
+fn a_member_with_an_old_copy_of_its_directory_exits_without_a_stale_response() {
     let mut cluster = Cluster::of_three(&[]);
     assert!(cluster.set(0, "/a", "1"));
     let leader = cluster.leader(&[0, 1, 2]);
@@ -64,7 +64,7 @@ fn a_member_with_an_old_copy_of_its_directory_exits_without_an_old_answer() {
     assert!(cluster.set(leader, "/a", "2"), "the other members work");
 }
 
-/// Reads a key from a member that starts and ends, until the sender of `has_ended` is dropped. Returns all
+/// Reads a key from a member that starts and exits, until the sender of `has_ended` is dropped. Returns all
 /// responses.
 fn responses(clients: SocketAddr, target: &str, has_ended: &Receiver<()>) -> Vec<String> {
     let mut responses = Vec::new();

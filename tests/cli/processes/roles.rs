@@ -62,7 +62,7 @@ fn roles_show_the_missing_voter_of_a_cluster_without_a_leader() {
 }
 
 #[test]
-fn a_member_reports_its_version_and_the_end_of_the_way_back() {
+fn a_member_reports_its_version_and_when_a_downgrade_becomes_impossible() {
     const NOTE: &str = "going back to Spinney 0.3";
     let mut cluster = Cluster::prepared(1, &[]);
     cluster.bootstrap();

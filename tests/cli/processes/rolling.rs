@@ -55,7 +55,7 @@ fn succeed(cluster: &Cluster, member: usize, words: &[&str]) -> String {
 /// Needs the previous version in `SPINNEY_OLD_PROGRAM`.
 #[test]
 #[ignore = "long"]
-fn an_upgrade_alone_leaves_the_way_back_to_the_previous_version_open() {
+fn an_upgrade_alone_allows_a_downgrade_to_the_previous_version() {
     let Some(old) = std::env::var_os("SPINNEY_OLD_PROGRAM") else {
         eprintln!("skipped: SPINNEY_OLD_PROGRAM names no earlier version");
         return;
@@ -126,12 +126,12 @@ pub(super) fn grant_lease(cluster: &Cluster) {
     });
 }
 
-/// Upgrades the members, goes back to the earlier version, and upgrades them again.
+/// Upgrades the members, downgrades them to the earlier version, and upgrades them again.
 ///
 /// Needs the variable `SPINNEY_OLD_PROGRAM` with the path of an earlier version, as `.ci/run upgrades` sets it.
 #[test]
 #[ignore = "long"]
-fn writes_are_applied_once_during_a_rolling_upgrade_and_the_way_back() {
+fn writes_are_applied_once_during_a_rolling_upgrade_and_downgrade() {
     let Some(old) = std::env::var_os("SPINNEY_OLD_PROGRAM") else {
         eprintln!("skipped: SPINNEY_OLD_PROGRAM names no earlier version");
         return;
@@ -195,13 +195,13 @@ fn the_v3_api_is_served_only_if_all_members_know_it() {
     let cluster = Cluster::of_version(old.as_ref());
     wait_until("a write", || cluster.set(0, "/a", "1"));
     if knows_v3(&old) {
-        v3_stays_on_during_the_upgrade_and_the_way_back(cluster, &old);
+        v3_stays_on_during_the_upgrade_and_downgrade(cluster, &old);
     } else {
-        v3_waits_for_the_last_upgrade_and_ends_the_way_back(cluster, &old);
+        v3_waits_for_the_last_upgrade_and_prevents_a_downgrade(cluster, &old);
     }
 }
 
-fn v3_stays_on_during_the_upgrade_and_the_way_back(mut cluster: Cluster, old: &OsStr) {
+fn v3_stays_on_during_the_upgrade_and_downgrade(mut cluster: Cluster, old: &OsStr) {
     wait_until("the new cluster has enabled v3", || has_key(&cluster, 0));
     for program in [None, Some(PathBuf::from(old))] {
         for member in 0..3 {
@@ -213,7 +213,7 @@ fn v3_stays_on_during_the_upgrade_and_the_way_back(mut cluster: Cluster, old: &O
             wait_until("all members serve v3", || (0..3).all(|member| has_key(&cluster, member)));
 
             // Beside a member of 0.3, a lease must not enable grace periods. That member would stop at the
-            // command, and the way back would be closed.
+            // command, and a downgrade would be impossible.
             if program.is_none() && member < 2 {
                 grant_lease(&cluster);
             }
@@ -221,7 +221,7 @@ fn v3_stays_on_during_the_upgrade_and_the_way_back(mut cluster: Cluster, old: &O
     }
 }
 
-fn v3_waits_for_the_last_upgrade_and_ends_the_way_back(mut cluster: Cluster, old: &OsStr) {
+fn v3_waits_for_the_last_upgrade_and_prevents_a_downgrade(mut cluster: Cluster, old: &OsStr) {
     for member in 0..3 {
         assert!(!has_key(&cluster, 0), "v3 is served beside a member of an earlier version");
         cluster.stop(member);

@@ -37,7 +37,7 @@ fn a_directory_of_another_member_is_refused() {
 
 #[test]
 #[ignore = "long"]
-fn a_member_without_a_majority_does_not_log_that_it_serves_clients() {
+fn a_member_without_a_quorum_does_not_log_that_it_serves_clients() {
     const SERVES: &str = "serves clients on http://";
     let mut cluster = Cluster::of_three(&[]);
     assert!(cluster.set(0, "/a", "1"));
@@ -79,7 +79,7 @@ fn response_of(mut connection: TcpStream) -> String {
 
 #[test]
 #[ignore = "long"]
-fn a_member_without_a_majority_answers_monitoring_and_lets_clients_wait() {
+fn a_member_without_a_quorum_responds_to_monitoring_and_lets_clients_wait() {
     let mut cluster = Cluster::of_three(&[]);
     cluster.kill(0);
     wait_until("the others write", || cluster.set(1, "/a", "newer"));
@@ -107,7 +107,7 @@ fn a_member_without_a_majority_answers_monitoring_and_lets_clients_wait() {
 }
 
 #[test]
-fn monitoring_gets_answers_before_the_store_is_open() {
+fn monitoring_gets_responses_before_the_store_is_open() {
     // The member waits for its secret, as it would for a large directory.
     let scratch = directory();
     let secret = scratch.path().join("secret");

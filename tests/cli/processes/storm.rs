@@ -25,11 +25,11 @@ const WRITERS: usize = 3;
 /// Number of clients that use registers.
 const REGISTER_CLIENTS: usize = 3;
 
-/// Number of damaged messages for one fault.
-const DAMAGED_MESSAGES: usize = 25;
+/// Number of corrupted messages for one fault.
+const CORRUPTED_MESSAGES: usize = 25;
 
-/// Pause between two damaged messages.
-const DAMAGE_PAUSE: Duration = Duration::from_millis(15);
+/// Pause between two corrupted messages.
+const CORRUPTION_PAUSE: Duration = Duration::from_millis(15);
 
 /// Fault of processes or connections. Most affect the leader.
 #[derive(Clone, Copy, Debug)]
@@ -129,7 +129,7 @@ fn three_members_with_a_secret_lose_no_write_under_faults(faults: usize) {
 
 quick_and_long!(three_members_with_a_secret_lose_no_write_under_faults, 1, usize::MAX);
 
-/// Causes a fault, checks that a majority continues, and ends the fault.
+/// Causes a fault, checks that a quorum continues, and ends the fault.
 fn inject(cluster: &mut Cluster, load: &Load, fault: Fault, random: &mut Random) {
     let all: Vec<usize> = (0..cluster.members.len()).collect();
     let leader = cluster.leader(&all);
@@ -196,14 +196,14 @@ fn inject(cluster: &mut Cluster, load: &Load, fault: Fault, random: &mut Random)
         }
         Fault::Truncate | Fault::Corrupt => {
             let links: Vec<_> = cluster.links().each(&all, &all).collect();
-            for _ in 0..DAMAGED_MESSAGES {
+            for _ in 0..CORRUPTED_MESSAGES {
                 let link = random.pick(&links);
                 if matches!(fault, Fault::Truncate) {
                     link.truncate_next()
                 } else {
                     link.corrupt_next()
                 }
-                thread::sleep(DAMAGE_PAUSE);
+                thread::sleep(CORRUPTION_PAUSE);
             }
             goes_on("during");
             wait_until("damaged connections are replaced", || cluster.links().connection_count() > passed);

@@ -39,7 +39,7 @@ fn servers_replace_each_other_and_the_cluster_stays_healthy() {
     assert!(cluster.said(2).contains("member n3 has left the cluster"), "{}", cluster.said(2));
     wait_until("clients see the live members", || names(&cluster, 3) == ["n4", "n5", "n6"]);
     wait_until("health", || cluster_health(&cluster, &[3, 4, 5]).0 == Some(0));
-    // With its old directory, it joins anew.
+    // With its old directory, the member joins again.
     cluster.start(2, "existing");
     wait_until("it stands by", || names(&cluster, 3) == ["n4", "n5", "n6", "n3"]);
     wait_until("its log", || {

@@ -341,7 +341,7 @@ fn an_unreachable_empty_older_or_foreign_store_is_refused() {
 }
 
 #[test]
-fn a_user_needs_rights_only_for_the_keys_of_the_template() {
+fn a_user_needs_permissions_only_for_the_keys_of_the_template() {
     let server = Server::spinney(&[]);
     good(&server, &["set", "/teams/oak/port", "80"]);
     server.enable_authentication("oak", "/teams/oak/*");
@@ -484,14 +484,14 @@ fn the_number_of_connections_does_not_grow_with_the_keys() {
     site.url = format!("http://{}", healthy.address());
     assert_eq!(site.text(template), "x".repeat(20));
 
-    // One connection finds the keys, and one mirrors them. On a busy machine, a slow attempt may be repeated.
+    // One connection finds the keys, and one mirrors them. On a busy machine, a slow attempt may be retried.
     assert!(healthy.connection_count() <= 6, "{} connections", healthy.connection_count());
 }
 
 #[test]
 fn a_frozen_member_is_not_tried_again_for_each_new_key() {
     let (store, _server, mut site) = start("{{ get('/ports/' ~ get('/app/port'), get('/app/port')) }}");
-    // Like a frozen process, this listener lets the kernel complete connections, and never answers.
+    // Like a frozen process, this listener lets the kernel complete connections, and never responds.
     let frozen = TcpListener::bind("127.0.0.1:0").unwrap();
     site.url = format!("http://{},{}", frozen.local_addr().unwrap(), site.url);
     let _watching = site.watch(&["--quiet-for", "0s"]);
@@ -529,7 +529,7 @@ fn a_failing_reload_backs_off_but_new_content_is_reloaded() {
     }
     site.wait_for("reloads", "port 86");
 
-    // An update that changes no file does not cut the pause short.
+    // An update that changes no file does not cut the backoff short.
     store.delete("/app/port").unwrap();
     site.wait_for("log", "key not found");
     store.set("/app/port", 99).unwrap();

@@ -1,4 +1,4 @@
-//! Certificates of a proxy, and the rights that those of its clients give.
+//! Certificates of a proxy, and the permissions that its clients' certificates grant.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
@@ -62,7 +62,7 @@ fn a_page_of_another_site_is_a_guest_in_a_shared_watch() {
     {
         assert_eq!([status(&server.url, headers), status(&proxy.url, headers)], [expected; 2], "{headers}");
     }
-    // A guest cannot remove the header that makes it one.
+    // A guest cannot remove the header that marks it as a guest.
     let proxy = Proxy::start(&authority, &server.url, &OF_ROOT);
     assert_eq!(status(&proxy.url, "Connection: X-Spinney-User\r\n"), "401");
 }

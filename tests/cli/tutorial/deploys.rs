@@ -24,7 +24,7 @@ fn wait_until_up(shell: &mut Shell, n: u16) {
     shell.expect(&format!("grep 'is up' web-{n}.log"), &format!("web-{n} is up"));
 }
 
-/// Kills a replica, and waits until it has ended. The shell's message about that is discarded.
+/// Kills a replica, and waits until it has exited. The shell's message about that is discarded.
 fn kill(shell: &mut Shell, n: u16) {
     shell.run(&format!("kill -9 $web{n} && ! wait $web{n} 2> /dev/null"));
 }
@@ -35,7 +35,7 @@ fn talk_to(shell: &mut Shell, n: u16) {
 }
 
 /// Checks that exactly these replicas are registered, that the job runs, and that each replica has both a new edit
-/// and the earlier edit of `workers`. That would fail if they had formed two clusters.
+/// and the earlier edit of `workers`. The check would fail after a split brain.
 fn assert_is_one_service(shell: &mut Shell, replicas: [u16; 3]) {
     shell.expect("spinney ls --sort /services", &replicas.map(|n| format!("/services/web-{n}\n")).concat());
 

@@ -55,7 +55,7 @@ fn one_process_applies_an_edit_and_refuses_a_typo() {
 }
 
 #[test]
-fn an_open_request_is_answered_after_sigterm() {
+fn an_open_request_is_served_after_sigterm() {
     let Some(mut shell) = start_shell() else { return };
     shell.follow("docs/tutorial.md", STEPS[0]);
     shell.expect("spinney ls /services", "/services/web-1");
@@ -64,7 +64,7 @@ fn an_open_request_is_answered_after_sigterm() {
         stream.write_all(b"you\n").unwrap();
         assert_eq!(read_to_string(stream).unwrap(), "Welcome, you\n");
     };
-    // The service accepts connections in order, so the answer to the second one proves that it has the first.
+    // The service accepts connections in order, so the response to the second one proves that it has the first.
     let [open, second] = [(); 2].map(|()| TcpStream::connect(address.trim()).unwrap());
     greet(second);
 

@@ -88,7 +88,7 @@ fn keys_users_and_a_watching_client_move_from_etcd_as_described() {
     etcd.kill_and_wait();
     shell.follow(PAGE, "v3, step 4: switch");
 
-    // No watcher misses a change in silence.
+    // No watcher silently misses a change.
     shell.expect("grep -o -m 1 /app/port controller.log", "/app/port");
     let resume = format!("{AS_ANNA} watch /app/port --rev $((SEEN + 1))");
     shell.expect(&format!("{resume} 2>&1 | grep -o -m 1 compacted"), "compacted");

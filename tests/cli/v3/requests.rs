@@ -1,7 +1,7 @@
 //! Random requests of etcd's v3 API, with odd keys of every kind.
 //!
 //! A comment marks each request that is left out because `docs/reference/etcd-differences.md` lists it as a difference,
-//! or because etcd's own answer is not determined.
+//! or because etcd's own response is not determined.
 
 use serde_json::{Value, json};
 
@@ -62,7 +62,7 @@ pub(super) struct Requests {
     leader: Option<Value>,
 }
 
-/// Place of an operation, which limits its fields.
+/// Position of an operation, which limits its fields.
 #[derive(Clone, Copy, PartialEq)]
 enum Place {
     Alone,

@@ -1,4 +1,4 @@
-//! Commands report whether replicas have applied an edit of their settings, and `--verify` takes a refused edit back.
+//! Commands report whether replicas have applied an edit of their settings, and `--verify` reverts a refused edit.
 
 mod faults;
 mod taking_back;
@@ -77,7 +77,7 @@ impl Fleet {
             .unwrap()
     }
 
-    /// Returns the program, with this server's URL in its environment.
+    /// Returns the CLI, with this server's URL in its environment.
     fn program(&self) -> Command {
         let mut program = spinney();
         program.env("ETCDCTL_ENDPOINTS", &self.url);

@@ -1,4 +1,4 @@
-//! The edits that `--verify` takes back, and those that it leaves in the store.
+//! The edits that `--verify` reverts, and those that it leaves in the store.
 
 use std::collections::BTreeMap;
 use std::fs;

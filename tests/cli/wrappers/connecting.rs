@@ -122,7 +122,7 @@ fn a_service_outlasts_a_cluster_that_loses_its_data_and_keeps_its_variables() {
 }
 
 #[test]
-fn a_wrapper_that_loses_its_rights_says_so_and_keeps_its_command() {
+fn a_wrapper_that_loses_its_permissions_says_so_and_keeps_its_command() {
     let site = Site::new();
     site.script("job", "echo up > log; await done; exit 3");
     let mut job = site.start("spinney register /web/1 h:80 --ttl 600 -- sh job");

@@ -1,4 +1,4 @@
-//! The processes of a command end before the next holder starts, whatever happens to the wrapper.
+//! The processes of a command exit before the next holder starts, whatever happens to the wrapper.
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -136,7 +136,7 @@ fn wait_for_all_lets_background_work_and_daemons_finish() {
     assert_eq!((job.code(), site.read("log").as_str()), (Some(0), "done\ndone\n"));
 }
 
-/// Only root can start a process of another user. The simulated machine of the unit tests needs no rights.
+/// Only root can start a process of another user. The simulated machine of the unit tests needs no privileges.
 #[test]
 fn the_lock_is_kept_for_a_process_that_may_not_be_signalled() {
     let site = Site::new();

@@ -71,7 +71,7 @@ fn a_file_that_is_no_cache_is_reported_and_kept() {
 fn a_waiting_lock_outlasts_a_wiped_cluster_and_continues_when_the_data_is_back() {
     let mut site = restartable_site();
     let holder = site.store.lock("/job").ttl(LONG).acquire().wait().unwrap();
-    // If the kill loses the answer to its write, the waiter spends one timeout before it tries again.
+    // If the kill loses the response to its write, the waiter spends one timeout before it tries again.
     let mut waiter = site.start("spinney lock /job --ttl 8 --total-timeout 20s -- touch ran");
     site.wait_for_contenders(2);
 

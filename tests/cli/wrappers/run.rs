@@ -190,7 +190,7 @@ fn signals_are_forwarded_while_a_question_about_a_new_key_is_unanswered() {
     let job = site.start("spinney run --total-timeout 5m --env /app --on-change restart -- sh job");
     site.wait_for("log", "start");
 
-    // The wrapper is frozen during the write, so that it sees the key only when the server cannot answer.
+    // The wrapper is frozen during the write, so that it sees the key only when the server cannot respond.
     job.signal(Signal::STOP);
     assert_eq!(site.run("spinney set --ttl 600 /app/token t").0, 0);
     wait_until("the key is sent to mirrors", || site.store.get("/app/token").is_ok());

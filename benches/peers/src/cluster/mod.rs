@@ -1,5 +1,5 @@
 //! Benchmark of three members. Spinney is compared with a store that uses the Raft core of raft-rs, and with
-//! a log that is replicated over TCP and synced by a majority, without Raft.
+//! a log that is replicated over TCP and fsynced by a quorum, without Raft.
 //!
 //! ```text
 //!   cargo run --release -- cluster                    a minute
@@ -13,7 +13,7 @@
 //! contestant runs for a short time while the others are idle, and the order rotates.
 //!
 //! The table has medians over the rounds; `ratio` is Spinney's rate divided by the contestant's, round by
-//! round. `rounds` is the spread of the rounds. `cpu` and `switches` are the processor time and the thread switches
+//! round. `rounds` is the spread of the rounds. `cpu` and `switches` are the CPU time and the context switches
 //! of the whole machine per write, so no other program should run.
 //!
 //! [`raft_rs`] describes the store around raft-rs, and why the comparison is fair. `with tree` is raft-rs with
@@ -125,7 +125,7 @@ pub fn compare(arguments: &[String]) -> Result<()> {
     with_tree.close()
 }
 
-/// Returns the result of `run`, and the processor time in microseconds and the thread switches for each unit of it.
+/// Returns the result of `run`, and the CPU time in microseconds and the context switches for each unit of it.
 fn measure(run: impl FnOnce() -> Result<f64>) -> Result<[f64; 3]> {
     let (began, before) = (Instant::now(), Usage::now()?);
     let per_second = run()?;

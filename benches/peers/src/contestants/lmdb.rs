@@ -1,5 +1,5 @@
 //! LMDB with the crate `heed`. Durable writes use the default options. Others use `MDB_NOSYNC` with
-//! `MDB_WRITEMAP`, the fastest mode that survives the end of the process.
+//! `MDB_WRITEMAP`, the fastest mode that survives a process crash.
 //!
 //! Each read is a read transaction of its own, because only a new one sees the latest write. This is cheap,
 //! as the reader's slot is in thread-local storage by default.

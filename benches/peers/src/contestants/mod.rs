@@ -22,7 +22,7 @@ pub enum Sync {
     /// Each write waits for the device.
     Each,
     /// No write waits for the device. If the contestant has the choice, the operating system has the data
-    /// when a write returns, so that it survives the end of the process.
+    /// when a write returns, so that it survives a process crash.
     Never,
 }
 

@@ -31,7 +31,7 @@ impl Raw {
     pub fn open(directory: &Path, sync: Sync) -> Result<Self> {
         let (log, keys) = (directory.join("log"), directory.join("keys"));
         if !log.exists() {
-            // Small writes avoid large folios in the page cache. With those, each sync would write back a
+            // Small writes avoid large folios in the page cache. With those, each fsync would write back a
             // whole folio.
             let mut file = File::create(&log)?;
             for _ in 0..LOG_BYTES / 4096 {

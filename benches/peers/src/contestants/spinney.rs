@@ -1,5 +1,5 @@
 //! Spinney with default options. Durable writes use `Durability::Disk`. Others use `Durability::Process`,
-//! which survives the end of the process.
+//! which survives a process crash.
 
 use std::collections::VecDeque;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Rolling deploys of a service whose settings change their type, beside a writer that makes typos.
 //!
 //! Each replica is a process, either a member or a mirror. The tests check two promises: a replica never silently starts
-//! behind the others, and the writer learns at once whether an edit has taken effect. To make an old state visible, the
+//! behind the others, and the writer learns at once whether an edit has taken effect. To make a stale state visible, the
 //! writer keeps giving `/app/database` new values.
 //!
 //! `changes` follows docs/guides/settings-changes.md, and `mixed_versions` adds replicas and servers of 0.3 or 0.4. This file contains
@@ -93,7 +93,7 @@ fn correct_typo(deployment: &Deployment) {
     deployment.wait_for_value("workers", 20);
 }
 
-/// Checks that `--verify` takes a typo back. All replicas must be running.
+/// Checks that `--verify` reverts a typo. All replicas must be running.
 fn assert_typo_is_taken_back(deployment: &Deployment) {
     let writer = deployment.writer();
     let expected = [TYPO_REASON, "taken back, because 3 of 3 replicas refused it"];
@@ -109,7 +109,7 @@ fn assert_started(reply: Reply, database: &str, refused_key: Option<&str>) {
     assert_eq!(state.refused_key.as_deref(), refused_key);
 }
 
-/// Checks that a start has failed with an error that names the key and the way out.
+/// Checks that a start has failed with an error that names the key and the remedy.
 #[track_caller]
 fn assert_failed(reply: Reply, bad_key: &str) {
     assert_contains(

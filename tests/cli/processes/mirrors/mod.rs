@@ -19,7 +19,7 @@ use replica::{App, Options, Replica, connector, patiently};
 /// Number of replicas that stay.
 const FEW: usize = 3;
 
-/// Interval between the turns of all replicas together. So the load does not rise with their number.
+/// Interval between the iterations of all replicas together. So the load does not rise with their number.
 const TURN_INTERVAL_MS: u64 = 15;
 
 /// Minimum number of jobs while all replicas run.

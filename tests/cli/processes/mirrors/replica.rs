@@ -28,7 +28,7 @@ const JOB: Duration = Duration::from_millis(40);
 pub(super) struct App {
     /// Number of the edit.
     pub(super) edit: u64,
-    /// Pause of each replica between its turns.
+    /// Pause of each replica between its iterations.
     pub(super) pause_ms: u64,
     /// Whether the replicas that will be killed keep the lock until then.
     pub(super) jobs_hang: bool,
@@ -63,12 +63,12 @@ impl Replica {
         if self.options.is_killed { self.child.kill().unwrap() } else { drop(self.child.stdin.take()) }
     }
 
-    /// Whether the process has ended.
+    /// Whether the process has exited.
     pub(super) fn has_ended(&mut self) -> bool {
         self.child.try_wait().unwrap().is_some()
     }
 
-    /// Whether the process has ended with an error of its own.
+    /// Whether the process has exited with an error of its own.
     pub(super) fn has_failed(&mut self) -> bool {
         self.child.try_wait().unwrap().and_then(|status| status.code()).is_some_and(|code| code != 0)
     }
@@ -79,7 +79,7 @@ pub(super) fn connector(urls: &[String]) -> Connector {
     Store::connector(urls).mirror("/app").request_timeout(Duration::from_secs(20))
 }
 
-/// Repeats `call` while the cluster is unavailable, a few times.
+/// Retries `call` while the cluster is unavailable, a few times.
 pub(super) fn patiently<T>(call: impl Fn() -> Result<T, Error>) -> T {
     (0..5).find_map(|_| unless_overloaded(call())).expect("the cluster stays unavailable")
 }

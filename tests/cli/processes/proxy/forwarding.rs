@@ -91,7 +91,7 @@ fn headers_that_connection_names_end_at_the_proxy() {
     let (mut stream, lines) = accept(&member);
     let mut names: Vec<_> = lines[1..].iter().map(|line| line.split(':').next().unwrap()).collect();
     names.sort_unstable();
-    // Without `X-Spinney-User`, the client would have the rights of the proxy's certificate.
+    // Without `X-Spinney-User`, the client would have the permissions of the proxy's certificate.
     assert_eq!(names, ["Host", "Via", "X-End", "X-Spinney-User"]);
 
     let response =
@@ -122,7 +122,7 @@ fn a_write_moves_on_from_a_member_that_sheds_its_clients() {
 /// Otherwise, a flood of wrong passwords would suspend all members.
 #[test]
 #[ignore = "long"]
-fn a_slow_request_suspends_no_member_that_answers_others() {
+fn a_slow_request_suspends_no_member_that_responds_to_others() {
     let member = TcpListener::bind("127.0.0.1:0").unwrap();
     let flags =
         ["--proxy-refresh-interval", "0", "--proxy-dial-timeout", "30000", "--proxy-failure-wait", "600000"];

@@ -76,7 +76,7 @@ fn an_upgrade_goes_to_the_next_member_too_while_one_is_slow() {
 }
 
 #[test]
-fn a_mirror_has_the_rights_of_its_own_user() {
+fn a_mirror_has_the_permissions_of_its_own_user() {
     let server = Server::spinney(&HIDDEN);
     server.request("PUT", "/v2/keys/app/a", "value=1");
     server.enable_authentication("reader", "/app*");

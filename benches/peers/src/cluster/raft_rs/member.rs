@@ -220,7 +220,7 @@ impl Member {
         self.compact()
     }
 
-    /// Writes and syncs all entries at once. A commit index without entries is written with the next ones, as
+    /// Writes and fsyncs all entries at once. A commit index without entries is written with the next ones, as
     /// it may be lost.
     fn persist(&mut self, entries: &[Entry], state: Option<&HardState>, must_sync: bool) -> Result<()> {
         if let Some(state) = state {

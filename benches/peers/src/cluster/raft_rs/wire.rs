@@ -22,7 +22,7 @@ pub(super) fn encode(message: &Message, outgoing: &mut Vec<u8>) -> Result<()> {
     Ok(())
 }
 
-/// Reads messages into `inbox` until the connection ends. All messages that have arrived are added at once.
+/// Reads messages into `inbox` until the connection closes. All messages that have arrived are added at once.
 pub(super) fn read(stream: TcpStream, inbox: &Inbox) -> Result<()> {
     let mut reader = BufReader::with_capacity(BUFFER_BYTES, stream);
     let (mut length, mut messages) = ([0; LENGTH_BYTES], Vec::new());

@@ -12,7 +12,7 @@ use crate::support::launcher::{Launch as _, Process};
 use crate::support::run::Run as _;
 use crate::support::wait_until;
 
-/// A member of another cluster, whose initial members include the address of n1. It is killed when it is
+/// A member of a foreign cluster, whose initial members include the address of n1. It is killed when it is
 /// dropped.
 struct ForeignMember {
     _process: Process,
@@ -23,10 +23,15 @@ impl ForeignMember {
     fn start(cluster: &Cluster, flags: &[&str]) -> Self {
         let own = crate::support::directory();
         let free = free_address(&unique_host());
-        let founders = format!("n1={},n9={}", url(cluster.members[0].peers), url(free));
+        let initial_members = format!("n1={},n9={}", url(cluster.members[0].peers), url(free));
         let mut command = spinney();
         command.args(["serve", "--name", "n9", "--listen-client-urls", "http://127.0.0.1:0", "--data-dir"]);
-        command.arg(own.path()).args(["--initial-cluster", &founders, "--listen-peer-urls", &url(free)]);
+        command.arg(own.path()).args([
+            "--initial-cluster",
+            &initial_members,
+            "--listen-peer-urls",
+            &url(free),
+        ]);
         let child = command.args(flags).stdin(Stdio::null()).stderr(Stdio::null()).launch();
         Self { _process: child, _directory: own }
     }
@@ -117,7 +122,7 @@ fn members_with_different_tokens_reject_each_other() {
     let id = ids(&cluster.said(0));
     assert!((1..3).all(|member| ids(&cluster.said(member)) == id));
 
-    // The other cluster has the same initial members and addresses, but another token.
+    // The foreign cluster has the same initial members and addresses, but another token.
     let mut other = Cluster::of_three(&[]);
     let before = ids(&other.said(0));
     other.kill(0);

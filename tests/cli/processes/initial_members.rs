@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::cluster::Cluster;
-use super::strangers::rejected_connections;
+use super::rejected_connections::rejected_connections;
 use crate::support::wait_until;
 
 #[test]
@@ -95,7 +95,7 @@ fn a_single_initial_member_that_lost_its_disk_forms_another_cluster() {
     cluster.members.push(other);
     assert_eq!(cluster.value(0, "/a?quorum=true"), None, "the new cluster is empty");
     assert_ne!(cluster_id(&cluster, 0), cluster_id(&cluster, 1));
-    // The other member is not part of the new cluster, and has no majority alone.
+    // The other member is not part of the new cluster, and has no quorum alone.
     wait_until("its connections are rejected", || rejected_connections(&cluster, 0) > 0);
     assert!(!cluster.set(1, "/a", "2"));
     assert_eq!(cluster.value(1, "/a").as_deref(), Some("1"));
