@@ -1,4 +1,4 @@
-//! Edits in a cluster: their authors, and that all members have the same.
+//! Edits in a cluster: their authors, and that all members have the same edits.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ fn edits(store: &Store) -> Vec<Edit> {
     store.edits("/app").wait().unwrap()
 }
 
-/// Repeats a write until it has a result. Only one try can create the key.
+/// Retries a write until it has a result. Only one attempt can create the key.
 fn write(store: &Store, key: &str, note: &str) {
     wait_until("the write succeeds", || {
         store.txn().check(key).absent().set(key, 1).note(note).commit().is_ok()

@@ -74,7 +74,7 @@ fn isolated_members_reach_only_each_other() {
 }
 
 #[test]
-fn syncs_of_a_slow_disk_take_longer_also_after_a_restart() {
+fn fsyncs_of_a_slow_disk_take_longer_also_after_a_restart() {
     const DELAY: Duration = Duration::from_millis(100);
     let cluster = start_cluster(1, |builder| builder);
     let write = || {
@@ -99,7 +99,7 @@ fn a_follower_that_never_stops_syncing_still_forwards_its_own_writes() {
     make_leader(&leader);
     cluster.slow_disk(1, Duration::from_millis(60));
 
-    // The other two members commit so many entries that each sync of the follower finds new ones.
+    // The other two members commit so many entries that each fsync of the follower finds new ones.
     let write_batch = || {
         let writes: Vec<_> = (0..64).map(|number| leader.put("/load").value(number).submit()).collect();
         for write in writes {
@@ -111,7 +111,7 @@ fn a_follower_that_never_stops_syncing_still_forwards_its_own_writes() {
         follower.get("/load").is_ok()
     });
 
-    // A gap between two syncs occurs by chance every few seconds, so a single write would prove nothing.
+    // A gap between two fsyncs occurs by chance every few seconds, so a single write would prove nothing.
     let mut writes = vec![follower.put("/own/1").submit()];
     wait_until("the follower's writes arrive, one after the other", || {
         write_batch();

@@ -1,5 +1,5 @@
 //! Bootstrap: initial members with empty directories, that are opened together, late, with other options, or
-//! after a loss of the disk.
+//! after a disk loss.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -137,7 +137,7 @@ fn an_initial_member_refuses_other_options_after_its_cluster_has_started() {
     assert_eq!(cluster_of(&store), cluster);
     assert!(store.cluster().unwrap().bootstrap_waiting_for().is_empty(), "the cluster has started");
     drop(store);
-    // With two initial members, it would be in a majority that the cluster does not know.
+    // With two initial members, the member would be in a quorum that the cluster does not know.
     assert_eq!(refused(initial_member(first, &peers[..2], 0)), "dir");
     assert_eq!(refused(crate::support::small_builder().dir(second)), "listen");
     let (name, address) = peers[0].clone();
@@ -176,7 +176,7 @@ fn an_initial_member_stays_in_the_cluster_that_it_has_learned_of() {
 
 #[test]
 #[ignore = "long"]
-fn one_that_was_emptied_is_heard_by_those_who_knew_its_earlier_lives() {
+fn a_wiped_member_is_accepted_by_peers_that_knew_its_earlier_boots() {
     let members = prepare(3);
     let (first, second) = (members.open(0), members.open(1));
     wait_until("two of three start the cluster", || first.set("/a", "1").is_ok());
@@ -234,7 +234,7 @@ fn bootstrap_waits_a_while_for_a_member_that_was_running() {
 }
 
 #[test]
-fn one_that_is_taken_for_another_does_not_speak_for_it() {
+fn a_member_that_is_mistaken_for_another_does_not_respond_for_it() {
     let (directories, mut peers) = ([(); 3].map(|()| directory()), initial_members(3));
     let places: Vec<SocketAddr> = peers.iter().map(|(_, address)| address.parse().unwrap()).collect();
     let proxy = Proxy::start(places[2]);
@@ -259,7 +259,7 @@ fn one_that_is_taken_for_another_does_not_speak_for_it() {
 }
 
 #[test]
-fn bootstrap_asks_a_member_at_its_new_address() {
+fn bootstrap_probes_a_member_at_its_new_address() {
     let members = prepare(3);
     let (first, second) = (members.open(0), members.open(1));
     wait_until("two of three start the cluster", || first.set("/a", "1").is_ok());

@@ -1,4 +1,4 @@
-//! One process becomes three replicas: they end in one cluster, or refuse to serve as two.
+//! One process becomes three replicas: they form one cluster, or refuse to serve with a split brain.
 
 use std::thread;
 use std::time::Duration;
@@ -17,7 +17,7 @@ fn after_one_process() -> MemberBuilders {
     members
 }
 
-/// Starts the second and the third member, which begin a cluster without the first.
+/// Starts the second and the third member, which bootstrap a cluster without the first.
 fn begin_without_first(members: &MemberBuilders) -> [Store; 2] {
     let others = [1, 2].map(|n| members.open(n));
     wait_until("two of three begin a cluster", || others.iter().all(|store| store.set("/b", 1).is_ok()));
@@ -60,7 +60,7 @@ fn a_former_single_process_does_not_open_beside_a_cluster_of_its_peers() {
     assert_refused(members.builder(0));
     wait_until("the others continue", || others[0].set("/b", 2).is_ok());
 
-    // The way out that the error names.
+    // Apply the remedy that the error names.
     drop(others);
     let first = members.open(0);
     let joined = [1, 2].map(|n| {
@@ -89,7 +89,7 @@ fn a_former_single_process_does_not_ignore_the_cluster_that_it_should_join() {
 
 #[test]
 #[ignore = "long"]
-fn a_former_single_process_does_not_stop_a_member_that_waits_for_its_majority() {
+fn a_former_single_process_does_not_stop_a_member_that_waits_for_its_quorum() {
     let members = after_one_process();
     let [second, third] = begin_without_first(&members);
     drop(third);
@@ -121,7 +121,7 @@ fn a_replica_that_must_rejoin_is_told_at_its_next_open() {
     wait_until("the second member learns of the first", || second.cluster().unwrap().must_rejoin());
     drop(second);
     assert!(matches!(members.builder(1).open(), Err(Error::Forgotten { .. })));
-    // It needs no empty directory to join.
+    // The member needs no empty directory to join.
     assert!(members.builder(1).wait_for_peers(LONG).open().unwrap().get("/app/a").is_ok());
 }
 

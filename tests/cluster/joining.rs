@@ -31,7 +31,7 @@ fn count(store: &Store) -> usize {
 
 #[test]
 #[ignore = "long"]
-fn the_leader_protects_a_running_member_that_the_asked_one_does_not_reach() {
+fn the_leader_protects_a_running_member_that_the_contacted_one_does_not_reach() {
     // With this election timeout, the leader stays, and a busy machine does not make a member look silent.
     let cluster = start_cluster(3, |builder| {
         with_small_sizes(builder).election_timeout(Duration::from_secs(3), Duration::from_secs(4))
@@ -62,7 +62,7 @@ fn a_request_that_its_server_has_given_up_replaces_no_member() {
     let copy = member(root.path(), "n2").dir(root.path().join("copy")).learner().join(address(&first));
     refusal(&copy.request_timeout(Duration::from_millis(200)));
     drop(second);
-    // For so long, a member keeps a request whose name is in use.
+    // This is how long a member keeps a request whose name is in use.
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!(ids(), before);
 }
@@ -135,7 +135,7 @@ fn resident_megabytes() -> u64 {
 #[cfg(target_os = "linux")]
 #[test]
 #[ignore = "long"]
-fn learners_that_have_ended_cost_little_and_nothing_after_their_removal() {
+fn learners_that_have_exited_cost_little_and_nothing_after_their_removal() {
     if !in_own_process() {
         return;
     }

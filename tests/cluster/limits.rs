@@ -116,7 +116,7 @@ fn writes_keep_their_order_beside_changes_of_members_without_a_leader() {
 }
 
 #[test]
-fn a_timeout_without_end_serves_all_requests() {
+fn a_timeout_without_limit_serves_all_requests() {
     let cluster = start_cluster(1, |builder| builder.request_timeout(Duration::MAX));
     let store = cluster.store(0);
     let _guard = store.guard("/guarded", |_| Ok(())).wait().unwrap();
@@ -132,7 +132,7 @@ fn a_timeout_without_end_serves_all_requests() {
 }
 
 #[test]
-fn a_heartbeat_or_election_timeout_without_end_is_refused() {
+fn a_heartbeat_or_election_timeout_without_limit_is_refused() {
     let configurations: [fn(Builder) -> Builder; 3] = [
         |builder| builder.heartbeat(Duration::MAX),
         |builder| builder.election_timeout(SECOND, Duration::MAX),

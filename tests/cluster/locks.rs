@@ -36,7 +36,7 @@ fn all_members_take_turns_while_the_leadership_moves(rounds: usize) {
                     assert!(last_token.swap(token, Ordering::SeqCst) < token, "the token must rise");
                     if round % 5 == 2 {
                         let cluster = store.cluster().unwrap();
-                        // The others may not be ready for it.
+                        // The others may not be ready for the transfer.
                         let _ = cluster.transfer(Some(cluster.member_id()));
                     }
                     assert!(lock.is_held());
@@ -119,7 +119,7 @@ fn a_removed_member_learns_that_its_lock_has_ended() {
 
 #[test]
 #[ignore = "long"]
-fn a_registered_key_returns_after_its_member_was_cut_off() {
+fn a_registered_key_returns_after_its_member_was_partitioned() {
     let (cluster, stores) = start_three();
     let here = stores[0].register("/web/1", "10.0.0.1:80", TTL).wait().unwrap();
     cluster.isolate(&[0]);
@@ -132,7 +132,7 @@ fn a_registered_key_returns_after_its_member_was_cut_off() {
 
 #[test]
 #[ignore = "long"]
-fn a_holder_without_a_majority_learns_of_its_loss_before_the_next_one_holds_the_lock() {
+fn a_holder_without_a_quorum_learns_of_its_loss_before_the_next_one_holds_the_lock() {
     // The holder learns of its loss a tenth of the TTL early, which has to outlast a pause of a busy machine.
     const TTL: Duration = Duration::from_secs(10);
     let (cluster, stores) = start_three();
@@ -176,7 +176,7 @@ fn frozen_and_killed_holders_are_replaced_and_fenced() {
         let lock = acquire(next);
         assert!(lock.token() > held.token());
         write(next, &lock).unwrap();
-        // The frozen member knows nothing of its loss, until it goes on.
+        // The frozen member knows nothing of its loss until it resumes.
         assert_eq!(held.is_held(), clocks_stop, "without its clocks, it cannot know that the TTL has ended");
         wait_until("the member has caught up", || stores[holder].get_latest("/work").is_ok());
         let late = write(holder, &held);
@@ -247,7 +247,7 @@ fn hold(store: &Store, key: &str, name: &str) {
             "/leader" => store.election(key).ttl(TTL).campaign(name),
             _ => store.lock(key).ttl(TTL).value(name).acquire(),
         };
-        // A contender that was frozen has lost its place.
+        // A contender that was frozen has lost its position in the queue.
         let Ok(lock) = call.wait() else {
             thread::sleep(PAUSE);
             continue;

@@ -1,7 +1,7 @@
 //! Several members in this process, over real sockets: replication, membership changes, bootstrap, recovery,
 //! and faults of disks, clocks and links.
 //!
-//! A test belongs here if it needs more than one member, or the network between members, and no program of
+//! A test belongs here if it needs more than one member, or the network between members, and no binary of
 //! its own.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]

@@ -100,7 +100,7 @@ fn keys_that_expired_while_a_store_was_closed_are_gone_when_it_opens() {
     }
 }
 
-/// Options of a new member `name`, which joins by way of the member at `address`.
+/// Options of a new member `name`, which joins through the member at `address`.
 fn joiner(directory: &TempDir, name: &str, address: &str) -> Builder {
     with_quick_sizes(Store::builder()).dir(directory.path()).member(name).listen("127.0.0.1:0").join(address)
 }

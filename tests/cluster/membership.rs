@@ -1,4 +1,4 @@
-//! Membership changes by way of `Cluster`: their results, and the reasons of refusals.
+//! Membership changes through `Cluster`: their results, and the reasons of refusals.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -97,7 +97,7 @@ fn a_demotion_is_refused_if_the_leader_chooses_the_voters() {
     assert!(matches!(error, Error::InvalidSetting { setting: "voters", .. }), "{error}");
 }
 
-/// A member may learn of its own election before the old leader's answer arrives.
+/// A member may learn of its own election before the old leader's response arrives.
 #[test]
 fn each_member_takes_over_the_leadership_without_an_error() {
     let cluster = start_cluster(3, with_steady_leader);
@@ -126,7 +126,7 @@ fn impossible_changes_are_refused_with_the_reason() {
     assert_eq!(denied(cluster.remove(first.id())), LeaderError::Pointless, "one member must remain");
 }
 
-/// The call repeats the request until its timeout, because the member might still catch up.
+/// The call retries the request until its timeout, because the member might still catch up.
 #[test]
 #[ignore = "long"]
 fn a_member_that_was_added_but_never_started_cannot_become_a_voter() {
@@ -222,7 +222,7 @@ fn a_cluster_with_authentication_takes_only_members_that_were_added() {
     drop(third);
     let why = refusal(&joining("n3", "another", &first));
     assert!(why.contains("member remove"), "its place is taken: {why}");
-    // A member needs no right to start again.
+    // A member needs no permission to start again.
     assert_eq!(joining("n3", "new", &first).open().unwrap().get("/a").unwrap().text(), Some("1"));
 }
 

@@ -27,7 +27,7 @@ int bind(int socket, const struct sockaddr *address, socklen_t length) {
 }
 ";
 
-/// Runs the calling test again through `command`, which starts this test program under a limit.
+/// Runs the calling test again through `command`, which starts this test binary under a limit.
 fn pass_in(command: &mut Command) {
     let output = command.args(["--exact", std::thread::current().name().unwrap()]).env(LIMITED, "1").run();
     let printed = String::from_utf8_lossy(&output.stdout);
@@ -55,7 +55,7 @@ fn members_start_with_one_loopback_address() {
 
 /// The standard library refers to `statx` weakly, which `nm` shows as `w` instead of `U`.
 #[test]
-fn a_program_links_without_the_function_statx() {
+fn an_application_links_without_the_function_statx() {
     let output = Command::new("nm").arg("-D").arg(std::env::current_exe().unwrap()).run();
     let symbols = String::from_utf8_lossy(&output.stdout);
     assert!(symbols.contains(" U read") && !symbols.contains(" U statx"), "{symbols}");

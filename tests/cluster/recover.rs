@@ -1,4 +1,4 @@
-//! Cluster recovery: after the loss of the majority, one directory becomes a new cluster.
+//! Cluster recovery: after quorum loss, one directory becomes a new cluster.
 
 use std::fs;
 use std::io::Write;
@@ -65,7 +65,7 @@ fn a_recovered_cluster_has_the_data_and_refuses_the_lost_members() {
     assert!(ahead >= Index::new(index.get() + RESTORE_INDEX_JUMP));
     assert_ne!(cluster, lost);
 
-    // It opens with the same options and the same name, in another cluster.
+    // The recovered member opens with the same options and the same name, in another cluster.
     let alone = trio.open(2);
     assert_eq!((content(&alone), alone.status().cluster), (before, cluster));
     assert!(alone.get("/short").unwrap().ttl_at(alone.now()).is_some());
@@ -129,7 +129,7 @@ fn recovery_reports_that_acknowledged_entries_are_missing() {
     drop(stores);
     assert!(!read_directory(trio.path(1)).unwrap().is_incomplete);
 
-    // This is the state after a loss of the disk, if the member has received all entries but the last one.
+    // This is the state after a disk loss, if the member has received all entries but the last one.
     let disk = disk_of(trio.path(1));
     let recovery = Recovery::scan(Arc::new(disk.clone())).unwrap();
     let hard_state = recovery.hard_state().unwrap();
@@ -216,7 +216,7 @@ fn a_directory_without_a_lost_cluster_is_refused_with_the_reason() {
 }
 
 #[test]
-fn a_damaged_directory_is_refused_and_left_unchanged() {
+fn a_corrupt_directory_is_refused_and_left_unchanged() {
     let trio = trio();
     let stores = trio.open_all();
     (0..40).for_each(|n| drop(stores[0].set(format!("/n/{n}"), "x".repeat(500)).unwrap()));
@@ -303,7 +303,7 @@ fn the_directory_of_any_member_can_be_read_up_to_its_commit_index() {
     let others: Vec<_> = (0..3).filter(|&n| n != leader).collect();
     wait_until("all members have the key", || others.iter().all(|&n| cluster.store(n).index() == index));
     others.iter().for_each(|&n| cluster.stop(n));
-    // This write has no majority.
+    // This write has no quorum.
     drop(cluster.store(leader).put("/n/2").value("not committed").submit());
     wait_until_on_disk(&cluster.path(leader), "/n/2");
     cluster.stop(leader);

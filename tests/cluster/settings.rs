@@ -78,7 +78,7 @@ fn a_bad_value_changes_no_member_even_if_all_restart_and_one_is_wiped() {
         assert_eq!(*workers.load(), 4);
         assert_eq!(workers.problem().unwrap().key, "/workers");
     }
-    // The record of the member that was removed is deleted once it is of no use.
+    // The settings record of the member that was removed is deleted once it is of no use.
     let records = || cluster.store(1).list("/_spinney/settings/%2Fworkers").unwrap().len();
     wait_until("this member has all records", || records() == 4);
     cluster.store(0).set("/workers", 5).unwrap();
@@ -87,7 +87,7 @@ fn a_bad_value_changes_no_member_even_if_all_restart_and_one_is_wiped() {
 }
 
 #[test]
-fn a_member_that_returns_does_not_start_with_its_own_old_values() {
+fn a_member_that_returns_does_not_start_with_its_own_stale_values() {
     let cluster = start_cluster(3, |builder| builder);
     cluster.store(0).set("/workers", 4).unwrap();
     let [live, killed] = [0, 2].map(|member| workers(&cluster.store(member)).unwrap());
@@ -107,7 +107,7 @@ fn a_member_that_returns_does_not_start_with_its_own_old_values() {
     assert_eq!(*workers(&returned).unwrap().load(), 400);
 }
 
-/// Its record stays for the next start, but is no state of the settings.
+/// The member's settings record stays for the next start, but is no state of the settings.
 #[test]
 fn a_member_that_has_dropped_its_settings_is_not_awaited() {
     let cluster = start_cluster(3, |builder| builder);
@@ -123,7 +123,7 @@ fn a_member_that_has_dropped_its_settings_is_not_awaited() {
     assert_eq!((*live.load(), live.members().unwrap().len()), (5, 1));
 }
 
-/// Its record is from the process before.
+/// The member's settings record is from its previous process.
 #[test]
 #[ignore = "long"]
 fn a_member_whose_new_version_has_no_such_settings_is_awaited_for_a_limited_time() {
@@ -148,7 +148,7 @@ fn a_member_whose_new_version_has_no_such_settings_is_awaited_for_a_limited_time
 
 #[test]
 #[ignore = "long"]
-fn a_member_without_a_majority_reads_its_own_data_and_reports_later() {
+fn a_member_without_a_quorum_reads_its_own_data_and_reports_later() {
     let timeout = Duration::from_secs(1);
     let cluster = start_cluster(3, move |builder| builder.request_timeout(timeout));
     let index = cluster.store(0).set("/workers", 4).unwrap().index();
@@ -157,7 +157,7 @@ fn a_member_without_a_majority_reads_its_own_data_and_reports_later() {
     cluster.isolate(&[0]);
     let isolated = workers(&cluster.store(0)).unwrap();
     assert_eq!(*isolated.load(), 4);
-    // By then, the member has failed to write its record.
+    // By then, the member has failed to write its settings record.
     thread::sleep(2 * timeout);
     assert_eq!(other.members().unwrap().len(), 1);
     cluster.heal();
@@ -241,7 +241,7 @@ fn an_update_at_a_member_that_is_behind_is_not_lost() {
 }
 
 #[test]
-fn without_a_majority_only_the_first_start_waits_and_new_fields_have_their_first_values() {
+fn without_a_quorum_only_the_first_start_waits_and_new_fields_have_their_first_values() {
     #[derive(serde::Serialize, serde::Deserialize)]
     struct App {
         workers: u32,

@@ -14,7 +14,7 @@ fn listening(directory: &tempfile::TempDir, name: &str) -> Builder {
 }
 
 #[test]
-fn without_a_majority_a_member_opens_after_a_timeout_and_reports_that_its_data_may_be_old() {
+fn without_a_quorum_a_member_opens_after_a_timeout_and_reports_that_its_data_may_be_stale() {
     const TIMEOUT: Duration = Duration::from_millis(700);
     let cluster = start_cluster(3, |builder| builder.request_timeout(TIMEOUT));
     wait_until("a write within the short timeout", || cluster.store(0).set("/a", "old").is_ok());

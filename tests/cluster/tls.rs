@@ -53,7 +53,7 @@ impl Place {
         builder.listen(self.address.to_string()).request_timeout(TIMEOUT)
     }
 
-    /// Options of a member that joins by way of `other`.
+    /// Options of a member that joins through `other`.
     fn joining(&self, name: &str, other: &Self) -> Builder {
         self.builder(name).join(other.address.to_string())
     }
@@ -316,7 +316,7 @@ fn members_with_invalid_certificates_are_refused() {
     assert!(why.contains("10.0.0.1"), "{why}");
     drop(elsewhere);
 
-    // A valid certificate is also the right to join a cluster with authentication.
+    // A valid certificate also grants permission to join a cluster with authentication.
     store.set("/_spinney/auth/enabled", "true").unwrap();
     let second = joining(tls(&ours, "second")).open().unwrap();
     assert_eq!(second.get("/_spinney/auth/enabled").unwrap().text(), Some("true"));
@@ -373,7 +373,7 @@ fn member_of_a_shared_ca() -> (Authority, Place, Store) {
 }
 
 #[test]
-fn a_certificate_for_another_host_gives_no_right_to_join() {
+fn a_certificate_for_another_host_gives_no_permission_to_join() {
     let (authority, first, store) = member_of_a_shared_ca();
     let cluster = store.cluster().unwrap();
     let second = Place::new();

@@ -1,4 +1,4 @@
-//! etcd's v3 API in a cluster: when it can be enabled, which versions take part afterwards, and the way of its writes.
+//! etcd's v3 API in a cluster: when it can be enabled, which versions take part afterwards, and its write path.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -28,7 +28,7 @@ fn enable(store: &Store) {
     wait_until("v3 is enabled", || store.enable_v3().is_ok());
 }
 
-/// Repeats a write until it has a result. The tree may refuse the repetition.
+/// Retries a write until it has a result. The tree may refuse the retry.
 fn insist(store: &Store, action: &Action) {
     wait_until("a write succeeds", || submit_v3(store, action.clone(), None).wait().is_ok());
 }
@@ -87,7 +87,7 @@ fn v3_is_not_enabled_while_a_member_is_unknown_or_older() {
     restart_without_the_last(&cluster);
     wait_for_refusal(&cluster.store(0));
 
-    // The member may end a connection that stays silent.
+    // The member may close a connection that stays silent.
     let mut sockets = Vec::new();
     wait_until("an earlier version is connected", || {
         sockets = Vec::from_iter(connect(&cluster.store(0), EARLIER, Some(last)));
@@ -99,7 +99,7 @@ fn v3_is_not_enabled_while_a_member_is_unknown_or_older() {
 }
 
 #[test]
-fn a_cluster_with_a_stamp_refuses_earlier_versions_and_says_why() {
+fn a_cluster_with_an_incarnation_id_refuses_earlier_versions_and_says_why() {
     let cluster = start_cluster(3, |builder| builder);
     let store = &cluster.store(0);
     wait_until("the cluster has begun", || store.set("/a", 1).is_ok());

@@ -1,4 +1,4 @@
-//! `Limits::buffer_bytes`, and responses that are sent in pieces.
+//! `Limits::buffer_bytes`, and responses that are sent in chunks.
 
 use std::io::Read as _;
 use std::net::{Shutdown, SocketAddr};

@@ -76,7 +76,7 @@ fn targets_may_have_unescaped_bytes() {
     assert_eq!(written.head.status, 201, "{}", written.text());
     let read = client.call("GET", "/v2/keys/a%3C%FC%60%3E", None).unwrap();
     assert!(read.text().contains(r#""value":"{\"a\":1}#x""#), "{}", read.text());
-    // After a body, the next request line is parsed too, even if both arrive in pieces.
+    // After a body, the next request line is parsed too, even if both arrive in chunks.
     for piece in [
         &b"PUT /v2/keys/b HTTP/1.1\r\nContent-Type: application/x-www-form-urlencoded\r\n"[..],
         b"Content-Length: 8\r\n\r\nval",
@@ -158,7 +158,7 @@ fn a_burst_of_connections_fits_into_the_backlog() {
     let (_running, address) = harness::start(Server::new(Store::in_memory()).limits(limits));
     let mut first = Client::new(address).unwrap();
     assert_eq!(first.call("GET", "/version", None).unwrap().head.status, 200);
-    // None of these is accepted. The system would repeat an attempt that does not fit after a second.
+    // None of these is accepted. The system would retry an attempt that does not fit after a second.
     let connect = |_| TcpStream::connect_timeout(&address, Duration::from_millis(900));
     let waiting: Result<Vec<_>, _> = (0..CLIENTS).map(connect).collect();
     assert_eq!(waiting.map_err(|error| error.kind()).map(|all| all.len()), Ok::<_, ErrorKind>(CLIENTS));

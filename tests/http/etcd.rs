@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use crate::support::addresses::free_addresses;
 use crate::support::launcher::{Process, start_etcd};
 
-/// An etcd process, which ends when this is dropped.
+/// An etcd process, which is stopped when this value is dropped.
 pub(crate) struct Etcd {
     _process: Process,
     pub(crate) address: SocketAddr,

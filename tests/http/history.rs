@@ -140,7 +140,7 @@ fn an_index_before_the_history_is_refused_with_the_oldest_one() {
     assert_eq!(call(address, "GET", &format!("/spinney/v1/history/a?index={}", indexes[2])).0, 200);
 }
 
-/// A large history is sent in pieces.
+/// A large history is sent in chunks.
 #[test]
 fn a_large_history_is_complete() {
     let store = Store::in_memory();
@@ -220,7 +220,7 @@ fn the_history_needs_the_permissions_of_reads_and_writes() {
         ])
     );
 
-    // Not even `root` can reach the store's own data: records of settings, users and roles.
+    // Not even `root` can reach the store's own data: settings records, users and roles.
     let (_, history) = call_as(address, ROOT, "GET", "/spinney/v1/history/?recursive=true", None);
     assert!(!changes(&history).iter().any(|change| change.contains("_spinney")), "{history}");
     let (_, history) = call_as(address, ROOT, "GET", &format!("/spinney/v1/history{own}"), None);

@@ -50,14 +50,14 @@ fn requests_beyond_the_roles_of_a_user_are_refused_and_change_nothing() {
     for user in [amy.as_str(), ""] {
         assert_eq!(server.status(user, "GET /v2/keys/public/a"), 200);
         for request in [
-            // The permission to read is not that to write.
+            // Read permission does not imply write permission.
             "PUT /v2/keys/public/a",
             "POST /v2/keys/public/queue",
             "DELETE /v2/keys/public/a",
             // Similar names do not match a pattern.
             "GET /v2/keys/apple",
             "GET /v2/keys/exactly",
-            // The permission for a directory is not that for its content.
+            // The permission for a directory does not cover its content.
             "GET /v2/keys/exact/a",
             "GET /v2/keys/exact?recursive=true",
             "DELETE /v2/keys/exact?recursive=true",

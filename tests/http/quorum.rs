@@ -16,7 +16,7 @@ const LINEARIZABLE: [&str; 4] = [
     "/spinney/v1/snapshot",
 ];
 
-/// Requests whose response may show an earlier state.
+/// Requests whose response may be stale.
 const LOCAL: [&str; 3] = ["/v2/keys/a", "/v2/keys/a?quorum=false", "/spinney/v1/history/a"];
 
 #[test]

@@ -51,7 +51,7 @@ fn clients_can_connect_and_read_while_a_write_waits() {
 }
 
 #[test]
-fn monitoring_answers_and_reports_a_write_that_waits() {
+fn monitoring_responds_and_reports_a_write_that_waits() {
     while_a_write_waits(|address| {
         let get = |path| Client::new(address).unwrap().call("GET", path, None).unwrap();
         wait_until("a report of the stall", || get("/health").text().contains("the disk stalls"));

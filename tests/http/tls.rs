@@ -271,7 +271,7 @@ fn client_auth_accepts_only_certificates_of_the_authority() {
     assert!(send(address, &authority, Some(Authority::new().certificate("client"))).is_err());
 }
 
-/// A resumed session has no check of the certificate, so one that has expired meanwhile would keep its rights.
+/// A resumed session has no check of the certificate, so one that has expired meanwhile would keep its permissions.
 #[test]
 fn sessions_are_resumed_only_without_client_certificates() {
     let authority = Authority::new();
@@ -326,7 +326,7 @@ fn the_report_of_a_refused_client_says_how_its_authority_makes_a_valid_certifica
 
 /// A browser adds the certificate of its user to the requests of any page.
 #[test]
-fn pages_of_other_origins_do_not_get_the_rights_of_a_certificate() {
+fn pages_of_other_origins_do_not_get_the_permissions_of_a_certificate() {
     let authority = Authority::new();
     let [certificate, key, ca] = authority.files();
     let store = Store::in_memory();

@@ -16,7 +16,7 @@ fn follow(store: &Store, directory: &str) -> Live<BTreeMap<String, u32>> {
     store.settings(directory).start().wait().unwrap()
 }
 
-/// Asks until all verdicts are final, which can take several requests on a busy machine.
+/// Polls until all verdicts are final, which can take several requests on a busy machine.
 fn final_verdicts(client: &mut Client, target: &str) -> Value {
     let mut body = Value::Null;
     wait_until("the verdicts are final", || {
@@ -97,7 +97,7 @@ fn a_user_gets_only_the_verdicts_of_directories_that_it_may_wholly_read() {
 
 #[cfg(feature = "testing")]
 #[test]
-fn a_member_answers_for_an_edit_that_was_just_made_through_another() {
+fn a_member_responds_for_an_edit_that_was_just_made_through_another() {
     use crate::support::cluster::{start_cluster, wait_for_leader};
 
     let cluster = start_cluster(3, |builder| builder);

@@ -24,7 +24,7 @@ fn try_lock(mirror: &Mirror, ttl: Duration) -> Option<Lock> {
 
 #[test]
 #[ignore = "long"]
-fn a_holder_that_is_cut_off_has_lost_its_lock_before_the_next_one_gets_it() {
+fn a_holder_that_is_partitioned_has_lost_its_lock_before_the_next_one_gets_it() {
     let cluster = start();
     let [first, second] = [(); 2].map(|()| cluster.mirror().unwrap());
     let old = try_lock(&first, TTL_MIN).unwrap();
@@ -88,7 +88,7 @@ fn a_killed_mirror_keeps_its_lock_and_a_closed_one_does_not() {
 
 #[test]
 #[ignore = "long"]
-fn a_shutdown_repeats_a_release_if_its_member_dies() {
+fn a_shutdown_retries_a_release_if_its_member_dies() {
     let cluster = start();
     let mirror = cluster.mirror().unwrap();
     let lock = try_lock(&mirror, Duration::from_secs(600)).unwrap();

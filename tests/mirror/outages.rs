@@ -63,7 +63,7 @@ fn registrations_outlast_a_restart_of_all_members() {
         }
         sleep(OUTAGE);
 
-        // One member stays down. The others start together, because each waits for a majority.
+        // One member stays down. The others start together, because each waits for a quorum.
         thread::scope(|scope| {
             for member in 0..2 {
                 scope.spawn(move || cluster.restart(member, false).unwrap());
@@ -74,7 +74,7 @@ fn registrations_outlast_a_restart_of_all_members() {
 
 #[test]
 #[ignore = "long"]
-fn registrations_outlast_the_loss_of_the_majority() {
+fn registrations_outlast_the_loss_of_the_quorum() {
     registrations_outlast(|cluster| {
         cluster.kill(1);
         cluster.kill(2);

@@ -144,11 +144,11 @@ fn a_lone_store_grows_into_a_cluster_that_survives_the_shutdown_of_all() {
     assert!(error.to_string().ends_with("`member:` instead of `dir:`"), "{error}");
     assert!(!error.to_string().contains("listen"), "{error}");
 
-    // A member with data opens even without a majority.
+    // A member with data opens even without a quorum.
     let member = open(&format!("{}request_timeout=50ms", urls[2]));
     assert!(member.get("/kept").is_ok());
 
-    // It cannot write a first value, but uses it all the same.
+    // The member cannot write a first value, but uses it all the same.
     assert_eq!(*member.settings("/retries").first_values(3).start().wait().unwrap().load(), 3);
     member.close();
 
@@ -220,7 +220,7 @@ fn a_new_member_waits_for_its_cluster_until_its_time_is_up_or_the_waiter_is_drop
 }
 
 #[test]
-fn a_founder_with_a_misspelt_path_returns_to_its_cluster() {
+fn an_initial_member_with_a_misspelt_path_returns_to_its_cluster() {
     let data = directory();
     let urls = joining_urls(data.path(), "");
     let founder = open(&urls[0]);
@@ -236,7 +236,7 @@ fn a_founder_with_a_misspelt_path_returns_to_its_cluster() {
 
 #[test]
 #[ignore = "long"]
-fn a_founder_creates_the_cluster_if_the_others_only_wait() {
+fn an_initial_member_creates_the_cluster_if_the_others_only_wait() {
     let data = directory();
     let addresses = free_addresses(2);
     let shared = format!("join={},{}&founder=n0", addresses[0], addresses[1]);

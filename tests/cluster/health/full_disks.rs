@@ -1,4 +1,4 @@
-//! Full disks: leadership moves to a member with space. If too few members have room, deletes continue.
+//! Full disks: leadership moves to a member with space. If too few members have space, deletes continue.
 
 use spinney::Error;
 use spinney::testing::Cluster;
@@ -44,7 +44,7 @@ fn a_leader_with_a_full_disk_is_replaced_and_no_write_fails() {
         round += 1;
         for member in 0..3 {
             let written = write_batch(&cluster, member, round);
-            // Once another member leads, this one soon lacks space to follow.
+            // Once another member leads, the former leader soon lacks space to follow.
             assert!(written.is_ok() || member == leader && !leads(&cluster, leader), "{written:?}");
         }
         !leads(&cluster, leader)
@@ -83,7 +83,7 @@ fn if_too_few_members_have_space_only_deletes_are_accepted() {
     }
     assert!(leads(&cluster, leader), "no other member has space");
 
-    // The leader alone is no majority.
+    // The leader alone is no quorum.
     cluster.disk(leader).set_full(false);
     for member in 0..3 {
         wait_for_problem(&cluster, member, "only deletes are accepted: too few members have space");

@@ -1,5 +1,5 @@
 //! Logs on slow disks: new segments delay no heartbeat, and a log stays limited even if its snapshot never
-//! ends.
+//! completes.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::support::wait_until;
 const VALUE_BYTES: usize = 4 << 10;
 const UNDER_WAY: u64 = 8;
 
-/// Writes `UNDER_WAY` values by way of one member, and waits for all of them.
+/// Writes `UNDER_WAY` values through one member, and waits for all of them.
 pub(super) fn write_batch(cluster: &Cluster, member: usize, round: u64) -> Result<(), Error> {
     let value = format!("{round} {}", "x".repeat(VALUE_BYTES));
     let put = |n: u64| cluster.store(member).put(format!("/n/{n}")).value(&value).submit();
@@ -66,7 +66,7 @@ fn a_log_whose_snapshot_never_ends_stops_at_four_times_its_size() {
     assert!(refused.is_some(), "a write must fail");
     check_logs(&cluster);
     let read = cluster.store(leader).get_latest("/n").map(|node| node.children().count());
-    // A new leader confirms no reads before the members have room for its first entry.
+    // A new leader confirms no reads before the members have space for its first entry.
     if leader_at(&cluster, leader) == before {
         assert_eq!(read.unwrap(), UNDER_WAY as usize, "reads go on");
     }

@@ -63,7 +63,7 @@ fn the_leader_reports_a_lagging_member_until_it_has_caught_up() {
     let cluster = start_healthy(|builder| builder);
     let leader = wait_for_leader(&cluster);
     let follower = (leader + 1) % 3;
-    // It receives all entries, but cannot sync them.
+    // The follower receives all entries, but cannot fsync them.
     cluster.disk(follower).set_syncs(Syncs::Blocked);
     let write = |count: u64| {
         let pending: Vec<Pending<_>> = (0..count)
@@ -182,7 +182,7 @@ fn a_follower_with_a_stalled_disk_causes_no_election() {
             assert_eq!(leader_at(&cluster, n), before, "as member {n} knows");
         }
     });
-    // Without the third member, the leader needs the follower's replies, which do not depend on its disk.
+    // Without the third member, the leader needs the follower's responses, which do not depend on its disk.
     cluster.stop(other);
     for_three_elections(|_| {
         cluster.store(leader).get_latest("/a").unwrap();

@@ -1,4 +1,4 @@
-//! A member that its disk has left behind sends its HTTP clients away, but only while another member can serve them.
+//! A member that lags because of its disk sheds its HTTP clients, but only while another member can serve them.
 
 use std::io::{ErrorKind, Read as _};
 use std::net::TcpListener;
@@ -14,7 +14,7 @@ use crate::support::cluster::wait_for_leader;
 use crate::support::http_client::{Client, Reply};
 use crate::support::wait_until;
 
-/// The preface of HTTP/2, and an empty frame of settings.
+/// The HTTP/2 preface, and an empty SETTINGS frame.
 const HTTP2_HANDSHAKE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// Three members with HTTP servers. All have applied `/a = old`.
@@ -209,7 +209,7 @@ fn a_follower_with_a_full_disk_sheds_its_clients_and_mirrors() {
 
 #[test]
 #[ignore = "long"]
-fn shedding_ends_with_the_majority() {
+fn shedding_ends_with_the_quorum() {
     for fault in [Syncs::Blocked, Syncs::BlockedWithWrites] {
         let served = Served::new(start_healthy(|builder| builder));
         let follower = (wait_for_leader(&served.cluster) + 1) % 3;

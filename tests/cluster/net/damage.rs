@@ -1,4 +1,4 @@
-//! Links that are cut, damaged, silent or slow.
+//! Links that are cut, corrupting, silent or slow.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ fn a_cut_connection_is_reported_at_once_and_replaced() {
 }
 
 #[test]
-fn a_damaged_connection_is_closed_and_replaced() {
+fn a_corrupt_connection_is_closed_and_replaced() {
     for secret in [None, secret("a secret of enough bytes")] {
         let one = Member::start_as(identity(1, 1), secret.clone(), options());
         let two = Member::start_as(identity(2, 1), secret, options());
@@ -54,7 +54,7 @@ fn a_damaged_connection_is_closed_and_replaced() {
                 1 => proxy.downstream().corrupt_next(),
                 _ => proxy.upstream().truncate_next(),
             }
-            // The damaged bytes may come a few messages later.
+            // The corrupt bytes may come a few messages later.
             wait_until("the session ends", || {
                 let _ = (one.send(2, Priority::Data, vec![1; 99]), two.send(1, Priority::Data, vec![2; 99]));
                 one.session(2) != Some(sessions.0) && two.session(1) != Some(sessions.1)

@@ -1,4 +1,4 @@
-//! Stopping an endpoint, and the end of a peer's process.
+//! Stopping an endpoint, and the exit of a peer's process.
 
 #[cfg(target_os = "linux")]
 use std::net::TcpStream;
@@ -59,7 +59,7 @@ fn stopping_leaves_no_thread_and_waits_for_no_timeout(rounds: u32) {
 
 /// When a process is killed, its peers get an event at once.
 #[test]
-fn the_end_of_a_process_is_reported_at_once() {
+fn the_exit_of_a_process_is_reported_at_once() {
     const ADDRESS: &str = "SPINNEY_NET_PARENT";
     if let Ok(address) = std::env::var(ADDRESS) {
         let child = Member::start(2);
@@ -67,12 +67,12 @@ fn the_end_of_a_process_is_reported_at_once() {
         std::thread::sleep(Duration::from_secs(600));
         return;
     }
-    // So long that neither a ping nor a timeout can detect the end within this test.
+    // So long that neither a ping nor a timeout can detect the exit within this test.
     let hour = Duration::from_secs(3600);
     let patient = NetConfig { ping_interval: hour, silence_timeout: 2 * hour, ..options() };
     let one = Member::start_as(identity(1, 1), None, patient);
     let mut command = crate::support::this_program::command();
-    let name = "net::ending::the_end_of_a_process_is_reported_at_once";
+    let name = "net::ending::the_exit_of_a_process_is_reported_at_once";
     let mut child = command
         .args(["--exact", name])
         .env(ADDRESS, one.address().to_string())

@@ -98,7 +98,7 @@ fn members_that_dial_each_other_keep_one_session() {
 }
 
 #[test]
-fn a_later_life_replaces_an_earlier_one_and_nothing_of_that_comes_after() {
+fn a_later_boot_replaces_an_earlier_one_whose_messages_are_dropped() {
     let one = Member::start(1);
     let proxy = Proxy::start(one.address());
     let earlier = Member::start_as(identity(2, 5), None, options());

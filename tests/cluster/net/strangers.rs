@@ -55,7 +55,7 @@ fn is_refused(
 }
 
 #[test]
-fn strangers_are_refused_with_the_reason_and_counted() {
+fn foreign_members_are_refused_with_the_reason_and_counted() {
     let open = Member::start(1);
     is_refused(
         &open,

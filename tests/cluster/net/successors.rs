@@ -146,7 +146,7 @@ fn a_sender_to_a_replaced_connection_does_not_replace_the_writer_of_the_new_one(
                 }
             });
         }
-        // Ends the senders, even if the test fails.
+        // Stops the senders, even if the test fails.
         let _ending = SetOnDrop(&is_over);
         let mut before = None;
         for session in 1..=successors {

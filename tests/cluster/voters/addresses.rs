@@ -1,4 +1,4 @@
-//! Members with options of their own: addresses that change hands, several to join at, and numbers that differ.
+//! Members with options of their own: reassigned addresses, several join addresses, and differing voter counts.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -57,7 +57,7 @@ fn a_whole_cluster_comes_back_at_other_addresses() {
     write(&stores[0], "/a");
     stores.iter().for_each(Store::close);
     drop(stores);
-    // Two get the address of another one, and the third a new one.
+    // Two members get the address of another member, and the third a new one.
     let stores = std::thread::scope(|scope| {
         let start = |(name, at): (&'static str, usize)| {
             let builder = joining(member(root.path(), name, addresses[at]), &addresses).voters(3);

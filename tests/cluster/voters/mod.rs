@@ -154,7 +154,7 @@ fn absent_members_hold_back_neither_the_log_nor_new_commands() {
 }
 
 #[test]
-fn absent_voters_that_leave_no_failure_to_tolerate_are_a_problem_with_a_way_out() {
+fn absent_voters_that_leave_no_failure_to_tolerate_are_a_problem_with_a_remedy() {
     let cluster = start_cluster(3, |builder| builder);
     let (store, gone) = (cluster.store(0), id(&cluster.store(2)));
     cluster.kill(2);
@@ -172,7 +172,7 @@ fn absent_voters_that_leave_no_failure_to_tolerate_are_a_problem_with_a_way_out(
 }
 
 #[test]
-fn invalid_options_are_refused_with_a_way_out() {
+fn invalid_options_are_refused_with_a_remedy() {
     let root = directory();
     let member = || small_builder().dir(root.path()).listen("127.0.0.1:0");
     for (builder, expected) in [

@@ -20,7 +20,7 @@ fn leader(last: u64) -> Raft {
     raft
 }
 
-/// Runs a step, and completes its syncs.
+/// Runs a step, and completes its fsyncs.
 fn step(raft: &mut Raft, input: Input) {
     let mut outputs = Vec::new();
     raft.step(Timestamp::default(), input, &mut outputs);

@@ -1,6 +1,6 @@
-//! Checker: judges the records by docs/reference/guarantees.md.
+//! Checker: checks the records against docs/reference/guarantees.md.
 //!
-//! Each law compares only moments whose order is certain, so a slow machine can hide a violation, but not cause one.
+//! Each invariant compares only moments whose order is certain, so a slow machine can hide a violation, but not cause one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

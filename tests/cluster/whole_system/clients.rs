@@ -1,4 +1,4 @@
-//! Clients: each uses one part of the API at one member or mirror, and records what it is told.
+//! Clients: each uses one part of the API at one member or mirror, and records the results.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,7 +25,7 @@ pub(super) const FENCED: &str = "/fenced";
 /// Number of keys in each directory that clients write to.
 const KEYS: u64 = 3;
 
-/// Function that uses a store until the member ends, or until an error lets it start again.
+/// Function that uses a store until the member stops, or until an error lets it start again.
 pub(super) type Use = fn(&mut Client<'_>) -> Result<(), Error>;
 
 /// Clients of each member.

@@ -10,13 +10,13 @@ use super::nemesis::{Fault, Nemesis};
 use super::{MEMBERS, MIRRORS, REQUEST_TIMEOUT, Run, faults_of, run_clients};
 use crate::support::{Random, run_seeds_in_parallel, seeds};
 
-/// Maximum time for which a mirror is cut off. It is longer than the TTL of its locks.
+/// Maximum time for which a mirror is partitioned. It is longer than the TTL of its locks.
 const ISOLATION_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
 enum AnyFault {
     OfMember(Fault),
-    /// A mirror is cut off for this time.
+    /// A mirror is partitioned for this time.
     Isolation(Duration),
     /// A mirror is killed, and another one takes its place.
     Replacement,
@@ -57,8 +57,8 @@ fn run(seed: u64, faults: &[AnyFault]) {
 
 #[test]
 #[ignore = "long"]
-fn many_faults_break_no_promise_of_mirrors() {
-    // Servers and links of mirrors take processor time, too.
+fn many_faults_break_no_invariant_of_mirrors() {
+    // Servers and links of mirrors take CPU time, too.
     const RUNS_AT_ONCE: u64 = 2;
     let seeds = seeds(1..5);
     for first in seeds.clone().step_by(RUNS_AT_ONCE as usize) {

@@ -1,5 +1,5 @@
 //! The whole system through its public API: threads on all members edit settings, lock, register, revert and write,
-//! while members are killed, cut off and frozen, and disks stall.
+//! while members are killed, partitioned and frozen, and disks stall.
 //!
 //! ```text
 //!   nemesis ──► cluster ◄── clients ──► records ──► checker ◄── the store's history, as the order of all writes
@@ -46,7 +46,7 @@ const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(300);
 /// Minimum TTL of locks and leases.
 const TTL: Duration = ELECTION_TIMEOUT_MAX.saturating_mul(3);
 
-/// With more clusters, two cores would not answer requests within their timeout.
+/// With more clusters, two cores would not serve requests within their timeout.
 const RUNS_AT_ONCE: u64 = 3;
 
 /// Has a message for each run of any test, so further runs wait.
@@ -83,7 +83,7 @@ struct Run {
     _turn: Turn,
 }
 
-/// Ends the clients when it is dropped, also by a panic.
+/// Stops the clients when it is dropped, also by a panic.
 struct Ending<'a>(&'a Run);
 
 impl Drop for Ending<'_> {
@@ -152,7 +152,7 @@ impl Run {
         }
     }
 
-    /// Returns a store that has all writes, after the clients have ended.
+    /// Returns a store that has all writes, after the clients have exited.
     fn final_store(&self) -> Store {
         let store = self.cluster.store(0);
         self.wait_until("no lock and no registration is left", || {
@@ -194,7 +194,7 @@ fn run_clients<F: Copy + Debug>(run: &Run, faults: &[F], mut inject: impl FnMut(
 
 #[test]
 #[ignore = "long"]
-fn many_faults_break_no_promise() {
+fn many_faults_break_no_invariant() {
     let seeds = seeds(1..10);
     for first in seeds.clone().step_by(RUNS_AT_ONCE as usize) {
         run_seeds_in_parallel(first..seeds.end.min(first + RUNS_AT_ONCE), |seed| run(seed, &faults_of(seed)));

@@ -12,7 +12,7 @@ use crate::support::{Random, now};
 pub(super) enum Fault {
     /// A member is killed or closed, and started again.
     Kill,
-    /// A member is cut off.
+    /// A member is partitioned.
     Isolation,
     /// A member is frozen, and its clocks run.
     Freeze,
@@ -20,7 +20,7 @@ pub(super) enum Fault {
     Suspension,
     /// The leader is frozen with its clocks several times, too briefly for an election.
     Stutter,
-    /// The syncs of a member do not end.
+    /// The fsyncs of a member stall.
     Stall,
     /// Another member takes over the leadership.
     Transfer,
@@ -78,7 +78,7 @@ impl Nemesis<'_> {
             Fault::Transfer => {
                 let store = cluster.store((leader + 1) % MEMBERS);
                 let successor = store.cluster().unwrap();
-                // The member may not be ready for it.
+                // The member may not be ready for the transfer.
                 let _ = successor.transfer(Some(successor.member_id()));
             }
         }
@@ -93,7 +93,7 @@ impl Nemesis<'_> {
         Duration::from_millis(self.random.below(limit.as_millis() as u64))
     }
 
-    /// Lets a fault last. Sometimes another member is frozen meanwhile, so that there is no majority.
+    /// Lets a fault last. Sometimes another member is frozen meanwhile, so that there is no quorum.
     fn last(&mut self, limit: Duration) {
         let duration = self.up_to(limit);
         if self.random.one_in(4) {

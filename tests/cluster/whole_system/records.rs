@@ -1,4 +1,4 @@
-//! Records: what clients have asked and were told, and when. All times come from the clock of the test.
+//! Records: the clients' requests and responses, with their times. All times come from the clock of the test.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! Runs with clients of etcd's v3 API, through its JSON routes: writers, watchers, and contenders for a lock.
 //!
 //! Each watcher follows all keys from the first revision on, at one member after the other. The order of revisions
-//! decides all laws, so no clock does.
+//! decides all invariants, so none depends on a clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -47,7 +47,7 @@ struct World<'a> {
     servers: Mutex<BTreeMap<usize, (u64, Running)>>,
     /// Values of acknowledged writes, by their revision.
     written: Mutex<Vec<(i64, String)>>,
-    /// Revision at which the watchers end.
+    /// Revision at which the watchers exit.
     last: AtomicI64,
     next_number: AtomicU64,
 }
@@ -235,7 +235,7 @@ fn check(seed: u64, seen: &[Events], written: &[(i64, String)]) {
     assert!(holders.len() > 1, "seed {seed}: the lock had {holders:?} as holders");
 }
 
-/// Ends the watchers if the run fails.
+/// Stops the watchers if the run fails.
 struct Failing<'a>(&'a World<'a>);
 
 impl Drop for Failing<'_> {
@@ -265,7 +265,7 @@ fn run(seed: u64, faults: &[Fault]) {
             })
         });
         run_clients(world, || faults.iter().for_each(|fault| nemesis.inject(*fault)));
-        // Its event wakes the watchers.
+        // The event of this write wakes the watchers.
         run.wait_until("a last write", || run.store(0).set("/last", 1).is_ok());
         world.last.store(v3::revision(&run.store(0)), Ordering::SeqCst);
         let _ = run.store(0).set("/last", 2);
@@ -307,8 +307,8 @@ fn run_clients(world: &World<'_>, inject: impl FnOnce()) {
 
 #[test]
 #[ignore = "long"]
-fn many_faults_break_no_promise_of_v3() {
-    // Servers take processor time, too.
+fn many_faults_break_no_invariant_of_v3() {
+    // Servers take CPU time, too.
     const RUNS_AT_ONCE: u64 = 2;
     let seeds = seeds(1..5);
     for first in seeds.clone().step_by(RUNS_AT_ONCE as usize) {

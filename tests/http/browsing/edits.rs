@@ -20,7 +20,7 @@ fn the_changes_of_a_large_edit_are_paged() {
 }
 
 #[test]
-fn a_user_with_deep_rights_sees_only_that_part_of_the_history() {
+fn a_user_with_deep_permissions_sees_only_that_part_of_the_history() {
     let mut site = Site::with(&[]);
     site.store.txn().set("/app/db/url", 1).note("classified").commit().unwrap();
     site.store.txn().set("/app/web/port", 1).set("/app/db/url", 2).commit().unwrap();

@@ -103,7 +103,7 @@ fn the_page_proves_its_origin_behind_a_proxy_that_replaces_the_host() {
     assert_eq!(status(&[origin, mark]), 200);
     assert_eq!(status(&[origin, mark, ("Sec-Fetch-Site", "cross-site")]), 403);
 
-    // The mark proves something only as long as browsers do not let other pages send it.
+    // The header proves something only as long as browsers do not let other pages send it.
     let head = get(&site, "/version", &[origin]).head;
     assert_eq!(head.header("Access-Control-Allow-Headers"), Some("accept, content-type, authorization"));
 }

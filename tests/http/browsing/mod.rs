@@ -43,7 +43,7 @@ impl Site {
         Self { store, address, authorization: String::new(), _running: running }
     }
 
-    /// Enables authentication, with a guest without rights, and continues as `amy`, who may read `patterns`.
+    /// Enables authentication, with a guest without permissions, and continues as `amy`, who may read `patterns`.
     fn restrict(&mut self, patterns: &[&str]) {
         manage(self.address, "roles/guest", json!({"role": "guest"}));
         manage(self.address, "roles/app", json!({"role": "app", "permissions": {"kv": {"read": patterns}}}));

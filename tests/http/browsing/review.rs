@@ -27,7 +27,7 @@ impl Site {
         review
     }
 
-    /// Asks for the write that `review` describes, and returns the status.
+    /// Requests the write that `review` describes, and returns the status.
     pub(super) fn confirm(&self, intent: &Value, review: &Value) -> u16 {
         let token = review["token"].as_str().unwrap();
         self.post("/spinney/v1/review", json!({"intent": intent, "confirm": token})).0
@@ -152,7 +152,7 @@ fn the_route_for_reverts_previews_and_makes_a_revert_in_parts() {
 }
 
 #[test]
-fn a_review_requires_the_rights_of_its_write_and_shows_only_readable_keys() {
+fn a_review_requires_the_permissions_of_its_write_and_shows_only_readable_keys() {
     let mut site = Site::with(&["/own/a", "/read/a", "/other/a", "/exact/below"]);
     site.store.set("/blind/dir/name", "classified").unwrap();
     let index = site.store.index();

@@ -1,4 +1,4 @@
-//! Tokens, and the rights of users and guests.
+//! Tokens, and the permissions of users and guests.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -63,7 +63,7 @@ impl Protected {
         call_as(self.address, &basic("amy:amy"), method, &format!("/v2/keys{path}"), None).0
     }
 
-    /// Returns all keys with their stamps and values.
+    /// Returns all keys with their v3 metadata and values.
     fn content(&self) -> BTreeMap<Vec<u8>, Value> {
         let all = self.root.call("kv/range", range("\0", "\0")).unwrap();
         items(&all["kvs"]).iter().map(|kv| (bytes(&kv["key"]), kv.clone())).collect()
@@ -111,7 +111,7 @@ fn a_token_names_its_user_until_the_password_changes() {
 }
 
 #[test]
-fn a_guest_has_the_rights_of_its_role_and_is_asked_for_a_user() {
+fn a_guest_has_the_permissions_of_its_role_and_is_asked_for_a_user() {
     let server = Protected::start(&[], &[]);
     server.root.grant(1);
     server.guest.call("kv/range", range("/public/", "/public0")).unwrap();
@@ -137,7 +137,7 @@ fn a_guest_has_the_rights_of_its_role_and_is_asked_for_a_user() {
 }
 
 #[test]
-fn a_lease_needs_the_rights_to_its_keys_and_a_compaction_those_to_all() {
+fn a_lease_needs_the_permissions_for_its_keys_and_a_compaction_for_all() {
     let Protected { root, amy, .. } = &Protected::start(&["/app/*"], &["/app/*"]);
     let leased = |name, lease: i64| merged(key(name), json!({"lease": lease}));
     root.grant(1);
@@ -159,7 +159,7 @@ fn a_lease_needs_the_rights_to_its_keys_and_a_compaction_those_to_all() {
 }
 
 #[test]
-fn no_stream_delivers_a_change_after_its_right_was_withdrawn() {
+fn no_stream_delivers_a_change_after_its_permission_was_withdrawn() {
     let server = Protected::start(&["/app/*", "/kept"], &[]);
     let mut watches = server.amy.stream("watch");
     for (id, name) in [(1, "/app/secret"), (2, "/kept")] {
@@ -361,7 +361,7 @@ fn shown_keys(response: &Value, keys: &mut Vec<Vec<u8>>) {
 }
 
 #[test]
-fn no_spelling_or_range_reaches_a_key_without_its_right() {
+fn no_spelling_or_range_reaches_a_key_without_its_permission() {
     let server = Protected::start(&[], &[]);
     let users = || server.store.get("/_spinney/auth/users").unwrap();
     let (users_before, allowed_ranges) = (users(), std::cell::Cell::new(0));

@@ -22,7 +22,7 @@ fn start() -> (Cluster, [Running; 3], [SocketAddr; 3]) {
     (cluster, servers, addresses)
 }
 
-/// Repeats `attempt` while it is `Unavailable`: on a busy machine, there can be an election at any time.
+/// Retries `attempt` while it is `Unavailable`: on a busy machine, there can be an election at any time.
 fn settled<T>(mut attempt: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
     let mut result = None;
     wait_until("a leader answers", || !matches!(result.insert(attempt()), Err(Error { code: 14, .. })));
@@ -106,7 +106,7 @@ fn a_member_that_never_starts_is_added_updated_and_removed() {
         let no_voter = etcd_error(9, "bad leader transferee");
         assert_eq!(call("maintenance/transfer-leadership", json!({"targetID": id})), no_voter);
 
-        // Repeating an update is no error.
+        // An update is idempotent.
         for _ in 0..2 {
             let updated = call("cluster/member/update", json!({"ID": id, "peerURLs": urls[1]})).unwrap();
             assert_eq!(updated["members"][1]["peerURLs"], urls[1]);
@@ -176,7 +176,7 @@ fn a_token_is_valid_on_each_member_even_if_that_is_behind() {
     let (cluster, _servers, addresses) = start();
     let manage = |resource: &str, body: Value| {
         let (root, target) = (format!("Basic {}", b64("root:root")), format!("/v2/auth/{resource}"));
-        // A repetition of a change that has been applied is a conflict.
+        // A retry of a change that has been applied is a conflict.
         wait_until(resource, || call_as(addresses[0], &root, "PUT", &target, Some(body.clone())).0 < 500);
     };
     manage("users/root", json!({"user": "root", "password": "root"}));

@@ -1,4 +1,4 @@
-//! The service Election. It has the queue of the service Lock.
+//! The Election service, which uses the same queue as the Lock service.
 
 use serde_json::{Value, json};
 

@@ -24,7 +24,7 @@ const PING: u8 = 6;
 const GO_AWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 
-/// Flag of the last frame of a stream, and of the answer to a ping.
+/// Flag of the last frame of a stream, and of the response to a ping.
 const END: u8 = 1;
 const END_HEADERS: u8 = 4;
 
@@ -53,7 +53,7 @@ impl Connection {
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
-        // The preface may arrive in pieces.
+        // The preface may arrive in chunks.
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".chunks(5).for_each(|piece| stream.write_all(piece).unwrap());
         let mut connection = Self(stream);
         connection.send(SETTINGS, 0, 0, &[]);
@@ -141,7 +141,7 @@ impl Connection {
         let mut body = Vec::new();
         loop {
             let frame = self.receive().unwrap();
-            // The announcement of a regular end of the connection can overtake the last frames of a response.
+            // The announcement of a graceful shutdown of the connection can overtake the last frames of a response.
             assert!(frame.kind != RESET && (frame.kind != GO_AWAY || frame.payload[4..8] == NO_ERROR));
             if frame.kind == DATA {
                 body.extend(frame.payload);

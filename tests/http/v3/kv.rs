@@ -1,4 +1,4 @@
-//! The service KV.
+//! The KV service.
 
 use serde_json::{Value, json};
 

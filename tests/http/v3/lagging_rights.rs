@@ -1,7 +1,7 @@
-//! A seeded test of rights: each kind of request goes to a member that has missed a change of users or roles.
+//! A seeded test of permissions: each kind of request goes to a member that has missed a change of users or roles.
 //!
-//! The change is acknowledged before the requests are sent, so each must get the verdict of the new rights. No
-//! response may contain a value that those rights do not allow reading.
+//! The change is acknowledged before the requests are sent, so each must get the verdict of the new permissions. No
+//! response may contain a value that those permissions do not allow reading.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -81,7 +81,7 @@ impl Setup {
     }
 }
 
-/// Returns a request of each kind that needs the rights to `/app`. Writes go below `dir`.
+/// Returns a request of each kind that needs the permissions for `/app`. Writes go below `dir`.
 fn key_requests(dir: &str) -> Vec<(String, Value)> {
     let v3 = |method: &str, body| (format!("POST /v3/{method}"), body);
     let plain = |request: &str| (request.to_owned(), Value::Null);
@@ -181,7 +181,7 @@ struct LaggingCluster {
 }
 
 impl LaggingCluster {
-    /// Changes the rights from `before` to `after` while a follower is cut off, and sends it all requests.
+    /// Changes the permissions from `before` to `after` while a follower is partitioned, and sends it all requests.
     fn run_round(&self, name: &str, before: Setup, after: Setup, random: &mut Random) {
         let story = &format!("{name}, from {before:?} to {after:?}");
         let dir = &format!("/app/{name}");
@@ -235,7 +235,7 @@ impl LaggingCluster {
             self.cluster.heal();
         });
 
-        // The page reads locally, so the new rights apply to it once the member has caught up.
+        // The page reads locally, so the new permissions apply to it once the member has caught up.
         wait_until("the member catches up", || self.cluster.store(lagging).latest().wait().is_ok());
         self.expect(
             address,
@@ -275,7 +275,7 @@ fn hash_of_password() -> String {
 }
 
 #[test]
-fn each_request_gets_the_verdict_of_the_latest_rights() {
+fn each_request_gets_the_verdict_of_the_latest_permissions() {
     use Setup::*;
 
     let cluster = Cluster::start_with(3, with_quick_sizes).unwrap();
@@ -292,7 +292,7 @@ fn each_request_gets_the_verdict_of_the_latest_rights() {
         let mut random = Random::new(seed + 1);
         let allowing = random.shuffled(&[Disabled, HoldsRoot, HoldsRole]);
         let refusing = random.shuffled(&[RoleIsEmpty, HoldsNoRole, OtherPassword, Removed]);
-        // Each seed withdraws, grants and keeps the rights, and changes only a role and only the flag.
+        // Each seed withdraws, grants and keeps the permissions, and changes only a role and only the flag.
         let changes = [
             (allowing[0], refusing[0]),
             (refusing[1], allowing[1]),

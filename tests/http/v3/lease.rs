@@ -1,4 +1,4 @@
-//! The service Lease.
+//! The Lease service.
 
 use serde_json::json;
 
@@ -44,7 +44,7 @@ fn a_grant_chooses_an_id_and_bounds_the_ttl() {
 }
 
 #[test]
-fn a_stream_answers_each_renewal_in_order_and_ends_with_its_requests() {
+fn a_stream_responds_to_each_renewal_in_order_and_ends_with_its_requests() {
     by_both(|_, client| {
         client.grant(1);
         let mut stream = client.stream("lease/keepalive");

@@ -1,4 +1,4 @@
-//! The service Lock.
+//! The Lock service.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -80,7 +80,7 @@ fn a_lock_without_a_lease_gets_one_for_a_minute() {
 }
 
 #[test]
-fn a_lock_has_one_holder_while_clients_cancel_and_repeat_their_calls() {
+fn a_lock_has_one_holder_while_clients_cancel_and_retry_their_calls() {
     let (_store, _running, address) = super::serve();
     let is_held = &AtomicBool::new(false);
     thread::scope(|scope| {

@@ -145,7 +145,7 @@ fn unknown_enum_values_are_treated_as_in_etcd() {
 }
 
 #[test]
-fn the_health_service_answers_even_while_v3_is_off() {
+fn the_health_service_responds_even_while_v3_is_off() {
     let (running, address) = harness::serve(&Store::in_memory());
     let client = Client::grpc(address);
     let check = |service| client.call("/grpc.health.v1.Health/Check", json!({"service": service}));

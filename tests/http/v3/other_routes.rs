@@ -1,4 +1,4 @@
-//! A seeded test of rights: if the v3 API has enabled authentication, no other route gives more than that API.
+//! A seeded test of permissions: if the v3 API has enabled authentication, no other route gives more than that API.
 //!
 //! Each key gets a value that names it. The v3 API tells which keys the user may read and write. No response may
 //! contain the value of any other key, and no request may change one.
@@ -43,7 +43,7 @@ impl Site {
         Self { store, address, root, amy, _running }
     }
 
-    /// Gives amy a right to the key `name`, or to the prefix if `name` ends with a slash.
+    /// Gives amy a permission for the key `name`, or to the prefix if `name` ends with a slash.
     fn grant(&self, kind: &str, name: &str) {
         let keys = name.strip_suffix('/').map_or_else(|| key(name), |top| range(name, format!("{top}0")));
         let permission = merged(keys, json!({"permType": kind}));
@@ -189,7 +189,7 @@ fn no_response_shows_and_no_request_changes_more_than_v3_allows() {
     let site = Site::start();
     site.grant("READWRITE", "/own/");
     let mut shown = 0;
-    // The first 32 seeds cover all pairs of rights to the key and to the prefix, with and without a child.
+    // The first 32 seeds cover all pairs of permissions for the key and for the prefix, with and without a child.
     for seed in seeds(0..if is_long_run() { 32 } else { 3 }) {
         let top = format!("/seed{seed}");
         let number = seed as usize;
@@ -223,7 +223,7 @@ fn a_watch_of_a_prefix_skips_the_key_of_the_same_name() {
 }
 
 #[test]
-fn the_right_to_a_prefix_still_allows_working_with_its_directory() {
+fn the_permission_for_a_prefix_still_allows_working_with_its_directory() {
     let site = Site::start();
     site.grant("READWRITE", "/team/");
     for (request, status) in [

@@ -1,4 +1,4 @@
-//! A full tree or disk: etcd's error and its alarm, and the way back.
+//! A full tree or disk: etcd's error and its alarm, and the recovery.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The services Maintenance and Cluster, and the methods that are refused.
+//! The Maintenance and Cluster services, and the methods that are refused.
 
 use serde_json::json;
 

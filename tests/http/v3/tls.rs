@@ -1,4 +1,4 @@
-//! gRPC over TLS: the choice of the protocol, and certificates of clients.
+//! gRPC over TLS: protocol negotiation and client certificates.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ fn only_a_client_without_http_1_gets_http_2() {
         let mut watch = client.stream("watch");
         watch.send(json!({"create_request": key("a")}));
         assert_eq!(watch.next().unwrap().unwrap()["created"], true);
-        // This takes several records of TLS, and several windows of HTTP/2.
+        // This takes several TLS records, and several HTTP/2 windows.
         let value = "v".repeat(300_000);
         client.put_key("a", &value);
         assert!(text(&watch.next().unwrap().unwrap()["events"][0]["kv"]["value"]) == value);

@@ -85,7 +85,7 @@ fn a_permission_reads_back_as_granted_or_is_refused() {
 }
 
 #[test]
-fn after_enabling_only_users_have_rights() {
+fn after_enabling_only_users_have_permissions() {
     by_both(|_, guest| {
         for name in ["root", "amy"] {
             auth(guest, "user/add", json!({"name": name, "password": name})).unwrap();

@@ -1,4 +1,4 @@
-//! The service Watch, and the history that it shares with reads at earlier revisions.
+//! The Watch service, and the history that it shares with reads at earlier revisions.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub(super) fn next(stream: &mut Stream) -> Value {
     stream.next().unwrap().expect("the stream goes on")
 }
 
-/// Asks for a watch of all keys, unless `options` have a key, and returns the answer.
+/// Requests a watch of all keys, unless `options` have a key, and returns the response.
 fn create(stream: &mut Stream, mut options: Value) -> Value {
     if options["key"].is_null() {
         (options["key"], options["range_end"]) = (b64([0]).into(), b64([0]).into());
@@ -44,7 +44,7 @@ fn show(response: &Value) -> Vec<String> {
     response["events"].as_array().into_iter().flatten().map(show).collect()
 }
 
-/// Asks for progress, and returns the events that come before the answer.
+/// Requests progress, and returns the events that come before the response.
 fn events(stream: &mut Stream) -> Vec<String> {
     stream.send(json!({"progress_request": {}}));
     let responses = std::iter::repeat_with(|| next(stream));
@@ -332,7 +332,7 @@ fn a_restored_store_has_no_earlier_revisions() {
 }
 
 #[test]
-fn each_new_watch_needs_the_right_to_read_its_range() {
+fn each_new_watch_needs_the_permission_to_read_its_range() {
     let (_store, _running, address) = serve();
     let manage = |resource, body| manage(address, resource, body);
     let rights = json!({"kv": {"read": ["/app/*"], "write": []}});

@@ -237,7 +237,7 @@ fn a_server_that_stops_ends_its_streams_at_once() {
     let stopper = running.stopper();
     stopper.stop();
     for mut stream in streams {
-        // The connection may end before the status is sent. To a client, both are `Unavailable`.
+        // The connection may close before the status is sent. To a client, both are `Unavailable`.
         assert_eq!(stream.next().unwrap_err().code, 14);
     }
     running.stop();
@@ -300,7 +300,7 @@ fn events_larger_than_the_buffers_reach_all_watchers() {
 }
 
 #[test]
-fn a_client_without_rights_cannot_keep_a_silent_stream() {
+fn a_client_without_permissions_cannot_keep_a_silent_stream() {
     let (store, _patient, address) = serve();
     manage(address, "users/root", json!({"user": "root", "password": "root"}));
     manage(address, "enable", json!({}));
@@ -316,7 +316,7 @@ fn a_client_without_rights_cannot_keep_a_silent_stream() {
             );
         }
     }
-    // The role `guest` has all rights until it is removed.
+    // The role `guest` has all permissions until it is removed.
     harness::call_as(address, &format!("Basic {}", b64("root:root")), "DELETE", "/v2/auth/roles/guest", None);
     for client in Client::both(address) {
         let error = client.stream("watch").next().unwrap_err();

@@ -1,4 +1,4 @@
-//! Wrong options, credentials and servers: each error names the cause and the way out.
+//! Wrong options, credentials and servers: each error names the cause and the remedy.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -54,7 +54,7 @@ pub(super) fn member_with_users() -> Member {
     member
 }
 
-/// Connects to a server that answers each request as `respond` says.
+/// Connects to a server that handles each request as `respond` says.
 fn connect_to(respond: impl Fn(&str) -> &'static [u8] + Sync) -> Error {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (address, is_over) = (listener.local_addr().unwrap(), AtomicBool::new(false));
@@ -100,7 +100,7 @@ fn invalid_options_are_refused_before_connecting() {
 }
 
 #[test]
-fn wrong_credentials_and_missing_rights_are_named() {
+fn wrong_credentials_and_missing_permissions_are_named() {
     let member = member_with_users();
     let web = || member.connector().user("web", PASSWORD);
     for (connector, parts) in [

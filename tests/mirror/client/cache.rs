@@ -29,7 +29,7 @@ fn cached_port(path: &Path) -> Option<String> {
 }
 
 #[test]
-fn a_mirror_starts_from_its_cache_only_while_no_member_answers() {
+fn a_mirror_starts_from_its_cache_only_while_no_member_responds() {
     let (member, directory) = (Member::start(), directory());
     let path = directory.path().join("new/cache");
     with_cache(&member, &path).connect().unwrap().set("/app/port", 80).unwrap();
@@ -75,7 +75,7 @@ fn settings_from_the_cache_wait_for_no_member() {
 }
 
 #[test]
-fn a_damaged_or_foreign_cache_is_ignored_with_a_warning() {
+fn a_corrupt_or_foreign_cache_is_ignored_with_a_warning() {
     let (member, directory) = (Member::start(), directory());
     let path = directory.path().join("cache");
     with_cache(&member, &path).connect().unwrap().set("/app/port", 80).unwrap();
@@ -128,7 +128,7 @@ fn the_cache_keeps_the_active_values_beside_a_bad_edit() {
     wait_for_text(&mirror, "/app/name", "web");
     drop((port, mirror));
 
-    // The next process may end before its settings have started.
+    // The next process may exit before its settings have started.
     drop(connector().connect().unwrap());
 
     member.link.cut();

@@ -29,7 +29,7 @@ fn a_new_mirror_reaches_back_as_far_as_its_member() {
     let author = Some(Author::Mirror("web-7".to_owned()));
     assert_eq!(signatures, [(author.clone(), Some("rename")), (author, Some("back"))]);
 
-    // Without its member, a mirror answers from its own history.
+    // Without its member, a mirror responds from its own history.
     drop(member);
     wait_until("the mirror has noticed", || {
         matches!(mirror.get_at("/app", empty), Err(Error::HistoryGone { .. }))

@@ -60,6 +60,6 @@ fn a_slow_transfer_is_no_reason_to_leave() {
     let narrow = Proxy::throttled(member.server.addresses()[0], 200_000);
     let connector = Store::connector([url(narrow.address())]).mirror_nothing();
     let mirror = connector.request_timeout(PATIENCE).connect().unwrap();
-    // The request takes two seconds, and so does the answer, which contains the value.
+    // The request takes two seconds, and so does the response, which contains the value.
     mirror.set("/a", vec![0; 400_000]).unwrap();
 }

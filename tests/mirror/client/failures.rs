@@ -133,7 +133,7 @@ fn a_rolling_restart_fails_no_write() {
 
 #[test]
 #[ignore = "long"]
-fn a_mirror_leaves_a_member_that_is_cut_off_from_the_others() {
+fn a_mirror_leaves_a_member_that_is_partitioned_from_the_others() {
     let cluster = Cluster::start(3).unwrap();
     let members = members_of(&cluster);
     let mirror =
@@ -157,7 +157,7 @@ fn a_mirror_leaves_a_member_that_is_cut_off_from_the_others() {
 
 #[test]
 #[ignore = "long"]
-fn a_mirror_behind_a_load_balancer_leaves_a_member_that_is_cut_off() {
+fn a_mirror_behind_a_load_balancer_leaves_a_member_that_is_partitioned() {
     let cluster = Cluster::start(3).unwrap();
     let members = members_of(&cluster);
     let mirror = members[0].mirror("/");

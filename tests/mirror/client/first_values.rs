@@ -41,7 +41,7 @@ fn a_mirror_with_first_values_starts_from_its_cache() {
 }
 
 #[test]
-fn a_mirror_writes_first_values_only_if_it_has_the_right() {
+fn a_mirror_writes_first_values_only_if_it_has_the_permission() {
     let member = member_with_users();
     member.store.set("/public/port", 80).unwrap();
     let reader = member.mirror("/public");
@@ -51,7 +51,7 @@ fn a_mirror_writes_first_values_only_if_it_has_the_right() {
     let all = reader.settings("/public").first_values(BTreeMap::<String, u16>::new()).start().wait().unwrap();
     assert_eq!(all.load()["port"], 80);
 
-    // Its own first run must not make the second one take the absence of a key for a choice.
+    // The mirror's first run must not make the second run take the absence of a key for a choice.
     for _ in 0..2 {
         let server =
             reader.settings("/public").first_values(Server { port: 1, tls: true }).start().wait().unwrap();

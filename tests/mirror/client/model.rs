@@ -1,4 +1,4 @@
-//! Random commands, prefixes and breaks, with a short history. Each view of the mirror equals the member's at its
+//! Random commands, prefixes and disconnects, with a short history. Each view of the mirror equals the member's at its
 //! index, except for renewals, and a copy that follows a watch of the mirror ends with the same content.
 
 use std::collections::BTreeMap;

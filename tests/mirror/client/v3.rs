@@ -17,7 +17,7 @@ fn files(store: &Store, prefix: &str) -> Vec<(String, Vec<u8>, V3Metadata)> {
 
 /// The keys lie below each other, so files move into, out of and above the prefixes.
 #[test]
-fn mirrors_follow_moves_and_leases_and_have_the_stamps_of_the_member() {
+fn mirrors_follow_moves_and_leases_and_have_the_v3_metadata_of_the_member() {
     const KEYS: &[&str] = &["/a", "/a/b", "/a/b/c", "/a/", "/a/d", "a/b"];
     const PREFIXES: [&str; 3] = ["/", "/a", "/a/b"];
     for seed in seeds(0..3) {

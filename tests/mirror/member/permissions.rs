@@ -89,7 +89,7 @@ fn no_byte_of_the_stores_own_directory_is_sent_even_to_root() {
 }
 
 #[test]
-fn a_prefix_needs_the_right_for_a_recursive_read_and_a_refusal_names_it() {
+fn a_prefix_needs_the_permission_for_a_recursive_read_and_a_refusal_names_it() {
     let member = member_with_authentication();
     assert_eq!(Wire::upgrade(member.address, Some("web:wrong")).err(), Some(401));
     for (user, allowed, refused) in [
@@ -130,7 +130,7 @@ fn a_guest_reads_and_writes_no_more_than_its_role_allows() {
 }
 
 #[test]
-fn a_mirror_that_loses_its_right_to_read_is_disconnected_before_the_next_change() {
+fn a_mirror_that_loses_its_permission_to_read_is_disconnected_before_the_next_change() {
     let revoke = r#"{"role": "web", "revoke": {"kv": {"read": ["/app/*"]}}}"#;
     for (user, method, path, json) in [
         (Some(WEB), "PUT", "roles/web", revoke),
@@ -150,7 +150,7 @@ fn a_mirror_that_loses_its_right_to_read_is_disconnected_before_the_next_change(
 }
 
 #[test]
-fn a_right_to_write_ends_with_its_revocation() {
+fn a_permission_to_write_ends_with_its_revocation() {
     let member = member_with_authentication();
     let mut wire = mirror_as(&member, Some(WEB), &["/app"]);
     wire.ask(set("/app/a", "1")).unwrap();

@@ -38,7 +38,7 @@ fn a_report_outside_the_prefixes_is_ignored() {
 
 #[test]
 #[ignore = "long"]
-fn a_report_about_a_257th_directory_is_a_problem_until_there_is_room() {
+fn a_report_about_a_257th_directory_is_a_problem_until_there_is_space() {
     let member = Member::start();
     let mut wire = Wire::mirror(member.address, &["/b"]);
     for number in 100..356 {

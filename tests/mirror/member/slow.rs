@@ -72,7 +72,7 @@ fn a_slow_mirror_catches_up_from_the_history_or_by_an_image() {
 }
 
 #[test]
-fn a_stuck_mirror_is_closed_after_the_write_timeout() {
+fn a_stalled_mirror_is_closed_after_the_write_timeout() {
     let mut limits = Limits::default();
     limits.write_timeout = Duration::from_millis(100);
     let member = Member::of(Store::in_memory(), limits);

@@ -1,4 +1,4 @@
-//! The request that opens a connection, and the end of one.
+//! The request that opens a connection, and how a connection closes.
 
 use std::io::Write;
 use std::net::TcpListener;
@@ -50,7 +50,7 @@ fn a_mirror_is_counted_and_keeps_its_place_among_the_connections() {
 }
 
 #[test]
-fn a_server_that_stops_has_applied_exactly_the_writes_that_it_has_answered() {
+fn a_server_that_stops_has_applied_exactly_the_writes_that_it_has_acknowledged() {
     let Member { store, address, server } = Member::start();
     let mut wire = Wire::mirror(address, &[]);
     (0..300).for_each(|number| wire.submit(set(&format!("/a/{number}"), "")));

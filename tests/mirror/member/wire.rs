@@ -1,4 +1,4 @@
-//! A mirror by hand: it sends the frames that it is told to, and keeps all bytes that it gets.
+//! A scripted mirror: it sends the frames that it is told to, and keeps all bytes that it gets.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -72,7 +72,7 @@ impl Wire {
         Self::upgrade(address, None).unwrap().ready(hello(prefixes))
     }
 
-    /// Asks for the upgrade. The error is the status of a refusal.
+    /// Requests the upgrade. The error is the status of a refusal.
     pub(super) fn upgrade(address: SocketAddr, user: Option<&str>) -> Result<Self, u16> {
         Self::upgrade_to(mirror::UPGRADE, address, user)
     }
@@ -170,7 +170,7 @@ impl Wire {
         }
     }
 
-    /// Reads until the connection ends. Returns the reason in its `Goodbye`, if it has one.
+    /// Reads until the connection closes. Returns the reason in its `Goodbye`, if it has one.
     pub(super) fn read_to_goodbye(&mut self) -> Option<Option<Error>> {
         match std::iter::from_fn(|| self.next()).last() {
             Some(ToMirror::Goodbye(reason)) => Some(reason.map(Error::from)),
@@ -188,7 +188,7 @@ impl Wire {
         self.send(&ToMember::Request(Request { number: self.requests, deadline, ask }));
     }
 
-    /// Reads until the next answer.
+    /// Reads until the next response.
     pub(super) fn answer(&mut self) -> Result<Reply, Error> {
         loop {
             match self.next() {
@@ -214,7 +214,7 @@ fn read_more(stream: &mut TcpStream, received: &mut Vec<u8>) -> bool {
     let mut bytes = [0; 16 << 10];
     let count = match stream.read(&mut bytes) {
         Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => 0,
-        // A read with a timeout ends so when the process was stopped.
+        // A read with a timeout fails with this error when the process was stopped.
         Err(error) if error.kind() == std::io::ErrorKind::Interrupted => return true,
         count => count.unwrap(),
     };

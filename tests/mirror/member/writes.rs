@@ -1,4 +1,4 @@
-//! Writes: their answers, limits, guards, deadlines and fences.
+//! Writes: their responses, limits, guards, deadlines and fences.
 
 use spinney::http::Limits;
 use spinney::internals::mirror::{Fence, Hello, MirrorCall, Reply, Request, ToMember};
@@ -15,7 +15,7 @@ fn is_timed_out_and_not_applied(error: &Error) -> bool {
 }
 
 #[test]
-fn writes_keep_their_order_and_each_answer_follows_its_changes() {
+fn writes_keep_their_order_and_each_response_follows_its_changes() {
     // More than the member lets be in progress.
     const WRITES: usize = 1_500;
     let member = Member::of(Store::builder().history(10_000).open().unwrap(), Limits::default());
@@ -152,7 +152,7 @@ fn large_lists_of_edits_share_the_buffers_of_the_server() {
     let mut limits = Limits::default();
     limits.buffer_bytes = 400 << 10;
     let member = Member::of(Store::in_memory(), limits);
-    // The directory is too large for the buffers of a socket, so its answer keeps its reservation.
+    // The directory is too large for the buffers of a socket, so its response keeps its reservation.
     for number in 0..24 {
         member.store.set(format!("/large/{number}"), vec![7_u8; 500 << 10]).unwrap();
     }

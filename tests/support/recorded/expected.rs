@@ -1,4 +1,4 @@
-//! Comparison of an answer with the recorded one, whose placeholders stand for indexes, moments and counters.
+//! Comparison of a response with the recorded one, whose placeholders stand for indexes, timestamps and counters.
 //!
 //! | placeholder | stands for |
 //! |---|---|
@@ -6,7 +6,7 @@
 //! | `${idx+N}`, `${idx20+N}` in a text | the same in decimal; padded to 20 digits |
 //! | `${rep:c:N}` in a text, `{"$repeat": [c, N]}` | N times the character |
 //! | `{"$ttl": N}` | N, or less by the time that has passed |
-//! | `{"$time": name, "in": S}` | a moment, S seconds from now; the same name is the very same moment |
+//! | `{"$time": name, "in": S}` | a timestamp, S seconds from now; the same name is the same timestamp |
 //! | `{"$unordered": […]}`, `{"$includes": […]}` | these elements in any order; at least these |
 //! | `{"$each": X}` | one or more elements, each X |
 //! | `{"$stat": [name, N]}` | that counter before the case, plus N |
@@ -21,7 +21,7 @@ pub(crate) trait Clock: Clone {
     /// Whether a TTL that was recorded as `ttl` seconds may be `left` now.
     fn is_ttl(&self, ttl: i64, left: i64) -> bool;
 
-    /// Whether `value` is a moment and, where `ahead` says so, one that many seconds from now.
+    /// Whether `value` is a timestamp and, where `ahead` says so, one that many seconds from now.
     fn is_moment(&self, value: &Value, ahead: Option<f64>) -> bool;
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct Expected<C> {
     start: u64,
     /// The counters before the case.
     stats: Value,
-    /// The moments that have a name.
+    /// The named timestamps.
     times: BTreeMap<String, Value>,
     pub(crate) clock: C,
 }
@@ -70,7 +70,7 @@ impl<C: Clock> Expected<C> {
         }
     }
 
-    /// The index that `wanted` stands for: the header of an answer.
+    /// The index that `wanted` stands for: the header of a response.
     pub(crate) fn index(&self, wanted: &Value) -> u64 {
         match (&wanted["$idx"], wanted) {
             (Value::Number(after), _) => self.start + after.as_u64().expect("an index"),
@@ -83,7 +83,7 @@ impl<C: Clock> Expected<C> {
     ///
     /// # Errors
     ///
-    /// The first difference, with its place below `at`.
+    /// The first difference, with its path below `at`.
     pub(crate) fn compare(&mut self, wanted: &Value, got: &Value, at: &str) -> Result<(), String> {
         let differs = || Err(format!("{at}: expected {wanted}, got {got}"));
         if let Some((kind, argument)) = placeholder_of(wanted) {

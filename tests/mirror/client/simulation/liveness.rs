@@ -1,7 +1,7 @@
-//! Liveness: while a majority works and the mirror can reach it, the mirror keeps its lock.
+//! Liveness: while a quorum works and the mirror can reach it, the mirror keeps its lock.
 //!
 //! A seed chooses a cluster and a series of faults. Each fault hits the mirror's member, and up to a minority of all. The
-//! model also checks the other side of the rule: the mirror stays with a member that is as good as any, and it opens few
+//! model also checks the converse: the mirror stays with a member that is as good as any, and it opens few
 //! connections.
 
 use std::sync::Arc;
@@ -41,7 +41,7 @@ struct LockTimes {
 enum Fault {
     Killed,
     Frozen,
-    /// The member is cut off from the others, and knows that it has no leader.
+    /// The member is partitioned from the others, and knows that it has no leader.
     CutOff,
     /// The member applies nothing, but still knows a leader.
     StalledDisk,
@@ -85,7 +85,7 @@ struct Member {
 struct Connection {
     member: usize,
     fault: Option<Fault>,
-    /// Requests, each with the earliest time of its answer.
+    /// Requests, each with the earliest time of its response.
     running: Vec<(Request, u64)>,
     sent_index: u64,
     heartbeat_at: u64,
@@ -314,7 +314,7 @@ impl World {
         }
     }
 
-    /// Lets the mirror's member send its changes, heartbeats and answers.
+    /// Lets the mirror's member send its changes, heartbeats and responses.
     fn serve(&mut self) {
         let Some(mut connection) = self.connection.take() else { return };
         let Member { fault, index, leader_from } = self.members[connection.member];
@@ -378,7 +378,7 @@ impl World {
     }
 }
 
-fn no_lock_is_lost_while_a_majority_works(count: u64) {
+fn no_lock_is_lost_while_a_quorum_works(count: u64) {
     let change = Store::in_memory().set("/a", "").unwrap();
     for seed in seeds(0..count) {
         let mut world = World::new(seed, &change);
@@ -391,4 +391,4 @@ fn no_lock_is_lost_while_a_majority_works(count: u64) {
     }
 }
 
-quick_and_long!(no_lock_is_lost_while_a_majority_works, 30, 1_000);
+quick_and_long!(no_lock_is_lost_while_a_quorum_works, 30, 1_000);

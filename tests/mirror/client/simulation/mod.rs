@@ -4,7 +4,7 @@
 //! No write is applied twice, late, or after a later one. No result is false or overdue, and no read goes back. No
 //! renewal waits for an image, or for the write of another key.
 //!
-//! These promises hold under any faults. [`liveness`] has those that need a working majority, and [`operators`]
+//! These invariants hold under any faults. [`liveness`] has those that need a working quorum, and [`operators`]
 //! those about servers with other data.
 
 mod liveness;
@@ -70,13 +70,13 @@ struct World {
     /// Log time less `now`. It shrinks while the whole cluster is down.
     offset: u64,
     index: u64,
-    /// For each member that is cut off from the others: until when, and its index.
+    /// For each member that is partitioned from the others: until when, and its index.
     cut_off: [Option<(u64, u64)>; 3],
     fences: BTreeMap<u128, Timestamp>,
     connections: Vec<Connection>,
     /// Connection of the mirror.
     current: Option<ConnectionId>,
-    /// Whether it has had a heartbeat.
+    /// Whether the current connection has had a heartbeat.
     has_heard: bool,
     /// Time of the first request after the last frame.
     waiting_since: Option<u64>,
@@ -261,7 +261,7 @@ impl World {
         }
     }
 
-    /// Lets the member read, run and answer requests.
+    /// Lets the member read, run and respond to requests.
     fn serve(&mut self, connection: &mut Connection) {
         if self.fault(80) {
             connection.frozen_until = self.now + self.random.below(10_000);
@@ -323,7 +323,7 @@ impl World {
         Ok(Reply::Changes(vec![Arc::clone(&self.change)]))
     }
 
-    /// Does what the thread does that reads.
+    /// Does the work of the mirror's reader thread.
     fn read(&mut self) {
         let now = time(self.now);
         let connection = self.connections.iter_mut().find(|one| Some(one.id) == self.current).unwrap();
@@ -419,7 +419,7 @@ fn run(seed: u64, change: &Arc<Change>) -> [usize; 3] {
     counts
 }
 
-fn faults_break_no_promise(count: u64) {
+fn faults_break_no_invariant(count: u64) {
     let (change, mut seen) = (Store::in_memory().set("/a", "").unwrap(), [0; 3]);
     for seed in seeds(0..count) {
         println!("seed {seed}");
@@ -428,10 +428,10 @@ fn faults_break_no_promise(count: u64) {
     assert!(seen[0] > seen[1] + seen[2] && seen.iter().all(|&sum| sum > 0), "{seen:?}");
 }
 
-quick_and_long!(faults_break_no_promise, 30, 3_000);
+quick_and_long!(faults_break_no_invariant, 30, 3_000);
 
 #[test]
-fn pauses_are_random_and_double_up_to_a_limit_that_a_request_lowers() {
+fn backoffs_are_random_and_double_up_to_a_limit_that_a_request_lowers() {
     let pauses = |seed, is_waiting, error: &ConnectError| {
         let addresses = vec!["member:1".parse().unwrap()];
         let mut session = Session::new(String::new(), Prefixes::all(), addresses, Timestamp::new(0), seed);

@@ -1,7 +1,7 @@
 //! Operators wipe servers, restore backups, boot old copies, and leave stray servers at a mirror's addresses.
 //!
-//! The mirror never takes a stranger's data or goes back, and it stays with its own history while an address serves
-//! that. It reports what it skips, and it follows again by itself as soon as one address has data that continues its
+//! The mirror never takes a foreign cluster's data or goes back, and it stays with its own timeline while an address serves
+//! that timeline. It reports what it skips, and it resumes by itself as soon as one address has data that continues its
 //! own. The model judges by what has happened, and not by comparing lineages.
 
 use spinney::internals::lineage::Lineage;
@@ -11,7 +11,7 @@ use spinney::{ClusterId, Index, Timestamp};
 use super::{greeting, port_of, time};
 use crate::support::{Random, quick_and_long, seeds};
 
-/// Milliseconds between two actions of the operator. They exceed the longest pause of a mirror.
+/// Milliseconds between two actions of the operator. They exceed the longest backoff of a mirror.
 const SETTLING_TIME: u64 = 6_000;
 const STEP: u64 = 100;
 
@@ -19,7 +19,7 @@ const STEP: u64 = 100;
 #[derive(Clone, Debug)]
 struct Data {
     lineage: Lineage,
-    /// Time at which its history began on an empty disk.
+    /// Time at which the data was created on an empty disk.
     founded_at: u64,
     /// Time of its last restore, or 0.
     restored_at: u64,
@@ -78,7 +78,7 @@ fn new_session(seed: u64) -> Session<()> {
 }
 
 impl World {
-    /// Changes one server, and ends the mirror's connection or its program.
+    /// Changes one server, and closes the mirror's connection or restarts its application.
     fn operate(&mut self) {
         self.copies.extend(self.servers.iter().flatten().cloned());
         let copy = self.copies[self.random.below(self.copies.len() as u64) as usize].clone();
@@ -178,7 +178,7 @@ fn a_mirror_follows_only_the_successors_of_its_data(count: u64) {
 quick_and_long!(a_mirror_follows_only_the_successors_of_its_data, 50, 2_000);
 
 /// Returns whether a mirror ends up at the restored server on port 1. It reaches no server during the first minute, and
-/// then its own members give so many answers without a leader.
+/// then its own members send the given number of responses without a leader.
 fn follows_restored_server(seed: u64, mut leaderless_answers: u32) -> bool {
     let own = Data::empty(1);
     let restored = own.restored(2);
@@ -212,7 +212,7 @@ fn follows_restored_server(seed: u64, mut leaderless_answers: u32) -> bool {
 }
 
 #[test]
-fn a_mirror_waits_for_an_election_but_not_for_a_lost_majority() {
+fn a_mirror_waits_for_an_election_but_not_for_a_lost_quorum() {
     for seed in seeds(0..20) {
         assert!(!follows_restored_server(seed, 3), "seed {seed}");
         assert!(follows_restored_server(seed, u32::MAX), "seed {seed}");
