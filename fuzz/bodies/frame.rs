@@ -10,19 +10,19 @@ pub(crate) fn run(bytes: &[u8]) {
     let [mode, a, b, rest @ ..] = bytes else { return };
     let check = if mode & 1 == 0 { FrameMac::Crc } else { FrameMac::Keyed([7; 32]) };
     match mode & 6 {
-        0 => read_in_pieces(&check, rest, usize::from(*a) + 1),
+        0 => read_in_chunks(&check, rest, usize::from(*a) + 1),
         // Valid frames, then the input.
-        4 => read_in_pieces(&check, &[&stream(&check, rest).bytes, rest].concat(), usize::from(*a) + 1),
+        4 => read_in_chunks(&check, &[&stream(&check, rest).bytes, rest].concat(), usize::from(*a) + 1),
         _ => change_a_bit(&check, rest, usize::from(u16::from_le_bytes([*a, *b]))),
     }
 }
 
 /// Returns the payloads before the first error, and the error or the number of bytes that are left.
-fn read(check: &FrameMac, bytes: &[u8], piece: usize) -> (Vec<Vec<u8>>, Result<usize, FrameError>) {
+fn read(check: &FrameMac, bytes: &[u8], chunk_bytes: usize) -> (Vec<Vec<u8>>, Result<usize, FrameError>) {
     let mut decoder = Decoder::new(check.clone(), KINDS, BYTES_MAX);
     let (mut waiting, mut payloads, mut spans) = (Vec::new(), Vec::new(), Vec::new());
-    for piece in bytes.chunks(piece) {
-        waiting.extend_from_slice(piece);
+    for chunk in bytes.chunks(chunk_bytes) {
+        waiting.extend_from_slice(chunk);
         spans.clear();
         let decoded = decoder.decode(&waiting, &mut spans);
         for span in &spans {
@@ -43,8 +43,8 @@ fn read(check: &FrameMac, bytes: &[u8], piece: usize) -> (Vec<Vec<u8>>, Result<u
     (payloads, Ok(waiting.len()))
 }
 
-fn read_in_pieces(check: &FrameMac, bytes: &[u8], piece: usize) {
-    assert_eq!(read(check, bytes, piece), read(check, bytes, bytes.len().max(1)));
+fn read_in_chunks(check: &FrameMac, bytes: &[u8], chunk_bytes: usize) {
+    assert_eq!(read(check, bytes, chunk_bytes), read(check, bytes, bytes.len().max(1)));
 }
 
 /// Valid frames.

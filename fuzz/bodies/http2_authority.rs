@@ -11,10 +11,10 @@ mod authority;
 pub(crate) fn run(bytes: &[u8]) {
     let Some((&first, frames)) = bytes.split_first() else { return };
     let input = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", frames].concat();
-    let filtered = |piece_bytes: usize| {
+    let filtered = |chunk_bytes: usize| {
         let (mut filter, mut needs_filter, mut received) = (AuthorityFilter::NEW, true, Vec::new());
-        for piece in input.chunks(piece_bytes) {
-            received.extend_from_slice(piece);
+        for chunk in input.chunks(chunk_bytes) {
+            received.extend_from_slice(chunk);
             needs_filter = needs_filter && filter.examine(&mut received);
         }
         received

@@ -32,8 +32,8 @@ pub(crate) fn run(bytes: &[u8]) {
             }
             auth |= path.contains("auth") || path.contains('%');
             let before = store.index();
-            let answer = router.call(request).await.unwrap();
-            check(&method, answer).await;
+            let response = router.call(request).await.unwrap();
+            check(&method, response).await;
             assert!(store.index() >= before, "the index never goes back");
             assert!(auth || store.get("/_spinney").is_err(), "only auth writes there");
         }
@@ -41,16 +41,16 @@ pub(crate) fn run(bytes: &[u8]) {
 }
 
 /// Checks the status, the headers and the JSON of a response.
-async fn check(method: &Method, answer: Response<Body>) {
-    let status = answer.status().as_u16();
+async fn check(method: &Method, response: Response<Body>) {
+    let status = response.status().as_u16();
     assert!(
         [200, 201, 204, 301, 400, 401, 403, 404, 405, 409, 412, 413, 415, 500, 501, 503].contains(&status),
         "{status}"
     );
-    let is_json = answer.headers().get("content-type").is_some_and(|value| value == "application/json");
-    let has_index = answer.headers().contains_key("x-etcd-index");
-    assert!(!has_index || answer.headers().contains_key("x-etcd-cluster-id"));
-    let mut body = answer.into_body();
+    let is_json = response.headers().get("content-type").is_some_and(|value| value == "application/json");
+    let has_index = response.headers().contains_key("x-etcd-index");
+    assert!(!has_index || response.headers().contains_key("x-etcd-cluster-id"));
+    let mut body = response.into_body();
     let Some(first) = first_of(&mut body) else { return };
     if is_json && method != Method::HEAD && !first.is_empty() {
         let text = std::str::from_utf8(&first).expect("JSON is text");

@@ -25,10 +25,10 @@ const ME: MemberId = MemberId::new(1);
 pub(crate) fn run(bytes: &[u8]) {
     // The first member leads a cluster of its own, and gets join requests. The second member is an initial
     // member that bootstraps, and gets responses.
-    let mut asked = Member::open(StartMode::NewCluster(founders(1)));
-    let mut asker = Member::open(StartMode::Bootstrap(founders(3)));
-    (0..1000).for_each(|_| asked.step(ReplicaInput::Tick));
-    let mut answers = SmallMap::new();
+    let mut contacted = Member::open(StartMode::NewCluster(initial_members(1)));
+    let mut requester = Member::open(StartMode::Bootstrap(initial_members(3)));
+    (0..1000).for_each(|_| contacted.step(ReplicaInput::Tick));
+    let mut responses = SmallMap::new();
     let mut rest = bytes;
     while let Some((&[what, low, high], after)) = rest.split_first_chunk() {
         let length = usize::from(u16::from_le_bytes([low, high]));
@@ -40,13 +40,13 @@ pub(crate) fn run(bytes: &[u8]) {
             if let JoinRequestBody::Join(contact) = ask.body {
                 let changes = vec![Change::Add(contact)];
                 let request = Request::Change { changes, expected: None };
-                asked.step(ReplicaInput::LeaderRequest { token: 1, request });
+                contacted.step(ReplicaInput::LeaderRequest { token: 1, request });
             }
             continue;
         }
-        let Ok(answer) = codec::decode::<JoinResponse>(words) else { continue };
-        assert_eq!(codec::decode(&codec::encode(&answer)), Ok(answer.clone()));
-        let witness = match answer {
+        let Ok(response) = codec::decode::<JoinResponse>(words) else { continue };
+        assert_eq!(codec::decode(&codec::encode(&response)), Ok(response.clone()));
+        let witness = match response {
             JoinResponse::NotSeen { position, .. } => BootstrapResponse::Position(position),
             JoinResponse::Refused(_)
             | JoinResponse::Welcome { .. }
@@ -56,21 +56,21 @@ pub(crate) fn run(bytes: &[u8]) {
             JoinResponse::WrongMember => BootstrapResponse::Unreachable,
             JoinResponse::AlreadyMember => BootstrapResponse::MustRejoin,
             JoinResponse::Profile(profile) => {
-                asked.judge(&profile);
-                asker.judge(&profile);
+                contacted.judge(&profile);
+                requester.judge(&profile);
                 profile.bootstrap.unwrap_or(BootstrapResponse::NoPosition)
             }
         };
-        answers.insert(MemberId::new(2 + u64::from(what >> 1 & 1)), witness);
+        responses.insert(MemberId::new(2 + u64::from(what >> 1 & 1)), witness);
         if what & 4 == 0 {
-            asker.step(ReplicaInput::BootstrapResponses(std::mem::take(&mut answers)));
+            requester.step(ReplicaInput::BootstrapResponses(std::mem::take(&mut responses)));
         }
     }
-    asked.close();
-    asker.close();
+    contacted.close();
+    requester.close();
 }
 
-fn founders(count: u64) -> Membership {
+fn initial_members(count: u64) -> Membership {
     let voters: Vec<_> = (1..=count).map(MemberId::new).collect();
     Membership {
         voters: voters.iter().copied().collect(),
@@ -82,16 +82,16 @@ fn founders(count: u64) -> Membership {
 /// A member whose disk has no errors.
 struct Member {
     disk: SimulatedDisk,
-    founding: StartMode,
+    start_mode: StartMode,
     replica: Replica,
     running: Duration,
 }
 
 impl Member {
-    fn open(founding: StartMode) -> Self {
+    fn open(start_mode: StartMode) -> Self {
         let disk = SimulatedDisk::new();
-        let replica = open(&disk, founding.clone());
-        Self { disk, founding, replica, running: Duration::ZERO }
+        let replica = open(&disk, start_mode.clone());
+        Self { disk, start_mode, replica, running: Duration::ZERO }
     }
 
     fn step(&mut self, input: ReplicaInput) {
@@ -134,12 +134,12 @@ impl Member {
 
     /// Closes the member, and opens its log again.
     fn close(self) {
-        let Self { disk, founding, replica, .. } = self;
+        let Self { disk, start_mode, replica, .. } = self;
         assert!(replica.failure().is_none());
         let (state, last) = (replica.raft().hard_state(), replica.raft().last());
         drop(replica);
         disk.restart();
-        let again = open(&disk, founding);
+        let again = open(&disk, start_mode);
         assert_eq!(
             (again.raft().hard_state().min_log_position, again.raft().last()),
             (state.min_log_position, last)
@@ -147,13 +147,13 @@ impl Member {
     }
 }
 
-fn open(disk: &SimulatedDisk, founding: StartMode) -> Replica {
+fn open(disk: &SimulatedDisk, start_mode: StartMode) -> Replica {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     let identity = Identity { cluster: ClusterId::new(7), member: ME };
     let settings = ReplicaConfig {
         wal: WalConfig { segment_bytes: 64 << 10, salt_seed: 1 },
         ..ReplicaConfig::default()
     };
-    Replica::open(disk, settings, identity, founding, 1)
+    Replica::open(disk, settings, identity, start_mode, 1)
         .expect("a disk on which nothing failed can be opened")
 }

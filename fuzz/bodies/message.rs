@@ -65,7 +65,7 @@ fn open(disk: &SimulatedDisk) -> Replica {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     let identity = Identity { cluster: ClusterId::new(7), member: ME };
     let voters = [1, 2, 3].map(MemberId::new);
-    let founders = Membership {
+    let initial_members = Membership {
         voters: voters.into(),
         contacts: voters.map(|member| (member, Default::default())).into(),
         ..Membership::default()
@@ -74,7 +74,7 @@ fn open(disk: &SimulatedDisk) -> Replica {
         wal: WalConfig { segment_bytes: 64 << 10, salt_seed: 1 },
         ..ReplicaConfig::default()
     };
-    let replica = Replica::open(disk, settings, identity, StartMode::NewCluster(founders), 1);
+    let replica = Replica::open(disk, settings, identity, StartMode::NewCluster(initial_members), 1);
     replica.expect("a disk on which nothing failed can be opened")
 }
 

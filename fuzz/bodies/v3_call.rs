@@ -50,10 +50,10 @@ pub(crate) fn run(bytes: &[u8]) {
         let store = Store::in_memory();
         store.enable_v3().unwrap();
         let mut router = Server::new(store.clone()).router();
-        let mut call = async |(grpc, json), piece_bytes: usize| {
+        let mut call = async |(grpc, json), chunk_bytes: usize| {
             let (path, kind) = if is_json { (json, "application/json") } else { (grpc, "application/grpc") };
-            let pieces = Pieces(input.chunks(piece_bytes).rev().map(Bytes::copy_from_slice).collect());
-            let request = Request::post(path).header("content-type", kind).body(Body::new(pieces)).unwrap();
+            let chunks = Chunks(input.chunks(chunk_bytes).rev().map(Bytes::copy_from_slice).collect());
+            let request = Request::post(path).header("content-type", kind).body(Body::new(chunks)).unwrap();
             let (head, body) = router.call(request).await.unwrap().into_parts();
             let body = body.collect().await.unwrap();
             let (trailers, body) = (body.trailers().cloned(), body.to_bytes());
@@ -98,9 +98,9 @@ pub(crate) fn run(bytes: &[u8]) {
 }
 
 /// Body with these frames, from the last to the first.
-struct Pieces(Vec<Bytes>);
+struct Chunks(Vec<Bytes>);
 
-impl http_body::Body for Pieces {
+impl http_body::Body for Chunks {
     type Data = Bytes;
     type Error = Infallible;
 

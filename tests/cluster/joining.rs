@@ -37,13 +37,13 @@ fn the_leader_protects_a_running_member_that_the_contacted_one_does_not_reach() 
         with_small_sizes(builder).election_timeout(Duration::from_secs(3), Duration::from_secs(4))
     });
     let leader = wait_for_leader(&cluster);
-    let (asked, running) = ((leader + 1) % 3, (leader + 2) % 3);
-    cluster.links().link(asked, running).freeze();
+    let (contacted, running) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.links().link(contacted, running).freeze();
     wait_until("the connection ends", || {
-        !cluster.store(asked).cluster().unwrap().members()[running].is_reachable
+        !cluster.store(contacted).cluster().unwrap().members()[running].is_reachable
     });
     let root = directory();
-    let copy = member(root.path(), &format!("n{}", running + 1)).join(address(&cluster.store(asked)));
+    let copy = member(root.path(), &format!("n{}", running + 1)).join(address(&cluster.store(contacted)));
     assert!(refusal(&copy).contains("belongs to a member that is running"));
     cluster.store(running).set("/a", 1).unwrap();
 }
@@ -82,9 +82,11 @@ fn a_server_whose_join_has_failed_joins_with_a_corrected_address() {
     let first = member(root.path(), "n1").open().unwrap();
     // The address that it publishes leads to a listener that never responds.
     let silent = TcpListener::bind(free_addresses(1)[0]).unwrap();
-    let joiner = member(root.path(), "n2").advertise(silent.local_addr().unwrap().to_string());
-    let joiner = joiner.join(address(&first)).request_timeout(Duration::from_millis(500));
-    wait_until("the server is added", || matches!(joiner.clone().open(), Err(Error::NoDataYet { .. })));
+    let joining_member = member(root.path(), "n2").advertise(silent.local_addr().unwrap().to_string());
+    let joining_member = joining_member.join(address(&first)).request_timeout(Duration::from_millis(500));
+    wait_until("the server is added", || {
+        matches!(joining_member.clone().open(), Err(Error::NoDataYet { .. }))
+    });
     drop(silent);
 
     let second = member(root.path(), "n2").join(address(&first)).open().unwrap();
@@ -119,10 +121,11 @@ fn a_cluster_has_at_most_128_members() {
     let add = |n: usize| cluster.add(format!("absent-{n}"), [addresses[n].to_string()]);
     let absent: Vec<_> = (0..127).map(|n| add(n).unwrap()).collect();
     assert!(add(127).is_err_and(|error| error.to_string().contains("128 members")));
-    let joiner = || member(root.path(), "n2").segment_bytes(1 << 20).log_bytes(1 << 20).join(address(&first));
-    assert!(refusal(&joiner()).contains("128 members"));
+    let joining_member =
+        || member(root.path(), "n2").segment_bytes(1 << 20).log_bytes(1 << 20).join(address(&first));
+    assert!(refusal(&joining_member()).contains("128 members"));
     cluster.remove(absent[0]).unwrap();
-    joiner().open().unwrap();
+    joining_member().open().unwrap();
 }
 
 #[cfg(target_os = "linux")]

@@ -6,9 +6,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod bootstrap;
 mod edits;
 mod faults;
-mod founding;
 mod growing;
 mod health;
 mod joining;

@@ -101,7 +101,7 @@ fn keys_that_expired_while_a_store_was_closed_are_gone_when_it_opens() {
 }
 
 /// Options of a new member `name`, which joins through the member at `address`.
-fn joiner(directory: &TempDir, name: &str, address: &str) -> Builder {
+fn joining_member(directory: &TempDir, name: &str, address: &str) -> Builder {
     with_quick_sizes(Store::builder()).dir(directory.path()).member(name).listen("127.0.0.1:0").join(address)
 }
 
@@ -130,17 +130,17 @@ fn a_store_that_becomes_a_member_publishes_its_name() {
 fn a_leader_that_closes_during_a_membership_change_leaves_a_working_cluster(rounds: usize) {
     for round in 0..rounds {
         let directories: Vec<_> = (0..3).map(|_| directory()).collect();
-        let founder =
+        let initial_member =
             with_quick_sizes(Store::builder()).dir(directories[0].path()).member("n1").listen("127.0.0.1:0");
-        let first = founder.open().unwrap();
+        let first = initial_member.open().unwrap();
         let address = first.cluster().unwrap().address().to_string();
-        let second = joiner(&directories[1], "n2", &address).open().unwrap();
+        let second = joining_member(&directories[1], "n2", &address).open().unwrap();
         wait_for_voters(&first, 2);
-        let third = joiner(&directories[2], "n3", &address).learner().open().unwrap();
+        let third = joining_member(&directories[2], "n3", &address).learner().open().unwrap();
         wait_until("the learner has caught up", || third.get_latest("/").is_ok());
-        let (asking, id) = (second.cluster().unwrap(), third.cluster().unwrap().member_id());
+        let (requester, id) = (second.cluster().unwrap(), third.cluster().unwrap().member_id());
         std::thread::scope(|scope| {
-            scope.spawn(|| asking.promote(id));
+            scope.spawn(|| requester.promote(id));
             let members = || first.cluster().unwrap().members();
             // The third member is a voter as soon as the change begins. From then on, the change needs both
             // other members.

@@ -197,20 +197,20 @@ fn a_cluster_with_authentication_takes_only_members_that_were_added() {
     let second = Member::open("n2", Some(&first));
     enable_auth(&first.store);
     let (directory, address) = (directory(), free_addresses(1)[0].to_string());
-    let joining = |name: &str, folder: &str, asked: &Member| {
+    let joining = |name: &str, folder: &str, contacted: &Member| {
         let builder = with_quick_sizes(Store::builder())
             .dir(directory.path().join(folder))
             .member(name)
             .listen(&address);
-        builder.join(asked.address()).learner()
+        builder.join(contacted.address()).learner()
     };
-    for asked in [&second, &first] {
-        let why = refusal(&joining("n3", "new", asked));
+    for contacted in [&second, &first] {
+        let why = refusal(&joining("n3", "new", contacted));
         assert!(why.contains(&format!("`spinney -u root member add n3 http://{address}`")), "{why}");
         let ids = || first.cluster().members().iter().map(|member| member.id).collect::<Vec<_>>();
         let before = ids();
-        let name = if asked.id() == first.id() { "n2" } else { "n1" };
-        let why = refusal(&joining(name, "new", asked));
+        let name = if contacted.id() == first.id() { "n2" } else { "n1" };
+        let why = refusal(&joining(name, "new", contacted));
         assert!(why.contains("member remove"), "{why}");
         assert_eq!(ids(), before, "the new server does not replace a member");
     }
@@ -252,20 +252,20 @@ fn a_change_without_a_response_from_the_leader_may_have_been_made() {
     let cluster =
         start_cluster(3, |builder| with_steady_leader(builder).request_timeout(Duration::from_secs(60)));
     let leader = wait_for_leader(&cluster);
-    let (asked, third) = ((leader + 1) % 3, (leader + 2) % 3);
+    let (contacted, third) = ((leader + 1) % 3, (leader + 2) % 3);
     let absent = cluster.store(leader).cluster().unwrap().add("n4", ["127.0.0.1:1"]).unwrap();
     wait_until("all members have the change", || {
         (0..3).all(|n| cluster.store(n).cluster().unwrap().members().len() == 4)
     });
 
-    cluster.links().link(leader, asked).freeze();
+    cluster.links().link(leader, contacted).freeze();
     let outcome = std::thread::scope(|scope| {
-        let asking = scope.spawn(|| cluster.store(asked).cluster().unwrap().remove(absent));
+        let requester = scope.spawn(|| cluster.store(contacted).cluster().unwrap().remove(absent));
         wait_until("the member is removed", || cluster.store(third).cluster().unwrap().members().len() == 3);
-        wait_until("the leader is lost", || cluster.store(asked).cluster().unwrap().leader().is_none());
+        wait_until("the leader is lost", || cluster.store(contacted).cluster().unwrap().leader().is_none());
         cluster.heal();
-        asking.join().unwrap()
+        requester.join().unwrap()
     });
     assert!(is_unknown(&outcome) || outcome.is_ok(), "{outcome:?}");
-    wait_until("the change arrives", || cluster.store(asked).cluster().unwrap().members().len() == 3);
+    wait_until("the change arrives", || cluster.store(contacted).cluster().unwrap().members().len() == 3);
 }

@@ -44,10 +44,15 @@ fn heartbeats_and_reads_are_not_delayed_by_large_writes() {
         (0..count).map(|n| leader.put(format!("/large/{n}")).value(&value).submit()).collect();
     let mut slowest = Duration::ZERO;
     while began.elapsed() < TAKES / 2 {
-        let asked = now();
+        let requested_at = now();
         let latest = leader.get_latest("/small");
-        assert!(latest.is_ok(), "{latest:?} after {:?}: {:?}", asked.elapsed(), leader.status().problems);
-        slowest = slowest.max(asked.elapsed());
+        assert!(
+            latest.is_ok(),
+            "{latest:?} after {:?}: {:?}",
+            requested_at.elapsed(),
+            leader.status().problems
+        );
+        slowest = slowest.max(requested_at.elapsed());
     }
     under_way.into_iter().for_each(|write| drop(write.wait().unwrap()));
     println!("all written in {:?}, the slowest read took {slowest:?}", began.elapsed());

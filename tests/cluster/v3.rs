@@ -29,7 +29,7 @@ fn enable(store: &Store) {
 }
 
 /// Retries a write until it has a result. The tree may refuse the retry.
-fn insist(store: &Store, action: &Action) {
+fn write_with_retries(store: &Store, action: &Action) {
     wait_until("a write succeeds", || submit_v3(store, action.clone(), None).wait().is_ok());
 }
 
@@ -117,9 +117,9 @@ fn with_v3_an_earlier_version_cannot_connect_or_join_and_is_told_why() {
     let cluster = start_cluster(1, |builder| builder);
     let store = &cluster.store(0);
     enable(store);
-    let stranger = Some(MemberId::new(77));
+    let unlisted_member = Some(MemberId::new(77));
     wait_until("an earlier version is refused", || {
-        connect(store, EARLIER, stranger).err() == Some(Refusal::Version)
+        connect(store, EARLIER, unlisted_member).err() == Some(Refusal::Version)
     });
     assert!(connect(store, VERSION_WITH_V3, Some(MemberId::new(78))).is_ok());
     wait_until("the server is told why", || match join_as_earlier(store) {
@@ -136,14 +136,14 @@ fn v3_works_after_a_restart_without_one_member_which_then_gets_a_snapshot() {
     enable(&cluster.store(1));
     restart_without_the_last(&cluster);
     enable(&cluster.store(0));
-    insist(&cluster.store(0), &grant(1));
-    insist(&cluster.store(1), &txn_of([put("/a", "1"), put_with_lease("/a/lock", "me", 1)]));
+    write_with_retries(&cluster.store(0), &grant(1));
+    write_with_retries(&cluster.store(1), &txn_of([put("/a", "1"), put_with_lease("/a/lock", "me", 1)]));
     // These writes replace the logs by snapshots.
-    (0..40).for_each(|_| insist(&cluster.store(0), &txn_of([put("/filler", [b'x'; 8_000])])));
+    (0..40).for_each(|_| write_with_retries(&cluster.store(0), &txn_of([put("/filler", [b'x'; 8_000])])));
     cluster.running().for_each(|store| store.snapshot().unwrap());
     restart(&cluster, 2);
 
-    insist(&cluster.store(2), &revoke(1));
+    write_with_retries(&cluster.store(2), &revoke(1));
     let root = cluster.store(2).view().root().clone();
     wait_until("all members agree", || cluster.running().all(|store| *store.view().root() == root));
     assert_eq!(cluster.store(2).get("/a").unwrap().text(), Some("1"), "the file has moved back");
@@ -154,7 +154,7 @@ fn v3_works_after_a_restart_without_one_member_which_then_gets_a_snapshot() {
 fn the_recovery_of_a_cluster_raises_the_revision() {
     let cluster = start_cluster(3, |builder| builder);
     enable(&cluster.store(0));
-    insist(&cluster.store(0), &txn_of([put("/a", "1")]));
+    write_with_retries(&cluster.store(0), &txn_of([put("/a", "1")]));
     (0..3).for_each(|member| cluster.stop(member));
     retry_while_locked(|| Store::recover_cluster(cluster.path(0))).unwrap().recover().unwrap();
     let store = retry_while_locked(|| small_builder().dir(cluster.path(0)).open()).unwrap();

@@ -333,16 +333,16 @@ fn send(client: &mut Option<Client>, address: SocketAddr, request: &Request) -> 
     let mut open = client.take().unwrap_or_else(|| Client::new(address).unwrap());
     let headers: Vec<_> = request.headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
     open.send(request.method, &request.target, &headers, request.body.as_deref()).unwrap();
-    let reply = open.reply(request.method).ok()?;
-    if reply.head.header("Connection") != Some("close") {
+    let response = open.reply(request.method).ok()?;
+    if response.head.header("Connection") != Some("close") {
         *client = Some(open);
     }
-    Some(reply)
+    Some(response)
 }
 
 /// Returns the parts of a response that must be equal: not the indexes, the version or the list of members.
-fn comparable(request: &Request, reply: &Reply) -> (u16, Vec<String>, String) {
-    let mut headers: Vec<_> = reply
+fn comparable(request: &Request, response: &Reply) -> (u16, Vec<String>, String) {
+    let mut headers: Vec<_> = response
         .head
         .headers
         .iter()
@@ -355,7 +355,7 @@ fn comparable(request: &Request, reply: &Reply) -> (u16, Vec<String>, String) {
         })
         .collect();
     headers.sort_unstable();
-    let mut text = reply.text();
+    let mut text = response.text();
     if request.method == "GET" && request.target == "/v2/members"
         || request.target.starts_with("/v2/machines")
         || request.target == "/version"
@@ -381,7 +381,7 @@ fn comparable(request: &Request, reply: &Reply) -> (u16, Vec<String>, String) {
         }
         _ => {}
     }
-    (reply.head.status, headers, text)
+    (response.head.status, headers, text)
 }
 
 #[test]

@@ -29,8 +29,8 @@ fn serve() -> (Running, SocketAddr) {
 
 /// Asserts that the server responds to another client.
 fn assert_serves(address: SocketAddr) {
-    let reply = Client::new(address).unwrap().call("GET", "/version", None).unwrap();
-    assert_eq!(reply.head.status, 200);
+    let response = Client::new(address).unwrap().call("GET", "/version", None).unwrap();
+    assert_eq!(response.head.status, 200);
 }
 
 fn watchers(store: &Store) -> usize {
@@ -46,8 +46,8 @@ fn an_incomplete_head_times_out() {
     }
     // On a busy machine, this client can miss the short timeout, too.
     let is_served = || {
-        let reply = Client::new(address).unwrap().call("GET", "/version", None);
-        reply.is_ok_and(|reply| reply.head.status == 200)
+        let response = Client::new(address).unwrap().call("GET", "/version", None);
+        response.is_ok_and(|response| response.head.status == 200)
     };
     wait_until("another client is served", is_served);
     for client in &mut slow {
@@ -66,9 +66,9 @@ fn an_incomplete_body_times_out() {
               Content-Type: application/x-www-form-urlencoded\r\n\r\nvalue=",
         )
         .unwrap();
-    let reply = client.reply("PUT").unwrap();
-    assert_eq!(reply.head.status, 400);
-    assert!(reply.text().contains("\"errorCode\":210"), "{}", reply.text());
+    let response = client.reply("PUT").unwrap();
+    assert_eq!(response.head.status, 400);
+    assert!(response.text().contains("\"errorCode\":210"), "{}", response.text());
     assert_serves(address);
 }
 
@@ -151,13 +151,13 @@ fn connections_and_watches_are_limited() {
 fn flood(address: SocketAddr, head: &str) -> (usize, Option<u16>) {
     let mut client = Client::new(address).unwrap();
     client.send_raw(head.as_bytes()).unwrap();
-    let piece = vec![b'x'; 64 << 10];
+    let chunk = vec![b'x'; 64 << 10];
     let mut sent = 0;
     while sent < GIGABYTE {
-        if client.stream().write_all(&piece).is_err() {
+        if client.stream().write_all(&chunk).is_err() {
             break;
         }
-        sent += piece.len();
+        sent += chunk.len();
     }
     // A reset of the connection may discard the response.
     (sent, client.head().ok().map(|head| head.status))
@@ -190,16 +190,20 @@ fn a_body_of_a_gigabyte_is_refused() {
 fn the_error_for_a_large_value_names_the_limit_and_the_setting() {
     let (_running, address) = serve();
     let form = format!("value={}", "x".repeat((1 << 20) + 1));
-    let reply = Client::new(address).unwrap().call("PUT", "/v2/keys/a", Some(&form)).unwrap();
-    assert_eq!(reply.head.status, 413);
-    assert!(reply.text().contains("exceeds the limit of 1048576 (option `value_bytes`)"), "{}", reply.text());
-    let form = format!("value={}", "x".repeat(10 << 20));
-    let reply = Client::new(address).unwrap().call("PUT", "/v2/keys/a", Some(&form)).unwrap();
-    assert_eq!(reply.head.status, 413);
+    let response = Client::new(address).unwrap().call("PUT", "/v2/keys/a", Some(&form)).unwrap();
+    assert_eq!(response.head.status, 413);
     assert!(
-        reply.text().contains("exceeds the limit of 10485760 bytes (option `body_bytes`)"),
+        response.text().contains("exceeds the limit of 1048576 (option `value_bytes`)"),
         "{}",
-        reply.text()
+        response.text()
+    );
+    let form = format!("value={}", "x".repeat(10 << 20));
+    let response = Client::new(address).unwrap().call("PUT", "/v2/keys/a", Some(&form)).unwrap();
+    assert_eq!(response.head.status, 413);
+    assert!(
+        response.text().contains("exceeds the limit of 10485760 bytes (option `body_bytes`)"),
+        "{}",
+        response.text()
     );
 }
 
@@ -248,8 +252,8 @@ fn a_path_with_an_invalid_escape_closes_the_connection() {
     let (_running, address) = serve();
     for target in ["/v2/keys/%zz", "/v2/keys/%", "/%4", "/v2/keys/a%"] {
         let mut client = Client::new(address).unwrap();
-        let reply = client.call("GET", target, None).unwrap();
-        assert_eq!((reply.head.status, &*reply.text()), (400, "400 Bad Request"), "{target}");
+        let response = client.call("GET", target, None).unwrap();
+        assert_eq!((response.head.status, &*response.text()), (400, "400 Bad Request"), "{target}");
         assert!(client.is_closed());
     }
 }
@@ -259,8 +263,8 @@ fn only_options_may_have_an_asterisk_as_target() {
     let (_running, address) = serve();
     for method in ["GET", "PUT", "DELETE"] {
         let mut client = Client::new(address).unwrap();
-        let reply = client.call(method, "*", None).unwrap();
-        assert_eq!((reply.head.status, &*reply.text()), (400, ""), "{method}");
+        let response = client.call(method, "*", None).unwrap();
+        assert_eq!((response.head.status, &*response.text()), (400, ""), "{method}");
         assert!(client.is_closed());
     }
     let mut client = Client::new(address).unwrap();
@@ -275,9 +279,9 @@ fn pipelined_requests_get_responses_in_order() {
     let requests: String = (0..200).map(request).collect();
     client.send_raw(requests.as_bytes()).unwrap();
     for n in 0..200 {
-        let reply = client.reply("PUT").unwrap();
-        assert_eq!(reply.head.header("X-Etcd-Index"), Some(&*(NEW_STORE_INDEX + n + 1).to_string()));
-        assert!(reply.text().contains(&format!("\"value\":\"{n}\"")), "{}", reply.text());
+        let response = client.reply("PUT").unwrap();
+        assert_eq!(response.head.header("X-Etcd-Index"), Some(&*(NEW_STORE_INDEX + n + 1).to_string()));
+        assert!(response.text().contains(&format!("\"value\":\"{n}\"")), "{}", response.text());
     }
 }
 
@@ -303,7 +307,7 @@ fn a_server_keeps_its_store_open() {
     let store = Store::in_memory();
     let (running, address) = harness::serve(&store);
     drop(store);
-    let reply = Client::new(address).unwrap().call("PUT", "/v2/keys/a", Some("value=1")).unwrap();
-    assert_eq!(reply.head.status, 201);
+    let response = Client::new(address).unwrap().call("PUT", "/v2/keys/a", Some("value=1")).unwrap();
+    assert_eq!(response.head.status, 201);
     running.stop();
 }

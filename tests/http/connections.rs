@@ -24,9 +24,9 @@ fn half_closed(address: SocketAddr, request: &str) -> TcpStream {
 
 /// Reads a connection to its end.
 fn read_all(mut stream: TcpStream) -> String {
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 #[test]
@@ -54,13 +54,13 @@ fn clients_of_all_http_versions_notice_an_aborted_watch() {
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
         write!(stream, "GET /v2/keys/a?wait=true&stream=true HTTP/{version}\r\nHost: test\r\n\r\n").unwrap();
-        let mut answer = vec![0; 4096];
-        let count = stream.read(&mut answer).unwrap();
-        answer.truncate(count);
+        let mut response = vec![0; 4096];
+        let count = stream.read(&mut response).unwrap();
+        response.truncate(count);
         running.stop();
-        let ended = stream.read_to_end(&mut answer);
-        let is_complete = ended.is_ok() && (version == "1.0" || answer.ends_with(b"0\r\n\r\n"));
-        assert!(!is_complete, "HTTP/{version}: {}", String::from_utf8_lossy(&answer));
+        let ended = stream.read_to_end(&mut response);
+        let is_complete = ended.is_ok() && (version == "1.0" || response.ends_with(b"0\r\n\r\n"));
+        assert!(!is_complete, "HTTP/{version}: {}", String::from_utf8_lossy(&response));
     }
 }
 
@@ -77,12 +77,12 @@ fn targets_may_have_unescaped_bytes() {
     let read = client.call("GET", "/v2/keys/a%3C%FC%60%3E", None).unwrap();
     assert!(read.text().contains(r#""value":"{\"a\":1}#x""#), "{}", read.text());
     // After a body, the next request line is parsed too, even if both arrive in chunks.
-    for piece in [
+    for chunk in [
         &b"PUT /v2/keys/b HTTP/1.1\r\nContent-Type: application/x-www-form-urlencoded\r\n"[..],
         b"Content-Length: 8\r\n\r\nval",
         b"ue=<>",
     ] {
-        client.send_raw(piece).unwrap();
+        client.send_raw(chunk).unwrap();
         std::thread::sleep(Duration::from_millis(20));
     }
     assert!(client.reply("PUT").unwrap().text().contains(r#""value":"\u003c\u003e""#));
@@ -103,9 +103,9 @@ fn invalid_heads_get_a_response_with_a_reason() {
     ] {
         let mut client = Client::new(address).unwrap();
         client.send_raw(head.as_bytes()).unwrap();
-        let reply = client.reply("GET").unwrap();
-        assert_eq!(reply.head.status, status);
-        assert!(reply.text().contains(reason), "{}", reply.text());
+        let response = client.reply("GET").unwrap();
+        assert_eq!(response.head.status, status);
+        assert!(response.text().contains(reason), "{}", response.text());
         assert!(client.is_closed());
     }
 }
@@ -135,12 +135,16 @@ fn a_connection_serves_further_requests_after_an_ignored_body() {
         ("GET", "/v2/keys/%3C", 404),
     ] {
         let head = format!("{method} {target} HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n");
-        for piece in [&head, "1\r\nx\r\n", "1\r\ny\r\n", "0\r\n\r\n"] {
-            client.send_raw(piece.as_bytes()).unwrap();
+        for chunk in [&head, "1\r\nx\r\n", "1\r\ny\r\n", "0\r\n\r\n"] {
+            client.send_raw(chunk.as_bytes()).unwrap();
             std::thread::sleep(Duration::from_millis(5));
         }
-        let reply = client.reply(method).unwrap();
-        assert_eq!((reply.head.status, reply.head.header("Connection")), (status, None), "{method} {target}");
+        let response = client.reply(method).unwrap();
+        assert_eq!(
+            (response.head.status, response.head.header("Connection")),
+            (status, None),
+            "{method} {target}"
+        );
         assert_eq!(client.call("GET", "/v2/keys/<`", None).unwrap().head.status, 404, "{method} {target}");
     }
 }
@@ -176,9 +180,9 @@ fn a_large_listing_is_complete(keys: usize) {
     transaction.commit().unwrap();
     let (_running, address) = harness::serve(&store);
     let mut client = Client::new(address).unwrap();
-    let reply = client.call("GET", "/v2/keys/?recursive=true", None).unwrap();
-    assert_eq!(reply.head.header("Transfer-Encoding"), Some("chunked"));
-    let listing: serde_json::Value = serde_json::from_slice(&reply.body).unwrap();
+    let response = client.call("GET", "/v2/keys/?recursive=true", None).unwrap();
+    assert_eq!(response.head.header("Transfer-Encoding"), Some("chunked"));
+    let listing: serde_json::Value = serde_json::from_slice(&response.body).unwrap();
     let nodes = |node: &serde_json::Value| node["nodes"].as_array().unwrap().clone();
     let [value, directory] = &nodes(&listing["node"])[..] else { panic!("two nodes") };
     assert!(value["value"] == large);

@@ -70,11 +70,11 @@ fn path(random: &mut Random) -> String {
 
 fn parameters(random: &mut Random, index: u64) -> String {
     let mut pairs: Vec<String> = Vec::new();
-    let truth: &[&str] = &["true", "true", "true", "false", "1", "", "yes"];
+    let booleans: &[&str] = &["true", "true", "true", "false", "1", "", "yes"];
     for (name, odds) in [("recursive", 4), ("dir", 4), ("sorted", 8), ("quorum", 8), ("noValueOnSuccess", 10)]
     {
         if random.one_in(odds) {
-            pairs.push(format!("{name}={}", pick(random, truth)));
+            pairs.push(format!("{name}={}", pick(random, booleans)));
         }
     }
     if random.one_in(3) {
@@ -139,19 +139,19 @@ fn send(client: &mut Option<Client>, address: SocketAddr, request: &Request) -> 
     let content_type = request.content_type.map(|value| ("Content-Type", value));
     let headers: Vec<(&str, &str)> = content_type.into_iter().collect();
     open.send(request.method, &request.target, &headers, request.body.as_deref().map(str::as_bytes)).unwrap();
-    let reply = open.reply(request.method).unwrap();
-    if reply.head.header("Connection") != Some("close") {
+    let response = open.reply(request.method).unwrap();
+    if response.head.header("Connection") != Some("close") {
         *client = Some(open);
     }
-    reply
+    response
 }
 
 /// Returns the parts of a response that must be equal. Times are removed, and listings are sorted, because
 /// etcd's have a random order.
-fn comparable(reply: &Reply) -> (u16, Vec<Option<String>>, String) {
+fn comparable(response: &Reply) -> (u16, Vec<Option<String>>, String) {
     let headers = ["Content-Type", "X-Etcd-Index", "Allow", "Location", "X-Content-Type-Options"];
-    let headers = headers.map(|name| reply.head.header(name).map(str::to_owned)).to_vec();
-    let mut text = reply.text();
+    let headers = headers.map(|name| response.head.header(name).map(str::to_owned)).to_vec();
+    let mut text = response.text();
     for (field, end) in [("\"expiration\":\"", '"'), ("\"ttl\":", ',')] {
         let mut from = 0;
         while let Some(at) = text[from..].find(field) {
@@ -170,7 +170,7 @@ fn comparable(reply: &Reply) -> (u16, Vec<Option<String>>, String) {
         }
         _ => {}
     }
-    (reply.head.status, headers, text)
+    (response.head.status, headers, text)
 }
 
 fn sort(value: &mut serde_json::Value) {

@@ -47,13 +47,13 @@ pub(crate) fn call_as(
     let headers = [("Authorization", user), ("Content-Type", "application/json")];
     let body = body.map(|body| body.to_string().into_bytes());
     client.send(method, target, &headers, body.as_deref()).unwrap();
-    let reply = client.reply(method).unwrap();
-    (reply.head.status, serde_json::from_slice(&reply.body).unwrap_or_default())
+    let response = client.reply(method).unwrap();
+    (response.head.status, serde_json::from_slice(&response.body).unwrap_or_default())
 }
 
 /// Changes a resource below `/v2/auth` as `root`, whose password is its name.
 pub(crate) fn manage(address: SocketAddr, resource: &str, body: Value) {
     let target = format!("/v2/auth/{resource}");
-    let (status, answer) = call_as(address, &basic("root:root"), "PUT", &target, Some(body));
-    assert!(status < 300, "{resource}: {answer}");
+    let (status, response) = call_as(address, &basic("root:root"), "PUT", &target, Some(body));
+    assert!(status < 300, "{resource}: {response}");
 }

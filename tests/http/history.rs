@@ -159,8 +159,8 @@ fn the_history_needs_the_permissions_of_reads_and_writes() {
     let _settings = store.settings::<u32>("/app/port").start().wait().unwrap();
     let (_server, address) = serve(&store);
     let put = |path: &str, body: Value| {
-        let (status, answer) = call_as(address, "", "PUT", &format!("/v2/auth{path}"), Some(body));
-        assert!(status < 300, "{path}: {answer}");
+        let (status, response) = call_as(address, "", "PUT", &format!("/v2/auth{path}"), Some(body));
+        assert!(status < 300, "{path}: {response}");
     };
     put("/users/root", json!({"user": "root", "password": "root"}));
     for (name, read, write) in [("amy", "/app/*", "/app/*"), ("bob", "/app/port", ""), ("cat", "", "/app/*")]
@@ -195,8 +195,8 @@ fn the_history_needs_the_permissions_of_reads_and_writes() {
         (AMY, "POST", &format!("revert/other?{at}"), 401),
         (AMY, "POST", &format!("revert/app/port?{at}"), 200),
     ] {
-        let (status, answer) = call_as(address, user, method, &format!("/spinney/v1/{target}"), None);
-        assert_eq!(status, expected, "{user} {method} {target}: {answer}");
+        let (status, response) = call_as(address, user, method, &format!("/spinney/v1/{target}"), None);
+        assert_eq!(status, expected, "{user} {method} {target}: {response}");
     }
     assert_eq!(store.get("/app/port").unwrap().text(), Some("80"));
 

@@ -31,14 +31,14 @@ fn only_linearizable_reads_need_a_quorum() {
     thread::scope(|scope| {
         for target in LINEARIZABLE {
             scope.spawn(move || {
-                let reply = get(target);
-                assert_eq!(reply.head.status, 500, "{target}: {}", reply.text());
-                assert!(reply.text().contains("\"errorCode\":300"), "{target}: {}", reply.text());
+                let response = get(target);
+                assert_eq!(response.head.status, 500, "{target}: {}", response.text());
+                assert!(response.text().contains("\"errorCode\":300"), "{target}: {}", response.text());
             });
         }
     });
     for target in LOCAL {
-        let reply = get(target);
-        assert!(reply.text().contains("\"value\":\"1\""), "{target}: {}", reply.text());
+        let response = get(target);
+        assert!(response.text().contains("\"value\":\"1\""), "{target}: {}", response.text());
     }
 }

@@ -64,11 +64,12 @@ impl Caller {
             Some(client) => client,
             None => Client::new(self.address).map_err(failed)?,
         };
-        let reply = request.send(&mut client).and_then(|()| client.reply(&request.method)).map_err(failed)?;
-        if reply.head.header("Connection") != Some("close") {
+        let response =
+            request.send(&mut client).and_then(|()| client.reply(&request.method)).map_err(failed)?;
+        if response.head.header("Connection") != Some("close") {
             self.client = Some(client);
         }
-        Ok(reply)
+        Ok(response)
     }
 
     fn plain(&mut self, method: &str, target: String) -> Result<Reply, String> {
@@ -76,17 +77,17 @@ impl Caller {
     }
 
     fn index(&mut self) -> Result<u64, String> {
-        let reply = self.plain("GET", PROBE.to_owned())?;
-        let index = reply.head.header("X-Etcd-Index").and_then(|index| index.parse().ok());
-        index.ok_or_else(|| format!("no index: {:?}", reply.head))
+        let response = self.plain("GET", PROBE.to_owned())?;
+        let index = response.head.header("X-Etcd-Index").and_then(|index| index.parse().ok());
+        index.ok_or_else(|| format!("no index: {:?}", response.head))
     }
 
     fn stats(&mut self, case: &Value) -> Result<Value, String> {
         if case["stats"].as_bool() != Some(true) {
             return Ok(Value::Null);
         }
-        let reply = self.plain("GET", "/v2/stats/store".to_owned())?;
-        serde_json::from_slice(&reply.body).map_err(|error| error.to_string())
+        let response = self.plain("GET", "/v2/stats/store".to_owned())?;
+        serde_json::from_slice(&response.body).map_err(|error| error.to_string())
     }
 
     /// Removes the keys, users and roles of a case, before and after it.
@@ -127,9 +128,9 @@ impl Replay {
                 status => Err(format!("status {status} in a repeated request")),
             })
         } else if step.get("request").is_some() {
-            let reply = self.client.call(&Request::of(&step["request"], &self.expected))?;
-            compare_head(&mut self.expected, step, &reply.head)?;
-            compare_body(&mut self.expected, &step["response"], &reply)
+            let response = self.client.call(&Request::of(&step["request"], &self.expected))?;
+            compare_head(&mut self.expected, step, &response.head)?;
+            compare_body(&mut self.expected, &step["response"], &response)
         } else if let Some(name) = field("expect") {
             self.expect(name, step)
         } else if let Some(name) = field("quiet") {
@@ -255,8 +256,8 @@ fn expand(headers: &serde_json::Map<String, Value>) -> BTreeMap<String, Value> {
     all
 }
 
-fn compare_body(expected: &mut Expected, recorded: &Value, reply: &Reply) -> Result<(), String> {
-    let text = String::from_utf8(reply.body.clone()).map_err(|error| error.to_string())?;
+fn compare_body(expected: &mut Expected, recorded: &Value, response: &Reply) -> Result<(), String> {
+    let text = String::from_utf8(response.body.clone()).map_err(|error| error.to_string())?;
     if let Some(wanted) = recorded["text"].as_str() {
         let wanted = expected.fill(wanted);
         return if text == wanted { Ok(()) } else { Err(format!("expected {wanted:?}, got {text:?}")) };

@@ -75,17 +75,17 @@ fn a_server_serves_on_all_listeners() {
     let running = server.peer_urls(["http://127.0.0.1:7001"]).start().unwrap();
     let [one, two] = running.addresses() else { panic!() };
     for address in [one, two] {
-        let reply = Client::new(*address).unwrap().call("GET", "/v2/members", None).unwrap();
+        let response = Client::new(*address).unwrap().call("GET", "/v2/members", None).unwrap();
         let expected = format!(
             "{{\"members\":[{{\"id\":\"1\",\"name\":\"m1\",\"peerURLs\":[\"http://127.0.0.1:7001\"],\
              \"clientURLs\":[\"http://{one}\",\"http://{two}\"]}}]}}\n"
         );
-        assert_eq!(reply.text(), expected);
+        assert_eq!(response.text(), expected);
     }
     let server = Server::new(Store::in_memory()).client_urls(["http://z:2", "http://a:1"]);
     let (_running, address) = harness::start(server);
-    let reply = Client::new(address).unwrap().call("GET", "/v2/machines", None).unwrap();
-    assert_eq!(reply.text(), "http://a:1, http://z:2");
+    let response = Client::new(address).unwrap().call("GET", "/v2/machines", None).unwrap();
+    assert_eq!(response.text(), "http://a:1, http://z:2");
 }
 
 #[test]
@@ -99,10 +99,10 @@ fn responses_have_cors_headers_only_for_listed_origins() {
         for method in ["GET", "OPTIONS"] {
             let headers: Vec<_> = origin.map(|origin| ("Origin", origin)).into_iter().collect();
             client.send(method, "/version", &headers, None).unwrap();
-            let reply = client.reply(method).unwrap();
-            assert_eq!(reply.head.status, 200);
-            assert_eq!(reply.head.header("Access-Control-Allow-Origin"), expected, "{method} {origin:?}");
-            assert_eq!(reply.head.header("Access-Control-Allow-Methods").is_some(), expected.is_some());
+            let response = client.reply(method).unwrap();
+            assert_eq!(response.head.status, 200);
+            assert_eq!(response.head.header("Access-Control-Allow-Origin"), expected, "{method} {origin:?}");
+            assert_eq!(response.head.header("Access-Control-Allow-Methods").is_some(), expected.is_some());
         }
     }
 }
@@ -113,9 +113,9 @@ fn pages_of_other_origins_cannot_write_by_default() {
     let mut client = Client::new(address).unwrap();
     for (origin, status) in [("http://elsewhere", 403), ("http://test", 201)] {
         client.send("PUT", "/v2/keys/a?value=1", &[("Origin", origin)], None).unwrap();
-        let reply = client.reply("PUT").unwrap();
-        assert_eq!(reply.head.status, status, "{origin}: {}", reply.text());
-        assert_eq!(reply.head.header("Access-Control-Allow-Origin"), None);
+        let response = client.reply("PUT").unwrap();
+        assert_eq!(response.head.status, status, "{origin}: {}", response.text());
+        assert_eq!(response.head.header("Access-Control-Allow-Origin"), None);
     }
 }
 
@@ -191,17 +191,17 @@ fn a_full_store_is_not_healthy() {
     let store = Store::builder().tree_bytes(1).open().unwrap();
     let (_running, address) = harness::serve(&store);
     let mut client = Client::new(address).unwrap();
-    let reply = client.call("GET", "/health", None).unwrap();
-    assert_eq!((reply.head.status, &*reply.text()), (200, "{\"health\":\"true\"}"));
+    let response = client.call("GET", "/health", None).unwrap();
+    assert_eq!((response.head.status, &*response.text()), (200, "{\"health\":\"true\"}"));
     client.call("PUT", "/v2/keys/a", Some("value=1")).unwrap();
-    let reply = client.call("GET", "/health", None).unwrap();
+    let response = client.call("GET", "/health", None).unwrap();
     let reason = "the tree is full (option `tree_bytes`): only deletes are accepted";
     let unhealthy = format!("{{\"health\":\"false\",\"reason\":\"{reason}\"}}\n");
-    assert_eq!((reply.head.status, &*reply.text()), (503, &*unhealthy));
-    let reply = client.call("PUT", "/v2/keys/b", Some("value=1")).unwrap();
-    assert_eq!(reply.head.status, 500);
+    assert_eq!((response.head.status, &*response.text()), (503, &*unhealthy));
+    let response = client.call("PUT", "/v2/keys/b", Some("value=1")).unwrap();
+    assert_eq!(response.head.status, 500);
     assert!(
-        reply
+        response
             .text()
             .starts_with("{\"errorCode\":300,\"message\":\"Raft Internal Error\",\"cause\":\"no space: ")
     );
@@ -222,9 +222,12 @@ fn a_page_that_rebinds_its_name_is_refused_by_the_host_whitelist() {
     let server = || Server::new(store.clone()).host_whitelist(["localhost", "127.0.0.1"]);
     let (_running, address) = harness::start(server());
     for request in ["PUT /v2/keys/a?value=1", "GET /spinney/v1/snapshot", "OPTIONS /v2/keys", "GET /health"] {
-        let reply = send(address, request, "Host: other.example:2379\r\nOrigin: http://other.example:2379");
-        assert_eq!(reply.head.status, 421, "{request}");
-        assert!(reply.text().contains("\"other.example\"") && reply.text().contains("`host_whitelist`"));
+        let response =
+            send(address, request, "Host: other.example:2379\r\nOrigin: http://other.example:2379");
+        assert_eq!(response.head.status, 421, "{request}");
+        assert!(
+            response.text().contains("\"other.example\"") && response.text().contains("`host_whitelist`")
+        );
     }
     assert!(store.get("/a").is_err());
     let own = "Host: localhost:2379\r\nOrigin: http://localhost:2379";

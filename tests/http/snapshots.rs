@@ -79,8 +79,8 @@ fn slow_clients_block_only_other_backups() {
 
     let (mut last, _) = slow.pop().unwrap();
     let mut backup = Vec::new();
-    while let Some(piece) = last.chunk().unwrap() {
-        backup.extend(piece);
+    while let Some(chunk) = last.chunk().unwrap() {
+        backup.extend(chunk);
     }
     assert_eq!(Store::verify_backup(&backup[..]).unwrap().files, 14);
     drop(slow);

@@ -79,7 +79,7 @@ fn send_request(
     head: &str,
 ) -> std::io::Result<String> {
     exchange(address, client(authority, client_certificate, rustls::DEFAULT_VERSIONS), head)
-        .map(|(answer, _)| answer)
+        .map(|(response, _)| response)
 }
 
 fn client(
@@ -111,9 +111,9 @@ fn exchange(address: SocketAddr, client: Arc<ClientConfig>, head: &str) -> std::
     stream.set_read_timeout(Some(crate::support::http_client::HANG_TIMEOUT))?;
     let mut stream = StreamOwned::new(connection, stream);
     write!(stream, "{head}Host: localhost\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok((answer, stream.conn.handshake_kind() == Some(HandshakeKind::Resumed)))
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok((response, stream.conn.handshake_kind() == Some(HandshakeKind::Resumed)))
 }
 
 #[test]
@@ -121,20 +121,20 @@ fn clients_with_the_authority_are_served_and_plain_http_is_refused() {
     let authority = Authority::new();
     let [certificate, key, _] = authority.files();
     let (_running, address) = serve(&Store::in_memory(), Tls::new(certificate, key).unwrap());
-    let answer = send(address, &authority, None).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.contains("etcdserver"), "{answer}");
+    let response = send(address, &authority, None).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n") && response.contains("etcdserver"), "{response}");
 
-    let answer = send_plain(address);
-    assert!(answer.starts_with("HTTP/1.0 400 ") && answer.contains("to an HTTPS server"), "{answer}");
+    let response = send_plain(address);
+    assert!(response.starts_with("HTTP/1.0 400 ") && response.contains("to an HTTPS server"), "{response}");
 }
 
 /// Sends a request without TLS.
 fn send_plain(address: SocketAddr) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.write_all(b"GET /version HTTP/1.0\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 #[test]
@@ -265,8 +265,8 @@ fn client_auth_accepts_only_certificates_of_the_authority() {
     let [certificate, key, ca] = authority.files();
     let (_running, address) =
         serve(&Store::in_memory(), Tls::with_client_auth(certificate, key, ca).unwrap());
-    let answer = send(address, &authority, Some(authority.certificate("client"))).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
+    let response = send(address, &authority, Some(authority.certificate("client"))).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
     assert!(send(address, &authority, None).is_err());
     assert!(send(address, &authority, Some(Authority::new().certificate("client"))).is_err());
 }
@@ -341,9 +341,9 @@ fn pages_of_other_origins_do_not_get_the_permissions_of_a_certificate() {
         {
             let root = Some(authority.certificate("root"));
             let head = format!("POST /v2/keys/queue HTTP/1.1\r\nContent-Length: 0\r\n{origin}");
-            let answer = send_request(running.addresses()[0], &authority, root, &head).unwrap();
+            let response = send_request(running.addresses()[0], &authority, root, &head).unwrap();
             let status = if is_allowed { "HTTP/1.1 201 " } else { "HTTP/1.1 401 " };
-            assert!(answer.starts_with(status), "{origin}: {answer}");
+            assert!(response.starts_with(status), "{origin}: {response}");
         }
     }
 }
@@ -371,8 +371,8 @@ fn a_certificate_has_the_permissions_of_its_user_and_only_root_may_name_another(
         let header = named.map(|name| format!("X-Spinney-User: {name}\r\n")).unwrap_or_default();
         let head = format!("GET /v2/keys/{key} HTTP/1.1\r\n{header}");
         let certificate = Some(authority.certificate(user));
-        let answer = send_request(running.addresses()[0], &authority, certificate, &head).unwrap();
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{user}: {head}{answer}");
+        let response = send_request(running.addresses()[0], &authority, certificate, &head).unwrap();
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{user}: {head}{response}");
     }
 }
 

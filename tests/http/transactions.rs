@@ -19,9 +19,9 @@ fn send_as(server: &Running, user: &str, method: &str, path: &str, body: &str) -
     let head =
         format!("{method} {path} HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n");
     connection.write_all(format!("{head}{user}\r\n{body}").as_bytes()).unwrap();
-    let mut answer = String::new();
-    connection.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = String::new();
+    connection.read_to_string(&mut response).unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
@@ -38,13 +38,13 @@ fn changes_come_with_consecutive_indexes() {
         r#"{{"checks": [{{"key": "/a", "index": {index}}}, {{"key": "/b", "absent": true}}, {{"key": "a", "value": "1"}}],
             "operations": [{{"set": "/a", "value": "2"}}, {{"mkdir": "/d", "ttl": 100}}, {{"remove": "/d", "dir": true}}]}}"#
     );
-    let (status, answer) = transact(&server, &body);
-    assert_eq!(status, 200, "{answer}");
+    let (status, response) = transact(&server, &body);
+    assert_eq!(status, 200, "{response}");
     let (first, last) = (index + 1, index + 3);
     let expected = format!(
         r#"{{"index":{last},"changes":[{{"action":"set","node":{{"key":"/a","value":"2","modifiedIndex":{first},"createdIndex":{first}}},"prevNode":"#
     );
-    assert!(answer.starts_with(&expected), "{answer}");
+    assert!(response.starts_with(&expected), "{response}");
     assert_eq!(store.index().get(), last);
     assert_eq!(store.get("/a").unwrap().text(), Some("2"));
     assert!(store.get("/d").is_err());
@@ -54,19 +54,22 @@ fn changes_come_with_consecutive_indexes() {
 fn a_transaction_can_raise_the_index() {
     let store = Store::in_memory();
     let server = serve(&store);
-    let (status, answer) =
+    let (status, response) =
         transact(&server, r#"{"operations": [{"set": "/a", "value": "1"}], "index": 500}"#);
-    assert!(status == 200 && answer.starts_with(r#"{"index":500,"changes":[{"action":"set""#), "{answer}");
+    assert!(
+        status == 200 && response.starts_with(r#"{"index":500,"changes":[{"action":"set""#),
+        "{response}"
+    );
     assert_eq!(
         transact(&server, r#"{"operations": [], "index": 600}"#),
         (200, "{\"index\":600,\"changes\":[]}\n".into())
     );
-    let (_, answer) = transact(&server, r#"{"operations": [{"set": "/a", "value": "2"}], "index": 7}"#);
-    assert!(answer.starts_with(r#"{"index":601,"#), "{answer}");
-    let (status, answer) = send_as(&server, "", "GET", "/v2/keys/a?wait=true&waitIndex=599", "");
-    assert!(status == 400 && answer.contains(r#""errorCode":401"#), "{answer}");
-    let (status, answer) = transact(&server, r#"{"operations": [], "index": 18446744073709551615}"#);
-    assert!(status == 400 && answer.contains("2^53"), "{answer}");
+    let (_, response) = transact(&server, r#"{"operations": [{"set": "/a", "value": "2"}], "index": 7}"#);
+    assert!(response.starts_with(r#"{"index":601,"#), "{response}");
+    let (status, response) = send_as(&server, "", "GET", "/v2/keys/a?wait=true&waitIndex=599", "");
+    assert!(status == 400 && response.contains(r#""errorCode":401"#), "{response}");
+    let (status, response) = transact(&server, r#"{"operations": [], "index": 18446744073709551615}"#);
+    assert!(status == 400 && response.contains("2^53"), "{response}");
     assert_eq!(store.index().get(), 601);
 }
 
@@ -77,9 +80,12 @@ fn a_failed_transaction_changes_nothing() {
     let (server, index) = (serve(&store), store.index());
     for check in [r#""index": 77"#, r#""value": "2""#, r#""absent": true"#] {
         let body = format!(r#"{{"checks": [{{"key": "/a", {check}}}], "operations": [{{"remove": "/a"}}]}}"#);
-        let (status, answer) = transact(&server, &body);
-        assert_eq!(status, 412, "{answer}");
-        assert!(answer.starts_with(r#"{"errorCode":101,"message":"Compare failed","cause":"/a"#), "{answer}");
+        let (status, response) = transact(&server, &body);
+        assert_eq!(status, 412, "{response}");
+        assert!(
+            response.starts_with(r#"{"errorCode":101,"message":"Compare failed","cause":"/a"#),
+            "{response}"
+        );
     }
     let (status, _) =
         transact(&server, r#"{"operations": [{"set": "/b", "value": "1"}, {"remove": "/none"}]}"#);
@@ -94,11 +100,11 @@ fn a_dry_run_gives_the_error_of_the_transaction_and_writes_nothing() {
     let (server, index) = (serve(&store), store.index());
     let large = "x".repeat(2_000);
     let good = format!(r#"{{"dry_run": true, "operations": [{{"set": "/a", "value": "{large}"}}]}}"#);
-    let (status, answer) = transact(&server, &good);
-    assert!(status == 200 && answer.ends_with(",\"changes\":[]}\n"), "{answer}");
+    let (status, response) = transact(&server, &good);
+    assert!(status == 200 && response.ends_with(",\"changes\":[]}\n"), "{response}");
     let bad = r#"{"dry_run": true, "operations": [{"set": "/a", "value": "1"}, {"remove": "/none"}]}"#;
-    let (status, answer) = transact(&server, bad);
-    assert!(status == 404 && answer.contains("/none"), "{answer}");
+    let (status, response) = transact(&server, bad);
+    assert!(status == 404 && response.contains("/none"), "{response}");
     assert!(store.get("/a").is_err() && store.index().get() <= index.get().max(NEW_STORE_INDEX));
 }
 
@@ -116,8 +122,8 @@ fn invalid_requests_are_refused() {
         r#"{"checks": [{"key": "/a"}], "operations": []}"#,
         r#"{"checks": [{"key": "/a", "index": 1, "absent": true}], "operations": []}"#,
     ] {
-        let (status, answer) = transact(&server, body);
-        assert!(status == 400 && answer.starts_with("{\"errorCode\":2"), "{body}: {status} {answer}");
+        let (status, response) = transact(&server, body);
+        assert!(status == 400 && response.starts_with("{\"errorCode\":2"), "{body}: {status} {response}");
     }
     assert_eq!(send_as(&server, "", "GET", "/spinney/v1/txn", "").0, 405);
     assert_eq!(store.index().get(), NEW_STORE_INDEX);
@@ -126,10 +132,11 @@ fn invalid_requests_are_refused() {
 #[test]
 fn the_error_for_invalid_json_names_the_field() {
     let server = serve(&Store::in_memory());
-    let (status, answer) = transact(&server, r#"{"operations": [{"set": "/a", "value": "1", "ttl": "5"}]}"#);
+    let (status, response) =
+        transact(&server, r#"{"operations": [{"set": "/a", "value": "1", "ttl": "5"}]}"#);
     assert!(
-        status == 400 && answer.contains("operation 1: field `ttl`: expected a whole number"),
-        "{answer}"
+        status == 400 && response.contains("operation 1: field `ttl`: expected a whole number"),
+        "{response}"
     );
 }
 
@@ -152,8 +159,8 @@ fn a_transaction_needs_write_permission_for_every_key() {
     let allowed =
         r#"{"checks": [{"key": "app/a", "absent": true}], "operations": [{"set": "/app/a", "value": "1"}]}"#;
     assert_eq!(transact(&server, allowed).0, 401, "the role of guests is deleted");
-    let (status, answer) = send_as(&server, amy, "POST", "/spinney/v1/txn", allowed);
-    assert_eq!(status, 200, "{answer}");
+    let (status, response) = send_as(&server, amy, "POST", "/spinney/v1/txn", allowed);
+    assert_eq!(status, 200, "{response}");
     for forbidden in [
         r#"{"operations": [{"set": "/app/a", "value": "1"}, {"set": "/b", "value": "1"}]}"#,
         r#"{"checks": [{"key": "/b", "absent": true}], "operations": [{"set": "/app/a", "value": "1"}]}"#,
@@ -161,8 +168,8 @@ fn a_transaction_needs_write_permission_for_every_key() {
         r#"{"operations": [{"set": "/app/a", "value": "1"}], "index": 1000}"#,
         r#"{"operations": [{"set": "/app/../b", "value": "1"}]}"#,
     ] {
-        let (status, answer) = send_as(&server, amy, "POST", "/spinney/v1/txn", forbidden);
-        assert!(status == 401 || status == 400, "{forbidden}: {status} {answer}");
+        let (status, response) = send_as(&server, amy, "POST", "/spinney/v1/txn", forbidden);
+        assert!(status == 401 || status == 400, "{forbidden}: {status} {response}");
     }
     assert!(store.get("/b").is_err());
 }

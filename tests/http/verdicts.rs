@@ -20,9 +20,9 @@ fn follow(store: &Store, directory: &str) -> Live<BTreeMap<String, u32>> {
 fn final_verdicts(client: &mut Client, target: &str) -> Value {
     let mut body = Value::Null;
     wait_until("the verdicts are final", || {
-        let reply = client.call("GET", &format!("/spinney/v1/verdict{target}"), None).unwrap();
-        assert_eq!(reply.head.status, 200, "{}", reply.text());
-        body = serde_json::from_slice(&reply.body).unwrap();
+        let response = client.call("GET", &format!("/spinney/v1/verdict{target}"), None).unwrap();
+        assert_eq!(response.head.status, 200, "{}", response.text());
+        body = serde_json::from_slice(&response.body).unwrap();
         body["verdicts"].as_array().unwrap().iter().all(|verdict| verdict["is_final"] == true)
     });
     body
@@ -81,8 +81,8 @@ fn a_user_gets_only_the_verdicts_of_directories_that_it_may_wholly_read() {
         ("roles/guest", json!({"role": "guest", "permissions": {"kv": {"read": read, "write": []}}})),
         ("enable", json!({})),
     ] {
-        let reply = client.call("PUT", &format!("/v2/auth/{path}"), Some(&body.to_string())).unwrap();
-        assert!(reply.head.status < 300, "{}", reply.text());
+        let response = client.call("PUT", &format!("/v2/auth/{path}"), Some(&body.to_string())).unwrap();
+        assert!(response.head.status < 300, "{}", response.text());
     }
 
     let index = store.txn().set("/app/pool", "x").set("/private/pool", "x").commit().unwrap()[1].index();
@@ -90,8 +90,8 @@ fn a_user_gets_only_the_verdicts_of_directories_that_it_may_wholly_read() {
     assert_eq!(body["verdicts"][0]["directory"], "/app");
     assert!(body["is_incomplete"] == true && !body.to_string().contains("private"), "{body}");
     for key in ["/private", "/private/pool", "/no-settings"] {
-        let reply = client.call("GET", &format!("/spinney/v1/verdict{key}?index={index}"), None).unwrap();
-        assert_eq!(reply.head.status, 401, "{key}");
+        let response = client.call("GET", &format!("/spinney/v1/verdict{key}?index={index}"), None).unwrap();
+        assert_eq!(response.head.status, 401, "{key}");
     }
 }
 

@@ -49,11 +49,11 @@ fn a_gap_in_the_history_is_an_error() {
         store.set("/a", n).unwrap();
     }
     let mut client = Client::new(address).unwrap();
-    let reply = client.call("GET", "/v2/keys/a?wait=true&waitIndex=5", None).unwrap();
-    assert_eq!((reply.head.status, reply.head.header("X-Etcd-Index")), (400, Some("23")));
+    let response = client.call("GET", "/v2/keys/a?wait=true&waitIndex=5", None).unwrap();
+    assert_eq!((response.head.status, response.head.header("X-Etcd-Index")), (400, Some("23")));
     let expected = "{\"errorCode\":401,\"message\":\"The event in requested index is outdated and cleared\",\
                     \"cause\":\"the requested history has been cleared [14/5]\",\"index\":23}\n";
-    assert_eq!(reply.text(), expected);
+    assert_eq!(response.text(), expected);
 
     // The client reads nothing until there are more events than the socket buffers and the history can hold.
     let mut stream = open_watch(address, "/v2/keys/a?wait=true&stream=true");
@@ -112,14 +112,14 @@ fn clients_cannot_access_the_reserved_directory() {
         assert_eq!(client.call("GET", target, None).unwrap().head.status, 404, "{target}");
     }
     // A client can write to a directory of that name, but that is another directory.
-    let reply = client.call("PUT", "/v2/keys/_spinney/auth/users/u", Some("value=mine")).unwrap();
-    assert_eq!(reply.head.status, 201);
-    assert!(reply.text().contains("\"key\":\"/_spinney/auth/users/u\""), "{}", reply.text());
-    let reply = client.call("GET", "/v2/keys/_spinney?recursive=true", None).unwrap();
+    let response = client.call("PUT", "/v2/keys/_spinney/auth/users/u", Some("value=mine")).unwrap();
+    assert_eq!(response.head.status, 201);
+    assert!(response.text().contains("\"key\":\"/_spinney/auth/users/u\""), "{}", response.text());
+    let response = client.call("GET", "/v2/keys/_spinney?recursive=true", None).unwrap();
     assert!(
-        reply.text().contains("\"value\":\"mine\"") && !reply.text().contains("argon2"),
+        response.text().contains("\"value\":\"mine\"") && !response.text().contains("argon2"),
         "{}",
-        reply.text()
+        response.text()
     );
     assert!(store.get("/_spinney/auth/users/u").unwrap().text().unwrap().contains("argon2"));
 

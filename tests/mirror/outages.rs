@@ -35,7 +35,7 @@ fn registrations_outlast(outage: fn(&Cluster)) {
 
     let member = cluster.store(0);
     wait_until("the lease is renewed", || {
-        v3::try_run(&member, Action::Renew { id: 1 }).is_ok_and(|reply| reply.ttl_s == TTL.as_secs())
+        v3::try_run(&member, Action::Renew { id: 1 }).is_ok_and(|response| response.ttl_s == TTL.as_secs())
     });
     assert!(member.get("/services/leased").is_ok());
     assert!(member.get("/plain").is_err() && member.get(lock.key()).is_err());

@@ -223,10 +223,10 @@ fn a_new_member_waits_for_its_cluster_until_its_time_is_up_or_the_waiter_is_drop
 fn an_initial_member_with_a_misspelt_path_returns_to_its_cluster() {
     let data = directory();
     let urls = joining_urls(data.path(), "");
-    let founder = open(&urls[0]);
+    let initial_member = open(&urls[0]);
     let other = open(&urls[1]);
     let cluster = other.cluster().unwrap();
-    founder.shutdown().wait().unwrap();
+    initial_member.shutdown().wait().unwrap();
     wait_until("the founder has left", || cluster.members().len() == 1);
 
     let misspelt =
@@ -270,7 +270,7 @@ fn a_wrong_secret_fails_without_waiting() {
     let secret = data.path().join("secret");
     let urls = joining_urls(data.path(), &format!("secret_file={}", secret.display()));
     fs::write(&secret, "the right secret of the cluster\n").unwrap();
-    let _founder = open(&urls[0]);
+    let _initial_member = open(&urls[0]);
 
     fs::write(&secret, "hunter2 hunter2 hunter2").unwrap();
     let error = Store::open_url(&urls[1]).wait_timeout(Duration::from_secs(60)).unwrap_err().to_string();

@@ -56,12 +56,12 @@ impl Served {
 
     /// Retries a request whose connection is reset.
     fn call(&self, member: usize, method: &str, target: &str) -> Reply {
-        let mut reply = None;
+        let mut response = None;
         wait_until("a response", || {
-            reply = self.connect(member).call(method, target, None).ok();
-            reply.is_some()
+            response = self.connect(member).call(method, target, None).ok();
+            response.is_some()
         });
-        reply.unwrap()
+        response.unwrap()
     }
 
     fn connect_http2(&self, member: usize) -> Option<Client> {
@@ -105,13 +105,13 @@ impl Served {
             ("POST", "/spinney/v1/txn"),
             ("GET", "/spinney/v1/snapshot"),
         ] {
-            let reply = self.call(member, method, target);
+            let response = self.call(member, method, target);
             assert_eq!(
-                (reply.head.status, reply.head.header("X-Spinney-Left-Behind")),
+                (response.head.status, response.head.header("X-Spinney-Left-Behind")),
                 (503, Some("true")),
                 "{target}"
             );
-            assert!(reply.text().contains("has fallen behind"), "{target}");
+            assert!(response.text().contains("has fallen behind"), "{target}");
         }
         for (target, status) in
             [("/readyz", 503), ("/health", 503), ("/livez", 200), ("/metrics", 200), ("/v2/members", 200)]
@@ -131,9 +131,9 @@ impl Served {
     fn first_read(&self, member: usize) -> String {
         let mut text = String::new();
         wait_until("the member serves again", || {
-            let reply = self.call(member, "GET", "/v2/keys/a");
-            text = reply.text();
-            reply.head.status == 200
+            let response = self.call(member, "GET", "/v2/keys/a");
+            text = response.text();
+            response.head.status == 200
         });
         text
     }

@@ -1,9 +1,9 @@
 //! Endpoints that are connected over loopback, with faults of the links between them.
 
-mod damage;
+mod admission;
 mod ending;
 mod limits;
+mod link_faults;
 mod links;
 mod member;
-mod strangers;
 mod successors;

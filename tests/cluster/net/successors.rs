@@ -25,7 +25,7 @@ struct FakePeer {
 
 impl FakePeer {
     fn connect(to: &Member, boot: u64, session: u64) -> Result<Self, Refusal> {
-        let hello = Hello { session, ..super::strangers::hello(1, 2, boot) };
+        let hello = Hello { session, ..super::admission::hello(1, 2, boot) };
         let mut socket = TcpStream::connect(to.address()).unwrap();
         socket.set_nodelay(true).unwrap();
         socket.set_read_timeout(Some(LONG)).unwrap();
@@ -48,10 +48,10 @@ impl FakePeer {
     /// Waits for a frame. Returns whether it is a message, and not a ping.
     fn receive(&mut self) -> bool {
         loop {
-            let mut piece = [0; 4096];
-            let count = self.socket.read(&mut piece).expect("no frame");
+            let mut chunk = [0; 4096];
+            let count = self.socket.read(&mut chunk).expect("no frame");
             assert!(count > 0, "the connection was closed");
-            self.received.extend_from_slice(&piece[..count]);
+            self.received.extend_from_slice(&chunk[..count]);
             let mut spans = Vec::new();
             let decoded = self.decoder.decode(&self.received, &mut spans).expect("the next frame");
             self.received.drain(..decoded.taken);

@@ -1,6 +1,7 @@
 //! Checker: checks the records against docs/reference/guarantees.md.
 //!
-//! Each invariant compares only moments whose order is certain, so a slow machine can hide a violation, but not cause one.
+//! Each invariant compares only moments whose order is certain, so a slow machine can hide a violation,
+//! but not cause one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -75,10 +75,10 @@ impl World<'_> {
     }
 
     fn call(&self, member: usize, route: &str, request: &Value) -> io::Result<Value> {
-        let reply = self.send(member, route, request)?.reply("POST")?;
-        match reply.head.status {
-            200 => Ok(serde_json::from_slice(&reply.body)?),
-            _ => Err(io::Error::other(reply.text())),
+        let response = self.send(member, route, request)?.reply("POST")?;
+        match response.head.status {
+            200 => Ok(serde_json::from_slice(&response.body)?),
+            _ => Err(io::Error::other(response.text())),
         }
     }
 
@@ -139,7 +139,7 @@ fn contend(world: &World<'_>, member: usize, random: &mut Random) -> io::Result<
         let request = world.send(members.next().unwrap(), "lease/revoke", &json!({ "ID": lease }));
         if request
             .and_then(|mut client| client.reply("POST"))
-            .is_ok_and(|reply| [200, 404].contains(&reply.head.status))
+            .is_ok_and(|response| [200, 404].contains(&response.head.status))
         {
             break;
         }

@@ -6,9 +6,9 @@ mod edits;
 mod files;
 mod locks;
 mod nodes;
+mod permissions;
 mod review;
 mod review_model;
-mod rights;
 mod search;
 
 use std::net::SocketAddr;

@@ -159,8 +159,8 @@ fn a_review_requires_the_permissions_of_its_write_and_shows_only_readable_keys()
     site.store.remove("/exact").recursive().send().unwrap();
     site.restrict(&["/own/*", "/read/*", "/exact"]);
     assert_eq!(site.try_review(&json!({"drafts": []})).0, 401);
-    let rights = json!({"kv": {"write": ["/own/*", "/blind/*", "/exact"]}});
-    manage(site.address, "roles/app", json!({"role": "app", "grant": rights}));
+    let permissions = json!({"kv": {"write": ["/own/*", "/blind/*", "/exact"]}});
+    manage(site.address, "roles/app", json!({"role": "app", "grant": permissions}));
 
     for intent in [
         site.one_draft("/read/a", Some("2")),

@@ -106,8 +106,8 @@ fn a_save_makes_exactly_the_changes_that_its_review_has_named() {
             let intent = random_intent(&site, &mut random);
             let index = site.store.index();
             let (status, review) = site.try_review(&intent);
-            let story = format!("seed {seed}, round {round}: {intent}: {review}");
-            assert!(status < 500 && site.store.index() == index, "{story}");
+            let context = format!("seed {seed}, round {round}: {intent}: {review}");
+            assert!(status < 500 && site.store.index() == index, "{context}");
             if review["token"].is_null() {
                 continue;
             }
@@ -124,9 +124,9 @@ fn a_save_makes_exactly_the_changes_that_its_review_has_named() {
                 apply_review(&review, &mut expected);
                 saves += 1;
             } else {
-                assert!(has_interfered, "{story}");
+                assert!(has_interfered, "{context}");
             }
-            assert_eq!(content_of(&site.store), expected, "{story}");
+            assert_eq!(content_of(&site.store), expected, "{context}");
         }
         assert!(saves > ROUNDS / 5, "seed {seed}: only {saves} writes were made");
     }

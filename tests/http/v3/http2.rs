@@ -54,7 +54,7 @@ impl Connection {
         stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
         stream.set_nodelay(true).unwrap();
         // The preface may arrive in chunks.
-        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".chunks(5).for_each(|piece| stream.write_all(piece).unwrap());
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".chunks(5).for_each(|chunk| stream.write_all(chunk).unwrap());
         let mut connection = Self(stream);
         connection.send(SETTINGS, 0, 0, &[]);
         connection
@@ -240,8 +240,8 @@ fn each_ping_is_answered() {
     let mut connection = Connection::open(address);
     for number in 0..20 {
         connection.send(PING, 0, 0, &[number; 8]);
-        let answer = connection.until(PING).unwrap();
-        assert_eq!((answer.flags, answer.payload), (END, vec![number; 8]));
+        let response = connection.until(PING).unwrap();
+        assert_eq!((response.flags, response.payload), (END, vec![number; 8]));
     }
 }
 

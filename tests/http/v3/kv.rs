@@ -12,8 +12,8 @@ fn clients_and_the_library_have_the_same_keys() {
         assert_eq!(store.get("/app/port").unwrap().text(), Some("80"));
         store.set("/app/port", "8080").unwrap();
         let put = client.call("kv/put", merged(pair("/app/port", "1"), json!({"prev_kv": true}))).unwrap();
-        let stamp = json!({"create_revision": "2", "mod_revision": "3", "version": "2"});
-        assert_eq!(put["prev_kv"], merged(pair("/app/port", "8080"), stamp));
+        let metadata = json!({"create_revision": "2", "mod_revision": "3", "version": "2"});
+        assert_eq!(put["prev_kv"], merged(pair("/app/port", "8080"), metadata));
         assert!(put["header"]["cluster_id"].is_string() && put["header"]["member_id"].is_string(), "{put}");
 
         client.put_key("/app", &"large".repeat(100));
@@ -125,8 +125,8 @@ fn each_operation_of_a_transaction_has_the_revision_after_it() {
             json!({"compare": [{"key": b64("a"), "target": "VERSION", "version": 0}], "failure": ops});
         let response = client.call("kv/txn", request).unwrap();
         let read = |value, revision: &str, version: &str| {
-            let stamp = json!({"create_revision": "2", "mod_revision": revision, "version": version});
-            json!({"response_range": {"header": {"revision": "3"}, "kvs": [merged(pair("a", value), stamp)], "count": "1"}})
+            let metadata = json!({"create_revision": "2", "mod_revision": revision, "version": version});
+            json!({"response_range": {"header": {"revision": "3"}, "kvs": [merged(pair("a", value), metadata)], "count": "1"}})
         };
         let expected = json!([
             {"response_delete_range": {"header": {"revision": "2"}}},

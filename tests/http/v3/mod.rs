@@ -16,7 +16,7 @@ mod election;
 mod http2;
 mod kv;
 #[cfg(all(feature = "testing", feature = "connect"))]
-mod lagging_rights;
+mod lagging_permissions;
 mod large_responses;
 mod lease;
 mod lock;

@@ -60,7 +60,7 @@ impl Site {
     }
 
     /// Sends a request, and returns its response. A review is also confirmed.
-    fn answer(&self, request: &str, body: Value) -> String {
+    fn response_to(&self, request: &str, body: Value) -> String {
         let (_, response) = self.send(request, body.clone());
         let Some(token) = response.get("token") else { return response.to_string() };
         format!("{response} {}", self.send(request, merged(body, json!({"confirm": token}))).1)
@@ -89,7 +89,7 @@ impl Site {
 
         let mut shown = 0;
         let mut before = None;
-        let mut check = |story: &str, send: &dyn Fn() -> String| {
+        let mut check = |context: &str, send: &dyn Fn() -> String| {
             let old = before.take().unwrap_or_else(|| {
                 fill(1 + usize::from(has_child));
                 stored()
@@ -99,8 +99,8 @@ impl Site {
             let new = if self.store.index() == index { before.insert(old.clone()).clone() } else { stored() };
             for (number, name) in names.iter().enumerate() {
                 let is_shown = response.contains(&value_of(name));
-                assert!(may_read[number] || !is_shown, "{story} shows {name}: {response}");
-                assert!(may_write[number] || old[number] == new[number], "{story} changes {name}");
+                assert!(may_read[number] || !is_shown, "{context} shows {name}: {response}");
+                assert!(may_write[number] || old[number] == new[number], "{context} changes {name}");
                 shown += usize::from(is_shown);
             }
         };
@@ -108,7 +108,7 @@ impl Site {
         for suffix in random.shuffled(&["", "/", "/a", "/_%value"]) {
             let path = &format!("{top}{suffix}");
             for (request, body) in requests(path, earlier) {
-                check(&format!("{request} {body}"), &|| self.answer(&request, body.clone()));
+                check(&format!("{request} {body}"), &|| self.response_to(&request, body.clone()));
             }
             for (number, call) in MIRROR_CALLS.iter().enumerate() {
                 check(&format!("call {number} of a mirror at {path}"), &|| call(&mirror, path, earlier));
@@ -256,7 +256,8 @@ fn a_user_who_may_only_write_can_write_but_not_test_a_guess() {
     assert_eq!(site.send("PUT /v2/keys/inbox/a?value=x&prevValue=old", Value::Null).0, 401);
 
     if cfg!(feature = "ui") {
-        let review = |draft| site.answer("POST /spinney/v1/review", json!({"intent": {"drafts": [draft]}}));
+        let review =
+            |draft| site.response_to("POST /spinney/v1/review", json!({"intent": {"drafts": [draft]}}));
         let draft = |value| json!({"key": "/inbox/a", "kind": "set", "content": {"value": value}});
         assert!(review(draft("old")).contains(r#""done":false"#));
         let saved = review(merged(draft("new"), json!({"seen": {"index": written, "modified": written}})));

@@ -29,9 +29,9 @@ fn both_apis_show_the_same_cluster_id() {
     let (_store, _running, address) = super::serve();
     let header = &Client::json(address).call("maintenance/status", json!({})).unwrap()["header"];
     let id: u64 = header["cluster_id"].as_str().unwrap().parse().unwrap();
-    let reply =
+    let response =
         crate::support::http_client::Client::new(address).unwrap().call("GET", "/v2/keys", None).unwrap();
-    assert_eq!(reply.head.header("x-etcd-cluster-id"), Some(&*format!("{id:x}")));
+    assert_eq!(response.head.header("x-etcd-cluster-id"), Some(&*format!("{id:x}")));
 }
 
 #[test]

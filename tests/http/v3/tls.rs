@@ -79,8 +79,8 @@ fn only_a_client_without_http_1_gets_http_2() {
 #[test]
 fn a_call_needs_a_trusted_certificate_and_has_its_user_unless_it_has_a_token() {
     let (ca, (store, _plain, plain)) = (authority(), super::serve());
-    let rights = json!({"kv": {"read": [], "write": ["/app/*"]}});
-    manage(plain, "roles/app", json!({"role": "app", "permissions": rights}));
+    let permissions = json!({"kv": {"read": [], "write": ["/app/*"]}});
+    manage(plain, "roles/app", json!({"role": "app", "permissions": permissions}));
     manage(plain, "users/root", json!({"user": "root", "password": "root"}));
     manage(plain, "users/amy", json!({"user": "amy", "password": "amy", "roles": ["app"]}));
     manage(plain, "enable", json!({}));

@@ -20,9 +20,9 @@ fn create(stream: &mut Stream, mut options: Value) -> Value {
         (options["key"], options["range_end"]) = (b64([0]).into(), b64([0]).into());
     }
     stream.send(json!({"create_request": options}));
-    let answer = next(stream);
-    assert_eq!(answer["created"], true, "{answer}");
-    answer
+    let response = next(stream);
+    assert_eq!(response["created"], true, "{response}");
+    response
 }
 
 fn watch(client: &Client, options: Value) -> Stream {
@@ -57,9 +57,9 @@ fn events(stream: &mut Stream) -> Vec<String> {
 
 /// Returns the `compact_revision` with which a watch from `start` ends.
 fn floor(client: &Client, start: i64) -> i64 {
-    let answer = next(&mut watch(client, json!({"start_revision": start})));
-    assert_eq!(answer["canceled"], true, "{answer}");
-    number(&answer["compact_revision"])
+    let response = next(&mut watch(client, json!({"start_revision": start})));
+    assert_eq!(response["canceled"], true, "{response}");
+    number(&response["compact_revision"])
 }
 
 /// Returns all keys at `revision` as `key=value`, or the message of the error.
@@ -93,23 +93,23 @@ fn watches_have_ids_and_refusals_as_in_etcd() {
     let (_store, _running, address) = serve();
     for client in Client::both(address) {
         let mut stream = client.stream("watch");
-        let mut answer = |options| {
-            let answer = create(&mut stream, options);
-            (number(&answer["watch_id"]), answer["cancel_reason"].as_str().unwrap_or_default().to_owned())
+        let mut response = |options| {
+            let response = create(&mut stream, options);
+            (number(&response["watch_id"]), response["cancel_reason"].as_str().unwrap_or_default().to_owned())
         };
-        assert_eq!([1, 0, 0, -5].map(|id| answer(json!({"watch_id": id})).0), [1, 0, 2, -5]);
+        assert_eq!([1, 0, 0, -5].map(|id| response(json!({"watch_id": id})).0), [1, 0, 2, -5]);
         assert_eq!(
-            answer(json!({"watch_id": 2})),
+            response(json!({"watch_id": 2})),
             (-1, "mvcc: duplicate watch ID provided on the WatchStream".into())
         );
         assert_eq!(
-            answer(json!({"key": b64("a"), "range_end": b64("a")})),
+            response(json!({"key": b64("a"), "range_end": b64("a")})),
             (-1, "mvcc: watcher range is empty".into())
         );
         [9, 0, 1, -5].into_iter().for_each(|id| stream.send(json!({"cancel_request": {"watch_id": id}})));
         for id in [0, 1, -5] {
-            let answer = next(&mut stream);
-            assert_eq!((number(&answer["watch_id"]), &answer["canceled"]), (id, &json!(true)));
+            let response = next(&mut stream);
+            assert_eq!((number(&response["watch_id"]), &response["canceled"]), (id, &json!(true)));
         }
         let at = client.put_key("a", "1");
         assert_eq!(events(&mut stream), [format!("{at} a=1")]);
@@ -335,8 +335,8 @@ fn a_restored_store_has_no_earlier_revisions() {
 fn each_new_watch_needs_the_permission_to_read_its_range() {
     let (_store, _running, address) = serve();
     let manage = |resource, body| manage(address, resource, body);
-    let rights = json!({"kv": {"read": ["/app/*"], "write": []}});
-    manage("roles/app", json!({"role": "app", "permissions": rights}));
+    let permissions = json!({"kv": {"read": ["/app/*"], "write": []}});
+    manage("roles/app", json!({"role": "app", "permissions": permissions}));
     manage("users/root", json!({"user": "root", "password": "root"}));
     manage("users/amy", json!({"user": "amy", "password": "amy", "roles": ["app"]}));
     manage("enable", json!({}));
@@ -350,7 +350,7 @@ fn each_new_watch_needs_the_permission_to_read_its_range() {
     let mut stream = guest.with("token", login["token"].as_str().unwrap()).stream("watch");
     assert_eq!(reason(&mut stream, "/app0"), Value::Null);
     assert_eq!(reason(&mut stream, "/app1"), denied);
-    manage("roles/app", json!({"role": "app", "revoke": rights}));
+    manage("roles/app", json!({"role": "app", "revoke": permissions}));
     assert_eq!(reason(&mut stream, "/app0"), denied);
     let invalid = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
     assert_eq!(reason(&mut guest.with("token", "wrong").stream("watch"), "/app0"), invalid);

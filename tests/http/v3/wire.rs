@@ -18,8 +18,8 @@ use crate::support::wait_until;
 fn post(address: SocketAddr, target: &str, headers: &[(&str, &str)], body: &str) -> (u16, String) {
     let mut client = http_client::Client::new(address).unwrap();
     client.send("POST", target, headers, Some(body.as_bytes())).unwrap();
-    let reply = client.reply("POST").unwrap();
-    (reply.head.status, reply.text().to_string())
+    let response = client.reply("POST").unwrap();
+    (response.head.status, response.text().to_string())
 }
 
 /// Sends `bytes` as the whole body of a call.
@@ -174,7 +174,7 @@ fn a_stream_of_json_may_be_split_anywhere() {
         .for_each(|byte| stream.send_bytes(vec![*byte]));
     stream.close();
     let ids: Vec<_> =
-        std::iter::from_fn(|| stream.next().unwrap()).map(|answer| number(&answer["ID"])).collect();
+        std::iter::from_fn(|| stream.next().unwrap()).map(|response| number(&response["ID"])).collect();
     assert_eq!(ids, [1, 2, 3]);
 }
 

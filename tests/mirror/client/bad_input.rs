@@ -26,8 +26,8 @@ fn administer(member: &Member, path: &str, json: &str) {
     client
         .send("PUT", &format!("/v2/auth/{path}"), &[("Authorization", &root)], Some(json.as_bytes()))
         .unwrap();
-    let reply = client.reply("PUT").unwrap();
-    assert!(reply.head.status < 300, "{}", reply.text());
+    let response = client.reply("PUT").unwrap();
+    assert!(response.head.status < 300, "{}", response.text());
 }
 
 fn set_password(member: &Member, password: &str) {
@@ -37,8 +37,8 @@ fn set_password(member: &Member, password: &str) {
 /// Starts a member whose user `web` may read and write `/app`, and whose guests may read `/public`.
 pub(super) fn member_with_users() -> Member {
     let member = Member::start();
-    let rights = r#"{"role": "web", "permissions": {"kv": {"read": ["/app/*"], "write": ["/app/*"]}}}"#;
-    administer(&member, "roles/web", rights);
+    let permissions = r#"{"role": "web", "permissions": {"kv": {"read": ["/app/*"], "write": ["/app/*"]}}}"#;
+    administer(&member, "roles/web", permissions);
     administer(
         &member,
         "roles/guest",

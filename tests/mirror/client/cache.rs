@@ -59,11 +59,11 @@ fn settings_from_the_cache_wait_for_no_member() {
     let path = directory.path().join("cache");
     with_cache(&member, &path).connect().unwrap().set("/app/port", 80).unwrap();
     // No member can serve this address, so `connect` does not wait either.
-    let unfit = TcpListener::bind("127.0.0.1:0").unwrap();
-    member.link.retarget(unfit.local_addr().unwrap());
+    let unusable = TcpListener::bind("127.0.0.1:0").unwrap();
+    member.link.retarget(unusable.local_addr().unwrap());
     let connector = with_cache(&member, &path);
     let connecting = std::thread::spawn(move || connector.connect().unwrap());
-    let (mut stream, _) = unfit.accept().unwrap();
+    let (mut stream, _) = unusable.accept().unwrap();
     stream.write_all(b"no HTTP").unwrap();
     let mirror = connecting.join().unwrap();
 

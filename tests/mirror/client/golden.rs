@@ -121,10 +121,10 @@ fn frames_and_the_cache_keep_their_bytes() {
     let attribution = Attribution { author: Some(Author::User("u".to_owned())), note: Some("n".to_owned()) };
     log.record(&effects, 0, Some(Arc::new(attribution)));
     let edits = Reply::Edits(log.edits(tree.index(), |_| true).map(SentEdit).collect());
-    for reply in
+    for response in
         [Reply::Done, Reply::Changes(changes), Reply::Node(node.clone()), Reply::Members(members), edits]
     {
-        lines += &frame(ToMirror::Answer(MemberResponse { number: 3, result: Ok(reply) }));
+        lines += &frame(ToMirror::Answer(MemberResponse { number: 3, result: Ok(response) }));
     }
     let details = |error: &Error| {
         let current = if let Error::CompareFailed { current, .. } = error { current.as_ref() } else { None };
@@ -162,8 +162,9 @@ fn the_additions_of_version_2_keep_their_bytes() {
     let saved = SavedState { index, record: Some("m".to_owned()) };
 
     let mut lines = String::new();
-    let question = FallbackRequest { directory: key.clone(), problem, cached: vec![standing.clone()] };
-    for ask in [MirrorCall::Fallback(question), MirrorCall::SavedState(key.clone(), saved.clone())] {
+    let fallback_request =
+        FallbackRequest { directory: key.clone(), problem, cached: vec![standing.clone()] };
+    for ask in [MirrorCall::Fallback(fallback_request), MirrorCall::SavedState(key.clone(), saved.clone())] {
         lines += &frame(ToMember::Request(Request { number: 3, deadline: time, ask }));
     }
     let sources = [StateSource::History, StateSource::Cache(4), StateSource::Saved(saved)];

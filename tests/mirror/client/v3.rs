@@ -7,7 +7,7 @@ use super::Member;
 use crate::support::v3::{delete, grant, open, put, put_with_lease, revoke, run, write};
 use crate::support::{Random, seeds};
 
-/// Returns path, value and stamp of the files at and below `prefix`, without the store's own.
+/// Returns path, value and v3 metadata of the files at and below `prefix`, without the store's own.
 fn files(store: &Store, prefix: &str) -> Vec<(String, Vec<u8>, V3Metadata)> {
     let top = store.latest().wait().unwrap().get(prefix).ok();
     let nodes = top.iter().flat_map(|top| std::iter::once(top).chain(top.descendants_with_hidden()));
@@ -45,7 +45,7 @@ fn mirrors_follow_moves_and_leases_and_have_the_v3_metadata_of_the_member() {
                 "seed {seed}: a change did not fit"
             );
         }
-        assert_eq!(files(&member.mirror("/"), "/"), files(store, "/"), "an image has the stamps, too");
+        assert_eq!(files(&member.mirror("/"), "/"), files(store, "/"), "an image has the v3 metadata, too");
     }
 }
 

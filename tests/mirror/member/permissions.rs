@@ -19,8 +19,8 @@ fn administer(member: &Member, method: &str, path: &str, json: &str) {
     let mut client = Client::new(member.address).unwrap();
     let headers = [("Authorization", &*basic(ROOT))];
     client.send(method, &format!("/v2/auth/{path}"), &headers, Some(json.as_bytes())).unwrap();
-    let reply = client.reply(method).unwrap();
-    assert!(reply.head.status < 300, "{}", reply.text());
+    let response = client.reply(method).unwrap();
+    assert!(response.head.status < 300, "{}", response.text());
 }
 
 /// Starts a member whose user `web` may read and write `/app`, and whose guests may read `/public` and `/exact`.

@@ -33,13 +33,13 @@ fn fill(store: &Store) {
 
 /// Returns eight mirrors that have stopped reading their images.
 fn take_all_turns(member: &Member) -> Vec<Wire> {
-    let stuck = |_| {
+    let stalled = |_| {
         let mut wire = narrow(member);
         wire.greet(hello(&["/app"])).unwrap();
         while !matches!(wire.next().unwrap(), ToMirror::Image(_)) {}
         wire
     };
-    (0..8).map(stuck).collect()
+    (0..8).map(stalled).collect()
 }
 
 /// Returns mirrors that read nothing. Their turns for images take more than two minutes.
@@ -76,10 +76,10 @@ fn a_stalled_mirror_is_closed_after_the_write_timeout() {
     let mut limits = Limits::default();
     limits.write_timeout = Duration::from_millis(100);
     let member = Member::of(Store::in_memory(), limits);
-    let mut stuck = narrow(&member).ready(hello(&["/app"]));
+    let mut stalled = narrow(&member).ready(hello(&["/app"]));
     fill(&member.store);
     member.wait_for_mirrors(0);
-    assert!(stuck.read_to_goodbye().is_none());
+    assert!(stalled.read_to_goodbye().is_none());
     assert_eq!(member.store.status().watches.watchers, 0);
 }
 
@@ -93,8 +93,11 @@ fn a_member_reads_no_further_request_while_1024_are_in_progress() {
     let deadline = member.store.now().after(Duration::from_millis(500));
     (0..1_024).for_each(|_| wire.submit_until(MirrorCall::Latest, deadline));
     wire.submit(MirrorCall::Members(key("/app")));
-    assert!(wire.answer().is_err(), "the last request needs no leader, but has to wait for an earlier one");
-    assert!((0..1_024).any(|_| wire.answer().is_ok()));
+    assert!(
+        wire.next_response().is_err(),
+        "the last request needs no leader, but has to wait for an earlier one"
+    );
+    assert!((0..1_024).any(|_| wire.next_response().is_ok()));
 }
 
 #[test]
@@ -102,7 +105,7 @@ fn the_ninth_image_waits_with_heartbeats_but_no_change_and_no_request_does() {
     let member = Member::of(Store::builder().history(1).open().unwrap(), Limits::default());
     fill(&member.store);
     let mut connected = Wire::mirror(member.address, &["/small"]);
-    let mut stuck = take_all_turns(&member);
+    let mut stalled = take_all_turns(&member);
     let mut ninth = Wire::upgrade(member.address, None).unwrap();
     ninth.greet(hello(&["/small"])).unwrap();
     assert!(matches!(ninth.next(), Some(ToMirror::Changes(heartbeat)) if heartbeat.position.is_none()));
@@ -111,21 +114,21 @@ fn the_ninth_image_waits_with_heartbeats_but_no_change_and_no_request_does() {
 
     let mut waiting = queue_for_long(&member);
     for ask in [set("/small", "2"), MirrorCall::Latest] {
-        let mut asking = Wire::upgrade(member.address, None).unwrap();
-        asking.greet(hello(&["/small"])).unwrap();
-        asking.submit_until(ask, member.store.now().after(HANG_TIMEOUT));
-        asking.answer().unwrap();
-        assert_eq!(asking.images.len(), 1);
+        let mut requester = Wire::upgrade(member.address, None).unwrap();
+        requester.greet(hello(&["/small"])).unwrap();
+        requester.submit_until(ask, member.store.now().after(HANG_TIMEOUT));
+        requester.next_response().unwrap();
+        assert_eq!(requester.images.len(), 1);
         // The last one in the queue came earlier, and still waits.
         let last = waiting.last_mut().unwrap();
-        while last.time <= asking.time {
+        while last.time <= requester.time {
             assert!(
                 matches!(last.next(), Some(ToMirror::Changes(heartbeat)) if heartbeat.position.is_none())
             );
         }
     }
     drop(waiting);
-    stuck.pop();
+    stalled.pop();
     ninth.read_until(index);
 }
 
@@ -143,7 +146,7 @@ fn a_renewal_of_a_mirror_that_has_reconnected_waits_for_no_other_image() {
     link.cut();
     member.wait_for_mirrors(0);
     fill(&member.store);
-    let _stuck = take_all_turns(&member);
+    let _stalled = take_all_turns(&member);
     let _waiting = queue_for_long(&member);
     link.heal();
     wait_until("the mirror is back", || mirror.status().mirror.unwrap().member.is_some());

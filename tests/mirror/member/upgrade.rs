@@ -20,8 +20,8 @@ fn a_request_without_a_known_protocol_is_told_which_to_use() {
     let mut client = Client::new(member.address).unwrap();
     for headers in [&[][..], &[("Upgrade", "spinney-mirror/3, h2c")]] {
         client.send("GET", PATH, headers, None).unwrap();
-        let reply = client.reply("GET").unwrap();
-        assert_eq!((reply.head.status, reply.head.header("Upgrade")), (426, Some(UPGRADE)));
+        let response = client.reply("GET").unwrap();
+        assert_eq!((response.head.status, response.head.header("Upgrade")), (426, Some(UPGRADE)));
     }
     assert_eq!(client.call("POST", PATH, None).unwrap().head.status, 405);
     client
@@ -54,14 +54,14 @@ fn a_server_that_stops_has_applied_exactly_the_writes_that_it_has_acknowledged()
     let Member { store, address, server } = Member::start();
     let mut wire = Wire::mirror(address, &[]);
     (0..300).for_each(|number| wire.submit(set(&format!("/a/{number}"), "")));
-    wire.answer().unwrap();
+    wire.next_response().unwrap();
     server.stopper().stop();
     let frames: Vec<_> = std::iter::from_fn(|| wire.next()).collect();
     drop(wire);
     server.stop();
     assert_eq!(frames.last(), Some(&ToMirror::Goodbye(None)));
-    let answers = frames.iter().filter(|frame| matches!(frame, ToMirror::Answer(_))).count();
-    assert_eq!(store.list("/a").unwrap().len(), 1 + answers);
+    let responses = frames.iter().filter(|frame| matches!(frame, ToMirror::Answer(_))).count();
+    assert_eq!(store.list("/a").unwrap().len(), 1 + responses);
 }
 
 #[test]

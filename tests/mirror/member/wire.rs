@@ -189,10 +189,10 @@ impl Wire {
     }
 
     /// Reads until the next response.
-    pub(super) fn answer(&mut self) -> Result<Reply, Error> {
+    pub(super) fn next_response(&mut self) -> Result<Reply, Error> {
         loop {
             match self.next() {
-                Some(ToMirror::Answer(answer)) => return answer.result.map_err(Error::from),
+                Some(ToMirror::Answer(response)) => return response.result.map_err(Error::from),
                 Some(ToMirror::Image(_) | ToMirror::Changes(_)) => {}
                 other => panic!("{other:?}"),
             }
@@ -201,7 +201,7 @@ impl Wire {
 
     pub(super) fn ask(&mut self, ask: MirrorCall) -> Result<Reply, Error> {
         self.submit(ask);
-        self.answer()
+        self.next_response()
     }
 
     pub(super) fn has_received(&self, text: &str) -> bool {

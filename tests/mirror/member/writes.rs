@@ -22,7 +22,7 @@ fn writes_keep_their_order_and_each_response_follows_its_changes() {
     let mut wire = Wire::mirror(member.address, &["/a"]);
     (0..WRITES).for_each(|number| wire.submit(set("/a", number.to_string())));
     for _ in 0..WRITES {
-        let Ok(Reply::Changes(changes)) = wire.answer() else { panic!("a write fails") };
+        let Ok(Reply::Changes(changes)) = wire.next_response() else { panic!("a write fails") };
         assert!(wire.position().index >= changes[0].index());
     }
     assert!(wire.changes.iter().map(|change| change.node.parse::<usize>().unwrap()).eq(0..WRITES));
@@ -58,7 +58,7 @@ fn a_write_that_is_read_after_its_deadline_is_not_applied() {
     let member = Member::start();
     let mut wire = Wire::mirror(member.address, &[]);
     wire.submit_until(set("/a", "late"), wire.time);
-    assert!(is_timed_out_and_not_applied(&wire.answer().unwrap_err()));
+    assert!(is_timed_out_and_not_applied(&wire.next_response().unwrap_err()));
     assert!(member.store.get("/a").is_err());
 }
 
@@ -118,7 +118,7 @@ fn large_frames_share_the_buffers_of_the_server() {
     other.submit(set("/b", [7; 50 << 10]));
     assert!(matches!(other.read_to_goodbye(), Some(Some(Error::Busy))));
     std::io::Write::write_all(&mut slow.stream, rest).unwrap();
-    slow.answer().unwrap();
+    slow.next_response().unwrap();
     assert!(member.store.get("/b").is_err());
 }
 

@@ -1,4 +1,5 @@
-//! The recorded responses of etcd's v2 API, and how a response is compared with them. README.md in this folder describes the files.
+//! The recorded responses of etcd's v2 API, and how a response is compared with them.
+//! README.md in this folder describes the files.
 
 pub(crate) mod expected;
 

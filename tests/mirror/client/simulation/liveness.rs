@@ -42,7 +42,7 @@ enum Fault {
     Killed,
     Frozen,
     /// The member is partitioned from the others, and knows that it has no leader.
-    CutOff,
+    Partitioned,
     /// The member applies nothing, but still knows a leader.
     StalledDisk,
     /// The member gets the changes of its leader, but nothing that it sends arrives there.
@@ -59,7 +59,7 @@ enum Fault {
 const FAULTS: [Fault; 9] = [
     Fault::Killed,
     Fault::Frozen,
-    Fault::CutOff,
+    Fault::Partitioned,
     Fault::StalledDisk,
     Fault::CannotSend,
     Fault::RequestsAreLost,
@@ -326,14 +326,16 @@ impl World {
             }
             Some(Fault::Frozen | Fault::FramesAreLost) => {}
             _ => {
-                let answers = self.finish_requests(&mut connection);
-                let has_leader = fault != Some(Fault::CutOff) && self.now >= leader_from;
-                if !answers.is_empty() || index > connection.sent_index || self.now >= connection.heartbeat_at
+                let responses = self.finish_requests(&mut connection);
+                let has_leader = fault != Some(Fault::Partitioned) && self.now >= leader_from;
+                if !responses.is_empty()
+                    || index > connection.sent_index
+                    || self.now >= connection.heartbeat_at
                 {
                     let is_idle = has_leader && connection.running.is_empty();
                     connection.heartbeat_at = self.now + if is_idle { 5_000 } else { 500 };
                     connection.sent_index = index;
-                    self.deliver(index, has_leader, answers);
+                    self.deliver(index, has_leader, responses);
                 }
             }
         }
@@ -341,7 +343,7 @@ impl World {
     }
 
     fn finish_requests(&self, connection: &mut Connection) -> Vec<MemberResponse> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         let works = self.works(connection.member);
         connection.running.retain(|(request, ready_at)| {
             let result = if request.deadline.get() <= self.now {
@@ -353,13 +355,13 @@ impl World {
             } else {
                 Ok(Reply::Changes(vec![Arc::clone(&self.change)]))
             };
-            answers.push(MemberResponse { number: request.number, result });
+            responses.push(MemberResponse { number: request.number, result });
             false
         });
-        answers
+        responses
     }
 
-    fn deliver(&mut self, index: u64, has_leader: bool, answers: Vec<MemberResponse>) {
+    fn deliver(&mut self, index: u64, has_leader: bool, responses: Vec<MemberResponse>) {
         let now = time(self.now);
         let frame = Changes {
             changes: Vec::new(),
@@ -371,8 +373,8 @@ impl World {
         self.session.mark_received(now, false);
         self.session.set_position(now, position(index));
         self.session.handle_status(now, &frame);
-        for answer in answers {
-            self.session.handle_response(now, answer).unwrap();
+        for response in responses {
+            self.session.handle_response(now, response).unwrap();
         }
         self.session.mark_listening(now);
     }

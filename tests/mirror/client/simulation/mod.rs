@@ -71,7 +71,7 @@ struct World {
     offset: u64,
     index: u64,
     /// For each member that is partitioned from the others: until when, and its index.
-    cut_off: [Option<(u64, u64)>; 3],
+    partitioned: [Option<(u64, u64)>; 3],
     fences: BTreeMap<u128, Timestamp>,
     connections: Vec<Connection>,
     /// Connection of the mirror.
@@ -127,7 +127,7 @@ impl World {
             now: 0,
             offset: 1_000_000,
             index: 3,
-            cut_off: [None; 3],
+            partitioned: [None; 3],
             fences: BTreeMap::new(),
             connections: Vec::new(),
             current: None,
@@ -151,20 +151,20 @@ impl World {
 
     /// Returns the index of a member, and whether it has a leader.
     fn state_of(&self, member: usize) -> (u64, bool) {
-        let cut_off = self.cut_off[member].filter(|(until, _)| self.now < *until);
-        cut_off.map_or((self.index, true), |(_, index)| (index, false))
+        let partitioned = self.partitioned[member].filter(|(until, _)| self.now < *until);
+        partitioned.map_or((self.index, true), |(_, index)| (index, false))
     }
 
     fn step(&mut self) {
         self.now += STEP;
         if self.fault(200) {
             let member = self.random.below(3) as usize;
-            self.cut_off[member] = Some((self.now + self.random.below(15_000), self.state_of(member).0));
+            self.partitioned[member] = Some((self.now + self.random.below(15_000), self.state_of(member).0));
         }
         // An election ends for all members at once.
         if self.fault(300) {
             let end = self.now + self.random.below(4_000);
-            self.cut_off = [0, 1, 2].map(|member| Some((end, self.state_of(member).0)));
+            self.partitioned = [0, 1, 2].map(|member| Some((end, self.state_of(member).0)));
         }
         if self.fault(600) {
             self.offset -= 3_000;
@@ -274,7 +274,7 @@ impl World {
             true => connection.unread.clear(),
             false => connection.running.append(&mut connection.unread),
         }
-        let (mut answers, has_leader) = (Vec::new(), self.state_of(connection.member).1);
+        let (mut responses, has_leader) = (Vec::new(), self.state_of(connection.member).1);
         if !connection.running.is_empty() {
             connection.image_at = 0;
         }
@@ -285,20 +285,20 @@ impl World {
             && !self.fault(2)
         {
             let result = self.run(connection.id, request).map_err(SentError::from);
-            answers.push(ToMirror::Answer(MemberResponse { number: request.number, result }));
+            responses.push(ToMirror::Answer(MemberResponse { number: request.number, result }));
             connection.running.pop_front();
         }
         let (position, time) =
             (has_position.then(|| position(self.state_of(connection.member).0)), self.log_time());
         let heartbeat = Changes { changes: Vec::new(), position, time, has_leader, version: 3 };
         connection.to_mirror.push_back(ToMirror::Changes(heartbeat));
-        connection.to_mirror.extend(answers);
+        connection.to_mirror.extend(responses);
         // A member that closes gives up on writes that are still on their way to the leader.
         if connection.is_leaving && (connection.running.is_empty() || self.fault(3)) {
             let unknown = || Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) };
-            let answer =
+            let response =
                 |request: &Request| MemberResponse { number: request.number, result: Err(unknown().into()) };
-            connection.to_mirror.extend(connection.running.iter().map(answer).map(ToMirror::Answer));
+            connection.to_mirror.extend(connection.running.iter().map(response).map(ToMirror::Answer));
             connection.frozen_until = self.now + self.random.below(3_000);
             connection.to_mirror.push_back(ToMirror::Goodbye(None));
         }
@@ -341,7 +341,7 @@ impl World {
                     self.has_heard = true;
                     self.session.handle_status(now, &changes);
                 }
-                ToMirror::Answer(answer) => self.session.handle_response(now, answer).unwrap(),
+                ToMirror::Answer(response) => self.session.handle_response(now, response).unwrap(),
                 _ => return self.leave(|session, now| session.handle_goodbye(now, None)),
             }
             self.session.mark_listening(now);

@@ -1,8 +1,8 @@
 //! Operators wipe servers, restore backups, boot old copies, and leave stray servers at a mirror's addresses.
 //!
-//! The mirror never takes a foreign cluster's data or goes back, and it stays with its own timeline while an address serves
-//! that timeline. It reports what it skips, and it resumes by itself as soon as one address has data that continues its
-//! own. The model judges by what has happened, and not by comparing lineages.
+//! The mirror never takes a foreign cluster's data or goes back, and it stays with its own timeline while an
+//! address serves that timeline. It reports what it skips, and it resumes as soon as one address has data that
+//! continues its own. The model judges by what has happened, and not by comparing lineages.
 
 use spinney::internals::lineage::Lineage;
 use spinney::internals::mirror::{Attempt, Changes, ConnectError, Position, Prefixes, Session};
@@ -179,7 +179,7 @@ quick_and_long!(a_mirror_follows_only_the_successors_of_its_data, 50, 2_000);
 
 /// Returns whether a mirror ends up at the restored server on port 1. It reaches no server during the first minute, and
 /// then its own members send the given number of responses without a leader.
-fn follows_restored_server(seed: u64, mut leaderless_answers: u32) -> bool {
+fn follows_restored_server(seed: u64, mut leaderless_responses: u32) -> bool {
     let own = Data::empty(1);
     let restored = own.restored(2);
     let mut session = new_session(seed);
@@ -197,14 +197,14 @@ fn follows_restored_server(seed: u64, mut leaderless_answers: u32) -> bool {
             }
 
             let data = if is_restored { &restored } else { &own };
-            let mut greeting = greeting(data.index, is_restored || leaderless_answers == 0);
+            let mut greeting = greeting(data.index, is_restored || leaderless_responses == 0);
             greeting.welcome.cluster = data.position().cluster;
             greeting.lineage = Some(data.lineage.clone());
             if session.finish_attempt(time(now), attempt, Ok(greeting)) {
                 return is_restored;
             }
             if !is_restored {
-                leaderless_answers -= 1;
+                leaderless_responses -= 1;
             }
         }
     }

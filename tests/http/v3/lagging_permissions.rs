@@ -136,8 +136,8 @@ fn administrative_requests(name: &str) -> Vec<(String, Value)> {
 fn is_allowed(address: SocketAddr, request: &str, body: Value, setup: Setup) -> Option<bool> {
     let (method, target) = request.split_once(' ').unwrap();
     let body = if body.is_null() { None } else { Some(body) };
-    let (status, answer) = call_as(address, &format!("Basic {}", b64("amy:amy")), method, target, body);
-    let text = answer.to_string();
+    let (status, response) = call_as(address, &format!("Basic {}", b64("amy:amy")), method, target, body);
+    let text = response.to_string();
     assert!(!text.contains("argon2") && !text.contains("_spinney"), "{request}: {text}");
     let shows_secret = text.contains(SECRET) || text.contains(&b64(SECRET));
     assert!(setup.allows_keys() || !shows_secret, "{setup:?}: {request}: {text}");
@@ -146,7 +146,7 @@ fn is_allowed(address: SocketAddr, request: &str, body: Value, setup: Setup) -> 
     if refusals.iter().any(|refusal| text.contains(refusal)) {
         return Some(false);
     }
-    if status >= 500 || answer["error"].is_object() {
+    if status >= 500 || response["error"].is_object() {
         return None;
     }
     assert!(status < 300 || text.contains("No such member"), "{request}: {status} {text}");
@@ -154,7 +154,7 @@ fn is_allowed(address: SocketAddr, request: &str, body: Value, setup: Setup) -> 
 }
 
 /// Reads and writes through a mirror, and checks the verdicts and the order of the writes.
-fn check_mirror(mirror: &Store, dir: &str, expected: bool, story: &str) {
+fn check_mirror(mirror: &Store, dir: &str, expected: bool, context: &str) {
     let writes: Vec<_> = (0..5).map(|n| mirror.put(format!("{dir}/mirror")).value(n).submit()).collect();
     let read = mirror.get_latest("/app/secret").map(|node| node.modified());
     let writes = writes.into_iter().map(|write| write.wait().map(|change| change.index()));
@@ -165,10 +165,10 @@ fn check_mirror(mirror: &Store, dir: &str, expected: bool, story: &str) {
             Ok(index) if expected => indexes.push(index),
             Err(Error::Unauthorized { .. }) if !expected => {}
             Err(Error::Unavailable { .. }) => {}
-            result => panic!("{story}: the mirror got {result:?}"),
+            result => panic!("{context}: the mirror got {result:?}"),
         }
     }
-    assert!(indexes.is_sorted(), "{story}: {indexes:?}");
+    assert!(indexes.is_sorted(), "{context}: {indexes:?}");
 }
 
 struct LaggingCluster {
@@ -183,7 +183,7 @@ struct LaggingCluster {
 impl LaggingCluster {
     /// Changes the permissions from `before` to `after` while a follower is partitioned, and sends it all requests.
     fn run_round(&self, name: &str, before: Setup, after: Setup, random: &mut Random) {
-        let story = &format!("{name}, from {before:?} to {after:?}");
+        let context = &format!("{name}, from {before:?} to {after:?}");
         let dir = &format!("/app/{name}");
         let leader = self.cluster.leader().unwrap_or_default();
         let lagging = (leader + 1 + random.below(2) as usize) % 3;
@@ -225,11 +225,11 @@ impl LaggingCluster {
         thread::scope(|scope| {
             for (requests, expected) in groups {
                 for (request, body) in requests {
-                    scope.spawn(move || self.expect(address, &request, body, after, expected, story));
+                    scope.spawn(move || self.expect(address, &request, body, after, expected, context));
                 }
             }
             if let Some(mirror) = &mirror {
-                scope.spawn(move || check_mirror(mirror, dir, after.allows_keys(), story));
+                scope.spawn(move || check_mirror(mirror, dir, after.allows_keys(), context));
             }
             thread::sleep(LAG);
             self.cluster.heal();
@@ -243,10 +243,10 @@ impl LaggingCluster {
             Value::Null,
             after,
             after.allows_keys(),
-            story,
+            context,
         );
         if !after.allows_keys() {
-            assert!(self.cluster.store(lagging).get(dir).is_err(), "{story}: a refused write was applied");
+            assert!(self.cluster.store(lagging).get(dir).is_err(), "{context}: a refused write was applied");
         }
     }
 
@@ -257,10 +257,10 @@ impl LaggingCluster {
         body: Value,
         setup: Setup,
         expected: bool,
-        story: &str,
+        context: &str,
     ) {
         if let Some(was_allowed) = is_allowed(address, request, body, setup) {
-            assert_eq!(was_allowed, expected, "{story}: {request}");
+            assert_eq!(was_allowed, expected, "{context}: {request}");
             self.verdicts.fetch_add(1, Ordering::Relaxed);
         }
     }

@@ -195,15 +195,15 @@ fn a_busy_member_refuses_connections_with_the_reason() {
 #[test]
 fn the_number_of_unlisted_members_is_limited() {
     let one = Member::start_as(identity(1, 1), None, NetConfig { unlisted_members_max: 3, ..options() });
-    let strangers: Vec<_> = (10..13).map(Member::start).collect();
-    for (member, stranger) in (10..).zip(&strangers) {
-        stranger.peers(&[(1, one.address())]);
-        stranger.connected(1);
+    let unlisted_members: Vec<_> = (10..13).map(Member::start).collect();
+    for (member, unlisted_member) in (10..).zip(&unlisted_members) {
+        unlisted_member.peers(&[(1, one.address())]);
+        unlisted_member.connected(1);
         one.connected(member);
     }
     is_refused(&one, Refusal::Busy, identity(13, 1), 1, None);
     // A disconnected member makes space for another one.
-    drop(strangers);
+    drop(unlisted_members);
     let next = Member::start(14);
     next.peers(&[(1, one.address())]);
     one.connected(14);
@@ -222,14 +222,14 @@ fn a_member_with_a_previous_secret_talks_to_those_that_have_either() {
         while !two.messages(1).iter().any(|(_, _, message)| message == b"a snapshot") {}
         std::thread::scope(|scope| {
             let address = two.address().to_string();
-            let asking = scope.spawn(move || join(&address, b"please", caller.as_ref(), &options()));
+            let requester = scope.spawn(move || join(&address, b"please", caller.as_ref(), &options()));
             let request = loop {
                 if let Event::Join(request) = two.event() {
                     break request;
                 }
             };
             request.respond(b"welcome".to_vec());
-            assert_eq!(asking.join().unwrap().unwrap(), b"welcome");
+            assert_eq!(requester.join().unwrap().unwrap(), b"welcome");
         });
     }
     let member = Member::start_as(identity(1, 1), both, options());
@@ -245,25 +245,25 @@ fn a_join_request_gets_a_response() {
         let brief = NetConfig { join_timeout: Duration::from_millis(200), ..options() };
         let large = vec![3; 1 << 20];
         std::thread::scope(|scope| {
-            let asking = scope.spawn(|| join(&address, &large, secret.as_ref(), &options()));
+            let requester = scope.spawn(|| join(&address, &large, secret.as_ref(), &options()));
             let Event::Join(request) = member.event() else { panic!() };
             assert_eq!(request.bytes(), large);
             request.respond(b"welcome".to_vec());
-            assert_eq!(asking.join().unwrap().unwrap(), b"welcome");
+            assert_eq!(requester.join().unwrap().unwrap(), b"welcome");
 
-            let asking = scope.spawn(|| join(&address, b"please", secret.as_ref(), &options()));
+            let requester = scope.spawn(|| join(&address, b"please", secret.as_ref(), &options()));
             let Event::Join(request) = member.event() else { panic!() };
             drop(request);
-            let answer = asking.join().unwrap();
+            let response = requester.join().unwrap();
             assert!(
-                matches!(answer, Err(NetError::Unanswered)),
-                "the owner has dropped the request: {answer:?}"
+                matches!(response, Err(NetError::Unanswered)),
+                "the owner has dropped the request: {response:?}"
             );
 
-            let asking = scope.spawn(|| join(&address, b"please", secret.as_ref(), &brief));
+            let requester = scope.spawn(|| join(&address, b"please", secret.as_ref(), &brief));
             let Event::Join(request) = member.event() else { panic!() };
-            let answer = asking.join().unwrap();
-            assert!(matches!(answer, Err(NetError::TimedOut)), "the response is late: {answer:?}");
+            let response = requester.join().unwrap();
+            assert!(matches!(response, Err(NetError::TimedOut)), "the response is late: {response:?}");
             request.respond(b"too late".to_vec());
         });
         let large = join(&address, &vec![0; (1 << 20) + 1], secret.as_ref(), &brief);
