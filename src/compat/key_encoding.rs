@@ -18,15 +18,15 @@ use std::borrow::Cow;
 pub(crate) const RESERVED: &str = "/_spinney";
 
 /// Directories that store the users and the roles.
-pub(crate) const USERS: &str = "/_spinney/auth/users";
-pub(crate) const ROLES: &str = "/_spinney/auth/roles";
+pub(crate) const USERS_DIR: &str = "/_spinney/auth/users";
+pub(crate) const ROLES_DIR: &str = "/_spinney/auth/roles";
 
-/// The code point that stands for byte 0 in a key. Byte `n` is encoded as `FIRST + n`.
-const FIRST: u32 = 0x10_FF00;
+/// The code point that stands for byte 0 in a key. Byte `n` is encoded as `FIRST_CODE_POINT + n`.
+const FIRST_CODE_POINT: u32 = 0x10_FF00;
 
 /// The first two UTF-8 bytes of the characters U+10FF00 to U+10FFFF, which stand for raw bytes in a key.
 /// Their third byte is at least 0xBC.
-const LEAD: [u8; 2] = [0xF4, 0x8F];
+const UTF8_PREFIX: [u8; 2] = [0xF4, 0x8F];
 
 /// Returns the key for the path of a request.
 pub(crate) fn to_tree(path: &[u8]) -> Cow<'_, str> {
@@ -45,7 +45,7 @@ pub(crate) fn to_wire(path: &str) -> Cow<'_, [u8]> {
     }
     let mut bytes = Vec::with_capacity(path.len());
     for character in path.chars() {
-        match u8::try_from((character as u32).wrapping_sub(FIRST)) {
+        match u8::try_from((character as u32).wrapping_sub(FIRST_CODE_POINT)) {
             Ok(byte) => bytes.push(byte),
             Err(_) => bytes.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes()),
         }
@@ -68,7 +68,8 @@ fn is_reserved(path: &[u8]) -> bool {
 
 fn has_encoded_byte(bytes: &[u8]) -> bool {
     // The search for a single byte is fast, and rules out almost every name.
-    bytes.contains(&LEAD[0]) && bytes.windows(3).any(|window| window[..2] == LEAD && window[2] >= 0xBC)
+    bytes.contains(&UTF8_PREFIX[0])
+        && bytes.windows(3).any(|window| window[..2] == UTF8_PREFIX && window[2] >= 0xBC)
 }
 
 fn encode(path: &[u8]) -> String {
@@ -88,7 +89,7 @@ fn encode(path: &[u8]) -> String {
         for character in chunk.valid().chars() {
             if character == '\0' {
                 text.push(encode_byte(0));
-            } else if character as u32 >= FIRST {
+            } else if character as u32 >= FIRST_CODE_POINT {
                 text.extend(character.encode_utf8(&mut [0; 4]).bytes().map(encode_byte));
             } else {
                 text.push(character);
@@ -100,7 +101,7 @@ fn encode(path: &[u8]) -> String {
 }
 
 fn encode_byte(byte: u8) -> char {
-    char::from_u32(FIRST + u32::from(byte)).expect("the range has only valid characters")
+    char::from_u32(FIRST_CODE_POINT + u32::from(byte)).expect("the range has only valid characters")
 }
 
 #[cfg(test)]

@@ -244,13 +244,13 @@ impl Engine {
 
     /// Returns true if all members support `version` of the member-to-member protocol.
     #[cfg_attr(not(feature = "cluster"), allow(unused_variables, reason = "a store alone has one version"))]
-    pub(crate) fn knows_version(&self, version: u16) -> bool {
+    pub(crate) fn all_members_support(&self, version: u16) -> bool {
         match &self.kind {
             EngineKind::Standalone(_) => true,
             #[cfg(feature = "cluster")]
             EngineKind::Cluster(engine) => engine.check_versions(version).is_ok(),
             #[cfg(feature = "connect")]
-            EngineKind::Mirror(engine) => engine.knows_version(version),
+            EngineKind::Mirror(engine) => engine.all_members_support(version),
         }
     }
 
@@ -258,15 +258,16 @@ impl Engine {
     /// reservations.
     ///
     /// If the write affects a guarded directory, its space in the tree is reserved later, after the guards
-    /// have approved it. `is_submitted` is false for a blocking write, which needs no queue memory.
+    /// have approved it. `needs_queue_memory` is false for a blocking write, which needs no queue memory.
     fn admit(
         &self,
         command: &Command,
-        is_submitted: bool,
+        needs_queue_memory: bool,
     ) -> Result<(Vec<Arc<GuardedDirectory>>, WriteReservations), Error> {
         self.check_process()?;
         let Shared { admission, state, .. } = &*self.shared;
-        let queued = if is_submitted { admission.reserve_queue(command)? } else { Reservation::default() };
+        let queued =
+            if needs_queue_memory { admission.reserve_queue(command)? } else { Reservation::default() };
         let guards = self.guards.affected_by(command, state);
         let growth =
             if guards.is_empty() { admission.reserve_growth(command)? } else { Reservation::default() };
@@ -287,7 +288,7 @@ impl Engine {
         if self.is_mirror() || self.tree().is_grace_enabled() {
             return;
         }
-        if self.knows_version(VERSION_WITH_GRACE) {
+        if self.all_members_support(VERSION_WITH_GRACE) {
             // Nobody waits for the result. If the command fails, the next renewal queues it again.
             drop(self.submit_with::<()>(Command::EnableGrace, self.deadline(), SubmitMode::Background));
         }
@@ -583,8 +584,8 @@ impl Engine {
     }
 
     /// Returns the log index and the term of the last applied entry. A mirror has no log, and returns zeros.
-    pub(crate) fn position(&self) -> (LogIndex, Term) {
-        dispatch!(self, engine => engine.position(), _ => Default::default())
+    pub(crate) fn last_applied(&self) -> (LogIndex, Term) {
+        dispatch!(self, engine => engine.last_applied(), _ => Default::default())
     }
 
     /// Closes the engine. Further calls do nothing.

@@ -65,11 +65,11 @@ pub(crate) const OWN_DIRECTORY: &str = "/_spinney";
 
 /// A function that accepts or refuses a write. Its arguments are the guarded directory before and after the
 /// write, each `None` if the directory does not exist at that point. It must not panic.
-pub(crate) type GuardCheck = dyn Fn(Option<&Node>, Option<&Node>) -> Result<(), Refusal> + Send + Sync;
+pub(crate) type GuardCheck = dyn Fn(Option<&Node>, Option<&Node>) -> Result<(), KeyRefusal> + Send + Sync;
 
 /// Why a guard has refused a write: the offending key, and what is wrong with it.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct KeyRefusal {
     pub(crate) key: Key,
     pub(crate) reason: String,
 }
@@ -359,7 +359,7 @@ fn write(
 
         // Make the write conditional on the directories still being as they were when it was validated.
         let mut conditional = transaction.clone();
-        if engine.knows_version(VERSION_WITH_UNCHANGED) {
+        if engine.all_members_support(VERSION_WITH_UNCHANGED) {
             conditional.checks.extend(validated.conditions(&directories));
         }
         let command =
@@ -567,7 +567,7 @@ fn run_checks(
     for GuardedDirectory { dir, check } in directories.iter().map(|directory| &**directory) {
         let Some(check) = check else { continue };
         check(before.descendant(dir), after.descendant(dir))
-            .map_err(|Refusal { key, reason }| Error::Refused { key, reason })?;
+            .map_err(|KeyRefusal { key, reason }| Error::Refused { key, reason })?;
     }
     let contents =
         directories.iter().map(|directory| DirectoryFingerprint::of(before, &directory.dir)).collect();

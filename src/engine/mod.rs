@@ -60,7 +60,7 @@ pub(crate) use cluster::{host, join_protocol};
 pub use config::Durability;
 pub(crate) use config::StoreConfig;
 pub(crate) use dispatch::Engine;
-pub(crate) use guards::{GuardedDirectory, OWN_DIRECTORY, Refusal, VERSION_WITH_UNCHANGED};
+pub(crate) use guards::{GuardedDirectory, KeyRefusal, OWN_DIRECTORY, VERSION_WITH_UNCHANGED};
 #[cfg(feature = "connect")]
 pub(crate) use mirror::client::{Address, Credentials, MirrorConfig, MirrorEngine};
 pub(crate) use offline::backup::{BackupSummary, read_backup, restore, verify_backup, verify_directory};

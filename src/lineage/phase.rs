@@ -17,7 +17,7 @@ const LEADERLESS_TIMEOUTS: u64 = 8;
 
 /// A conflicting peer or a split brain is forgotten after this many ticks of silence, which is longer than
 /// the slowest round of probes.
-const MEMORY_TICKS: u64 = 600;
+const RETENTION_TICKS: u64 = 600;
 
 /// Maximum number of conflicting peers, and of split brains, that are tracked. It is enough for all members
 /// of one cluster.
@@ -119,8 +119,8 @@ impl PhaseTracker {
             self.leader_seen_at = Some(self.now);
             self.conflicting_peers.clear();
         }
-        self.conflicting_peers.retain(|_, peer| self.now - peer.last_heard_at < MEMORY_TICKS);
-        self.split_brains.retain(|_, (_, heard_at)| self.now - *heard_at < MEMORY_TICKS);
+        self.conflicting_peers.retain(|_, peer| self.now - peer.last_heard_at < RETENTION_TICKS);
+        self.split_brains.retain(|_, (_, heard_at)| self.now - *heard_at < RETENTION_TICKS);
     }
 
     /// Records what `probe` shows about the leaders of this cluster and of others. Call it before deciding.

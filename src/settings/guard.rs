@@ -22,7 +22,7 @@ use super::live::reader::SettingsReader;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::engine::{GuardedDirectory, Refusal};
+use crate::engine::{GuardedDirectory, KeyRefusal};
 use crate::error::Error;
 use crate::store::{Store, Waiter, WeakStore, parse};
 
@@ -133,7 +133,7 @@ impl Store {
             let dir = parse(&text)?;
             let key = dir.clone();
             let check_content = move |content: Option<&Node>| {
-                catch_panic(&key, || check(content).map_err(|reason| Refusal { key: key.clone(), reason }))
+                catch_panic(&key, || check(content).map_err(|reason| KeyRefusal { key: key.clone(), reason }))
             };
             let check_edit = move |before: Option<&Node>, after: Option<&Node>| match check_content(after) {
                 // The directory fails the check after this edit, but it also did before. Accept the edit, so
@@ -148,9 +148,9 @@ impl Store {
 
 /// Runs `check`, which calls the application's own code, and turns a panic into a refusal of the write to
 /// `dir`.
-fn catch_panic(dir: &Key, check: impl FnOnce() -> Result<(), Refusal>) -> Result<(), Refusal> {
+fn catch_panic(dir: &Key, check: impl FnOnce() -> Result<(), KeyRefusal>) -> Result<(), KeyRefusal> {
     catch_unwind(AssertUnwindSafe(check))
-        .unwrap_or_else(|_| Err(Refusal { key: dir.clone(), reason: "the check panicked".to_owned() }))
+        .unwrap_or_else(|_| Err(KeyRefusal { key: dir.clone(), reason: "the check panicked".to_owned() }))
 }
 
 /// Decides whether a write that turns the settings directory `before` into `after` may be stored. It fails if
@@ -166,7 +166,7 @@ pub(super) fn check_edit(
     before: &Node,
     after: &Node,
     active: &Node,
-) -> Result<(), Refusal> {
+) -> Result<(), KeyRefusal> {
     let result = check_values(reader, before, after, active)
         .and_then(|()| check_overridden_values(reader, before, after, active))
         .and_then(|()| check_lists(reader, before, after));
@@ -182,7 +182,12 @@ pub(super) fn check_edit(
 /// Refuses the edit from `before` to `after` if the settings no longer deserialize or pass the application's
 /// validation. If they were invalid already, refuses only new mistakes, so that they can be repaired in
 /// steps. `active` is the valid content in use, which stands in for unreadable keys during the check.
-fn check_values(reader: &SettingsReader, before: &Node, after: &Node, active: &Node) -> Result<(), Refusal> {
+fn check_values(
+    reader: &SettingsReader,
+    before: &Node,
+    after: &Node,
+    active: &Node,
+) -> Result<(), KeyRefusal> {
     let Err(refusal) = read_and_check(reader, after) else { return Ok(()) };
     if read_and_check(reader, before).is_ok() {
         return Err(refusal);
@@ -230,7 +235,7 @@ fn check_overridden_values(
     before: &Node,
     after: &Node,
     active: &Node,
-) -> Result<(), Refusal> {
+) -> Result<(), KeyRefusal> {
     let stack = reader.stack();
     let is_written = |path: &str| {
         let [old, new] = [before, after].map(|directory| directory.descendant(path).map(Content::of));
@@ -243,10 +248,10 @@ fn check_overridden_values(
     check_values(&without_overrides, before, after, active)
 }
 
-fn read_and_check(reader: &SettingsReader, content: &Node) -> Result<(), Refusal> {
+fn read_and_check(reader: &SettingsReader, content: &Node) -> Result<(), KeyRefusal> {
     match reader.read_and_check(content.clone(), Index::default()) {
         Ok(_) => Ok(()),
-        Err(problem) => Err(Refusal { key: problem.key, reason: problem.reason }),
+        Err(problem) => Err(KeyRefusal { key: problem.key, reason: problem.reason }),
     }
 }
 
@@ -263,7 +268,7 @@ fn has_same_content(one: &Node, other: &Node) -> bool {
 ///
 /// Afterwards, the list looks exactly like a deliberate override of items 1 and 2. Only the guard can catch
 /// the mistake, because it sees the directory both before and after the edit.
-fn check_lists(reader: &SettingsReader, before: &Node, after: &Node) -> Result<(), Refusal> {
+fn check_lists(reader: &SettingsReader, before: &Node, after: &Node) -> Result<(), KeyRefusal> {
     let has_gap = |node: &Node| are_single_items(node.children().map(Node::name), usize::MAX);
     if directory::is_missing(before) || !std::iter::once(after).chain(after.descendants()).any(has_gap) {
         return Ok(());
@@ -273,7 +278,7 @@ fn check_lists(reader: &SettingsReader, before: &Node, after: &Node) -> Result<(
 
 /// Implements [`check_lists`] for one key and everything below it. `lower` is what the files and the defaults
 /// contain at the key.
-fn check_lists_below(lower: &Content, before: &Node, after: &Node) -> Result<(), Refusal> {
+fn check_lists_below(lower: &Content, before: &Node, after: &Node) -> Result<(), KeyRefusal> {
     if let Content::List(items) = lower {
         let is_mixed = |list: &Node| are_single_items(list.children().map(Node::name), items.len());
         if !is_mixed(after) {
@@ -284,7 +289,7 @@ fn check_lists_below(lower: &Content, before: &Node, after: &Node) -> Result<(),
         if !is_mixed(before) {
             let reason = "the numbers of this list would have a gap, which an item of a file or the defaults would fill: \
                           write the whole list in one edit, numbered from 0, for example with `spinney edit`";
-            return Err(Refusal { key: after.key().clone(), reason: reason.to_owned() });
+            return Err(KeyRefusal { key: after.key().clone(), reason: reason.to_owned() });
         }
     }
 

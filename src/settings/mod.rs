@@ -116,7 +116,7 @@ pub use live::handle::{Current, Live, Problems, Updates, UpdatesIter};
 #[cfg(feature = "http")]
 pub(crate) use live::start::on_member::plan_for_mirror;
 #[cfg(feature = "http")]
-pub(crate) use reports::judge::{directories_near, replica_counts, verdicts, watch_reports};
+pub(crate) use reports::judge::{overlapping_directories, replica_counts, verdicts, watch_reports};
 pub use reports::members::Applied;
 #[cfg(feature = "http")]
 pub(crate) use reports::members::applied;

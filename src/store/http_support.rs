@@ -101,7 +101,7 @@ impl Store {
     ) -> Command {
         let records_author = author.is_some()
             && command.operations().any(|operation| self.may_edit(operation))
-            && self.engine().knows_version(VERSION_WITH_ATTRIBUTION);
+            && self.engine().all_members_support(VERSION_WITH_ATTRIBUTION);
         let author = if records_author { author } else { None };
         if author.is_none() && note.is_none() && !matches!(command, Command::Attributed(_)) {
             return command;
@@ -241,8 +241,8 @@ impl Store {
     }
 
     /// Position and term of the last log entry that was applied.
-    pub(crate) fn position(&self) -> (LogIndex, Term) {
-        self.engine().position()
+    pub(crate) fn last_applied(&self) -> (LogIndex, Term) {
+        self.engine().last_applied()
     }
 
     /// Number of nodes that have expired since the store was opened.
@@ -256,7 +256,7 @@ impl Store {
         if let Some(engine) = self.engine().cluster() {
             return engine.status().get().term;
         }
-        self.position().1
+        self.last_applied().1
     }
 
     /// If this member's own log is out of space, returns the reason. This says nothing about the other

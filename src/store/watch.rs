@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::state::watch::{Watch, WatchRequest};
 
 /// Maximum number of events in the buffer of a watch.
-const BUFFER_MAX: usize = 1 << 16;
+const BUFFERED_EVENTS_MAX: usize = 1 << 16;
 
 /// Options of a watch, from [`Store::watch`]. Call [`start`](WatchBuilder::start) to start it.
 ///
@@ -69,7 +69,7 @@ impl<'a> WatchBuilder<'a> {
     /// Writers never wait for a watch. If its buffer is full, the watch later catches up from the store's
     /// history of recent changes, so it loses no event that the history still contains.
     pub fn buffer(self, events: usize) -> Self {
-        self.set(|request| request.capacity = events.clamp(1, BUFFER_MAX))
+        self.set(|request| request.capacity = events.clamp(1, BUFFERED_EVENTS_MAX))
     }
 
     /// Starts the watch.

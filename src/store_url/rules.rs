@@ -6,7 +6,7 @@ use crate::base::options::*;
 use crate::error::Error;
 
 /// Each row contains an option, the options of which it needs at least one, and the reason.
-const NEEDS: &[(StoreOption, &[StoreOption], &str)] = &[
+const DEPENDENCIES: &[(StoreOption, &[StoreOption], &str)] = &[
     (JOIN, &[LISTEN], "the other members must be able to reach this one"),
     (FOUNDER, &[JOIN], "the members in `peers` create their cluster together"),
     (LEAVE_ON_STOP, &[JOIN], "the members in `peers` are expected to return"),
@@ -58,7 +58,7 @@ pub(super) fn check(url: &StoreUrl, has_feature: impl Fn(&str) -> bool) -> Resul
             ));
         }
     }
-    for &(option, needed, reason) in NEEDS {
+    for &(option, needed, reason) in DEPENDENCIES {
         if url.is_set(option) && !needed.iter().any(|other| url.is_set(*other)) {
             let needed: Vec<_> = needed.iter().map(|other| other.name).collect();
             return Err(url.invalid(option, &format!("needs `{}`, because {reason}", needed.join("` or `"))));

@@ -11,7 +11,7 @@ use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 use socket2::SockRef;
 use spinney::internals::mirror::{
-    self, Ask, Changes, ConnectionId, FRAME_BYTES_MAX, Hello, PATH, Position, Prefixes, Report,
+    self, Changes, ConnectionId, FRAME_BYTES_MAX, Hello, MirrorCall, PATH, Position, Prefixes, Report,
     ReportedSettings, Request, ToMember, ToMirror, UPGRADE,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
@@ -48,7 +48,7 @@ struct Seen {
     starts: usize,
     /// Frames with changes.
     edits: usize,
-    answers: usize,
+    responses: usize,
     last_edit: Option<Changes>,
 }
 
@@ -117,8 +117,8 @@ impl Crowd {
     pub(super) fn report_edit(&mut self) -> Result<()> {
         self.report()?;
         let index = self.last_edit()?;
-        self.mirrors[0].ask(Ask::Applied(Key::parse(SETTINGS)?, index))?;
-        self.run_until(|seen| seen.answers == 1).map(drop)
+        self.mirrors[0].call(MirrorCall::Applied(Key::parse(SETTINGS)?, index))?;
+        self.run_until(|seen| seen.responses == 1).map(drop)
     }
 
     /// Reports the last edit as active in each mirror.
@@ -143,7 +143,7 @@ impl Crowd {
         self.put(self.mirrors.len(), Duration::ZERO, false)
     }
 
-    /// Renews the keys of `count` mirrors, one in each `interval`, and waits for the answers.
+    /// Renews the keys of `count` mirrors, one in each `interval`, and waits for the responses.
     pub(super) fn renew(&mut self, count: usize, interval: Duration) -> Result<()> {
         self.put(count, interval, true)
     }
@@ -158,20 +158,21 @@ impl Crowd {
             let mirror = &mut self.mirrors[number];
             let (key, mode, value) = (mirror.key.clone(), mode.clone(), Value::new(value.as_bytes()));
             let put = Put { key, mode, value, ttl_ms: Some(TTL_MS), dir: false, refresh };
-            mirror.ask(Ask::Write(Command::Put(put)))?;
+            mirror.call(MirrorCall::Write(Command::Put(put)))?;
             due += interval;
         }
-        self.run_until(|seen| seen.answers == count).map(drop)
+        self.run_until(|seen| seen.responses == count).map(drop)
     }
 
     fn run_until(&mut self, is_done: impl Fn(&Seen) -> bool) -> Result<Seen> {
         let began = Instant::now();
         while !is_done(&self.seen) {
             let Some(left) = PATIENCE.checked_sub(began.elapsed()) else {
-                let Seen { starts, edits, answers, .. } = self.seen;
-                return Err(
-                    format!("mirrors wait after {starts} starts, {edits} edits, {answers} answers").into()
-                );
+                let Seen { starts, edits, responses, .. } = self.seen;
+                return Err(format!(
+                    "mirrors wait after {starts} starts, {edits} edits, {responses} responses"
+                )
+                .into());
             };
             std::thread::sleep(GLANCE);
             self.turn(left)?;
@@ -241,9 +242,9 @@ impl Mirror {
             match frame {
                 ToMirror::Lineage(_) | ToMirror::Welcome(_) | ToMirror::Image(_) => {}
                 ToMirror::Changes(changes) => self.follow(changes, seen)?,
-                ToMirror::Answer(answer) => {
-                    answer.result.map_err(|failure| format!("a request has failed: {failure:?}"))?;
-                    seen.answers += 1;
+                ToMirror::Response(response) => {
+                    response.result.map_err(|failure| format!("a request has failed: {failure:?}"))?;
+                    seen.responses += 1;
                 }
                 ToMirror::Goodbye(reason) => {
                     return Err(format!("the member says goodbye: {reason:?}").into());
@@ -289,12 +290,12 @@ impl Mirror {
         self.send(&ToMember::Report(Report { directory: Key::parse(SETTINGS)?, state }))
     }
 
-    fn ask(&mut self, ask: Ask) -> Result<()> {
+    fn call(&mut self, call: MirrorCall) -> Result<()> {
         self.requests += 1;
         self.send(&ToMember::Request(Request {
             number: self.requests,
             deadline: self.time.after(PATIENCE),
-            ask,
+            call,
         }))
     }
 

@@ -13,7 +13,7 @@ use crate::base::node::Node;
 
 /// How many changes, nodes or watchers are prefetched into the CPU cache as a group, before they are handled
 /// one by one. This lets their cache misses overlap.
-pub(crate) const PREFETCHED: usize = 32;
+pub(crate) const PREFETCH_BATCH_SIZE: usize = 32;
 
 /// The kind of a change. `Display` prints the name that etcd uses for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

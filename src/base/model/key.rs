@@ -169,8 +169,8 @@ impl Key {
         if name.is_empty() {
             return Err(KeyError::EmptyPart);
         }
-        let above = if self.is_root() { "" } else { self.as_str() };
-        Self::parse(&[above, "/", name].concat())
+        let parent_path = if self.is_root() { "" } else { self.as_str() };
+        Self::parse(&[parent_path, "/", name].concat())
     }
 
     /// Iterates over the parts, from the top down. The root has none.

@@ -63,9 +63,9 @@ pub(crate) fn from_calendar(fields: [u64; 6]) -> Option<Timestamp> {
 fn date(days: u64) -> (u64, u64, u64) {
     const ERA_DAYS: u64 = 146_097;
     /// Days from 1 March of the year 0 to 1 January 1970.
-    const TO_1970: u64 = 719_468;
+    const DAYS_TO_UNIX_EPOCH: u64 = 719_468;
 
-    let days = days + TO_1970;
+    let days = days + DAYS_TO_UNIX_EPOCH;
     let era = days / ERA_DAYS;
     let day_of_era = days % ERA_DAYS;
 

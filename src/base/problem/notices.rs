@@ -16,7 +16,7 @@ use crate::base::os::calls::Process;
 use crate::base::os::threads::spawn;
 
 /// How many notices may wait. Further ones are only counted.
-const WAITING_MAX: usize = 256;
+const QUEUED_NOTICES_MAX: usize = 256;
 
 /// How long [`flush`] waits. It matters only if stderr is blocked.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
@@ -69,7 +69,7 @@ pub(crate) fn print(notice: String) {
         notices.printer = None;
     }
 
-    if notices.waiting.len() < WAITING_MAX {
+    if notices.waiting.len() < QUEUED_NOTICES_MAX {
         notices.waiting.push_back(notice);
     } else {
         notices.dropped += 1;

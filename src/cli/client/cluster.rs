@@ -10,7 +10,7 @@ use std::io::Seek as _;
 use hyper::header::HeaderValue;
 
 use super::endpoint::Endpoint;
-use super::error::{ClientError, Refusal};
+use super::error::{ClientError, ErrorBody};
 use super::request::{Deadline, Request, Response};
 use super::settings::WriteSummary;
 use super::transport::Transport;
@@ -226,7 +226,7 @@ impl ClusterClient {
 
 /// Converts an error response from one of Spinney's own routes (`/spinney/v1/…`) to a [`ClientError`].
 pub(super) fn refusal(response: &Response) -> ClientError {
-    match serde_json::from_slice::<Refusal>(&response.body) {
+    match serde_json::from_slice::<ErrorBody>(&response.body) {
         Ok(refusal) if refusal.code > 0 => ClientError::Refused(refusal),
         // An error response from a proxy contains a message, but no error code.
         Ok(refusal) if !refusal.message.is_empty() => ClientError::Message(refusal.message),

@@ -52,7 +52,7 @@ pub(crate) enum ClientError {
     /// The response body is not the JSON that an etcd server would send.
     InvalidJson,
     /// The server rejected the request with one of etcd's error codes.
-    Refused(Refusal),
+    Refused(ErrorBody),
     /// An error that consists only of a message, as the members and auth APIs return them.
     Message(String),
     /// The server responded with this HTTP status, which the request does not expect.
@@ -75,7 +75,7 @@ pub(crate) enum ConnectionFault {
 /// The JSON body of an error response from the keys API.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Refusal {
+pub(crate) struct ErrorBody {
     /// etcd's error code, such as 100 for a missing key.
     #[serde(rename = "errorCode")]
     pub(crate) code: u16,
@@ -206,7 +206,7 @@ impl fmt::Display for ClientError {
                 "client: response is invalid json. The endpoint is probably not valid etcd cluster endpoint",
             ),
             Self::Refused(refusal) => {
-                let Refusal { code, message, cause, index } = refusal;
+                let ErrorBody { code, message, cause, index } = refusal;
                 write!(f, "{code}: {message} ({cause}) [{index}]")
             }
             Self::Message(message) => f.write_str(message),

@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use super::cluster::ClusterClient;
-use super::error::{ClientError, Refusal};
+use super::error::{ClientError, ErrorBody};
 use super::request::{Deadline, Request, Response};
 use crate::base::model::key::KEY_PARTS_MAX;
 use crate::compat::url::{encode_form, escape_query};
@@ -341,7 +341,7 @@ impl<'a> Watcher<'a> {
 /// Returns the index after which a watch resumes if its start index has been evicted from the history. The
 /// result is near the oldest retained change, with a margin for the changes that are evicted before the next
 /// request arrives.
-fn resume_index(refusal: &Refusal) -> u64 {
+fn resume_index(refusal: &ErrorBody) -> u64 {
     // The cause ends with `[oldest/requested]`.
     let oldest = refusal.cause.split(['[', '/']).nth(1).and_then(|oldest| oldest.parse::<u64>().ok());
     oldest.map_or(refusal.index, |oldest| oldest + refusal.index.saturating_sub(oldest) / 8)

@@ -16,7 +16,7 @@ use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::cli::client::{
-    ClientError, GetRequest, KeysResponse, PutRequest, Refusal, RemoveRequest, ResponseNode,
+    ClientError, ErrorBody, GetRequest, KeysResponse, PutRequest, RemoveRequest, ResponseNode,
 };
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, explain};
@@ -199,7 +199,7 @@ fn failure(error: Error) -> CommandFailure {
     CommandFailure::server(&match (error.code(), error.message(), error.index()) {
         (Some(code), Some(message), Some(index)) => {
             let cause = text(&to_wire(error.cause()));
-            ClientError::Refused(Refusal { code, message: message.to_owned(), cause, index: index.get() })
+            ClientError::Refused(ErrorBody { code, message: message.to_owned(), cause, index: index.get() })
         }
         _ => ClientError::Message(explain(&error)),
     })

@@ -102,7 +102,7 @@ impl RegistrationState {
         first: bool,
     ) -> Result<Self, CommandFailure> {
         let Register { key, value, ttl, .. } = flags;
-        let later = now() + RETRY_INTERVAL;
+        let retry_at = now() + RETRY_INTERVAL;
         loop {
             self = match &mut self {
                 Self::Writing(waiter) => match wrapper.poll(waiter) {
@@ -110,12 +110,12 @@ impl RegistrationState {
                     Poll::Ready(Ok(registration)) => Self::Held(registration),
                     Poll::Ready(Err(error)) if !first || error.kind() == Unavailable => {
                         note(format_args!("{}; {key} is not registered", explain(&error)));
-                        Self::Absent(later)
+                        Self::Absent(retry_at)
                     }
                     Poll::Ready(Err(error)) => return Err(error.into()),
                 },
                 Self::Held(registration) if registration.check() => return Ok(self),
-                Self::Held(_) => Self::Absent(later),
+                Self::Held(_) => Self::Absent(retry_at),
                 Self::Absent(until) if now() < *until => return Ok(self),
                 Self::Absent(_) => Self::Writing(store.register(key, value.as_encoded_bytes(), *ttl)),
             };

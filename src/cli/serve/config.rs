@@ -48,7 +48,7 @@ pub(super) struct TlsFiles {
     pub(super) client_ca_file: Option<PathBuf>,
     /// Whether a client is logged in as the user named by its certificate's common name. As in etcd, only
     /// --client-cert-auth enables this.
-    names_users: bool,
+    users_by_common_name: bool,
     /// The TLS versions that clients may use.
     versions: Vec<&'static SupportedProtocolVersion>,
 }
@@ -73,7 +73,7 @@ impl TlsFiles {
                 certificate,
                 key,
                 client_ca_file,
-                names_users: client_cert_auth,
+                users_by_common_name: client_cert_auth,
                 versions: DEFAULT_VERSIONS.to_vec(),
             })),
             (None, None) if client_ca_file.is_some() => {
@@ -87,10 +87,10 @@ impl TlsFiles {
 
     /// Reads the certificate files.
     pub(super) fn read(&self) -> io::Result<http::Tls> {
-        let Self { certificate, key, client_ca_file, names_users, versions } = self;
+        let Self { certificate, key, client_ca_file, users_by_common_name, versions } = self;
         let tls = http::Tls::build(certificate, key, client_ca_file.as_deref(), versions);
         let tls = tls?.on_report(log);
-        Ok(if *names_users { tls.users_by_common_name() } else { tls })
+        Ok(if *users_by_common_name { tls.users_by_common_name() } else { tls })
     }
 }
 

@@ -10,7 +10,7 @@ use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::http::Limits;
 
 /// Number of file descriptors reserved for log files, snapshots and connections to other members.
-const RESERVE: usize = 256;
+const RESERVED_DESCRIPTORS: usize = 256;
 
 /// Number of file descriptors that this process may use.
 #[derive(Clone, Copy)]
@@ -29,7 +29,7 @@ impl DescriptorBudget {
             current != maximum && setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
         let limit = if raised { maximum } else { current };
         let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-        Self { limit, for_clients: limit - RESERVE.min(limit / 4) }
+        Self { limit, for_clients: limit - RESERVED_DESCRIPTORS.min(limit / 4) }
     }
 
     /// Returns `limits` with the maximum number of connections lowered to what the available file descriptors

@@ -20,7 +20,7 @@ const EXTEND_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How much more time each request asks systemd to allow for the start. It is longer than the interval
 /// between requests, because a busy machine may delay the next request.
-const EXTENSION: Duration = Duration::from_secs(60);
+const TIMEOUT_EXTENSION: Duration = Duration::from_secs(60);
 
 /// Tells systemd that the server accepts clients.
 pub(super) fn ready() {
@@ -60,7 +60,7 @@ impl StartTimeoutExtension {
             return Self(None);
         }
         let (sender, ended) = bounded(0);
-        let send_request = || notify(&format!("EXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros()));
+        let send_request = || notify(&format!("EXTEND_TIMEOUT_USEC={}", TIMEOUT_EXTENSION.as_micros()));
         // Send the first request from this thread, so that it is certain to arrive before READY=1.
         send_request();
         let send_requests = move || {

@@ -24,7 +24,7 @@ const RAISING_WRITES_MAX: u64 = 100_000;
 
 /// The warning to print if the server's history of changes could not be cleared after an import. Dummy writes
 /// could push the old changes out, but etcd takes a minute for 1,000 writes that carry a password.
-const HISTORY_STAYS: &str = "warning: the history of this server could not be cleared: restart clients that watch with an index from the source";
+const HISTORY_NOT_CLEARED_WARNING: &str = "warning: the history of this server could not be cleared: restart clients that watch with an index from the source";
 
 /// Options for applying changes.
 #[derive(Clone, Copy, Debug)]
@@ -191,7 +191,7 @@ pub(crate) fn apply(
     // write only one directory. The failure is only a warning, because the keys have been imported.
     if ends_history && backend.apply(&[], false, Some(index)).is_err() {
         // Continue if stderr is closed.
-        let _ = writeln!(io::stderr(), "{HISTORY_STAYS}");
+        let _ = writeln!(io::stderr(), "{HISTORY_NOT_CLEARED_WARNING}");
     }
     Ok(index)
 }

@@ -3,7 +3,7 @@
 //!
 //! Keys and reasons come from other processes, so they are escaped before they reach a terminal.
 
-use crate::cli::client::{ClientError, Refusal, whole_directory};
+use crate::cli::client::{ClientError, ErrorBody, whole_directory};
 use crate::cli::terminal::{self, name, shell_word};
 use crate::settings::Verdict;
 
@@ -68,16 +68,16 @@ fn refusals(verdict: &Verdict) -> Vec<String> {
         out_of_total(verdict.refusing, verdict),
         applied_by(verdict)
     )];
-    for objection in &verdict.refusals {
-        let mut line = format!("  {}: {}", name(&objection.key), one_line(&objection.reason));
+    for refusal in &verdict.refusals {
+        let mut line = format!("  {}: {}", name(&refusal.key), one_line(&refusal.reason));
         if verdict.refusals.len() > 1 {
-            line += &format!(" ({})", out_of_total(objection.replicas, verdict));
+            line += &format!(" ({})", out_of_total(refusal.replicas, verdict));
         }
-        if objection.is_older && objection.key == verdict.directory {
-            // The objection is about the settings as a whole and names no single key, so either this edit or
+        if refusal.is_older && refusal.key == verdict.directory {
+            // The refusal is about the settings as a whole and names no single key, so either this edit or
             // an earlier one may have caused it.
             line += "; the content before this edit was not active either";
-        } else if objection.is_older {
+        } else if refusal.is_older {
             line += "; an earlier edit has caused this, so correct that first";
         }
         lines.push(line);
@@ -88,7 +88,7 @@ fn refusals(verdict: &Verdict) -> Vec<String> {
 /// Returns true if the replicas refuse the settings only because of earlier edits, and not because of this
 /// edit.
 fn is_blocked_by_older_edit(verdict: &Verdict) -> bool {
-    !verdict.refusals.is_empty() && verdict.refusals.iter().all(|objection| objection.is_older)
+    !verdict.refusals.is_empty() && verdict.refusals.iter().all(|refusal| refusal.is_older)
 }
 
 /// Whether the warnings should end with the command that undoes the edit. If only an earlier edit is at
@@ -121,13 +121,13 @@ fn command(verb: &str, verdict: &Verdict, flags: &[String]) -> String {
 /// Converts the replicas' refusal to the error that a server sends when its own validation (a guard) rejects
 /// a write, so that both cases look the same to the user.
 pub(super) fn guard_error(verdict: &Verdict) -> ClientError {
-    let of_this_edit = verdict.refusals.iter().find(|objection| !objection.is_older);
+    let of_this_edit = verdict.refusals.iter().find(|refusal| !refusal.is_older);
     let cause = match of_this_edit.or(verdict.refusals.first()) {
-        Some(objection) => format!("refused: {}: {}", objection.key, objection.reason),
+        Some(refusal) => format!("refused: {}: {}", refusal.key, refusal.reason),
         None => format!("refused: {}", verdict.directory),
     };
     let message = "Invalid field".to_owned();
-    ClientError::Refused(Refusal { code: 209, message, cause: one_line(&cause), index: 0 })
+    ClientError::Refused(ErrorBody { code: 209, message, cause: one_line(&cause), index: 0 })
 }
 
 pub(super) fn taken_back(verdict: &Verdict) -> String {

@@ -30,13 +30,13 @@ const REFUSALS_MAX: usize = 50;
 /// Names of environment variables that can make a loader, shell, interpreter or client run other code or
 /// contact another host. A key may set such a variable only if the user allows it. A `*` at either end of a
 /// name matches any text.
-const DANGEROUS: &str = "LD_* DYLD_* GLIBC_* MALLOC_* HOME TMPDIR XDG_* HOSTALIASES RES_OPTIONS LOCALDOMAIN \
+const DANGEROUS_VARIABLES: &str = "LD_* DYLD_* GLIBC_* MALLOC_* HOME TMPDIR XDG_* HOSTALIASES RES_OPTIONS LOCALDOMAIN \
     SHELL SHELLOPTS BASH* ENV IFS PS4 PROMPT_COMMAND ZDOTDIR EDITOR VISUAL *PAGER BROWSER LESS* *ASKPASS GIT_* SSH_* \
     PYTHON* PERL* RUBY* GEM_* BUNDLE_* NODE_OPTIONS NODE_EXTRA_* NODE_TLS_* NPM_CONFIG_* *JAVA_OPTIONS JAVA_* LUA_* \
     PHPRC PHP_INI_* DOTNET_* CORECLR_* OPENSSL_* SSL_CERT_* *CA_BUNDLE *_PROXY ETCD* SPINNEY_*";
 
-/// Common names that match [`DANGEROUS`] only by their spelling.
-const ORDINARY: &str = "GIT_SHA GIT_SHA1 GIT_HASH GIT_COMMIT GIT_COMMIT_* GIT_REV GIT_REVISION GIT_REF GIT_BRANCH \
+/// Common names that match [`DANGEROUS_VARIABLES`] only by their spelling.
+const ORDINARY_VARIABLES: &str = "GIT_SHA GIT_SHA1 GIT_HASH GIT_COMMIT GIT_COMMIT_* GIT_REV GIT_REVISION GIT_REF GIT_BRANCH \
     GIT_TAG GIT_VERSION GIT_REPO* GIT_URL GIT_TOKEN SSH_HOST SSH_PORT SSH_USER PYTHONUNBUFFERED \
     PYTHONDONTWRITEBYTECODE PYTHON_VERSION RUBY_VERSION JAVA_VERSION BUNDLE_ID LESSON* TRUST_PROXY";
 
@@ -154,7 +154,7 @@ fn is_dangerous(name: &str) -> bool {
         name.strip_suffix("_PATH").and_then(|start| start.trim_end_matches('_').rsplit('_').next());
     let may_lead_to_code =
         name.ends_with("PATH") && !word_before_path.is_some_and(|word| is_listed(word, DATA_WORDS));
-    may_lead_to_code || is_listed(name, DANGEROUS) && !is_listed(name, ORDINARY)
+    may_lead_to_code || is_listed(name, DANGEROUS_VARIABLES) && !is_listed(name, ORDINARY_VARIABLES)
 }
 
 fn is_listed(name: &str, patterns: &str) -> bool {

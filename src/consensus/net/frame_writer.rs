@@ -19,7 +19,7 @@ use super::frame::{Encoder, Kind};
 use super::queue::PART_BYTES;
 
 /// The capacity to which the write buffer shrinks after a large message.
-const KEPT_BYTES: usize = 2 * PART_BYTES;
+const RETAINED_CAPACITY_BYTES: usize = 2 * PART_BYTES;
 
 /// Encoder of a connection, with the frames that are encoded but not written yet.
 pub(super) struct FrameWriter {
@@ -80,7 +80,7 @@ impl FrameWriter {
         connection.socket().write_all(&self.unsent).map_err(as_timeout)?;
         self.unsent.clear();
         // Do not keep the memory of a large message.
-        self.unsent.shrink_to(KEPT_BYTES);
+        self.unsent.shrink_to(RETAINED_CAPACITY_BYTES);
         Ok(())
     }
 }

@@ -497,7 +497,7 @@ impl Raft {
 
     /// Returns the newest committed membership. If the local disk lags, its entry may not be applied yet.
     #[must_use]
-    pub fn applied_membership(&self) -> &Membership {
+    pub fn committed_membership(&self) -> &Membership {
         self.memberships.as_of(self.applied.index).1
     }
 

@@ -318,7 +318,7 @@ impl Voters {
     pub fn is_handing_over(&self, raft: &Raft) -> bool {
         let local = raft.id();
         let membership = raft.membership();
-        let has_vote = membership.is_voter(local) || raft.applied_membership().is_voter(local);
+        let has_vote = membership.is_voter(local) || raft.committed_membership().is_voter(local);
         let is_reached = |member: MemberId| member == local || self.peers.contains_key(&member);
 
         // The leader needs a standby to promote in our place. If we leave for good, another voter is enough.
@@ -400,7 +400,7 @@ impl Removals {
     /// Drops the removals that never took effect because a later leader overwrote their log entries. That is
     /// the case if the log is applied up to the removal's index and the member is still there.
     fn drop_overwritten(&mut self, raft: &Raft) {
-        let Membership { voters, learners, .. } = raft.applied_membership();
+        let Membership { voters, learners, .. } = raft.committed_membership();
         self.requested.retain(|member, index| {
             raft.applied().index < *index || !(voters.contains(member) || learners.contains(member))
         });

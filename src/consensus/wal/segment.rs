@@ -31,7 +31,7 @@ pub(super) const RECORDS_START: u32 = 4096;
 const HEADER_BYTES: usize = 64;
 
 /// Offset in the header of the first field that the header's checksum covers.
-const CHECKED_FROM: usize = 16;
+const CHECKSUMMED_START: usize = 16;
 
 /// Minimum size of a segment: a header and a few records.
 const SEGMENT_BYTES_MIN: u32 = 16 << 10;
@@ -115,7 +115,7 @@ impl SegmentHeader {
         bytes[48..56].copy_from_slice(&self.sequence.to_le_bytes());
         bytes[56..64].copy_from_slice(&u64::from(self.bytes).to_le_bytes());
 
-        let crc = crc32fast::hash(&bytes[CHECKED_FROM..]);
+        let crc = crc32fast::hash(&bytes[CHECKSUMMED_START..]);
         bytes[12..16].copy_from_slice(&crc.to_le_bytes());
         bytes
     }
@@ -138,7 +138,7 @@ impl SegmentHeader {
         if version != VERSION {
             return Err(BadCopy::Version(version));
         }
-        if u32::from_le_bytes(field(copy, 12)) != crc32fast::hash(&copy[CHECKED_FROM..]) {
+        if u32::from_le_bytes(field(copy, 12)) != crc32fast::hash(&copy[CHECKSUMMED_START..]) {
             return Err(BadCopy::Checksum);
         }
 

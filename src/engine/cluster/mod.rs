@@ -352,7 +352,7 @@ impl ClusterEngine {
     }
 
     /// Position and term of the last applied entry.
-    pub(crate) fn position(&self) -> (LogIndex, Term) {
+    pub(crate) fn last_applied(&self) -> (LogIndex, Term) {
         let EntryId { term, index } = self.status.applied();
         (index, term)
     }

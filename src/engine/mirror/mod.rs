@@ -23,15 +23,15 @@
 //! A call that only combines existing reads and writes needs no new request. For any other call, follow
 //! `Store::get_latest` and its request `MirrorCall::Node`:
 //!
-//! 1. In `protocol/frames.rs`, add a variant to `MirrorCall`, and one to `Reply` if none fits. Put them last,
+//! 1. In `protocol/frames.rs`, add a variant to `MirrorCall`, and one to `CallOutput` if none fits. Put them last,
 //!    because the order of the variants defines the wire format.
 //! 2. In `client/mod.rs`, add a method that sends the request. Call it from `Store` if
 //!    `self.engine().mirror()` returns a mirror. That branch needs `#[cfg(feature = "connect")]`.
-//! 3. In `client/requests.rs`, list the request with its replies in `is_valid_reply`. Add a write to
+//! 3. In `client/requests.rs`, list the request with its outputs in `is_valid_output`. Add a write to
 //!    `is_write` and `follows`, and a request that always needs a quorum to `shows_progress`. The compiler
 //!    does not notice if you forget any of these.
 //! 4. On the member's side, in `src/http/mirror/`, check the user's permissions in `authorization.rs`. In
-//!    `requests.rs`, run the request in `prepare`, and count the size of a new reply in `limit_size`. A write
+//!    `requests.rs`, run the request in `prepare`, and count the size of a new output in `limit_size`. A write
 //!    must go through `FencedWriter`, and be listed in that file's `is_write`, too.
 //! 5. Keep the request away from older members, as described below.
 //! 6. Test the call in `tests/mirror/client/calls.rs`, its bytes in `tests/mirror/client/golden.rs`, and its

@@ -56,7 +56,7 @@ impl RecoverableDirectory {
         };
         // Load the history of past edits without a size limit, because the member may be configured with
         // higher limits than the default. It applies its own limits when it next opens the directory.
-        let config = StoreConfig { edits: EditLimits::NONE, ..StoreConfig::default() };
+        let config = StoreConfig { edits: EditLimits::UNLIMITED, ..StoreConfig::default() };
         let Recovered { tree, edits, raft_state, .. } = recover(&disk, &recovery, &config)?;
         let membership = raft_state.membership();
         let last = raft_state.last();

@@ -85,14 +85,14 @@ pub(crate) mod sealed {
             match result {
                 WriteResult::One(change) => vec![change],
                 WriteResult::Many(changes) => changes,
-                WriteResult::V3(_) => unreachable!("only a command of v3 has a reply"),
+                WriteResult::V3(_) => unreachable!("only a command of v3 has an output"),
             }
         }
     }
 
     impl FromWriteResult for Result<v3::CommandOutput, v3::Error> {
         fn from_write_result(result: WriteResult) -> Self {
-            let WriteResult::V3(result) = result else { unreachable!("a command of v3 has a reply") };
+            let WriteResult::V3(result) = result else { unreachable!("a command of v3 has an output") };
             *result
         }
     }

@@ -379,7 +379,7 @@ impl StandaloneEngine {
     }
 
     /// Returns the log index and the term of the last applied entry.
-    pub(super) fn position(&self) -> (LogIndex, Term) {
+    pub(super) fn last_applied(&self) -> (LogIndex, Term) {
         let index = self.applied.load(Ordering::Relaxed);
         let term = self.term.load(Ordering::Relaxed);
         (LogIndex::new(index), Term::new(term))

@@ -31,10 +31,10 @@ use crate::http::transport::connection::Client;
 use crate::http::transport::own_thread::run_on_own_thread;
 
 /// Maximum number of passwords that are hashed at the same time.
-const HASHING_MAX: usize = 2;
+const CONCURRENT_HASHES_MAX: usize = 2;
 
 /// Capacity of the cache. The limit applies separately to correct and to wrong passwords.
-const CACHED_MAX: usize = 10_000;
+const CACHED_PASSWORDS_MAX: usize = 10_000;
 
 /// Hashes and verifies passwords.
 pub(crate) struct Passwords {
@@ -91,12 +91,12 @@ impl VerificationCache {
     /// one more verification.
     fn insert(&mut self, user: &str, fingerprint: blake3::Hash, is_correct: bool) {
         if is_correct {
-            if self.correct.len() >= CACHED_MAX {
+            if self.correct.len() >= CACHED_PASSWORDS_MAX {
                 self.correct.clear();
             }
             self.correct.insert(user.to_owned(), fingerprint);
         } else {
-            if self.wrong.len() >= CACHED_MAX {
+            if self.wrong.len() >= CACHED_PASSWORDS_MAX {
                 self.wrong.clear();
             }
             self.wrong.insert(fingerprint);
@@ -116,7 +116,7 @@ impl Passwords {
             sources: KeyedLocks::new(),
             addresses: KeyedLocks::new(),
             users: KeyedLocks::new(),
-            hashing_permits: Arc::new(Semaphore::new(HASHING_MAX)),
+            hashing_permits: Arc::new(Semaphore::new(CONCURRENT_HASHES_MAX)),
         }
     }
 
@@ -307,7 +307,7 @@ mod tests {
             _ = passwords.verify(None, stored(1, &hash), b"right") => {}
             () = std::future::ready(()) => {}
         }
-        drop(passwords.hashing_permits.acquire_many(HASHING_MAX as u32).await);
+        drop(passwords.hashing_permits.acquire_many(CONCURRENT_HASHES_MAX as u32).await);
         assert!(passwords.verify(None, stored(1, ""), b"right").await);
     }
 

@@ -315,7 +315,7 @@ impl EffectivePermissions {
         // If the user holds too many roles to list, require that no record changes at all. Members of the
         // oldest versions cannot evaluate this condition, so until they are upgraded, only the user and its
         // first roles count.
-        if key_bytes > CONDITION_KEY_BYTES_MAX && store.engine().knows_version(VERSION_WITH_UNCHANGED) {
+        if key_bytes > CONDITION_KEY_BYTES_MAX && store.engine().all_members_support(VERSION_WITH_UNCHANGED) {
             return vec![self.registry().all_is_unchanged()];
         }
         conditions

@@ -36,8 +36,8 @@ pub(in crate::http) enum RecordKind {
 impl RecordKind {
     fn path(self) -> &'static str {
         match self {
-            Self::Users => key_encoding::USERS,
-            Self::Roles => key_encoding::ROLES,
+            Self::Users => key_encoding::USERS_DIR,
+            Self::Roles => key_encoding::ROLES_DIR,
         }
     }
 
@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn a_name_with_a_slash_matches_no_user() {
         let store = Store::in_memory();
-        store.set(format!("{}/reader", key_encoding::USERS), r#"{"user": "reader"}"#).unwrap();
+        store.set(format!("{}/reader", key_encoding::USERS_DIR), r#"{"user": "reader"}"#).unwrap();
         let registry = Registry::current(&store);
         assert!(registry.user(b"reader").is_some());
         for name in [&b"reader/"[..], b"/reader", b"", b"/", b"../users/reader"] {

@@ -17,10 +17,10 @@ pub(super) fn check_prefixes(permissions: &EffectivePermissions, prefixes: &Pref
     prefixes.keys().iter().try_for_each(|prefix| check_key(permissions, prefix, Access::ReadAll))
 }
 
-/// Checks that the user may make the request `ask`. If the key of an [`MirrorCall::Node`] turns out to be a
+/// Checks that the user may make the request `call`. If the key of an [`MirrorCall::Node`] turns out to be a
 /// directory, the caller must also check [`Access::ReadAll`].
-pub(super) fn check_request(permissions: &EffectivePermissions, ask: &MirrorCall) -> Result<(), Error> {
-    match ask {
+pub(super) fn check_request(permissions: &EffectivePermissions, call: &MirrorCall) -> Result<(), Error> {
+    match call {
         MirrorCall::Write(command) => check_command(permissions, command),
         MirrorCall::Latest => Ok(()),
         MirrorCall::Node(key) => check_key(permissions, key, Access::Read),
@@ -135,9 +135,9 @@ pub(super) fn check_key(permissions: &EffectivePermissions, key: &Key, access: A
     let verb = if access.is_write() { "write" } else { "read" };
     let key = excerpt(key);
     if access.is_recursive() {
-        let above = key.trim_end_matches('/');
+        let parent_path = key.trim_end_matches('/');
         refuse(format!(
-            "the user may not {verb} {key} with all keys below it: grant {above}/* to one of its roles, with --{verb}"
+            "the user may not {verb} {key} with all keys below it: grant {parent_path}/* to one of its roles, with --{verb}"
         ))
     } else {
         refuse(format!("the user may not {verb} {key}: grant it to one of its roles, with --{verb}"))
@@ -310,13 +310,13 @@ mod tests {
             (&|path| MirrorCall::Edits(key(path)), &["/app", "/read"]),
             (&|path| MirrorCall::NodeAt(key(path), Index::new(1)), &["/app", "/read"]),
         ];
-        for (ask, allowed) in kinds {
+        for (call, allowed) in kinds {
             for path in ["/", "/app", "/apple", "/exact", "/read", "/write", "/_spinney"] {
                 assert_eq!(
-                    check_request(&permissions, &ask(path)).is_ok(),
+                    check_request(&permissions, &call(path)).is_ok(),
                     allowed.contains(&path),
                     "{:?}",
-                    ask(path)
+                    call(path)
                 );
             }
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::base::model::event::Change;
 use crate::base::node::{Content, Node};
 use crate::compat::key_encoding::RESERVED;
-use crate::engine::mirror::protocol::{Prefixes, Reply};
+use crate::engine::mirror::protocol::{CallOutput, Prefixes};
 use crate::error::Error;
 use crate::http::auth::{Access, EffectivePermissions};
 use crate::state::tree::{self, v3::OWN_VALUE};
@@ -44,13 +44,13 @@ pub(super) fn changes(permissions: &EffectivePermissions, changes: Vec<Arc<Chang
 }
 
 /// Redacts the result of a request.
-pub(super) fn result(permissions: &EffectivePermissions, result: &mut Result<Reply, Error>) {
+pub(super) fn result(permissions: &EffectivePermissions, result: &mut Result<CallOutput, Error>) {
     match result {
-        Ok(Reply::Node(node)) => empty_own_value(permissions, node),
-        Ok(Reply::Changes(changes)) => changes.iter_mut().for_each(|change| permissions.redact(change)),
-        Ok(Reply::Edits(edits)) => edits.retain_mut(|sent| permissions.keeps_readable_part(&mut sent.0)),
+        Ok(CallOutput::Node(node)) => empty_own_value(permissions, node),
+        Ok(CallOutput::Changes(changes)) => changes.iter_mut().for_each(|change| permissions.redact(change)),
+        Ok(CallOutput::Edits(edits)) => edits.retain_mut(|sent| permissions.keeps_readable_part(&mut sent.0)),
         Err(Error::CompareFailed { current: Some(node), .. }) => permissions.redact_node(node),
-        Ok(Reply::Done | Reply::Members(_) | Reply::Fallback(_)) | Err(_) => {}
+        Ok(CallOutput::Done | CallOutput::Members(_) | CallOutput::Fallback(_)) | Err(_) => {}
     }
 }
 

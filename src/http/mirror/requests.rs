@@ -19,7 +19,7 @@ use crate::base::model::edit::Author;
 use crate::base::model::event::Change;
 use crate::base::node::Node;
 use crate::engine::mirror::protocol::{
-    CACHED_STATES_MAX, ConnectionId, FRAME_BYTES_MAX, MirrorCall, Prefixes, Reply, SentEdit,
+    CACHED_STATES_MAX, CallOutput, ConnectionId, FRAME_BYTES_MAX, MirrorCall, Prefixes, SentEdit,
 };
 use crate::engine::{Deadline, Pending, SubmitMode};
 use crate::error::Error;
@@ -61,7 +61,7 @@ pub(super) struct MirrorRequests<'a> {
     has_new_batch: bool,
 }
 
-type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<Reply, Error>> + Send + 'a>>;
+type ResponseFuture<'a> = Pin<Box<dyn Future<Output = Result<CallOutput, Error>> + Send + 'a>>;
 
 /// A request as the mirror has sent it.
 struct ReceivedRequest {
@@ -69,7 +69,7 @@ struct ReceivedRequest {
     /// The position of this request among all that have arrived, counted from 1.
     arrival: u64,
     arrived_at: Instant,
-    ask: MirrorCall,
+    call: MirrorCall,
     bytes: usize,
     timing: TimeLimit,
     retries: WriteRetries,
@@ -77,7 +77,7 @@ struct ReceivedRequest {
 
 impl ReceivedRequest {
     fn is_write(&self) -> bool {
-        matches!(self.ask, MirrorCall::Write(_) | MirrorCall::Revert(..))
+        matches!(self.call, MirrorCall::Write(_) | MirrorCall::Revert(..))
     }
 }
 
@@ -90,7 +90,7 @@ struct RunningRequest<'a> {
 pub(super) struct FinishedRequest {
     pub(super) number: u64,
     pub(super) is_write: bool,
-    pub(super) result: Result<Reply, Error>,
+    pub(super) result: Result<CallOutput, Error>,
     /// The request, if it is a read. Its permissions are checked again before the response is sent.
     read: Option<MirrorCall>,
 }
@@ -169,7 +169,7 @@ impl<'a> MirrorRequests<'a> {
     pub(super) fn start(
         &mut self,
         number: u64,
-        ask: MirrorCall,
+        call: MirrorCall,
         bytes: usize,
         timing: TimeLimit,
         permissions: &EffectivePermissions,
@@ -180,7 +180,7 @@ impl<'a> MirrorRequests<'a> {
             number,
             arrival: self.arrivals,
             arrived_at: Instant::now(),
-            ask,
+            call,
             bytes,
             timing,
             retries: WriteRetries::default(),
@@ -207,7 +207,7 @@ impl<'a> MirrorRequests<'a> {
 
         while let Some(request) = self.waiting.pop_front() {
             let decision =
-                authorization::check_request(permissions, &request.ask).and_then(|()| match &request.ask {
+                authorization::check_request(permissions, &request.call).and_then(|()| match &request.call {
                     MirrorCall::Write(command) => {
                         authorization::check_renewals(permissions, &self.prefixes, command)?;
                         permissions.confine(store, command)
@@ -228,7 +228,7 @@ impl<'a> MirrorRequests<'a> {
             let left = request.timing.left.saturating_sub(request.arrived_at.elapsed());
             let timing = TimeLimit { left, ..request.timing };
             match decision
-                .and_then(|confining| self.prepare(request.ask.clone(), confining, timing, permissions))
+                .and_then(|confining| self.prepare(request.call.clone(), confining, timing, permissions))
             {
                 Ok(work) => self.running.push(RunningRequest { request, work }),
                 Err(error) => self.refuse(&request, error),
@@ -252,7 +252,7 @@ impl<'a> MirrorRequests<'a> {
     /// submitted before this returns, with the additional conditions in `confining`.
     fn prepare(
         &mut self,
-        ask: MirrorCall,
+        call: MirrorCall,
         confining: Vec<Check>,
         timing: TimeLimit,
         permissions: &EffectivePermissions,
@@ -272,7 +272,7 @@ impl<'a> MirrorRequests<'a> {
             deadline: timing.deadline,
         };
 
-        Ok(match ask {
+        Ok(match call {
             MirrorCall::Write(command) => {
                 store.check_foreign_limits(&command)?;
                 self.has_deferred_writes = true;
@@ -289,16 +289,19 @@ impl<'a> MirrorRequests<'a> {
             }
             MirrorCall::Edits(key) => {
                 let edits = store.edits(key);
-                let respond = move || Ok(Reply::Edits(edits.wait()?.into_iter().map(SentEdit).collect()));
+                let respond =
+                    move || Ok(CallOutput::Edits(edits.wait()?.into_iter().map(SentEdit).collect()));
                 with_timeout(timing, on_thread(context, respond))
             }
             MirrorCall::NodeAt(key, index) => {
-                let respond = move || Ok(writer.store.get_at(key, index)?.map_or(Reply::Done, Reply::Node));
+                let respond =
+                    move || Ok(writer.store.get_at(key, index)?.map_or(CallOutput::Done, CallOutput::Node));
                 with_timeout(timing, on_thread(context, respond))
             }
             MirrorCall::Fallback(mut request) => {
                 request.cached.truncate(CACHED_STATES_MAX);
-                let respond = move || Ok(Reply::Fallback(settings::plan_for_mirror(&writer.store, &request)));
+                let respond =
+                    move || Ok(CallOutput::Fallback(settings::plan_for_mirror(&writer.store, &request)));
                 with_timeout(timing, on_thread(context, respond))
             }
             MirrorCall::SavedState(directory, saved) => {
@@ -306,20 +309,17 @@ impl<'a> MirrorRequests<'a> {
                 with_timeout(timing, on_thread(context, respond))
             }
             MirrorCall::Latest => {
-                with_timeout(timing, async { store.catch_up_with_leader().await.map(|()| Reply::Done) })
+                with_timeout(timing, async { store.catch_up_with_leader().await.map(|()| CallOutput::Done) })
             }
             MirrorCall::Node(key) => with_timeout(timing, async move {
                 store.catch_up_with_leader().await?;
-                Ok(Reply::Node(store.read(&key).node?))
+                Ok(CallOutput::Node(store.read(&key).node?))
             }),
-            MirrorCall::Members(directory) => {
-                with_timeout(
-                    timing,
-                    async move { Ok(Reply::Members(settings::member_states(store, &directory))) },
-                )
-            }
+            MirrorCall::Members(directory) => with_timeout(timing, async move {
+                Ok(CallOutput::Members(settings::member_states(store, &directory)))
+            }),
             MirrorCall::Applied(directory, index) => with_timeout(timing, async move {
-                settings::applied(store.clone(), directory, index).await.map(|()| Reply::Done)
+                settings::applied(store.clone(), directory, index).await.map(|()| CallOutput::Done)
             }),
         })
     }
@@ -363,7 +363,7 @@ impl<'a> MirrorRequests<'a> {
 
     /// Records the result of a request, or queues a write again if it has failed because permissions have
     /// changed.
-    fn finish(&mut self, mut request: ReceivedRequest, result: Result<Reply, Error>) {
+    fn finish(&mut self, mut request: ReceivedRequest, result: Result<CallOutput, Error>) {
         let is_write = request.is_write();
         let has_failed = |condition| self.context.store().engine().tree().check(condition).is_err();
         if is_write
@@ -380,7 +380,7 @@ impl<'a> MirrorRequests<'a> {
             self.context.stats().count_failed_proposal(error);
         }
         self.bytes -= request.bytes;
-        let read = if is_write { None } else { Some(request.ask) };
+        let read = if is_write { None } else { Some(request.call) };
         self.finished.push(FinishedRequest { number: request.number, is_write, result, read });
     }
 
@@ -417,14 +417,14 @@ impl FinishedRequest {
         match (&self.read, &self.result) {
             // Reading a directory requires more permissions, but only the read shows whether the key is a
             // directory.
-            (Some(MirrorCall::Node(key)), Ok(Reply::Node(node))) if node.is_dir() => {
+            (Some(MirrorCall::Node(key)), Ok(CallOutput::Node(node))) if node.is_dir() => {
                 authorization::check_key(permissions, key, Access::ReadAll)
             }
-            (Some(ask), Ok(Reply::Node(node))) if !node.is_dir() => {
-                authorization::check_request(permissions, ask)
+            (Some(call), Ok(CallOutput::Node(node))) if !node.is_dir() => {
+                authorization::check_request(permissions, call)
                     .and(permissions.check_file(Access::Read, node.key()))
             }
-            (Some(ask), _) => authorization::check_request(permissions, ask),
+            (Some(call), _) => authorization::check_request(permissions, call),
             (None, _) => Ok(()),
         }
     }
@@ -432,7 +432,7 @@ impl FinishedRequest {
     /// Returns an upper bound on the size of the result. If the result might not fit into a frame, replaces
     /// it with an error and returns 0.
     pub(super) fn limit_size(&mut self) -> usize {
-        let edits = if let Ok(Reply::Edits(edits)) = &self.result { &edits[..] } else { &[] };
+        let edits = if let Ok(CallOutput::Edits(edits)) = &self.result { &edits[..] } else { &[] };
         let mut bytes = edits.iter().map(|sent| codec::encoded_len(&(&sent.0.author, &sent.0.note))).sum();
         // Adds a node to the running total, and returns true if the total no longer fits into a frame.
         let mut exceeds = |node: &Node| {
@@ -440,10 +440,10 @@ impl FinishedRequest {
             bytes > FRAME_BYTES_MAX
         };
         let is_too_large = match &self.result {
-            Ok(Reply::Node(node)) => exceeds(node) || node.descendants_with_hidden().any(exceeds),
-            Ok(Reply::Changes(changes)) => nodes(changes).any(exceeds),
-            Ok(Reply::Edits(edits)) => edits.iter().flat_map(|sent| nodes(&sent.0.changes)).any(exceeds),
-            Ok(Reply::Done | Reply::Members(_) | Reply::Fallback(_)) | Err(_) => false,
+            Ok(CallOutput::Node(node)) => exceeds(node) || node.descendants_with_hidden().any(exceeds),
+            Ok(CallOutput::Changes(changes)) => nodes(changes).any(exceeds),
+            Ok(CallOutput::Edits(edits)) => edits.iter().flat_map(|sent| nodes(&sent.0.changes)).any(exceeds),
+            Ok(CallOutput::Done | CallOutput::Members(_) | CallOutput::Fallback(_)) | Err(_) => false,
         };
 
         if !is_too_large {
@@ -523,13 +523,13 @@ async fn on_thread<T: Send + 'static>(
 fn respond_with_changes<'a>(
     write: impl Future<Output = Result<Vec<Arc<Change>>, Error>> + Send + 'a,
 ) -> ResponseFuture<'a> {
-    Box::pin(async move { write.await.map(Reply::Changes) })
+    Box::pin(async move { write.await.map(CallOutput::Changes) })
 }
 
 /// Wraps `read` so that it fails with a timeout when the request's time is up.
 fn with_timeout<'a>(
     timing: TimeLimit,
-    read: impl Future<Output = Result<Reply, Error>> + Send + 'a,
+    read: impl Future<Output = Result<CallOutput, Error>> + Send + 'a,
 ) -> ResponseFuture<'a> {
     Box::pin(
         async move { timeout(timing.left, read).await.unwrap_or_else(|_| Err(not_applied(Error::TimedOut))) },

@@ -302,7 +302,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         Ok(true)
     }
 
-    fn start_request(&mut self, Request { number, deadline, ask }: Request, bytes: usize) {
+    fn start_request(&mut self, Request { number, deadline, call }: Request, bytes: usize) {
         // Read the engine's clock first. If the process is paused between the two readings, the deadline then
         // moves earlier and never later.
         let deadline_after = self.context.store().deadline_from_now();
@@ -314,7 +314,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             return;
         };
         let timing = TimeLimit { left, deadline: deadline_after(left) };
-        self.requests.start(number, ask, bytes, timing, self.login.permissions());
+        self.requests.start(number, call, bytes, timing, self.login.permissions());
     }
 
     fn read_clocks(&self) -> ClockReading {
@@ -505,7 +505,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             result => result,
         };
         let response = MemberResponse { number: finished.number, result: result.map_err(SentError::from) };
-        self.socket.send(&ToMirror::Answer(response)).await
+        self.socket.send(&ToMirror::Response(response)).await
     }
 }
 

@@ -27,7 +27,7 @@ use crate::tls::proxy::ProxyTls;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum number of idle connections.
-const IDLE_MAX: usize = 64;
+const IDLE_CONNECTIONS_MAX: usize = 64;
 
 /// The proxy's handle to one member of the cluster, with a pool of idle connections to it.
 pub(super) struct Upstream {
@@ -182,7 +182,7 @@ impl Upstream {
         tokio::spawn(async move {
             if connection.ready().await.is_ok() && !member.is_suspended() {
                 let mut idle = member.idle.lock();
-                if idle.len() < IDLE_MAX {
+                if idle.len() < IDLE_CONNECTIONS_MAX {
                     idle.push(connection);
                 }
             }

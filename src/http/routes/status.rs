@@ -183,7 +183,7 @@ async fn member_status(context: &ApiContext) -> ApiResponse {
         leader: membership.leader.map(|leader| leader.to_string()),
         term: store.term().get(),
         index: status.index.get(),
-        applied: store.position().0.get(),
+        applied: store.last_applied().0.get(),
         full: store.why_full(),
         awaits_vote: store.awaits_vote(),
         voter_problems: store.voter_problems(),

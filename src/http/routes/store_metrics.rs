@@ -59,7 +59,7 @@ pub(crate) async fn handle(context: &ApiContext) -> ApiResponse {
 }
 
 fn write_store(text: &mut MetricsText, context: &ApiContext, status: &Status) {
-    let (applied, term) = context.store().position();
+    let (applied, term) = context.store().last_applied();
     let watches = &status.watches;
     let expired = context.store().expired();
 
@@ -162,7 +162,7 @@ fn write_etcd_names(text: &mut MetricsText, context: &ApiContext, status: &Statu
     let MembersAndLeader { leader, .. } = MembersAndLeader::of(context);
     let has_leader = leader.is_some();
     let is_leader = leader == Some(context.member_id());
-    let (applied, _) = store.position();
+    let (applied, _) = store.last_applied();
 
     text.gauge("etcd_server_has_leader", "Whether a leader is known: 1 or 0.", u8::from(has_leader));
     text.gauge("etcd_server_is_leader", "Whether this member leads: 1 or 0.", u8::from(is_leader));

@@ -65,7 +65,7 @@ pub(crate) fn add_hint(store: &Store, request: &Parts, changes: &[Arc<Change>], 
 
 /// Whether any of the changes is at, above or below a directory of settings.
 fn touch_settings(store: &Store, changes: &[Arc<Change>]) -> bool {
-    let directories = settings::directories_near(store, &Key::root());
+    let directories = settings::overlapping_directories(store, &Key::root());
     changes.iter().any(|change| directories.iter().any(|directory| directory.is_nested_with(change.key())))
 }
 
@@ -111,7 +111,7 @@ async fn respond(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<Ver
 
     // A user who may read none of the directories gets the same error whether or not there are any. Otherwise
     // the route would tell unauthorized clients where the settings are, and when they were edited.
-    let directories = settings::directories_near(context.store(), &query.key);
+    let directories = settings::overlapping_directories(context.store(), &query.key);
     let is_authorized = may_read_all(&permissions, &query.key)
         || directories.iter().any(|directory| may_read_all(&permissions, directory));
     if !is_authorized {

@@ -58,7 +58,7 @@ pub struct Tls(Arc<TlsShared>);
 struct TlsShared {
     config: Reloading<TlsAcceptor>,
     /// Whether the common name in a client's certificate is used as the client's user name.
-    names_users: AtomicBool,
+    users_by_common_name: AtomicBool,
     /// Time of the last report of a refused client.
     last_refusal: Mutex<Option<Instant>>,
 }
@@ -110,7 +110,7 @@ impl Tls {
     /// permissions of the role `guest`.
     #[must_use]
     pub fn users_by_common_name(self) -> Self {
-        self.0.names_users.store(true, Ordering::Relaxed);
+        self.0.users_by_common_name.store(true, Ordering::Relaxed);
         self
     }
 
@@ -142,7 +142,7 @@ impl Tls {
         let config = Reloading::new(UsedFor::Clients, Some(certificate), move || files.read())?;
         Ok(Self(Arc::new(TlsShared {
             config,
-            names_users: AtomicBool::new(false),
+            users_by_common_name: AtomicBool::new(false),
             last_refusal: Mutex::default(),
         })))
     }
@@ -150,7 +150,7 @@ impl Tls {
     /// Returns the common name in the client's certificate as a user. `None` if there is no such name, or if
     /// [`Self::users_by_common_name`] was not called.
     fn user(&self, stream: &TlsStream<TcpStream>) -> Option<CertificateUser> {
-        if !self.0.names_users.load(Ordering::Relaxed) {
+        if !self.0.users_by_common_name.load(Ordering::Relaxed) {
             return None;
         }
         let certificate = stream.get_ref().1.peer_certificates()?.first()?;

@@ -96,7 +96,7 @@ impl Call {
         let cluster_id = (cluster.get() >> 64) as u64 ^ cluster.get() as u64;
         // A new leader appends an entry right away, so the term of the last applied entry is the current
         // term.
-        let (_, term) = self.store().position();
+        let (_, term) = self.store().last_applied();
         ResponseHeader { cluster_id, member_id: member.get(), revision, raft_term: term.get() }
     }
 

@@ -38,7 +38,7 @@ pub(super) async fn create(
     let ttl_min = shortest_ttl(call.store().election_timeout()).as_secs_f64().ceil() as i64;
     let id = if request.id == 0 { random_id() } else { request.id };
     let ttl = request.ttl.max(ttl_min).max(1);
-    let reply = submit(call, permissions, |permissions| {
+    let output = submit(call, permissions, |permissions| {
         // Only clients that may write can create a lease, because it takes space and is useless without a
         // key.
         permissions.check_writer()?;
@@ -48,7 +48,7 @@ pub(super) async fn create(
         Ok(Action::Grant { id, ttl_s: ttl.unsigned_abs() })
     })
     .await?;
-    Ok(LeaseGrantResponse { header: call.header(reply.revision), id, ttl })
+    Ok(LeaseGrantResponse { header: call.header(output.revision), id, ttl })
 }
 
 /// Returns the minimum TTL, with which a lease survives a leader change. `longest_election` is twice the flag
@@ -61,12 +61,12 @@ fn shortest_ttl(longest_election: Duration) -> Duration {
 
 pub(super) async fn revoke(call: Call, LeaseId { id }: LeaseId) -> Result<HeaderResponse, Status> {
     let mut permissions = call.local_permissions().await?;
-    let reply = submit(&call, &mut permissions, |permissions| {
+    let output = submit(&call, &mut permissions, |permissions| {
         permissions.check_writer()?;
         Ok(Action::Revoke { id, writable: permissions.ranges(Access::Write) })
     })
     .await?;
-    Ok(HeaderResponse { header: call.header(reply.revision) })
+    Ok(HeaderResponse { header: call.header(output.revision) })
 }
 
 /// Renews leases until the client closes its side of the stream. Renewals that arrive together are written
@@ -86,15 +86,15 @@ pub(super) async fn keep_alive(
         // Respond to renewals in arrival order, and accept new ones in the meantime.
         tokio::select! {
             biased;
-            Some(reply) = async { Some(oldest?.await) } => {
+            Some(output) = async { Some(oldest?.await) } => {
                 let (id, _) = renewals.pop_front().expect("it was polled");
-                let CommandOutput { revision, ttl_s, .. } = match reply? {
+                let CommandOutput { revision, ttl_s, .. } = match output? {
                     // Users or roles have changed since the renewal was checked.
                     Err(v3::Error::Stale) => {
                         call.requester().renew(&mut permissions).await;
                         submit(&call, &mut permissions, |permissions| authorize_renewal(&call, permissions, id)).await?
                     }
-                    reply => reply?,
+                    output => output?,
                 };
                 let header = call.header(revision);
                 responses.send(&LeaseKeepAliveResponse { header, id, ttl: ttl_s.cast_signed() }).await;

@@ -28,7 +28,7 @@ pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse, Statu
     let store = call.store();
     let membership = MembersAndLeader::of(context);
     let leader = membership.leader;
-    let applied = store.position().0.get();
+    let applied = store.last_applied().0.get();
 
     let mut errors = Vec::new();
     if leader.is_none() {

@@ -7,7 +7,7 @@
 use super::content::{Children, Content};
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
-use crate::engine::Refusal;
+use crate::engine::KeyRefusal;
 use crate::settings::live::reader::SettingsReader;
 
 /// Maximum number of keys that are replaced in the scratch copy. Each replacement deserializes the whole
@@ -18,10 +18,10 @@ const REPLACEMENTS_MAX: usize = 32;
 pub(crate) struct BadKeys {
     /// The keys that cannot be deserialized, each with its error, in the order in which the settings type
     /// reads them.
-    pub(crate) found: Vec<Refusal>,
+    pub(crate) found: Vec<KeyRefusal>,
     /// Errors at, above or below a replaced key, which may be side effects of the search. For example,
     /// deleting a bad value leads to "the key is missing".
-    pub(crate) follow_on_errors: Vec<Refusal>,
+    pub(crate) follow_on_errors: Vec<KeyRefusal>,
     /// The keys and directories that were replaced in the scratch copy. They may have contained further bad
     /// keys, which were never examined.
     replaced: Vec<Key>,

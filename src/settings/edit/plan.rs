@@ -32,8 +32,7 @@ use crate::settings::layers::stack::Stack;
 const PINS_MAX: usize = 100;
 
 /// The error message for a value that would deserialize to something other than what was written.
-pub(crate) const READS_DIFFERENTLY: &str =
-    "this value would be read back differently from how it was written";
+pub(crate) const ROUND_TRIP_ERROR: &str = "this value would be read back differently from how it was written";
 
 /// A settings value before and after an edit, along with the layers that it was read from.
 pub(crate) struct SettingsEdit<'a> {
@@ -142,7 +141,7 @@ impl SettingsEdit<'_> {
             return Err(Error::Refused { key, reason });
         }
         let reason = match lower_layer(&path) {
-            _ if self.after.contains(&path) => READS_DIFFERENTLY.to_owned(),
+            _ if self.after.contains(&path) => ROUND_TRIP_ERROR.to_owned(),
             Some(values) if values.layer().is_file() => format!("delete this value in {}", values.name()),
             Some(_) => "this value cannot be removed, because the program's defaults contain it".to_owned(),
             None => "this value cannot be removed, because the type would read its default for a missing key"

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::plan::SettingsEdit;
 use super::write::{ConflictScope, DirectoryDiff};
 use crate::base::model::ids::Index;
-use crate::engine::{Deadline, Refusal, SubmitMode};
+use crate::engine::{Deadline, KeyRefusal, SubmitMode};
 use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::convert::content::Content;
@@ -194,7 +194,7 @@ impl SharedSettings {
         // Work out what the store must contain to produce the edited value.
         let read = |stored: &Content| {
             let deserialized = reader.merge(&stored.to_node(dir)).read();
-            content(&deserialized.map_err(|Refusal { key, reason }| Error::Refused { key, reason })?.value)
+            content(&deserialized.map_err(|KeyRefusal { key, reason }| Error::Refused { key, reason })?.value)
         };
         let stored = if directory::is_missing(&node) { Content::Missing(0) } else { Content::of(&node) };
         let merged = &reader.merge(&after.to_node(dir));

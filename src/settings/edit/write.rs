@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::plan::READS_DIFFERENTLY;
+use super::plan::ROUND_TRIP_ERROR;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
@@ -81,7 +81,7 @@ impl Transaction<'_> {
                 error => error,
             })?;
             let read = ser::content(&read).map_err(|error| error.refusal(dir))?;
-            refuse_at(dir, content.difference(&read), READS_DIFFERENTLY)
+            refuse_at(dir, content.difference(&read), ROUND_TRIP_ERROR)
         })
     }
 
@@ -293,7 +293,7 @@ impl DirectoryDiff {
         scope: ConflictScope,
     ) -> Transaction<'a> {
         let modified = |key: &Key| view.root().descendant(key).map_or(Index::default(), Node::modified);
-        if transaction.store().engine().knows_version(VERSION_WITH_UNCHANGED) {
+        if transaction.store().engine().all_members_support(VERSION_WITH_UNCHANGED) {
             transaction = transaction.check_unchanged(dir, view);
         } else {
             let kept: &[Key] = if scope == ConflictScope::AllKeys { &self.kept } else { &[] };

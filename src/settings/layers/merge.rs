@@ -9,7 +9,7 @@ use super::stack::{LayerValues, Stack, StackNodes, path_of};
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
-use crate::engine::Refusal;
+use crate::engine::KeyRefusal;
 use crate::settings::convert::content::Content;
 use crate::settings::convert::de::Deserialized;
 use crate::settings::convert::read_error::ReadError;
@@ -27,7 +27,7 @@ pub(crate) struct MergedLayers {
     stack: Stack,
     nodes: StackNodes,
     /// Set if the layers cannot be merged without the risk of mixing two variants of an enum.
-    conflict: Option<Refusal>,
+    conflict: Option<KeyRefusal>,
 }
 
 impl MergedLayers {
@@ -66,15 +66,15 @@ impl MergedLayers {
 
     /// Deserializes the settings, without running the application's checks. An error names the layer at
     /// fault, except for the store.
-    pub(crate) fn read(&self) -> Result<Deserialized<AnyValue>, Refusal> {
-        if let Some(Refusal { key, reason }) = &self.conflict {
-            return Err(Refusal { key: key.clone(), reason: reason.clone() });
+    pub(crate) fn read(&self) -> Result<Deserialized<AnyValue>, KeyRefusal> {
+        if let Some(KeyRefusal { key, reason }) = &self.conflict {
+            return Err(KeyRefusal { key: key.clone(), reason: reason.clone() });
         }
         self.settings_type.read(self.layers()).map_err(|ReadError { key, reason, .. }| {
             let key = key.unwrap_or_else(|| self.stored.key().clone());
             match self.source_of_error(&key) {
-                Some(source) => Refusal { key, reason: format!("{reason} ({source})") },
-                None => Refusal { key, reason },
+                Some(source) => KeyRefusal { key, reason: format!("{reason} ({source})") },
+                None => KeyRefusal { key, reason },
             }
         })
     }

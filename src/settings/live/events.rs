@@ -3,7 +3,7 @@
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::settings::Problem;
-use crate::settings::edit::first_values::WHOLE;
+use crate::settings::edit::first_values::WHOLE_VALUE_PATH;
 use crate::settings::reports::keys::KeyReport;
 
 /// Logs that the values which `directory` had at `index` are active now.
@@ -13,7 +13,7 @@ pub(super) fn applied(directory: &Key, index: Index) {
 
 /// Logs that this process has written first values for the fields at these `paths`.
 pub(super) fn first_values(directory: &Key, paths: &[String]) {
-    let fields: Vec<_> = paths.iter().map(String::as_str).filter(|path| *path != WHOLE).collect();
+    let fields: Vec<_> = paths.iter().map(String::as_str).filter(|path| *path != WHOLE_VALUE_PATH).collect();
     tracing::info!(
         target: "spinney::settings",
         directory = directory.as_str(),

@@ -11,7 +11,7 @@ use super::value::{self, AnyValue, CheckedValue, ValueInfo, ValueSlot, ValueVers
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::engine::Refusal;
+use crate::engine::KeyRefusal;
 use crate::settings::Problem;
 use crate::settings::convert::de::Deserialized;
 use crate::settings::edit::first_values::FirstValues;
@@ -84,7 +84,7 @@ impl SettingsReader {
     /// Deserializes and validates the directory `stored`, which the store had at `index`, with the first
     /// values that are due.
     pub(crate) fn read_stored(&self, stored: Node, index: Index) -> Result<CheckedValue, Problem> {
-        let completed = self.with_first_values(&stored).map_err(|Refusal { key, reason }| Problem {
+        let completed = self.with_first_values(&stored).map_err(|KeyRefusal { key, reason }| Problem {
             key,
             index,
             reason,
@@ -99,7 +99,7 @@ impl SettingsReader {
         let merged = self.merge(&node);
         let problem = |key: &Key, reason| Problem { key: key.clone(), index, reason };
         let Deserialized { value, unknown, plain, secrets } =
-            merged.read().map_err(|Refusal { key, reason }| problem(&key, reason))?;
+            merged.read().map_err(|KeyRefusal { key, reason }| problem(&key, reason))?;
 
         for check in &self.checks {
             match catch_unwind(AssertUnwindSafe(|| check(&value))) {

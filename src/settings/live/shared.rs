@@ -332,7 +332,7 @@ impl SharedSettings {
             mirror.remember_settings(CachedSettings {
                 directory: self.dir.clone(),
                 number: self.record_key.number,
-                standing: SettingsProgress {
+                progress: SettingsProgress {
                     active: progress.active_until,
                     problem: progress.problem.clone(),
                 },

@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::fleet::high_water_mark::MARKS;
+use super::fleet::high_water_mark::HIGH_WATER_MARKS_DIR;
 use super::fleet::history::{DirectoryEdit, DirectoryHistory};
 use super::fleet::{Fleet, Liveness};
 use super::keys::key_and_ancestors;
 use super::mirror_reporter;
-use super::record::RECORDS;
+use super::record::RECORDS_DIR;
 use super::verdict::{RefusalReason, Verdict};
 use crate::base::collections::sort;
 use crate::base::model::edit::Edit;
@@ -21,7 +21,7 @@ use crate::state::watch::Watch;
 use crate::store::{Store, View};
 
 /// The replicas that a verdict counts: all that are not known to have stopped.
-const COUNTED: &[Liveness] = &[Liveness::Running, Liveness::Unknown];
+const COUNTED_LIVENESS: &[Liveness] = &[Liveness::Running, Liveness::Unknown];
 
 /// Reports whether the replicas have applied or refused a client's edit. Returns one verdict for each
 /// settings directory at, above or below `key` that the edit changed.
@@ -51,7 +51,7 @@ pub(crate) fn verdicts_with(
     index: Index,
     read_fleet: impl Fn(&Key) -> Fleet,
 ) -> Vec<Verdict> {
-    let directories = directories_near(store, key);
+    let directories = overlapping_directories(store, key);
     if directories.is_empty() {
         return Vec::new();
     }
@@ -76,7 +76,7 @@ pub(crate) fn verdicts_with(
         verdict.last_good = verdict.last_good.and_then(|active| restorable_index(store, &dir, active));
         add_warnings(&mut verdict, written.edits_in(&history), &Overview::read(store, &dir), &store.view());
 
-        let mut guards = fleet.groups_that_are(COUNTED).filter(|group| group.has_guard);
+        let mut guards = fleet.groups_that_are(COUNTED_LIVENESS).filter(|group| group.has_guard);
         a_guard_may_accept |= fleet.is_inexact || guards.any(|group| group.progress.active >= verdict.index);
         verdicts.push(verdict);
     }
@@ -189,7 +189,7 @@ fn judge(dir: &Key, written: &ClientEdit, fleet: &Fleet, history: &DirectoryHist
 
     let mut reasons = BTreeMap::new();
     let mut a_guard_refuses = false;
-    for group in fleet.groups_that_are(COUNTED) {
+    for group in fleet.groups_that_are(COUNTED_LIVENESS) {
         let progress = &group.progress;
         if progress.active >= index {
             verdict.applied += group.count;
@@ -272,9 +272,9 @@ fn add_warnings(verdict: &mut Verdict, edits: &[DirectoryEdit], overview: &Overv
 
 /// Returns the directories of settings at, above and below `key`, sorted, including those whose replicas have
 /// stopped.
-pub(crate) fn directories_near(store: &Store, key: &Key) -> Vec<Key> {
+pub(crate) fn overlapping_directories(store: &Store, key: &Key) -> Vec<Key> {
     let mut directories = mirror_reporter::pending_directories(store);
-    for parent in [RECORDS, MARKS] {
+    for parent in [RECORDS_DIR, HIGH_WATER_MARKS_DIR] {
         let Ok(parent) = store.get(parent) else { continue };
         directories.extend(parent.children().filter_map(|node| Key::parse(&names::decode(node.name())).ok()));
     }
@@ -284,7 +284,7 @@ pub(crate) fn directories_near(store: &Store, key: &Key) -> Vec<Key> {
 /// Returns a watch that gets an event whenever a member publishes which settings it or its mirrors have
 /// applied or refused.
 pub(crate) fn watch_reports(store: &Store) -> Result<Watch, Error> {
-    store.watch(RECORDS).recursive().start()
+    store.watch(RECORDS_DIR).recursive().start()
 }
 
 /// How many running replicas in the whole cluster follow settings. A replica is counted once for each
@@ -298,7 +298,7 @@ pub(crate) struct ReplicaCounts {
 
 pub(crate) fn replica_counts(store: &Store) -> ReplicaCounts {
     let mut counts = ReplicaCounts::default();
-    for directory in directories_near(store, &Key::root()) {
+    for directory in overlapping_directories(store, &Key::root()) {
         for group in Fleet::read(store, &directory, None).groups_that_are(&[Liveness::Running]) {
             counts.following += group.count;
             if group.progress.problem.is_some() {

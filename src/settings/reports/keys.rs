@@ -50,7 +50,7 @@ pub(crate) const FIRST_VALUE: &str = "first-value";
 
 /// The prefix of an [encoded](LocalKey::encode) local key, which distinguishes it from a stored key. No such
 /// directory exists in the store.
-const REPORTED_BELOW: &str = "/_spinney/unknown";
+const LOCAL_KEY_PREFIX: &str = "/_spinney/unknown";
 
 /// Stands for a settings file in an encoded local key. It cannot collide with the name of a variable, which
 /// always contains `_`.
@@ -426,12 +426,12 @@ impl LocalKey {
     /// pseudo-keys, because the store does not contain them.
     fn encode(&self) -> Option<Key> {
         let source = names::encode(self.variable.as_deref().unwrap_or(FILE));
-        Key::parse(&format!("{REPORTED_BELOW}/{source}{}", self.key)).ok()
+        Key::parse(&format!("{LOCAL_KEY_PREFIX}/{source}{}", self.key)).ok()
     }
 
     /// The inverse of [`LocalKey::encode`]. Returns `None` for a key that is not such a pseudo-key.
     fn decode(encoded: &Key) -> Option<Self> {
-        let (source, path) = key::below(encoded, REPORTED_BELOW)?.split_once('/')?;
+        let (source, path) = key::below(encoded, LOCAL_KEY_PREFIX)?.split_once('/')?;
         let variable = if source == FILE { None } else { Some(names::decode(source).into_owned()) };
         Some(Self { key: Key::root().join(path).ok()?, variable })
     }

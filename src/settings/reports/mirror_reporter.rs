@@ -493,7 +493,7 @@ fn keep_secrets(store: &Store, dir: &Key, key: &str, summary: &MirrorSummary) {
         all.extend(KeyReport::secrets(keys));
     }
 
-    let directories = store.get(record::RECORDS).map_or(0, |records| records.children().count());
+    let directories = store.get(record::RECORDS_DIR).map_or(0, |records| records.children().count());
     if all != kept
         && directories <= DIRECTORIES_MAX
         && store.get(dir).is_ok()

@@ -13,7 +13,7 @@ use {
 #[cfg(feature = "http")]
 use {
     crate::base::model::key::Key, crate::base::model::settings_fallback::SavedState,
-    crate::engine::mirror::protocol::Reply,
+    crate::engine::mirror::protocol::CallOutput,
 };
 
 /// Runs on a member, and handles a mirror's request for the status of all replicas that follow `dir`.
@@ -27,13 +27,13 @@ pub(crate) fn member_states(store: &Store, dir: &Key) -> Vec<MemberSettingsState
 }
 
 /// Runs on a member, and handles a starting mirror's request for the earlier state `saved` of `dir`. The
-/// response has the content, or is `Reply::Done` if the directory did not exist then. Fails with
+/// response has the content, or is `CallOutput::Done` if the directory did not exist then. Fails with
 /// [`Error::HistoryGone`] if the state is no longer stored.
 #[cfg(feature = "http")]
-pub(crate) fn saved_state(store: &Store, dir: &Key, saved: &SavedState) -> Result<Reply, Error> {
+pub(crate) fn saved_state(store: &Store, dir: &Key, saved: &SavedState) -> Result<CallOutput, Error> {
     match crate::settings::live::start::on_member::load_saved(store, dir, saved) {
-        Some(content) if crate::settings::live::directory::is_missing(&content) => Ok(Reply::Done),
-        Some(content) => Ok(Reply::Node(content)),
+        Some(content) if crate::settings::live::directory::is_missing(&content) => Ok(CallOutput::Done),
+        Some(content) => Ok(CallOutput::Node(content)),
         None => Err(Error::HistoryGone { oldest: store.index() }),
     }
 }

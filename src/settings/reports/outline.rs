@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{ANY, KeyReport};
-use super::record::{RECORDS, StoredRecord};
+use super::record::{RECORDS_DIR, StoredRecord};
 use super::summary::MirrorSummary;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
@@ -26,7 +26,7 @@ pub(crate) struct Outline {
 impl Outline {
     pub(crate) fn read(view: &View, key: &str) -> Self {
         let mut outline = Self::default();
-        for records in view.list(RECORDS).unwrap_or_default() {
+        for records in view.list(RECORDS_DIR).unwrap_or_default() {
             let Ok(dir) = Key::parse(&names::decode(records.name())) else { continue };
             if Self::are_nested(&dir, key) {
                 outline.directories.push(dir);

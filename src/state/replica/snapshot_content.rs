@@ -36,7 +36,8 @@ use crate::consensus::wal::{
 };
 use crate::state::revisions::{RevisionEvents, decode_revisions, revision_items};
 use crate::state::tree::{
-    EditLimits, EditLog, GraceImage, ImageError, Loader, NodeImages, Tree, decode_changes, encode_change, v3,
+    EditLimits, EditLog, GraceImage, Loader, NodeImages, Tree, TreeDecodeError, decode_changes,
+    encode_change, v3,
 };
 
 // The first byte of each part of a snapshot says what the part contains.
@@ -294,29 +295,29 @@ fn open_with<R: Read, T>(
 /// Reads the output of [`SnapshotContent::write`] for a tree at `index`. The nodes are passed to `loader`, so
 /// the returned snapshot contains everything except the tree.
 ///
-/// Fails if `reader` fails. Invalid content gives [`io::ErrorKind::InvalidData`] with an [`ImageError`].
+/// Fails if `reader` fails. Invalid content gives [`io::ErrorKind::InvalidData`] with an [`TreeDecodeError`].
 fn read(
     reader: &mut impl Read,
     loader: &mut Loader,
     index: Index,
 ) -> io::Result<(LoadedSnapshot, TreeBlocks)> {
-    let invalid = |error: ImageError| io::Error::new(io::ErrorKind::InvalidData, error);
+    let invalid = |error: TreeDecodeError| io::Error::new(io::ErrorKind::InvalidData, error);
     let mut loaded = LoadedSnapshot::default();
     let mut part = Vec::new();
     let mut events = Vec::new();
     while read_part(reader, &mut part)? {
         let taken = match part.split_first() {
             Some((&CHANGES, changes)) => {
-                decode_changes(changes, &mut loaded.history).map_err(ImageError::Decode)
+                decode_changes(changes, &mut loaded.history).map_err(TreeDecodeError::Decode)
             }
             Some((&REVISIONS, items)) => {
-                decode_revisions(items, &mut events, &mut loaded.revisions).map_err(ImageError::Decode)
+                decode_revisions(items, &mut events, &mut loaded.revisions).map_err(TreeDecodeError::Decode)
             }
             Some((&NODES, nodes)) => loader.chunk(nodes),
             Some((&APPLIED_PROPOSALS, bytes)) => codec::decode(bytes)
                 .map(|applied_proposals| loaded.applied_proposals = applied_proposals)
-                .map_err(ImageError::Decode),
-            _ => Err(ImageError::Unknown),
+                .map_err(TreeDecodeError::Decode),
+            _ => Err(TreeDecodeError::Unknown),
         };
         taken.map_err(invalid)?;
     }
@@ -330,14 +331,14 @@ fn read(
         None => EditLog::new(EditLimits::default(), index),
     };
     if let Some(bytes) = join_blocks(&blocks, TERMS_KEY) {
-        loaded.terms = codec::decode(&bytes).map_err(ImageError::Decode).map_err(invalid)?;
+        loaded.terms = codec::decode(&bytes).map_err(TreeDecodeError::Decode).map_err(invalid)?;
     }
     let lineage = match join_blocks(&blocks, LINEAGE_KEY) {
-        Some(bytes) => codec::decode(&bytes).map_err(ImageError::Decode).map_err(invalid)?,
+        Some(bytes) => codec::decode(&bytes).map_err(TreeDecodeError::Decode).map_err(invalid)?,
         None => Lineage::default(),
     };
     let grace = match join_blocks(&blocks, GRACE_KEY) {
-        Some(bytes) => Some(codec::decode(&bytes).map_err(ImageError::Decode).map_err(invalid)?),
+        Some(bytes) => Some(codec::decode(&bytes).map_err(TreeDecodeError::Decode).map_err(invalid)?),
         None => None,
     };
     Ok((loaded, TreeBlocks { lineage, grace }))

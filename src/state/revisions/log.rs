@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::HistoryError;
 use super::event::{self, RevisionEvents};
 use super::keys_at::Bookmarks;
-use crate::base::model::event::{Effect, PREFETCHED};
+use crate::base::model::event::{Effect, PREFETCH_BATCH_SIZE};
 use crate::base::node::Node;
 use crate::state::tree::v3::Revision;
 use crate::state::watch::HistoryLimits;
@@ -76,7 +76,7 @@ impl RevisionLog {
             && let Some(oldest) = self.revisions.pop_front()
         {
             self.weight -= self.weight_of(&oldest);
-            if oldest.number % PREFETCHED as Revision == 0 {
+            if oldest.number % PREFETCH_BATCH_SIZE as Revision == 0 {
                 self.prefetch_oldest();
             }
         }
@@ -121,7 +121,7 @@ impl RevisionLog {
     /// Loads the nodes that will be dropped next into the CPU cache. Loading them together is faster than
     /// taking one cache miss for each.
     fn prefetch_oldest(&self) {
-        for revision in self.revisions.iter().take(PREFETCHED) {
+        for revision in self.revisions.iter().take(PREFETCH_BATCH_SIZE) {
             if let Some(event) = revision.events().first() {
                 event.file.iter().chain(&event.previous).for_each(Node::prefetch);
             }

@@ -30,10 +30,10 @@ use std::sync::Arc;
 use serde::Deserialize;
 
 use super::nodes::Nodes;
-use super::{ImageError, Loader, NodeImages, decode_changes, encode_change};
+use super::{Loader, NodeImages, TreeDecodeError, decode_changes, encode_change};
 use crate::base::model::codec::{self, Slice};
 use crate::base::model::edit::{Attribution, Author, Edit};
-use crate::base::model::event::{Action, Change, Effect, PREFETCHED};
+use crate::base::model::event::{Action, Change, Effect, PREFETCH_BATCH_SIZE};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
@@ -51,7 +51,7 @@ pub struct EditLimits {
 
 impl EditLimits {
     /// Limits that keep all edits.
-    pub const NONE: Self = Self { edits: usize::MAX, bytes: usize::MAX };
+    pub const UNLIMITED: Self = Self { edits: usize::MAX, bytes: usize::MAX };
 }
 
 impl Default for EditLimits {
@@ -175,8 +175,8 @@ impl EditLog {
 
             // Now and then, load the records that will be dropped next into the CPU cache, so that their
             // cache misses overlap.
-            if dropped.index.get().is_multiple_of(PREFETCHED as u64) {
-                for record in self.records.iter().take(PREFETCHED) {
+            if dropped.index.get().is_multiple_of(PREFETCH_BATCH_SIZE as u64) {
+                for record in self.records.iter().take(PREFETCH_BATCH_SIZE) {
                     record.first.change.prefetch();
                 }
             }
@@ -267,24 +267,24 @@ impl EditLog {
     ///
     /// # Errors
     ///
-    /// [`ImageError`] if the bytes are invalid, or if the indexes of the changes are not ascending or exceed
+    /// [`TreeDecodeError`] if the bytes are invalid, or if the indexes of the changes are not ascending or exceed
     /// `index`.
-    pub fn decode(mut bytes: &[u8], index: Index) -> Result<Self, ImageError> {
+    pub fn decode(mut bytes: &[u8], index: Index) -> Result<Self, TreeDecodeError> {
         let (oldest, was_attributed) = take(&mut bytes)?;
-        let mut log = Self::new(EditLimits::NONE, oldest);
+        let mut log = Self::new(EditLimits::UNLIMITED, oldest);
         let mut last = oldest;
         while !bytes.is_empty() {
             let (attribution, count): (_, u64) = take(&mut bytes)?;
             let effects: Vec<_> = (0..count).map(|_| take_effect(&mut bytes)).collect::<Result<_, _>>()?;
             for next in effects.iter().map(|effect| effect.change.index()) {
                 if next <= last {
-                    return Err(ImageError::Indexes);
+                    return Err(TreeDecodeError::Indexes);
                 }
                 last = next;
             }
             log.push(effects.into_iter(), Arc::new(attribution));
         }
-        if last <= index { Ok(Self { was_attributed, ..log }) } else { Err(ImageError::Indexes) }
+        if last <= index { Ok(Self { was_attributed, ..log }) } else { Err(TreeDecodeError::Indexes) }
     }
 }
 
@@ -330,12 +330,12 @@ fn encode_directory(directory: &Node, bytes: &mut Vec<u8>) {
 }
 
 /// Decodes one change, with the directory that it deleted if any, and advances `bytes` past it.
-fn take_effect(bytes: &mut &[u8]) -> Result<Effect, ImageError> {
+fn take_effect(bytes: &mut &[u8]) -> Result<Effect, TreeDecodeError> {
     let mut changes = Vec::new();
-    decode_changes(take::<Slice<'_>>(bytes)?.0, &mut changes).map_err(ImageError::Decode)?;
-    let change = changes.pop().ok_or(ImageError::Unknown)?;
+    decode_changes(take::<Slice<'_>>(bytes)?.0, &mut changes).map_err(TreeDecodeError::Decode)?;
+    let change = changes.pop().ok_or(TreeDecodeError::Unknown)?;
     if change.key().is_root() || change.prev_node.as_ref().is_some_and(|node| node.key() != change.key()) {
-        return Err(ImageError::Misplaced { name: change.key().to_string() });
+        return Err(TreeDecodeError::Misplaced { name: change.key().to_string() });
     }
 
     // Load the deleted directory from the chunks that precede the first empty chunk.
@@ -348,8 +348,8 @@ fn take_effect(bytes: &mut &[u8]) -> Result<Effect, ImageError> {
 }
 
 /// Decodes the value at the start of `bytes`, and advances `bytes` past it.
-fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, ImageError> {
-    let (value, read) = codec::decode_prefix(bytes).map_err(ImageError::Decode)?;
+fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, TreeDecodeError> {
+    let (value, read) = codec::decode_prefix(bytes).map_err(TreeDecodeError::Decode)?;
     *bytes = &bytes[read..];
     Ok(value)
 }

@@ -44,14 +44,14 @@ const RECONNECT_MS: u64 = 10_000;
 const GRACE_PERIODS_MAX: u8 = 3;
 
 /// Number of checks before the deadline. They are a quarter of the TTL, or of the grace period, apart.
-const CHECKS: u8 = 2;
+const CHECKS_BEFORE_DEADLINE: u8 = 2;
 
 // The constants above decide what a log entry does. Changing one requires a new command in place of
 // `Command::EnableGrace`, because members would otherwise disagree, and old logs would replay differently.
 
 /// What the tree remembers about a registration or v3 lease, in order to extend it after an outage.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Protection {
+pub(super) struct GraceState {
     ttl_ms: u64,
     /// Number of grace periods that the file has received since it was last renewed.
     grace_periods: u8,
@@ -59,7 +59,7 @@ pub(super) struct Protection {
     checks_left: u8,
 }
 
-impl Protection {
+impl GraceState {
     /// Returns the length of the period that ends at the file's deadline: its TTL, or a grace period.
     fn period_ms(self) -> u64 {
         if self.grace_periods == 0 { self.ttl_ms } else { self.ttl_ms.saturating_add(RECONNECT_MS) }
@@ -78,7 +78,7 @@ impl Protection {
 pub(super) struct ProtectedFiles {
     /// False until [`Command::EnableGrace`](super::Command::EnableGrace) has run. No file is protected before.
     pub(super) is_enabled: bool,
-    by_key: HashMap<Key, Protection, RandomState>,
+    by_key: HashMap<Key, GraceState, RandomState>,
 }
 
 impl ProtectedFiles {
@@ -91,7 +91,7 @@ impl ProtectedFiles {
 
 /// The files that get a grace period after an outage, as a snapshot stores them.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct GraceImage(Vec<(Key, Protection)>);
+pub(crate) struct GraceImage(Vec<(Key, GraceState)>);
 
 impl GraceImage {
     /// Returns a copy that is sorted by key, so that a snapshot does not depend on the order of a hash map.
@@ -113,18 +113,18 @@ impl Tree {
         if !self.protected.is_enabled {
             return None;
         }
-        let files = self.protected.by_key.iter().map(|(key, protection)| (key.clone(), *protection));
+        let files = self.protected.by_key.iter().map(|(key, grace)| (key.clone(), *grace));
         Some(GraceImage(files.collect()))
     }
 
     /// Restores the state of grace periods, after the nodes have been loaded from the same snapshot.
     pub(crate) fn load_grace_image(&mut self, image: GraceImage) {
         self.protected.is_enabled = true;
-        for (key, protection) in image.0 {
+        for (key, grace) in image.0 {
             if let Ok(file) = self.get(&key).cloned()
                 && !file.is_dir()
             {
-                self.track_protection(&file, protection);
+                self.track_grace(&file, grace);
             }
         }
     }
@@ -133,36 +133,39 @@ impl Tree {
     /// written it with this TTL.
     pub(super) fn protect(&mut self, file: &Node, ttl_ms: u64) {
         if self.protected.is_enabled {
-            self.nodes.protect(file.clone(), Protection { ttl_ms, grace_periods: 0, checks_left: CHECKS });
+            self.nodes.protect(
+                file.clone(),
+                GraceState { ttl_ms, grace_periods: 0, checks_left: CHECKS_BEFORE_DEADLINE },
+            );
         }
     }
 
     /// Lists `file` as protected, and sets its timer to its next check.
-    pub(super) fn track_protection(&mut self, file: &Node, protection: Protection) {
+    pub(super) fn track_grace(&mut self, file: &Node, grace: GraceState) {
         // A TTL can be so long that it never ends.
         let Some(deadline) = file.deadline() else { return };
-        self.protected.by_key.insert(file.key().clone(), protection);
-        self.timers.set(file.key(), Some(protection.next_timer(deadline)));
+        self.protected.by_key.insert(file.key().clone(), grace);
+        self.timers.set(file.key(), Some(grace.next_timer(deadline)));
     }
 
     /// Handles a node whose timer has fired. Returns false if the node must expire. Returns true if it stays,
     /// because it has received a grace period, or because the timer was only a check.
     pub(super) fn postpone_expiry(&mut self, due: &DueNode, effects: &mut Vec<Effect>) -> bool {
-        let Some(mut protection) = self.protected.by_key.get(&due.key).copied() else { return false };
+        let Some(mut grace) = self.protected.by_key.get(&due.key).copied() else { return false };
         let file = self.get(&due.key).expect("a protected file exists").clone();
 
         let was_unavailable = self.time.since(due.deadline) > TIMER_DELAY_MAX;
-        if was_unavailable && protection.grace_periods < GRACE_PERIODS_MAX {
-            effects.push(self.begin_grace_period(file, protection));
+        if was_unavailable && grace.grace_periods < GRACE_PERIODS_MAX {
+            effects.push(self.begin_grace_period(file, grace));
             return true;
         }
-        if protection.checks_left == 0 {
+        if grace.checks_left == 0 {
             return false;
         }
 
-        protection.checks_left -= 1;
-        self.protected.by_key.insert(due.key.clone(), protection);
-        let next = protection.next_timer(file.deadline().expect("a protected file has a deadline"));
+        grace.checks_left -= 1;
+        self.protected.by_key.insert(due.key.clone(), grace);
+        let next = grace.next_timer(file.deadline().expect("a protected file has a deadline"));
         if next > self.time {
             self.timers.set(&due.key, Some(next));
         } else {
@@ -174,15 +177,15 @@ impl Tree {
 
     /// Moves the deadline of `file` to the end of a grace period that begins now. Like a renewal, the change
     /// takes an index, and watchers get no event.
-    fn begin_grace_period(&mut self, file: Node, mut protection: Protection) -> Effect {
-        protection.grace_periods += 1;
-        protection.checks_left = CHECKS;
+    fn begin_grace_period(&mut self, file: Node, mut grace: GraceState) -> Effect {
+        grace.grace_periods += 1;
+        grace.checks_left = CHECKS_BEFORE_DEADLINE;
 
         // The stored file keeps its `modified` index, because the holder's next renewal is conditional on it.
         let mut extended = file.clone();
-        extended.make_mut().metadata.set_deadline(self.deadline(Some(protection.period_ms())));
+        extended.make_mut().metadata.set_deadline(self.deadline(Some(grace.period_ms())));
         self.nodes.replace(extended.clone());
-        self.nodes.protect(extended.clone(), protection);
+        self.nodes.protect(extended.clone(), grace);
 
         let mut reported = extended;
         reported.make_mut().modified = self.take_index();

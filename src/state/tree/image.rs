@@ -80,7 +80,7 @@ impl<'a> ContentImage<'a> {
 
 /// The reason why a serialised tree cannot be loaded.
 #[derive(Debug)]
-pub enum ImageError {
+pub enum TreeDecodeError {
     /// A node cannot be decoded.
     Decode(DecodeError),
     /// A node's name is invalid, or its depth or name does not fit after the preceding nodes.
@@ -94,7 +94,7 @@ pub enum ImageError {
     Indexes,
 }
 
-impl std::fmt::Display for ImageError {
+impl std::fmt::Display for TreeDecodeError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Decode(error) => write!(f, "a node cannot be decoded: {error}"),
@@ -105,7 +105,7 @@ impl std::fmt::Display for ImageError {
     }
 }
 
-impl std::error::Error for ImageError {}
+impl std::error::Error for TreeDecodeError {}
 
 /// Iterator over the chunks of a serialised tree.
 pub struct NodeImages<'a> {
@@ -196,19 +196,19 @@ impl Loader {
     ///
     /// # Errors
     ///
-    /// [`ImageError`] if the bytes are invalid, or if a node cannot follow the previous ones.
-    pub fn chunk(&mut self, mut bytes: &[u8]) -> Result<(), ImageError> {
+    /// [`TreeDecodeError`] if the bytes are invalid, or if a node cannot follow the previous ones.
+    pub fn chunk(&mut self, mut bytes: &[u8]) -> Result<(), TreeDecodeError> {
         while !bytes.is_empty() {
             let (image, read) =
-                codec::decode_prefix::<PreorderNode<'_>>(bytes).map_err(ImageError::Decode)?;
+                codec::decode_prefix::<PreorderNode<'_>>(bytes).map_err(TreeDecodeError::Decode)?;
             self.add_node(&image)?;
             bytes = &bytes[read..];
         }
         Ok(())
     }
 
-    fn add_node(&mut self, image: &PreorderNode<'_>) -> Result<(), ImageError> {
-        let misplaced = || ImageError::Misplaced { name: image.name.to_owned() };
+    fn add_node(&mut self, image: &PreorderNode<'_>) -> Result<(), TreeDecodeError> {
+        let misplaced = || TreeDecodeError::Misplaced { name: image.name.to_owned() };
         let depth = usize::from(image.depth);
 
         // The root already exists. Its record only supplies the metadata that stores the v3 revision.

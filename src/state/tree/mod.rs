@@ -77,7 +77,7 @@ pub use edit_log::{EditLimits, EditLog, is_edit};
 pub use error::{Mismatch, TreeError};
 pub(crate) use grace::GraceImage;
 pub(crate) use growth::{growth, growth_bound, v3_growth, v3_growth_bound};
-pub use image::{ImageError, Loader, NodeImages};
+pub use image::{Loader, NodeImages, TreeDecodeError};
 pub(crate) use image::{NodeImage, decode_changes, encode_change};
 #[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) use mirror::graft;
@@ -460,7 +460,7 @@ impl Tree {
                     }
                 }
                 NodeChange::DeadlineChanged(key, deadline) => self.timers.set(&key, deadline),
-                NodeChange::Protected(file, protection) => self.track_protection(&file, protection),
+                NodeChange::Protected(file, grace) => self.track_grace(&file, grace),
             }
             budget -= steps;
         }

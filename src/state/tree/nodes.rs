@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use super::grace::Protection;
+use super::grace::GraceState;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::{self, Key};
 use crate::base::model::v3_metadata::V3Metadata;
@@ -32,7 +32,7 @@ pub(super) enum NodeChange {
     /// The deadline of a directory changed. Its children are unchanged.
     DeadlineChanged(Key, Option<Timestamp>),
     /// The file, which was just written, is to get a grace period after an outage.
-    Protected(Node, Protection),
+    Protected(Node, GraceState),
 }
 
 /// The reason why no node was found at a path.
@@ -88,8 +88,8 @@ impl Nodes {
     /// Inserts `node` like [`Nodes::insert`], but calls `make_directory` to create each missing parent
     /// directory.
     pub(super) fn insert_with(&mut self, node: Node, make_directory: impl Fn(Key) -> Node) {
-        let above = key::parent(node.key()).expect("the root is always there");
-        match self.find_mut(above) {
+        let parent_path = key::parent(node.key()).expect("the root is always there");
+        match self.find_mut(parent_path) {
             Some(directory) => children_of(directory).insert(node.clone()),
             None => children_of(self.create_parents(node.key(), make_directory)).insert(node.clone()),
         };
@@ -98,13 +98,13 @@ impl Nodes {
 
     /// Creates the missing directories above `child`, and returns its parent.
     fn create_parents(&mut self, child: &Key, make_directory: impl Fn(Key) -> Node) -> &mut Node {
-        let above = key::parent(child).expect("the root is always there");
+        let parent_path = key::parent(child).expect("the root is always there");
         let mut directory = &mut self.root;
 
         // The keys of the missing directories, deepest first. Each is derived from its child's key, so that
         // long keys share one allocation.
         let mut missing = Vec::new();
-        for (path, name) in key::prefixes(above) {
+        for (path, name) in key::prefixes(parent_path) {
             let children = children_of(directory);
             if children.get(name).is_none() {
                 if missing.is_empty() {
@@ -136,8 +136,8 @@ impl Nodes {
 
     /// Removes the node at `path` and everything below it. The node must exist.
     pub(super) fn remove(&mut self, path: &str) {
-        let above = key::parent(path).expect("the root is never removed");
-        let node = children_of(self.existing_mut(above))
+        let parent_path = key::parent(path).expect("the root is never removed");
+        let node = children_of(self.existing_mut(parent_path))
             .remove(key::name(path))
             .expect("the caller has checked that the node exists");
         self.changes.push_back(NodeChange::Removed { node, children_done: 0 });
@@ -155,8 +155,8 @@ impl Nodes {
 
     /// Records that `file` is to get a grace period after an outage. This is queued like any other change, so
     /// that a rollback discards it.
-    pub(super) fn protect(&mut self, file: Node, protection: Protection) {
-        self.changes.push_back(NodeChange::Protected(file, protection));
+    pub(super) fn protect(&mut self, file: Node, grace: GraceState) {
+        self.changes.push_back(NodeChange::Protected(file, grace));
     }
 
     /// Sets the root's v3 metadata, which stores the revision.

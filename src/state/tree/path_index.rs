@@ -7,7 +7,7 @@ use std::hash::{Hash, Hasher};
 
 use foldhash::fast::RandomState;
 
-use crate::base::model::event::PREFETCHED;
+use crate::base::model::event::PREFETCH_BATCH_SIZE;
 use crate::base::node::Node;
 
 /// A hash set of all files, looked up by path. It shares the nodes with the tree, so it costs one pointer per
@@ -27,10 +27,10 @@ impl PathIndex {
 
         // In a large table, each insertion misses the CPU cache. These misses overlap only if no atomic
         // operation comes between them, so clone a group of nodes first, and then insert the whole group.
-        let mut group = Vec::with_capacity(PREFETCHED);
+        let mut group = Vec::with_capacity(PREFETCH_BATCH_SIZE);
         for file in root.descendants_with_hidden().filter(|node| !node.is_dir()) {
             group.push(NodeByKey(file.clone()));
-            if group.len() == PREFETCHED {
+            if group.len() == PREFETCH_BATCH_SIZE {
                 index.extend(group.drain(..));
             }
         }

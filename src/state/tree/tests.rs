@@ -219,7 +219,7 @@ fn directory(depth: u16, name: &str) -> WrittenNode<'_> {
     (depth, name, 1, 1, None, None)
 }
 
-fn load(nodes: &[WrittenNode<'_>]) -> Result<Tree, ImageError> {
+fn load(nodes: &[WrittenNode<'_>]) -> Result<Tree, TreeDecodeError> {
     let mut loader = Loader::new();
     let chunk: Vec<u8> = nodes.iter().flat_map(codec::encode).collect();
     loader.chunk(&chunk)?;
@@ -237,7 +237,7 @@ fn a_serialised_tree_is_loaded() {
 fn an_image_may_be_as_deep_as_a_key() {
     let nested: Vec<_> = (1..).take(KEY_PARTS_MAX + 1).map(|depth| directory(depth, "d")).collect();
     assert!(load(&nested[..KEY_PARTS_MAX]).is_ok());
-    assert!(matches!(load(&nested), Err(ImageError::Misplaced { .. })));
+    assert!(matches!(load(&nested), Err(TreeDecodeError::Misplaced { .. })));
 }
 
 #[test]
@@ -258,9 +258,9 @@ fn an_invalid_image_is_refused() {
         &[file(1, "nul\0")],
     ];
     for nodes in misplaced {
-        assert!(matches!(load(nodes), Err(ImageError::Misplaced { .. })), "{nodes:?}");
+        assert!(matches!(load(nodes), Err(TreeDecodeError::Misplaced { .. })), "{nodes:?}");
     }
     let mut loader = Loader::new();
     let whole = codec::encode(&file(1, "a"));
-    assert!(matches!(loader.chunk(&whole[..whole.len() - 1]), Err(ImageError::Decode(_))));
+    assert!(matches!(loader.chunk(&whole[..whole.len() - 1]), Err(TreeDecodeError::Decode(_))));
 }

@@ -93,7 +93,7 @@ pub fn undo_edits(root: Node, edits: &[Effect], key: &Key, index: Index) -> Resu
 fn remove_created(nodes: &mut Nodes, key: &Key, index: Index) {
     let is_created =
         |path: &&str| path.len() > 1 && find(nodes.root(), path).is_ok_and(|node| node.created() == index);
-    let above = std::iter::successors(key::parent(key), |path| key::parent(path));
-    let topmost_created = above.take_while(is_created).last().map(str::to_owned);
+    let ancestors = std::iter::successors(key::parent(key), |path| key::parent(path));
+    let topmost_created = ancestors.take_while(is_created).last().map(str::to_owned);
     nodes.remove(topmost_created.as_deref().unwrap_or(key));
 }

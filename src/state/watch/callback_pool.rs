@@ -19,7 +19,7 @@ use crate::base::os::threads::spawn;
 const IDLE_THREADS_KEPT: usize = 2;
 
 /// Further threads exit after they have been idle for this long.
-const LINGER: Duration = Duration::from_secs(1);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The work of one subscription. It is queued whenever it has events, and never runs on two threads at once.
 pub(super) trait PoolTask: Send + Sync {
@@ -131,7 +131,7 @@ impl CallbackPool {
             } else if has_lingered {
                 return None;
             } else {
-                has_lingered = self.lingering.wait_for(state, LINGER).timed_out();
+                has_lingered = self.lingering.wait_for(state, IDLE_TIMEOUT).timed_out();
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::base::model::event::{Change, Effect, PREFETCHED};
+use crate::base::model::event::{Change, Effect, PREFETCH_BATCH_SIZE};
 use crate::base::model::ids::Index;
 use crate::base::node::Node;
 use crate::base::options::{HISTORY, HISTORY_BYTES};
@@ -182,8 +182,8 @@ impl History {
 
             // Load the changes that will be dropped next into the CPU cache together, which is faster than
             // one cache miss for each.
-            if self.first.get().is_multiple_of(PREFETCHED as u64) {
-                self.changes.iter().take(PREFETCHED).for_each(Change::prefetch);
+            if self.first.get().is_multiple_of(PREFETCH_BATCH_SIZE as u64) {
+                self.changes.iter().take(PREFETCH_BATCH_SIZE).for_each(Change::prefetch);
             }
         }
 

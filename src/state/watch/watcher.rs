@@ -14,7 +14,7 @@ use crate::base::model::ids::Index;
 
 /// Maximum number of changes that are read from the history without releasing the hub's lock. A history of
 /// the default size is read in one go, and a longer one in parts, so that writers do not wait long.
-const SCAN_MAX: usize = 1_024;
+const SCANNED_CHANGES_MAX: usize = 1_024;
 
 /// Id of a watcher. It is unique within a hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +48,7 @@ pub(super) enum CatchUpProgress {
     Live,
     /// The watcher's channel is full.
     Full,
-    /// Reading stopped after [`SCAN_MAX`] changes, and more remain.
+    /// Reading stopped after [`SCANNED_CHANGES_MAX`] changes, and more remain.
     More,
     /// The history has already dropped the changes `next..kept_from`. The watcher needs a `Resync`, and its
     /// channel has space for one.
@@ -103,7 +103,7 @@ impl Watcher {
         }
 
         let mut scanned = 0;
-        for change in history.from(self.next).take(SCAN_MAX) {
+        for change in history.from(self.next).take(SCANNED_CHANGES_MAX) {
             scanned += 1;
             let index = change.index();
             self.next = index;
@@ -112,7 +112,7 @@ impl Watcher {
             }
             self.next = index.next();
         }
-        if scanned == SCAN_MAX && self.next <= history.last_index() {
+        if scanned == SCANNED_CHANGES_MAX && self.next <= history.last_index() {
             return CatchUpProgress::More;
         }
 

@@ -7,7 +7,7 @@ use foldhash::fast::RandomState;
 
 use super::filter::{Filter, is_hidden, removes_directory};
 use super::watcher::{Watcher, WatcherId};
-use crate::base::model::event::{Change, PREFETCHED};
+use crate::base::model::event::{Change, PREFETCH_BATCH_SIZE};
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 
@@ -164,8 +164,8 @@ impl WatcherIndex {
 /// mostly waits for memory. A long list is therefore loaded in groups, so that those waits overlap.
 fn visit_list(list: &mut VecDeque<Watcher>, visitor: &mut impl FnMut(&mut Watcher)) {
     let (front, back) = list.as_mut_slices();
-    for group in front.chunks_mut(PREFETCHED).chain(back.chunks_mut(PREFETCHED)) {
-        if group.len() == PREFETCHED {
+    for group in front.chunks_mut(PREFETCH_BATCH_SIZE).chain(back.chunks_mut(PREFETCH_BATCH_SIZE)) {
+        if group.len() == PREFETCH_BATCH_SIZE {
             group.iter().for_each(Watcher::prefetch);
         }
         for watcher in group {

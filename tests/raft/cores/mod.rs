@@ -487,7 +487,7 @@ impl Cluster {
         let Some(raft) = &machine.raft else { return LogIndex::default() };
         let snapshot = Snapshot {
             last: raft.applied(),
-            membership: raft.applied_membership().clone(),
+            membership: raft.committed_membership().clone(),
             time: raft.log_time(Timestamp::default()),
             tree: machine.tree.clone(),
             applied_proposals: machine.applied_proposals.clone(),

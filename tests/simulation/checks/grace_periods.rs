@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use spinney::internals::tree::Effect;
-use spinney::internals::tree::v3::LEASES;
+use spinney::internals::tree::v3::LEASES_DIR;
 use spinney::{Change, Key, Timestamp};
 
 use crate::world::workload::SERVICES;
@@ -111,7 +111,7 @@ impl GracePeriodChecker {
     fn note_write(&mut self, now: u64, change: &Change) {
         let key = change.key();
         self.holders.remove(key);
-        let is_kept_alive = key.starts_with(LEASES) || (key.starts_with(SERVICES) && change.refresh);
+        let is_kept_alive = key.starts_with(LEASES_DIR) || (key.starts_with(SERVICES) && change.refresh);
         if self.is_enabled
             && is_kept_alive
             && let Some(deadline) = change.node.deadline().map(Timestamp::get)

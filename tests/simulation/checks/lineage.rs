@@ -27,7 +27,7 @@ impl World {
     /// Notes the removals that a step has committed. They count even if the process dies in that step.
     pub(crate) fn note_removals(&mut self, at: usize) {
         let process = self.machines[at].process.as_mut().unwrap();
-        if let Some(members) = process.replica(|it| it.raft().applied_membership().members().collect()) {
+        if let Some(members) = process.replica(|it| it.raft().committed_membership().members().collect()) {
             let before = std::mem::replace(&mut process.members, members);
             self.oracle.removed.extend(before.iter().filter(|member| !process.members.contains(member)));
         }

@@ -13,7 +13,7 @@ pub(super) const SLOTS_MAX: usize = 64;
 
 /// A leaf's capacity grows and shrinks by this many slots at a time. A search also scans the slots in groups
 /// of this size.
-const STEP: usize = 8;
+const CAPACITY_STEP: usize = 8;
 
 /// A leaf page of the B+-tree. It stores children, sorted by name.
 #[derive(Clone)]
@@ -35,7 +35,7 @@ pub(super) struct LeafSlot<T> {
 impl<T: Named> Leaf<T> {
     /// Creates a leaf from sorted children.
     pub(super) fn new(children: impl Iterator<Item = T>) -> Self {
-        let mut slots = Vec::with_capacity(STEP);
+        let mut slots = Vec::with_capacity(CAPACITY_STEP);
         slots.extend(children.map(|child| LeafSlot { prefix: prefix(child.name().as_bytes(), 0), child }));
         let mut leaf = Self { skip: 0, slots };
         leaf.update_skip();
@@ -73,8 +73,9 @@ impl<T: Named> Leaf<T> {
     /// binary search depends on the previous one.
     fn lower_bound(&self, prefix: u64) -> usize {
         let is_before = |slot: &&LeafSlot<T>| slot.prefix < prefix;
-        let begin = self.slots.iter().step_by(STEP).skip(1).filter(is_before).count() * STEP;
-        begin + self.slots[begin..].iter().take(STEP).filter(is_before).count()
+        let begin =
+            self.slots.iter().step_by(CAPACITY_STEP).skip(1).filter(is_before).count() * CAPACITY_STEP;
+        begin + self.slots[begin..].iter().take(CAPACITY_STEP).filter(is_before).count()
     }
 
     pub(super) fn get(&self, name: &[u8]) -> Option<&T> {
@@ -88,8 +89,8 @@ impl<T: Named> Leaf<T> {
     pub(super) fn remove(&mut self, name: &[u8]) -> Option<T> {
         let position = self.find(name)?;
         let removed = self.slots.remove(position);
-        if self.slots.capacity() - self.slots.len() > 2 * STEP {
-            self.slots.shrink_to(self.slots.len() + STEP);
+        if self.slots.capacity() - self.slots.len() > 2 * CAPACITY_STEP {
+            self.slots.shrink_to(self.slots.len() + CAPACITY_STEP);
         }
         Some(removed.child)
     }
@@ -106,7 +107,7 @@ impl<T: Named> Leaf<T> {
     /// share.
     fn put(&mut self, position: usize, child: T) {
         if self.slots.len() == self.slots.capacity() {
-            self.slots.reserve_exact(STEP);
+            self.slots.reserve_exact(CAPACITY_STEP);
         }
         let prefix = prefix(child.name().as_bytes(), self.skip);
         self.slots.insert(position, LeafSlot { prefix, child });
@@ -177,7 +178,7 @@ impl<T: Named + Clone> Leaf<T> {
     fn split_for(&mut self, position: usize, child: T, hint: InsertHint) -> Branch<T> {
         let middle = split_point(position, self.slots.len(), hint);
         let mut right = Self { skip: self.skip, slots: self.slots.split_off(middle) };
-        self.slots.shrink_to(middle.next_multiple_of(STEP));
+        self.slots.shrink_to(middle.next_multiple_of(CAPACITY_STEP));
         if position < middle {
             self.put(position, child);
         } else {

@@ -7,7 +7,7 @@ use super::{ApplyError, ImportStep, Precondition, StoredNode, StoredSubtree, che
 use crate::base::node::Node;
 use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::transfer::reject_etcd_directory;
-use crate::compat::key_encoding::{self, ROLES, USERS};
+use crate::compat::key_encoding::{self, ROLES_DIR, USERS_DIR};
 use crate::consensus::wal::WalError;
 use crate::error::Error;
 use crate::store::{Put as PutBuilder, Store, Transaction};
@@ -102,7 +102,7 @@ pub(super) fn read(
 
 /// Returns the names of all users, followed by the names of all roles.
 pub(super) fn users_and_roles(store: &Store) -> [Vec<String>; 2] {
-    [USERS, ROLES].map(|directory| names_in(store, directory))
+    [USERS_DIR, ROLES_DIR].map(|directory| names_in(store, directory))
 }
 
 /// Applies the changes atomically, raises the store's index to `index` if one is given, and returns the

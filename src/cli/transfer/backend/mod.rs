@@ -216,8 +216,8 @@ fn checks(steps: &[ImportStep]) -> impl Iterator<Item = (&str, Option<u64>)> {
     // path or one of its ancestors, the old node still exists at that point, so the new key gets no
     // precondition.
     let is_replaced = move |key: &str| {
-        let above = key.match_indices('/').map(|(position, _)| &key[..position]);
-        above.chain([key]).any(|above| removed.contains(above))
+        let ancestors = key.match_indices('/').map(|(position, _)| &key[..position]);
+        ancestors.chain([key]).any(|path| removed.contains(path))
     };
 
     steps.iter().filter_map(move |step| match step.precondition {

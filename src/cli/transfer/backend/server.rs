@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::{ApplyError, ImportStep, Precondition, StoredSubtree, checks, value_too_large};
 use crate::cli::client::{
-    ClientError, ClusterClient, ConnectionFault, GetRequest, KeysResponse, PrevExist, PutRequest, Refusal,
+    ClientError, ClusterClient, ConnectionFault, ErrorBody, GetRequest, KeysResponse, PrevExist, PutRequest,
     RemoveRequest, Request,
 };
 use crate::cli::context::CommandContext;
@@ -30,7 +30,7 @@ impl Server<'_> {
                 Ok(StoredSubtree { node: Some(node.into()), index, has_hidden })
             }
             // Code 100 is etcd's "Key not found".
-            Err(ClientError::Refused(Refusal { code: 100, index, .. })) => {
+            Err(ClientError::Refused(ErrorBody { code: 100, index, .. })) => {
                 Ok(StoredSubtree { node: None, index, has_hidden: false })
             }
             Err(error) => Err(timeout_hint(&error)),
@@ -61,7 +61,7 @@ impl Server<'_> {
             // Besides success, accept the responses that mean that no dry run is possible. 401: the user may
             // only read, which is enough for --dry-run. 400: an older Spinney does not know the field
             // `dry_run`. 404 and 405: etcd does not have this route.
-            (200 | 401, _) | (400, Ok(Refusal { code: 210, .. })) | (404 | 405, Err(_)) => Ok(()),
+            (200 | 401, _) | (400, Ok(ErrorBody { code: 210, .. })) | (404 | 405, Err(_)) => Ok(()),
             (status, body) => Err(classify_response(status, body.ok(), steps)),
         }
     }
@@ -252,7 +252,7 @@ fn transact(
         (200, _) => Ok(response.index.unwrap_or_default()),
         // Either the server is an older Spinney that does not know the field `index`, or another member of
         // its cluster is too old to raise its index.
-        (400 | 409, Ok(Refusal { code: 210 | 300, .. })) if index.is_some() => Err(ApplyError::FixedIndex),
+        (400 | 409, Ok(ErrorBody { code: 210 | 300, .. })) if index.is_some() => Err(ApplyError::FixedIndex),
         (401, Ok(refusal)) if index.is_some() => Err(ApplyError::Failed(CommandFailure::with_code(
             format_args!(
                 "{}\nThe file comes from a store with a higher index. Raising the index needs write permission for all keys.",
@@ -268,7 +268,7 @@ fn transact(
 
 /// Classifies the HTTP response to a failed transaction. `refusal` is the parsed body, or `None` if the body
 /// is not an error in etcd's format.
-fn classify_response(status: u16, refusal: Option<Refusal>, steps: &[ImportStep]) -> ApplyError {
+fn classify_response(status: u16, refusal: Option<ErrorBody>, steps: &[ImportStep]) -> ApplyError {
     let error = refusal.map_or(ClientError::UnexpectedStatus(status), ClientError::Refused);
     match classify_error(&error, steps) {
         ApplyError::Failed(failure) if status == 413 => ApplyError::TooLarge(failure),
@@ -293,7 +293,7 @@ fn classify_error(error: &ClientError, steps: &[ImportStep]) -> ApplyError {
             value_too_large(&CommandFailure::server(error), steps)
         }
         // These codes are etcd's "Compare failed" and "Key already exists".
-        ClientError::Refused(Refusal { code: 101 | 105, .. }) => {
+        ClientError::Refused(ErrorBody { code: 101 | 105, .. }) => {
             ApplyError::Conflict(CommandFailure::server(error))
         }
         _ => ApplyError::Failed(timeout_hint(error)),
@@ -302,13 +302,13 @@ fn classify_error(error: &ClientError, steps: &[ImportStep]) -> ApplyError {
 
 /// Returns whether the server rejected a value as too large. Other size limits use the same error code, so
 /// this also inspects the message.
-fn is_about_value(refusal: &Refusal) -> bool {
+fn is_about_value(refusal: &ErrorBody) -> bool {
     refusal.code == 210 && refusal.cause.starts_with("value ")
 }
 
 /// Returns whether a server or proxy rejected the request body as too large. etcd has no error code for this,
 /// so the only sign is the message of Go's HTTP library.
-fn is_about_body(refusal: &Refusal) -> bool {
+fn is_about_body(refusal: &ErrorBody) -> bool {
     [&refusal.cause, &refusal.message].iter().any(|text| text.contains("POST too large"))
 }
 

@@ -173,7 +173,7 @@ impl Supervisor {
         }
 
         if let Some(terminal) = self.terminal {
-            let was_in_foreground = terminal.take_back();
+            let was_in_foreground = terminal.reclaim_foreground();
             if was_in_foreground && self.machine.may_have_died_of_ctrl_c() {
                 // The terminal sent Ctrl-C only to the command, but the user also meant to interrupt the
                 // script that called the wrapper.

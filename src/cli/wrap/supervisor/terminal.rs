@@ -58,14 +58,14 @@ impl Terminal {
 
         if (needs_terminal && self.lend()) || (signal == SIGTSTP && !has_shell) {
             let _ = kill_process_group(self.command, Signal::CONT);
-        } else if has_shell && (self.take_back() || needs_terminal) {
+        } else if has_shell && (self.reclaim_foreground() || needs_terminal) {
             self.signal_wrapper(if needs_terminal { Signal::TTIN } else { Signal::TSTP });
         }
     }
 
     /// If the command was put in the foreground, gives the foreground back to the wrapper, unless another
     /// live process group has taken it since. Returns true if the foreground was given back.
-    pub(super) fn take_back(&self) -> bool {
+    pub(super) fn reclaim_foreground(&self) -> bool {
         let is_ours = |group| group == self.command || test_kill_process_group(group) == Err(Errno::SRCH);
         self.is_lent.take() && self.move_foreground(is_ours, self.wrapper)
     }

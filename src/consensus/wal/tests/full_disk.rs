@@ -158,9 +158,9 @@ fn segments_are_removed_in_order_despite_failures(syncs: u64) {
                 let failed = job.run().is_err();
                 failures += usize::from(failed);
                 for seed in 0..10 {
-                    let lost = disk.power_loss(seed);
+                    let after_power_loss = disk.power_loss(seed);
                     assert_eq!(
-                        scan(&lost).unwrap().last(),
+                        scan(&after_power_loss).unwrap().last(),
                         id(1, 150),
                         "sync {failing}, {failures} failures"
                     );

@@ -138,8 +138,8 @@ fn saved_snapshots_are_listed_and_opened() {
     assert_eq!(snapshots(&disks).unwrap(), [5, 77, 300].map(LogIndex::new));
     remove_snapshot(&disks, LogIndex::new(5)).unwrap();
     assert_eq!(snapshots(&disks).unwrap(), [77, 300].map(LogIndex::new));
-    let lost = disk.power_loss(1);
-    let reader = open_snapshot(&arc(&lost), LogIndex::new(300)).unwrap();
+    let after_power_loss = disk.power_loss(1);
+    let reader = open_snapshot(&arc(&after_power_loss), LogIndex::new(300)).unwrap();
     assert_eq!(reader.header().last, id(1, 300));
     reader.verify().unwrap();
     assert!(matches!(open_snapshot(&disks, LogIndex::new(5)), Err(WalError::Io { action: "open", .. })));
@@ -171,9 +171,9 @@ fn an_interrupted_snapshot_is_complete_or_absent() {
             let disk = SimulatedDisk::new();
             disk.stop_after(operations);
             let _ = write_snapshot(&arc(&disk), &header(), |writer| writer.write_all(&[1; 300_000]));
-            let lost = disk.power_loss(seed);
-            for index in snapshots(&arc(&lost)).unwrap() {
-                open_snapshot(&arc(&lost), index).unwrap().verify().unwrap();
+            let after_power_loss = disk.power_loss(seed);
+            for index in snapshots(&arc(&after_power_loss)).unwrap() {
+                open_snapshot(&arc(&after_power_loss), index).unwrap().verify().unwrap();
             }
         }
     }

@@ -73,7 +73,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The token (request id) of the linearizable read with which a member catches up at startup. It cannot
 /// collide with the tokens of callers, which count up from 1.
-const CATCH_UP: u64 = u64::MAX;
+const CATCH_UP_TOKEN: u64 = u64::MAX;
 
 /// How long a starting member waits for the leader to expire overdue keys. Expiry takes a tick and an fsync.
 /// The limit lets a member serve reads in a cluster that cannot write.
@@ -193,7 +193,7 @@ impl Driver {
         self.lead_if_alone();
         self.received = self.local.replica.received();
         self.first_read_at = None;
-        self.local.step(ReplicaInput::Read { token: CATCH_UP });
+        self.local.step(ReplicaInput::Read { token: CATCH_UP_TOKEN });
     }
 
     /// Lets the only voter lead without waiting for an election timeout.
@@ -692,7 +692,7 @@ impl Driver {
     ///
     /// Blocking writers do not wake until the caller of this function drops `openers`.
     fn complete_request(&mut self, token: u64, response: CallerResponse, openers: &mut Vec<LatchOpener>) {
-        if token == CATCH_UP {
+        if token == CATCH_UP_TOKEN {
             // This is the read that a member makes at startup to catch up with its cluster. If the member has
             // stopped meanwhile, for example because its disk turned out to be an old copy, its data is still
             // stale.

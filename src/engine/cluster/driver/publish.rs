@@ -15,7 +15,7 @@ use crate::engine::shared::Shared;
 
 /// The text of the problem that is reported when peers refuse this process because they have seen a newer
 /// process of the same member.
-const LATER_BOOT: &str = "other members refuse this process, because they have seen a newer one of this member: a \
+const NEWER_PROCESS_MESSAGE: &str = "other members refuse this process, because they have seen a newer one of this member: a \
                           server runs with a copy of the data directory; stop this process, and do not start it again";
 
 /// The values whose change causes the status to be published immediately, instead of at the next tick.
@@ -92,7 +92,7 @@ impl Publisher {
         let peers = peer_statuses(local);
         let mut problems = local.health.problems(now.running);
         if local.endpoint.has_later_boot() {
-            problems.push(HealthProblem::new(ProblemKind::LaterBoot, LATER_BOOT));
+            problems.push(HealthProblem::new(ProblemKind::LaterBoot, NEWER_PROCESS_MESSAGE));
         }
         problems.extend(snapshot_problems(local));
         problems.extend(divergence_problems(local));

@@ -345,7 +345,7 @@ impl JoinState {
     /// connected in time and should be removed.
     fn overdue_joining_member(&mut self, local: &LocalMember) -> Option<MemberId> {
         self.joining_members
-            .tick(local.replica.raft().applied_membership(), |member| local.is_known_to_have_run(member))
+            .tick(local.replica.raft().committed_membership(), |member| local.is_known_to_have_run(member))
     }
 }
 

@@ -68,7 +68,7 @@ impl OwnEntry {
     pub(super) fn request_change(&mut self, local: &mut LocalMember, ticks: u64) {
         let raft = local.replica.raft();
         let id = raft.id();
-        let membership = raft.applied_membership();
+        let membership = raft.committed_membership();
         let Some(known) = membership.contacts.get(&id) else { return };
         if raft.applied().index < raft.membership_index() {
             // Wait until the latest membership is applied. Right after a start, the applied membership may
@@ -151,7 +151,7 @@ impl Demotion {
     /// Call this at the start, and after each batch of events before any caller gets a response.
     pub(in crate::engine::cluster) fn check(&mut self, local: &mut LocalMember) {
         let raft = local.replica.raft();
-        self.was_voter = self.was_voter || raft.applied_membership().is_voter(raft.id());
+        self.was_voter = self.was_voter || raft.committed_membership().is_voter(raft.id());
         if !self.was_voter || !raft.membership().learners.contains(&raft.id()) {
             return;
         }

@@ -424,7 +424,7 @@ impl LocalMember {
     /// itself must still receive the acknowledgements for that change.
     pub(crate) fn set_peers(&mut self) {
         let raft = self.replica.raft();
-        let all = raft.applied_membership().contacts.iter().chain(&raft.membership().contacts);
+        let all = raft.committed_membership().contacts.iter().chain(&raft.membership().contacts);
         let mut members: SmallMap<_, _> = all.map(|(member, addresses)| (*member, addresses)).collect();
         members.remove(&raft.id());
         let mut peers: Addresses = members

@@ -3,7 +3,7 @@
 //! Heartbeats do not prove that a member is healthy. A member still sends them when its disk has stalled,
 //! when nothing that it sends reaches its leader, and when it receives no requests. So a mirror judges by
 //! progress: a successful write or linearizable read. While the mirror waits for progress, it takes one step
-//! every [`STEP`]:
+//! every [`ESCALATION_STEP`]:
 //!
 //! ```text
 //!   Idle ──► Waiting ──► Checking ─────────────► Suspected ──────────► Overdue
@@ -20,13 +20,13 @@ use crate::engine::mirror::protocol::{HEARTBEAT_BUSY, PROGRESS_TIMEOUT};
 
 /// While its member completes no request, a mirror takes one further step after each such interval: it sends
 /// a health check, then probes other members, and finally fails over to one of them.
-const STEP: Duration = HEARTBEAT_BUSY;
+const ESCALATION_STEP: Duration = HEARTBEAT_BUSY;
 
-const _: () = assert!(3 * STEP.as_millis() == PROGRESS_TIMEOUT.as_millis());
+const _: () = assert!(3 * ESCALATION_STEP.as_millis() == PROGRESS_TIMEOUT.as_millis());
 
 /// A mirror that has no requests pending checks that its member still works after this long without new
 /// changes or responses. The interval is long, because each check costs the cluster a linearizable read.
-const IDLE_MAX: Duration = Duration::from_millis(13_500);
+const IDLE_TIME_MAX: Duration = Duration::from_millis(13_500);
 
 /// The slowest upload speed that a mirror allows for, in bytes per second. A large write gets enough extra
 /// time to reach the member at this speed.
@@ -74,7 +74,7 @@ impl FailureDetector {
     /// Records that the member has shown that it works, for example by completing a write. The mirror then
     /// stops testing it and looking for another member.
     pub(super) fn confirm(&mut self, now: Duration) {
-        self.enter(SuspicionStage::Idle, now, IDLE_MAX);
+        self.enter(SuspicionStage::Idle, now, IDLE_TIME_MAX);
     }
 
     /// Starts the timer within which the member has to complete a write or a linearizable read, unless that
@@ -82,14 +82,14 @@ impl FailureDetector {
     pub(super) fn expect(&mut self, now: Duration) {
         if self.stage == SuspicionStage::Idle {
             self.waiting_since = now;
-            self.enter(SuspicionStage::Waiting, now, STEP);
+            self.enter(SuspicionStage::Waiting, now, ESCALATION_STEP);
         }
     }
 
     /// Restarts the member's timeout. If the member does not show within `timeout` from now that it works,
     /// the mirror may fail over to another member.
     pub(super) fn expect_within(&mut self, now: Duration, timeout: Duration) {
-        self.enter(SuspicionStage::Waiting, now, timeout.saturating_sub(2 * STEP));
+        self.enter(SuspicionStage::Waiting, now, timeout.saturating_sub(2 * ESCALATION_STEP));
     }
 
     /// Called when a heartbeat arrives while a write of size `bytes` is unanswered. Restarts the member's
@@ -138,7 +138,7 @@ impl FailureDetector {
             SuspicionStage::Checking => SuspicionStage::Suspected,
             SuspicionStage::Suspected | SuspicionStage::Overdue => SuspicionStage::Overdue,
         };
-        self.enter(next, now, STEP);
+        self.enter(next, now, ESCALATION_STEP);
         true
     }
 

@@ -60,7 +60,7 @@ use crate::consensus::wal::Identity;
 use crate::engine::admission::WriteReservations;
 use crate::engine::clock::TIMEOUT_MAX;
 use crate::engine::mirror::protocol::{
-    ConnectionId, MemberSettingsState, MirrorCall, Prefixes, Reply, ReportedSettings,
+    CallOutput, ConnectionId, MemberSettingsState, MirrorCall, Prefixes, ReportedSettings,
 };
 use crate::engine::result::pending;
 use crate::engine::result::pending::{Queued, WriteResponse};
@@ -309,9 +309,9 @@ impl MirrorEngine {
     fn deliver(&self, done: Vec<Delivery>) {
         for (caller, result) in done {
             match caller {
-                ReplyTarget::Query(responder) => responder.send(result),
-                ReplyTarget::Write(responder) => responder.send(result.map(|reply| match reply {
-                    Reply::Changes(changes) => WriteResult::new(changes.into_iter()),
+                OutputTarget::Query(responder) => responder.send(result),
+                OutputTarget::Write(responder) => responder.send(result.map(|output| match output {
+                    CallOutput::Changes(changes) => WriteResult::new(changes.into_iter()),
                     _ => WriteResult::Many(Vec::new()),
                 })),
             }
@@ -321,7 +321,7 @@ impl MirrorEngine {
 
     /// Queues a request for the member. If any requests finish as a side effect, the writer thread delivers
     /// their results. Waking other callers here would be unsafe, because this caller may hold a lock.
-    fn push(&self, call: MirrorCall, deadline: Deadline, caller: ReplyTarget) -> Result<(), Error> {
+    fn push(&self, call: MirrorCall, deadline: Deadline, caller: OutputTarget) -> Result<(), Error> {
         let deadline =
             deadline.unwrap_or_else(|| self.request_deadline()).saturating_duration_since(self.started);
         let mut inner = self.inner.lock();
@@ -334,7 +334,7 @@ impl MirrorEngine {
         queued
     }
 
-    /// Queues a request for the member. Returns a channel that receives the reply, converted to a
+    /// Queues a request for the member. Returns a channel that receives the output, converted to a
     /// [`WriteResult`].
     pub(in crate::engine) fn queue(
         &self,
@@ -343,7 +343,7 @@ impl MirrorEngine {
         deadline: Deadline,
     ) -> Queued {
         let (responder, result) = Responder::new();
-        self.push(call, deadline, ReplyTarget::Write(responder.holding(reservations))).map(|()| result)
+        self.push(call, deadline, OutputTarget::Write(responder.holding(reservations))).map(|()| result)
     }
 
     /// Queues a write.
@@ -420,7 +420,7 @@ impl MirrorEngine {
 
     /// Returns true if all members support `version` of the member-to-member protocol, or if no member has
     /// reported a version yet. The protocol between a mirror and its member has separate version numbers.
-    pub(crate) fn knows_version(&self, version: u16) -> bool {
+    pub(crate) fn all_members_support(&self, version: u16) -> bool {
         self.inner.lock().session.version().is_none_or(|known| known >= version)
     }
 
@@ -541,16 +541,16 @@ impl MirrorEngine {
 
 /// The calls that a mirror cannot serve from its own copy, and therefore sends to its member.
 ///
-/// Each method sends one kind of [`MirrorCall`] and unpacks the [`Reply`], so that callers need to know neither. The
+/// Each method sends one kind of [`MirrorCall`] and unpacks the [`CallOutput`], so that callers need to know neither. The
 /// [parent module](super) lists the steps for adding a call.
 impl MirrorEngine {
     /// Requests the current node at `key`. The request is queued at once, before the future is polled.
     pub(crate) fn node(&self, key: Key) -> impl Future<Output = Result<Node, Error>> + Send + use<> {
-        let reply = self.call(MirrorCall::Node(key));
+        let output = self.call(MirrorCall::Node(key));
         async move {
-            match reply.await? {
-                Reply::Node(node) => Ok(node),
-                _ => wrong_reply(),
+            match output.await? {
+                CallOutput::Node(node) => Ok(node),
+                _ => wrong_output(),
             }
         }
     }
@@ -564,8 +564,8 @@ impl MirrorEngine {
     /// Requests the edits at and below `key`, oldest first.
     pub(crate) async fn edits(&self, key: Key) -> Result<Vec<Edit>, Error> {
         match self.call(MirrorCall::Edits(key)).await? {
-            Reply::Edits(edits) => Ok(edits.into_iter().map(|sent| sent.0).collect()),
-            _ => wrong_reply(),
+            CallOutput::Edits(edits) => Ok(edits.into_iter().map(|sent| sent.0).collect()),
+            _ => wrong_output(),
         }
     }
 
@@ -577,16 +577,16 @@ impl MirrorEngine {
         note: String,
     ) -> Result<Vec<Arc<Change>>, Error> {
         match self.call(MirrorCall::Revert(dir, index, note)).await? {
-            Reply::Changes(changes) => Ok(changes),
-            _ => wrong_reply(),
+            CallOutput::Changes(changes) => Ok(changes),
+            _ => wrong_output(),
         }
     }
 
     /// Queries which version of the settings in `dir` each member and its mirrors are using.
     pub(crate) async fn member_states(&self, dir: Key) -> Result<Vec<MemberSettingsState>, Error> {
         match self.call(MirrorCall::Members(dir)).await? {
-            Reply::Members(states) => Ok(states),
-            _ => wrong_reply(),
+            CallOutput::Members(states) => Ok(states),
+            _ => wrong_output(),
         }
     }
 
@@ -600,8 +600,8 @@ impl MirrorEngine {
     /// invalid.
     pub(crate) async fn fallback_plan(&self, request: FallbackRequest) -> Result<FallbackPlan, Error> {
         match self.call(MirrorCall::Fallback(request)).await? {
-            Reply::Fallback(plan) => Ok(plan),
-            _ => wrong_reply(),
+            CallOutput::Fallback(plan) => Ok(plan),
+            _ => wrong_output(),
         }
     }
 
@@ -611,13 +611,13 @@ impl MirrorEngine {
         self.call(MirrorCall::SavedState(dir, saved)).await.map(optional_node)
     }
 
-    /// Queues a request for the member, and returns a future of its reply.
-    fn call(&self, call: MirrorCall) -> impl Future<Output = Result<Reply, Error>> + Send + use<> {
+    /// Queues a request for the member, and returns a future of its output.
+    fn call(&self, call: MirrorCall) -> impl Future<Output = Result<CallOutput, Error>> + Send + use<> {
         let extra =
             if matches!(call, MirrorCall::Applied(..)) { SLOW_OPERATION_TIMEOUT } else { Duration::ZERO };
         let (responder, result) = Responder::new();
         let queued = if self.process.is_current() {
-            self.push(call, Some(self.request_deadline() + extra), ReplyTarget::Query(responder))
+            self.push(call, Some(self.request_deadline() + extra), OutputTarget::Query(responder))
         } else {
             Err(Error::Forked)
         };
@@ -651,7 +651,7 @@ impl MirrorConfig {
 
 /// The mutable state that a mirror's threads and its callers share under one lock.
 struct MirrorState {
-    session: Session<ReplyTarget>,
+    session: Session<OutputTarget>,
     /// The socket of the current connection to a member, if there is one.
     socket: Option<Socket>,
     /// When the writer thread will next wake up by itself, measured from the start of the mirror. `None` if
@@ -717,17 +717,17 @@ struct Dialer {
 }
 
 /// The result of a request, and where to deliver it.
-type Delivery = (ReplyTarget, Result<Reply, Error>);
+type Delivery = (OutputTarget, Result<CallOutput, Error>);
 
 /// Where the result of a request is delivered.
-enum ReplyTarget {
-    /// Delivers the member's reply as a [`WriteResult`], the list of changes that a write has made.
+enum OutputTarget {
+    /// Delivers the member's output as a [`WriteResult`], the list of changes that a write has made.
     Write(Responder<WriteResponse>),
-    /// Delivers the member's reply without converting it. This is used for queries.
-    Query(Responder<Result<Reply, Error>>),
+    /// Delivers the member's output without converting it. This is used for queries.
+    Query(Responder<Result<CallOutput, Error>>),
 }
 
-impl ResultIfDropped for Result<Reply, Error> {
+impl ResultIfDropped for Result<CallOutput, Error> {
     fn result_if_dropped() -> Self {
         Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) })
     }
@@ -739,18 +739,18 @@ fn content_bytes_max(store: &StoreConfig) -> usize {
     store.tree_bytes.saturating_add(store.history.bytes)
 }
 
-/// Unpacks the reply to a request for a node that may not exist.
-fn optional_node(reply: Reply) -> Option<Node> {
-    match reply {
-        Reply::Node(node) => Some(node),
-        Reply::Done => None,
-        _ => wrong_reply(),
+/// Unpacks the output to a request for a node that may not exist.
+fn optional_node(output: CallOutput) -> Option<Node> {
+    match output {
+        CallOutput::Node(node) => Some(node),
+        CallOutput::Done => None,
+        _ => wrong_output(),
     }
 }
 
-/// Panics on a reply that does not match its request. A faulty member cannot cause this, because [`requests`]
-/// rejects such a reply before it reaches the caller.
+/// Panics on an output that does not match its request. A faulty member cannot cause this, because [`requests`]
+/// rejects such an output before it reaches the caller.
 #[track_caller]
-fn wrong_reply() -> ! {
-    unreachable!("the session checks that each reply fits its request")
+fn wrong_output() -> ! {
+    unreachable!("the session checks that each output fits its request")
 }

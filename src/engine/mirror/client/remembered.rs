@@ -21,7 +21,7 @@ pub struct CachedSettings {
     /// 0 for the first settings that an application starts on this directory, 1 for the second, and so on.
     pub number: u32,
     /// The index of the values in use, and the reason why newer values were rejected, if they were.
-    pub standing: SettingsProgress,
+    pub progress: SettingsProgress,
     /// A copy of the directory as it was when the active values were read. `None` if it did not exist.
     pub content: Option<SentNode>,
 }
@@ -49,9 +49,9 @@ impl RememberedSettings {
         // from there.
         if states.is_empty() {
             for directory in &cache.header.settings {
-                let standing = SettingsProgress { active: image.position.index, problem: None };
+                let progress = SettingsProgress { active: image.position.index, problem: None };
                 let content = image.root.descendant(directory).cloned().map(SentNode);
-                states.push(CachedSettings { directory: directory.clone(), number: 0, standing, content });
+                states.push(CachedSettings { directory: directory.clone(), number: 0, progress, content });
             }
         }
         Self { cluster: image.position.cluster, lineage: cache.lineage.clone(), states }
@@ -80,7 +80,7 @@ impl RememberedSettings {
             self.states.clear();
             self.cluster = position.cluster;
         }
-        self.states.retain(|state| state.standing.active <= position.index);
+        self.states.retain(|state| state.progress.active <= position.index);
     }
 
     pub(super) fn of_directory(&self, directory: &Key) -> Vec<CachedSettings> {
@@ -99,7 +99,7 @@ impl RememberedSettings {
                 (&state.content, image.root.descendant(&state.directory))
                 && active == current
             {
-                state.standing = SettingsProgress { active: image.position.index, problem: None };
+                state.progress = SettingsProgress { active: image.position.index, problem: None };
             }
         }
         self.states

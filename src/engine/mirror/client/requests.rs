@@ -16,13 +16,13 @@ use std::time::Duration;
 
 use crate::base::model::codec;
 use crate::base::model::ids::Timestamp;
-use crate::engine::mirror::protocol::{self, MemberResponse, MirrorCall, Reply, Request, ToMember};
+use crate::engine::mirror::protocol::{self, CallOutput, MemberResponse, MirrorCall, Request, ToMember};
 use crate::error::Error;
 use crate::state::tree::OperationRef;
 
 /// Limits on the number and the total size of sent requests that are still unanswered. A member is willing to
 /// read at least this much, so the socket does not fill up.
-const SENT_MAX: usize = 1_000;
+const SENT_REQUESTS_MAX: usize = 1_000;
 const SENT_BYTES_MAX: usize = 4 << 20;
 
 /// A sent request waits this long past its deadline, because the member's response explains the failure more
@@ -66,7 +66,7 @@ pub(super) struct RequestTracker<T> {
     next_number: u64,
     /// When to scan for timed-out requests next. `None` if no request can time out.
     pub(super) next_expiry: Option<Duration>,
-    pub(super) done: Vec<(T, Result<Reply, Error>)>,
+    pub(super) done: Vec<(T, Result<CallOutput, Error>)>,
 }
 
 struct PendingRequest<T> {
@@ -95,24 +95,24 @@ fn is_renewal(call: &MirrorCall) -> bool {
     matches!(call, MirrorCall::Write(command) if command.operations().all(OperationRef::is_renewal))
 }
 
-/// Returns true if `reply` is a possible result of `call`.
-fn is_valid_reply(call: &MirrorCall, reply: &Reply) -> bool {
-    match (call, reply) {
-        (MirrorCall::Write(command), Reply::Changes(changes)) => {
+/// Returns true if `output` is a possible result of `call`.
+fn is_valid_output(call: &MirrorCall, output: &CallOutput) -> bool {
+    match (call, output) {
+        (MirrorCall::Write(command), CallOutput::Changes(changes)) => {
             command.operations().count() == changes.len()
         }
-        (MirrorCall::Revert(..), Reply::Changes(_))
+        (MirrorCall::Revert(..), CallOutput::Changes(_))
         | (
             MirrorCall::Latest
             | MirrorCall::Applied(..)
             | MirrorCall::NodeAt(..)
             | MirrorCall::SavedState(..),
-            Reply::Done,
+            CallOutput::Done,
         )
-        | (MirrorCall::Node(_) | MirrorCall::NodeAt(..) | MirrorCall::SavedState(..), Reply::Node(_))
-        | (MirrorCall::Fallback(_), Reply::Fallback(_))
-        | (MirrorCall::Edits(_), Reply::Edits(_))
-        | (MirrorCall::Members(_), Reply::Members(_)) => true,
+        | (MirrorCall::Node(_) | MirrorCall::NodeAt(..) | MirrorCall::SavedState(..), CallOutput::Node(_))
+        | (MirrorCall::Fallback(_), CallOutput::Fallback(_))
+        | (MirrorCall::Edits(_), CallOutput::Edits(_))
+        | (MirrorCall::Members(_), CallOutput::Members(_)) => true,
         _ => false,
     }
 }
@@ -199,7 +199,7 @@ impl<T> RequestTracker<T> {
             self.release_held();
         }
 
-        while self.sent.len() < SENT_MAX
+        while self.sent.len() < SENT_REQUESTS_MAX
             && self.sent_bytes < SENT_BYTES_MAX
             && let Some(entry) = self.unsent.pop_front()
         {
@@ -242,9 +242,9 @@ impl<T> RequestTracker<T> {
 
         // Move the operation into the frame and out again, to avoid cloning it.
         let number = self.next_number;
-        let frame = ToMember::Request(Request { number, deadline, ask: entry.call });
+        let frame = ToMember::Request(Request { number, deadline, call: entry.call });
         protocol::encode(&frame, outbox).expect("the size was checked");
-        let ToMember::Request(Request { ask: call, .. }) = frame else { unreachable!("it was just made") };
+        let ToMember::Request(Request { call, .. }) = frame else { unreachable!("it was just made") };
 
         self.sent_bytes += entry.bytes;
         self.sent.insert(number, (PendingRequest { call, ..entry }, deadline));
@@ -256,7 +256,7 @@ impl<T> RequestTracker<T> {
         if self.health_check.is_none() {
             let number = self.next_number;
             let request =
-                Request { number, deadline: log_time.after(HEALTH_CHECK_TIMEOUT), ask: MirrorCall::Latest };
+                Request { number, deadline: log_time.after(HEALTH_CHECK_TIMEOUT), call: MirrorCall::Latest };
             protocol::encode(&ToMember::Request(request), outbox).expect("the frame is small");
             self.health_check = Some(number);
             self.next_number += 1;
@@ -276,7 +276,7 @@ impl<T> RequestTracker<T> {
     }
 
     /// Completes the request that a response refers to. Returns false if there is no such request, or if the
-    /// reply is of the wrong kind.
+    /// output is of the wrong kind.
     pub(super) fn handle_response(&mut self, MemberResponse { number, result }: MemberResponse) -> bool {
         if self.health_check == Some(number) {
             self.health_check = None;
@@ -284,7 +284,7 @@ impl<T> RequestTracker<T> {
         }
 
         let Some((entry, _)) = self.sent.get(&number) else { return false };
-        if result.as_ref().is_ok_and(|reply| !is_valid_reply(&entry.call, reply)) {
+        if result.as_ref().is_ok_and(|output| !is_valid_output(&entry.call, output)) {
             return false;
         }
 
@@ -385,7 +385,7 @@ impl<T> RequestTracker<T> {
     }
 
     /// Stores `result` for delivery. Does nothing if `caller` is `None` because the request has timed out.
-    fn complete(&mut self, caller: Option<T>, result: Result<Reply, Error>) {
+    fn complete(&mut self, caller: Option<T>, result: Result<CallOutput, Error>) {
         if let Some(caller) = caller {
             self.done.push((caller, result));
         }

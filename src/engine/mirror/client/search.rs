@@ -26,13 +26,13 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 const URGENT_BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// Maximum number of parallel connection attempts while no request is pending.
-const PARALLEL_MAX: usize = 2;
+const PARALLEL_DIALS_MAX: usize = 2;
 /// The time between the starts of parallel connection attempts while no request is pending.
 const START_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum number of parallel connection attempts while a request is pending. With four, a mirror whose
 /// member has stalled finds a healthy member in time, even if the first three addresses do not respond.
-pub(super) const URGENT_PARALLEL_MAX: usize = 4;
+pub(super) const URGENT_PARALLEL_DIALS_MAX: usize = 4;
 /// The time between the starts of parallel connection attempts while a request is pending.
 const URGENT_START_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -46,10 +46,10 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(8);
 const FAILURES_BEFORE_RESTORED: u32 = 2;
 
 /// Maximum number of addresses that are learned from members.
-const LEARNED_MAX: usize = 64;
+const LEARNED_ADDRESSES_MAX: usize = 64;
 
 /// Maximum number of addresses that an error message lists.
-const NAMED_MAX: usize = 5;
+const LISTED_ADDRESSES_MAX: usize = 5;
 
 /// Reason why an attempt has failed, or a connection has closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -211,8 +211,8 @@ impl EndpointSearch {
     /// time at which the attempt may start.
     fn start_times(&self, urgency: Urgency) -> impl Iterator<Item = (usize, Duration)> {
         let (parallel_max, interval) = match urgency {
-            Urgency::RequestPending => (URGENT_PARALLEL_MAX, URGENT_START_INTERVAL),
-            Urgency::Idle | Urgency::LeaseActive => (PARALLEL_MAX, START_INTERVAL),
+            Urgency::RequestPending => (URGENT_PARALLEL_DIALS_MAX, URGENT_START_INTERVAL),
+            Urgency::Idle | Urgency::LeaseActive => (PARALLEL_DIALS_MAX, START_INTERVAL),
         };
         let has_free_slot = self.running.len() < parallel_max;
         let earliest = self.running.last().map_or(Duration::ZERO, |newest| newest.started_at + interval);
@@ -268,7 +268,7 @@ impl EndpointSearch {
     pub(super) fn learn(&mut self, source: &Address, urls: &[String]) {
         let addresses = urls.iter().filter_map(|url| url.parse().ok());
         let is_new = |address: &Address| source.may_refer_to(address) && !self.is_configured(address);
-        let learned: Vec<Address> = addresses.filter(is_new).take(LEARNED_MAX).collect();
+        let learned: Vec<Address> = addresses.filter(is_new).take(LEARNED_ADDRESSES_MAX).collect();
 
         self.endpoints.retain(|endpoint| endpoint.is_configured || learned.contains(&endpoint.address));
         for address in learned {
@@ -361,7 +361,7 @@ impl EndpointSearch {
             let address = self.running.first().map_or(&self.endpoints[0].address, |attempt| &attempt.address);
             texts.push(format!("{address}: it has not answered yet"));
         }
-        texts.truncate(NAMED_MAX);
+        texts.truncate(LISTED_ADDRESSES_MAX);
         Error::NotConnected { why: texts.join("; ") }
     }
 

@@ -36,8 +36,8 @@ use crate::base::model::ids::{Timestamp, millis};
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::engine::mirror::protocol::{
-    self, Changes, ConnectionId, FRAME_BYTES_MAX, Fence, Hello, MemberResponse, MirrorCall, Position,
-    Prefixes, REASON_CHARS_MAX, Reply, Report, ReportedSettings, SentError, ToMember, Welcome,
+    self, CallOutput, Changes, ConnectionId, FRAME_BYTES_MAX, Fence, Hello, MemberResponse, MirrorCall,
+    Position, Prefixes, REASON_CHARS_MAX, Report, ReportedSettings, SentError, ToMember, Welcome,
 };
 use crate::error::Error;
 use crate::state::tree::OperationRef;
@@ -754,7 +754,7 @@ impl<T> Session<T> {
     }
 
     /// Removes and returns the results of the finished requests, each with its caller.
-    pub fn take_done(&mut self) -> Vec<(T, Result<Reply, Error>)> {
+    pub fn take_done(&mut self) -> Vec<(T, Result<CallOutput, Error>)> {
         std::mem::take(&mut self.requests.done)
     }
 

@@ -18,7 +18,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 use parking_lot::MutexGuard;
 
 use super::connection::Connection;
-use super::search::URGENT_PARALLEL_MAX;
+use super::search::URGENT_PARALLEL_DIALS_MAX;
 use super::{
     Attempt, Cache, CacheHeader, ConnectError, Delivery, Dialer, MirrorEngine, MirrorState, content_bytes_max,
 };
@@ -37,7 +37,7 @@ const WRITE_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum number of threads for connection attempts. It is higher than the number of parallel attempts,
 /// because the thread of a cancelled attempt cannot be interrupted while it is still resolving or connecting.
-const DIAL_THREADS_MAX: usize = 4 * URGENT_PARALLEL_MAX;
+const DIAL_THREADS_MAX: usize = 4 * URGENT_PARALLEL_DIALS_MAX;
 
 /// Minimum interval between two writes of the cache file.
 const CACHE_WRITE_INTERVAL: Duration = Duration::from_secs(1);
@@ -103,7 +103,7 @@ impl MirrorEngine {
             match frame {
                 ToMirror::Changes(changes) => self.handle_changes(changes, incoming)?,
                 ToMirror::Image(part) => self.handle_image_part(part, incoming)?,
-                ToMirror::Answer(response) => {
+                ToMirror::Response(response) => {
                     let mut inner = self.inner.lock();
                     inner.session.handle_response(self.uptime(), response)?;
                     results.extend(inner.session.take_done());

@@ -38,7 +38,7 @@ pub enum ToMirror {
     /// New changes to the mirrored keys. A frame without any changes is a heartbeat.
     Changes(Changes),
     /// The result of a request.
-    Answer(MemberResponse),
+    Response(MemberResponse),
     /// The last frame of a connection. It contains an error if the member refuses the mirror. Requests that
     /// are still unanswered have not been applied and never will be, so the mirror can safely send them
     /// again.
@@ -168,37 +168,37 @@ pub struct Request {
     /// The log time after which the request must not be applied.
     pub deadline: Timestamp,
     /// The operation to run.
-    pub ask: MirrorCall,
+    pub call: MirrorCall,
 }
 
 /// An operation that a mirror asks its member to run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorCall {
-    /// Runs the command. The reply is [`Reply::Changes`].
+    /// Runs the command. The output is [`CallOutput::Changes`].
     Write(Command),
-    /// Makes a linearizable read. The reply is [`Reply::Done`].
+    /// Makes a linearizable read. The output is [`CallOutput::Done`].
     Latest,
-    /// Reads the node at this key linearizably, like `Store::get_latest`. The reply is [`Reply::Node`].
+    /// Reads the node at this key linearizably, like `Store::get_latest`. The output is [`CallOutput::Node`].
     Node(Key),
     /// Restores the directory to its content at this index, and records the string as a note on that edit.
-    /// The reply is [`Reply::Changes`].
+    /// The output is [`CallOutput::Changes`].
     Revert(Key, Index, String),
     /// Queries which version of the settings in this directory each member and its mirrors use, like
-    /// `Live::members`. The reply is [`Reply::Members`].
+    /// `Live::members`. The output is [`CallOutput::Members`].
     Members(Key),
     /// Waits until all processes that use the settings in this directory have applied the change with this
-    /// index, like `Live::applied`. The reply is [`Reply::Done`].
+    /// index, like `Live::applied`. The output is [`CallOutput::Done`].
     Applied(Key, Index),
-    /// Lists the past edits at and below this key, like `Store::edits`. The reply is [`Reply::Edits`].
+    /// Lists the past edits at and below this key, like `Store::edits`. The output is [`CallOutput::Edits`].
     Edits(Key),
-    /// Reads the node as it was at this earlier index, like `Store::get_at`. The reply is [`Reply::Node`], or
-    /// [`Reply::Done`] if the key did not exist at that index.
+    /// Reads the node as it was at this earlier index, like `Store::get_at`. The output is [`CallOutput::Node`], or
+    /// [`CallOutput::Done`] if the key did not exist at that index.
     NodeAt(Key, Index),
     /// Queries which earlier versions of its settings the mirror may start with, if it cannot use the current
-    /// version. The reply is [`Reply::Fallback`].
+    /// version. The output is [`CallOutput::Fallback`].
     Fallback(FallbackRequest),
-    /// Fetches an earlier, saved version of the settings in this directory. The reply is [`Reply::Node`], or
-    /// [`Reply::Done`] if the directory did not exist in that version.
+    /// Fetches an earlier, saved version of the settings in this directory. The output is [`CallOutput::Node`], or
+    /// [`CallOutput::Done`] if the directory did not exist in that version.
     SavedState(Key, SavedState),
 }
 
@@ -208,12 +208,12 @@ pub struct MemberResponse {
     /// Number of the request.
     pub number: u64,
     /// The result of the request.
-    pub result: Result<Reply, SentError>,
+    pub result: Result<CallOutput, SentError>,
 }
 
 /// Result of a request that succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reply {
+pub enum CallOutput {
     /// The request succeeded and returns no data.
     Done,
     /// Changes of a write, in order.

@@ -16,7 +16,7 @@ use crate::base::model::codec::{self, Slice};
 use crate::base::model::event::Change;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::node::Node;
-use crate::state::tree::{ImageError, Loader, NodeImages, decode_changes, encode_change};
+use crate::state::tree::{Loader, NodeImages, TreeDecodeError, decode_changes, encode_change};
 use crate::state::watch::HistoryLimits;
 
 /// The history of an image is sent in parts. Once a part has reached this size, further changes go into the
@@ -130,7 +130,7 @@ impl ImageLoader {
     /// # Errors
     ///
     /// Fails if the part is invalid, or inconsistent with the earlier parts.
-    pub fn add(&mut self, part: ImagePart) -> Result<Option<Image>, ImageError> {
+    pub fn add(&mut self, part: ImagePart) -> Result<Option<Image>, TreeDecodeError> {
         match part {
             ImagePart::History(bytes) => self.add_history(&bytes)?,
             ImagePart::Nodes(chunk) => load_chunk(&mut self.nodes, &chunk)?,
@@ -147,7 +147,7 @@ impl ImageLoader {
         history_from: Index,
         position: Position,
         time: Timestamp,
-    ) -> Result<Image, ImageError> {
+    ) -> Result<Image, TreeDecodeError> {
         let empty = Self { limits: self.limits, ..Self::default() };
         let Self { nodes, history, kept_from, .. } = std::mem::replace(self, empty);
         let history = Vec::from(history);
@@ -156,14 +156,14 @@ impl ImageLoader {
         // No real tree makes this many changes, and accepting such an index could lead to an overflow.
         let is_index_too_large = position.index.get() > u64::MAX / 2;
         if is_index_too_large || history_from > position.index.next() {
-            return Err(ImageError::Indexes);
+            return Err(TreeDecodeError::Indexes);
         }
 
         // The changes must be in increasing order, and lie between `history_from` and the position.
         let mut next = history_from.max(Index::new(1));
         for change in &history {
             if !(next..=position.index).contains(&change.index()) {
-                return Err(ImageError::Indexes);
+                return Err(TreeDecodeError::Indexes);
             }
             next = change.index().next();
         }
@@ -171,9 +171,9 @@ impl ImageLoader {
         Ok(Image { root: nodes.into_root(), history, history_from, position, time })
     }
 
-    fn add_history(&mut self, bytes: &[u8]) -> Result<(), ImageError> {
+    fn add_history(&mut self, bytes: &[u8]) -> Result<(), TreeDecodeError> {
         let mut changes = Vec::new();
-        decode_changes(bytes, &mut changes).map_err(ImageError::Decode)?;
+        decode_changes(bytes, &mut changes).map_err(TreeDecodeError::Decode)?;
         self.history_bytes += changes.iter().map(|change| change.content_bytes()).sum::<usize>();
         self.history.extend(changes);
 
@@ -188,10 +188,10 @@ impl ImageLoader {
     }
 }
 
-fn load_chunk(loader: &mut Loader, chunk: &[u8]) -> Result<(), ImageError> {
+fn load_chunk(loader: &mut Loader, chunk: &[u8]) -> Result<(), TreeDecodeError> {
     match chunk.split_first() {
         Some((&NODES, nodes)) => loader.chunk(nodes),
-        _ => Err(ImageError::Unknown),
+        _ => Err(TreeDecodeError::Unknown),
     }
 }
 

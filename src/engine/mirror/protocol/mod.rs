@@ -12,7 +12,7 @@
 //!   member ─►  Welcome, or Goodbye with the refusal     once
 //!   member ─►  Image … Image(End), or Changes           the mirror is up to date after the first position
 //!   mirror ─►  Request, Report                          from then on; requests also after a heartbeat
-//!   member ─►  Changes, Image, Answer, Goodbye
+//!   member ─►  Changes, Image, Response, Goodbye
 //! ```
 //! The fields are encoded by `codec`. Any change to them requires a new version number in [`UPGRADE`].
 //!
@@ -42,11 +42,8 @@ pub use crate::base::model::settings_fallback::{
     Candidate, FallbackPlan, FallbackRequest, SavedState, SettingsProgress, StateSource,
 };
 pub use error::SentError;
-/// `benches/compare` builds the benchmarks with earlier versions too, which have this name. For the same reason,
-/// [`Request::ask`] and [`ToMirror::Answer`] keep their names.
-pub use frames::MirrorCall as Ask;
 pub use frames::{
-    ChangeId, Changes, Fence, Hello, MemberResponse, MemberSettingsState, MirrorCall, Position, Reply,
+    CallOutput, ChangeId, Changes, Fence, Hello, MemberResponse, MemberSettingsState, MirrorCall, Position,
     Report, ReportedSettings, Request, SentEdit, SentNode, ToMember, ToMirror, Welcome,
 };
 pub use image::{Image, ImageLoader, ImagePart};

@@ -29,7 +29,7 @@ use crate::http::v2::error::ApiError;
 use crate::store::Store;
 
 /// How often the stream polls for new changes. This is frequent enough for the page to feel live.
-const TICK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// After this long without output, the stream sends a heartbeat line at its next poll, so that the client can
 /// tell that the server is still running.
@@ -67,7 +67,7 @@ pub(super) async fn start(context: &ApiContext, parts: &Parts) -> Result<ApiResp
 
     let store = context.store().clone();
     let now = Instant::now();
-    let mut ticks = interval(TICK);
+    let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let after = after.map_or_else(|| store.index(), Index::new);
     let _permit = context.watch_permit()?;

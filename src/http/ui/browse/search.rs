@@ -8,12 +8,12 @@ use super::nodes::{PREVIEW_BYTES, preview};
 use crate::base::node::Node;
 use crate::http::v2::error::ApiError;
 
-/// Maximum number of nodes that one request searches. With [`BYTES_MAX`], it keeps a search below about a
+/// Maximum number of nodes that one request searches. With [`SEARCHED_BYTES_MAX`], it keeps a search below about a
 /// second.
 pub(super) const NODES_MAX: usize = 2_000_000;
 
 /// Maximum size of the keys and values that one request searches.
-const BYTES_MAX: usize = 256 << 20;
+const SEARCHED_BYTES_MAX: usize = 256 << 20;
 
 /// Maximum length of the search text. It is limited because the time spent on each node grows with this
 /// length.
@@ -37,7 +37,7 @@ pub(super) fn search(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
     let mut bytes = 0;
     let mut stopped = None;
     for node in request.format.visible.below(request.node) {
-        if searched >= NODES_MAX || bytes >= BYTES_MAX {
+        if searched >= NODES_MAX || bytes >= SEARCHED_BYTES_MAX {
             stopped = Some("work");
             break;
         }

@@ -259,7 +259,7 @@ async fn submit(
 fn success(context: &ApiContext, status: StatusCode, body: impl Into<Body>, index: Index) -> ApiResponse {
     let mut response = response::json(status, body);
     let headers = response.headers_mut();
-    let (log_index, term) = context.store().position();
+    let (log_index, term) = context.store().last_applied();
     response::number(headers, X_ETCD_INDEX, index.get());
     response::number(headers, X_RAFT_INDEX, log_index.get());
     response::number(headers, X_RAFT_TERM, term.get());

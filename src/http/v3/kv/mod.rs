@@ -71,13 +71,13 @@ pub(super) async fn txn(call: Call, request: TxnRequest) -> Result<TxnResponse, 
 
 pub(super) async fn compact(call: Call, request: CompactionRequest) -> Result<HeaderResponse, Status> {
     let mut permissions = call.local_permissions().await?;
-    let reply = submit(&call, &mut permissions, |permissions| {
+    let output = submit(&call, &mut permissions, |permissions| {
         // A compaction discards the history of all keys, so it requires write access to all of them.
         permissions.check_write_all()?;
         Ok(Action::Compact { revision: request.revision })
     })
     .await?;
-    Ok(HeaderResponse { header: call.header(reply.revision) })
+    Ok(HeaderResponse { header: call.header(output.revision) })
 }
 
 /// Builds a transaction that consists of the single operation `op`.
@@ -106,13 +106,13 @@ pub(super) async fn run(
     // A transaction that may write goes through the log. A read-only transaction is evaluated on a view.
     let draft = if writes {
         let mut is_long = false;
-        let reply = submit(call, permissions, |permissions| {
+        let output = submit(call, permissions, |permissions| {
             let (txn, visits_many_keys) = admit(permissions)?;
             is_long = visits_many_keys;
             Ok(Action::Txn(txn))
         })
         .await?;
-        run_or_offload(call, is_long, move |context| ResponseDraft::new(context, &request, reply, scope))
+        run_or_offload(call, is_long, move |context| ResponseDraft::new(context, &request, output, scope))
             .await
     } else {
         let local = if request::is_serializable(&request) { call.store().v3_view() } else { None };

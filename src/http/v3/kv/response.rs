@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::base::model::event::PREFETCHED;
+use crate::base::model::event::PREFETCH_BATCH_SIZE;
 use crate::base::node::Node;
 use crate::base::options::BUFFER_BYTES;
 use crate::http::context::ApiContext;
@@ -47,17 +47,17 @@ enum KeyDetail {
 }
 
 impl ResponseDraft {
-    /// Selects the keys that `request` reads, from the views of the tree in `reply`. In the response's
+    /// Selects the keys that `request` reads, from the views of the tree in `output`. In the response's
     /// header, only the revision is set.
     pub(super) fn new(
         context: &ApiContext,
         request: &TxnRequest,
-        reply: CommandOutput,
+        output: CommandOutput,
         scope: ReadScope,
     ) -> Result<Self, Status> {
         let mut lists = NodeLists { scope, lists: Vec::new(), bytes: 0, revision: 0 };
-        let response = lists.txn(context, request, reply.succeeded, reply.results)?;
-        Ok(Self { response: TxnResponse { header: inner_header(reply.revision), ..response }, lists })
+        let response = lists.txn(context, request, output.succeeded, output.results)?;
+        Ok(Self { response: TxnResponse { header: inner_header(output.revision), ..response }, lists })
     }
 
     /// Approximate memory of the complete response.
@@ -200,7 +200,7 @@ fn key_values(files: &[Node], shown: KeyDetail) -> Vec<KeyValue> {
     }
 
     let mut messages = Vec::with_capacity(files.len());
-    for files in files.chunks(PREFETCHED) {
+    for files in files.chunks(PREFETCH_BATCH_SIZE) {
         files.iter().for_each(Node::prefetch);
         let mut buffer = BytesMut::with_capacity(files.iter().map(copied_bytes).sum());
         messages.extend(files.iter().map(|file| message(file, shown, &mut buffer)));

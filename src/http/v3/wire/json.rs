@@ -73,9 +73,10 @@ pub(super) fn write_value(value: Value<'_>, out: &mut Vec<u8>) {
 /// Converts a number such as `5.0` to `5`. Some languages send all numbers in that form, and etcd accepts it.
 fn as_whole_number(json: &Json) -> Option<Json> {
     // Beyond this, a float may differ from the number that was sent.
-    const EXACT_MAX: f64 = (1_u64 << 53) as f64;
-    let float =
-        json.as_f64().filter(|float| json.is_f64() && float.fract() == 0.0 && float.abs() < EXACT_MAX)?;
+    const EXACT_INTEGER_MAX: f64 = (1_u64 << 53) as f64;
+    let float = json
+        .as_f64()
+        .filter(|float| json.is_f64() && float.fract() == 0.0 && float.abs() < EXACT_INTEGER_MAX)?;
     Some((float as i64).into())
 }
 

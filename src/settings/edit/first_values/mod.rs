@@ -22,12 +22,12 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::plan::READS_DIFFERENTLY;
+use super::plan::ROUND_TRIP_ERROR;
 use super::write::refuse_at;
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
-use crate::engine::Refusal;
+use crate::engine::KeyRefusal;
 use crate::error::Error;
 use crate::settings::convert::content::{self, Content};
 use crate::settings::convert::shape::ShapeKind;
@@ -40,7 +40,7 @@ use field_record::{FIELD_RECORD_NAME, FieldRecord};
 use plan::{FirstValuesPlan, FirstValuesPlanner, without};
 
 /// The path of the whole value. It counts as a field, because settings can also be one map, list or number.
-pub(crate) const WHOLE: &str = "";
+pub(crate) const WHOLE_VALUE_PATH: &str = "";
 
 /// The first values of a settings directory, in the form of keys.
 pub(crate) struct FirstValues {
@@ -66,7 +66,7 @@ impl FirstValues {
         // The keys need not be readable on their own, because a field that is not serialized may come from
         // the environment. They are checked together with the other layers before they are written.
         if let Ok(read_back) = de::read::<T>(&content.to_node(dir)) {
-            refuse_at(dir, content.difference(&serialize(&read_back)?), READS_DIFFERENTLY)?;
+            refuse_at(dir, content.difference(&serialize(&read_back)?), ROUND_TRIP_ERROR)?;
         }
         remove_empty_secrets(&mut content);
 
@@ -77,7 +77,7 @@ impl FirstValues {
                 content.put(path, Content::Missing(0));
             }
         }
-        fields.insert(WHOLE.to_owned());
+        fields.insert(WHOLE_VALUE_PATH.to_owned());
         let serialize = |value: &AnyValue| ser::content(value.downcast_ref::<T>().expect(SAME_TYPE)).ok();
         Ok(Self { content, fields, serialize, record_policy: Mutex::default() })
     }
@@ -144,7 +144,7 @@ impl MissingRecordPolicy {
 
 impl SettingsReader {
     /// Returns `stored` with the first values that are due. Fails if a field may have been renamed.
-    pub(crate) fn with_first_values(&self, stored: &Node) -> Result<Node, Refusal> {
+    pub(crate) fn with_first_values(&self, stored: &Node) -> Result<Node, KeyRefusal> {
         let Some(first) = &self.first_values else { return Ok(stored.clone()) };
         if FieldRecord::read(stored).is_some_and(|record| first.is_settled_by(&record)) {
             return Ok(stored.clone());

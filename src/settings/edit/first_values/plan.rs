@@ -5,11 +5,11 @@
 //! not silently replace an edited value.
 
 use super::field_record::{FIELD_RECORD_NAME, FieldRecord};
-use super::{FirstValues, WHOLE, is_within};
+use super::{FirstValues, WHOLE_VALUE_PATH, is_within};
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::base::node::leased::is_leased;
-use crate::engine::Refusal;
+use crate::engine::KeyRefusal;
 use crate::error::Error;
 use crate::settings::convert::content::{self, Children, Content};
 use crate::settings::convert::source::{Layer, Source, is_variable_for};
@@ -35,7 +35,7 @@ pub(crate) struct FirstValuesPlan {
     /// The record on which the plan is based.
     pub(crate) record_before: FieldRecord,
     /// Set if a field may have been renamed. The plan must then not be carried out.
-    pub(crate) rename: Option<Refusal>,
+    pub(crate) rename: Option<KeyRefusal>,
 }
 
 impl FirstValuesPlan {
@@ -183,10 +183,10 @@ impl FirstValuesPlanner<'_> {
         let has_keys = !self.stored.is_dir() || self.stored.children().next().is_some();
 
         let mut found = NewFields::default();
-        let stored = (has_keys || !self.record.is_new(WHOLE)).then_some(self.stored);
+        let stored = (has_keys || !self.record.is_new(WHOLE_VALUE_PATH)).then_some(self.stored);
         self.find_new_fields(
-            WHOLE,
-            self.record.is_new(WHOLE),
+            WHOLE_VALUE_PATH,
+            self.record.is_new(WHOLE_VALUE_PATH),
             stored,
             has_defaults.then_some(defaults),
             &mut found,
@@ -257,7 +257,7 @@ impl FirstValuesPlanner<'_> {
     /// A field does not fit if it is stored under an alias, or belongs to another variant of an enum than the
     /// stored variant. serde reveals neither case, so this function deserializes the result to find out.
     fn add_compatible(&self, content: &mut Content, mut paths: Vec<String>) -> Vec<String> {
-        if paths.iter().any(|path| path != WHOLE)
+        if paths.iter().any(|path| path != WHOLE_VALUE_PATH)
             && let Some(before) = self.round_trip(content)
         {
             let is_kept =
@@ -349,14 +349,14 @@ impl FirstValuesPlanner<'_> {
         self.reader.merge(&content.to_node(self.stored.key())).missing_key()
     }
 
-    fn read(&self, content: &Content) -> Result<AnyValue, Refusal> {
+    fn read(&self, content: &Content) -> Result<AnyValue, KeyRefusal> {
         let node = content.to_node(self.stored.key());
         self.reader.merge(&node).read().map(|deserialized| deserialized.value)
     }
 
     /// Refuses this version if it stops reading a stored key, and adds the fields `new_names`, which have no
     /// key yet. They need not have the same parent, because a field can also move to another struct.
-    fn possible_rename(&self, content: &Content, new_names: &[String]) -> Option<Refusal> {
+    fn possible_rename(&self, content: &Content, new_names: &[String]) -> Option<KeyRefusal> {
         let key = content::below(self.stored.key(), new_names.first()?).ok()?;
         let used = self.round_trip(content)?;
 
@@ -380,7 +380,7 @@ impl FirstValuesPlanner<'_> {
             "this version adds {new} and does not read {old}, so a field may have been renamed; copy the value to the \
              new key, or delete the old key"
         );
-        Some(Refusal { key, reason })
+        Some(KeyRefusal { key, reason })
     }
 
     /// Returns the fields of the previous version that this version's first values lack, unless they were

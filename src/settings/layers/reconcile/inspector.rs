@@ -13,7 +13,7 @@ use crate::settings::layers::settings_type::SettingsType;
 use crate::settings::layers::stack::{LayerValues, Stack, StackNodes, edits_single_items};
 
 /// Why the lookup of a layer cannot fail.
-const LAYERS_STAY: &str = "layers are edited, but never dropped";
+const LAYER_EXISTS: &str = "layers are edited, but never dropped";
 
 /// Names in one directory.
 pub(super) type NameSet = BTreeSet<String>;
@@ -116,7 +116,7 @@ impl<'a> Inspector<'a> {
     }
 
     pub(super) fn values(&self, layer: Layer) -> &LayerValues {
-        self.stack.get(layer).expect(LAYERS_STAY)
+        self.stack.get(layer).expect(LAYER_EXISTS)
     }
 
     pub(super) fn at(&self, layer: Layer, path: &str) -> Option<&Content> {
@@ -201,7 +201,7 @@ impl<'a> Inspector<'a> {
 
     fn edit(&mut self, layer: Layer) -> &mut LayerValues {
         self.has_edited = true;
-        self.stack.iter_mut().find(|values| values.layer() == layer).expect(LAYERS_STAY)
+        self.stack.iter_mut().find(|values| values.layer() == layer).expect(LAYER_EXISTS)
     }
 }
 

@@ -21,7 +21,7 @@ mod untagged;
 use super::settings_type::SettingsType;
 use super::stack::Stack;
 use crate::base::model::key::{self, Key};
-use crate::engine::Refusal;
+use crate::engine::KeyRefusal;
 use crate::settings::convert::content::Content;
 use crate::settings::convert::de::DEPTH_MAX;
 use crate::settings::convert::rejection::ExpectedKind;
@@ -31,7 +31,7 @@ use crate::settings::convert::trial::Marker;
 use inspector::Inspector;
 
 /// Applies the rules of this module to `stack`. Fails if a value may belong to a variant that was replaced.
-pub(super) fn reconcile(settings_type: SettingsType, dir: &Key, stack: &mut Stack) -> Result<(), Refusal> {
+pub(super) fn reconcile(settings_type: SettingsType, dir: &Key, stack: &mut Stack) -> Result<(), KeyRefusal> {
     let inspector = &mut Inspector::new(settings_type, dir, stack);
     apply_overrides(inspector);
     let buffered_nulls = apply_nulls(inspector);
@@ -89,7 +89,7 @@ fn remove_below(inspector: &mut Inspector<'_>, layer: Layer, path: &str) {
 /// Visits each directory that several layers share. Several rounds are needed, because serde stops at its
 /// first error, so one mixed enum can keep all trials from reaching the next enum. Each round but the last
 /// removes or renames a key permanently.
-fn visit_in_rounds(inspector: &mut Inspector<'_>) -> Result<(), Refusal> {
+fn visit_in_rounds(inspector: &mut Inspector<'_>) -> Result<(), KeyRefusal> {
     let layers = inspector.layers();
     while inspector.overlapping("", &layers).len() > 1 && inspector.begin_round() {
         let result = visit(inspector, "", &layers);
@@ -100,7 +100,7 @@ fn visit_in_rounds(inspector: &mut Inspector<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn visit(inspector: &mut Inspector<'_>, path: &str, layers: &[Layer]) -> Result<(), Refusal> {
+fn visit(inspector: &mut Inspector<'_>, path: &str, layers: &[Layer]) -> Result<(), KeyRefusal> {
     let layers = &inspector.overlapping(path, layers);
     if layers.len() < 2 || key::parts(path).count() > DEPTH_MAX {
         return Ok(());
@@ -141,7 +141,7 @@ fn visit_buffered(
     path: &str,
     layers: &[Layer],
     expected: &[ExpectedKind],
-) -> Result<(), Refusal> {
+) -> Result<(), KeyRefusal> {
     let is_struct = expected == [ExpectedKind::Struct];
     aliases::follow(inspector, path, layers);
     untagged::replace(inspector, path, layers, expected);

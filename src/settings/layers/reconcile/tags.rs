@@ -7,7 +7,7 @@
 //! The *old* layers are the layers up to the last change of the tag, and the *new* layers are the rest.
 
 use super::inspector::{Inspector, NameSet};
-use crate::engine::Refusal;
+use crate::engine::KeyRefusal;
 use crate::settings::convert::content::{self, Content};
 use crate::settings::convert::names;
 use crate::settings::convert::read_error::ErrorClue;
@@ -23,7 +23,7 @@ pub(super) fn compare(
     path: &str,
     layers: &[Layer],
     is_struct: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), KeyRefusal> {
     for tag in inspector.names(path, layers) {
         let tag_path = format!("{path}/{tag}");
         let values = values_at(inspector, &tag_path, layers);
@@ -119,7 +119,7 @@ fn check_flattened(
     tag: &str,
     old: &[Layer],
     new: &[Layer],
-) -> Result<(), Refusal> {
+) -> Result<(), KeyRefusal> {
     // serde reads flattened fields in order. So a key that it reads without the tag belongs to an earlier
     // struct.
     let mut suspects = inspector.buffered_names(path, &[old, new].concat());
@@ -145,7 +145,7 @@ fn check_flattened(
                 "{upper} changes `{tag}`, but this value from {lower} may be meant for the other variant; set it \
                  beside the new `{tag}`"
             );
-            return Err(Refusal { key, reason });
+            return Err(KeyRefusal { key, reason });
         }
     }
     Ok(())

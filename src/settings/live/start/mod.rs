@@ -29,7 +29,7 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::SettingsProgress;
 use crate::base::node::Node;
-use crate::engine::Refusal;
+use crate::engine::KeyRefusal;
 use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::convert::bad_keys::BadKeys;
@@ -118,7 +118,7 @@ impl UntypedBuilder {
             }
             let content = match reader.with_first_values(&directory::find(view.root(), &dir)) {
                 Ok(content) => content,
-                Err(Refusal { key, reason }) => {
+                Err(KeyRefusal { key, reason }) => {
                     return Ok(vec![Problem { key, index: view.index(), reason }]);
                 }
             };
@@ -171,7 +171,7 @@ fn cached_states(store: &Store, dir: &Key) -> Vec<(SettingsProgress, Node)> {
                 Some(sent) => sent.0,
                 None => directory::empty(dir),
             };
-            states.push((cached.standing, content));
+            states.push((cached.progress, content));
         }
         return states;
     }

@@ -15,11 +15,11 @@ use crate::base::model::settings_fallback::{
     Candidate, FallbackPlan, FallbackRequest, SettingsProgress, StateSource,
 };
 use crate::base::node::Node;
-use crate::engine::{Clock, Refusal};
+use crate::engine::{Clock, KeyRefusal};
 use crate::error::Error;
 use crate::settings::convert::content;
 use crate::settings::edit::first_values::field_record::{FIELD_RECORD_NAME, FieldRecord, RecordedField};
-use crate::settings::edit::first_values::{FirstValues, MissingRecordPolicy, WHOLE, is_within};
+use crate::settings::edit::first_values::{FirstValues, MissingRecordPolicy, WHOLE_VALUE_PATH, is_within};
 use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::shared::StartingValue;
@@ -346,7 +346,7 @@ impl StartSearch<'_> {
             }
         }
         if !record.fields.is_empty() {
-            record.fields.entry(WHOLE.to_owned()).or_default();
+            record.fields.entry(WHOLE_VALUE_PATH.to_owned()).or_default();
         }
         if was_used {
             record.types.insert(self.reader.type_name.to_owned());
@@ -416,7 +416,7 @@ impl StartSearch<'_> {
             };
             return Error::Unreadable { key, reason: reason + &advice };
         };
-        if let Some(Refusal { key, reason }) = plan.rename {
+        if let Some(KeyRefusal { key, reason }) = plan.rename {
             return Error::Unreadable { key, reason };
         }
 

@@ -27,7 +27,7 @@ use crate::store::{Store, View};
 use {crate::error::Error, crate::settings::reports::record};
 
 /// The directory that holds all copies.
-pub(super) const COPIES: &str = "/_spinney/copies";
+pub(super) const COPIES_DIR: &str = "/_spinney/copies";
 
 /// The first byte of a copy, which identifies its format. The [`IndexRange`] and the [`Entries`] follow.
 const FORMAT: u8 = 1;
@@ -124,7 +124,7 @@ fn submit(store: &Store, dir: &Key, mut range: IndexRange, entries: Entries) -> 
 
     let config = store.engine().config();
     let bytes = codec::encoded_len(&copy);
-    let other_bytes: usize = store.get(COPIES).map_or(0, |all| {
+    let other_bytes: usize = store.get(COPIES_DIR).map_or(0, |all| {
         all.descendants().filter(|node| node.key().as_str() != key).map(|node| node.value().len()).sum()
     });
     if config.edits.edits == 0 || bytes > config.value_bytes || other_bytes + bytes > TOTAL_BYTES_MAX {
@@ -165,7 +165,7 @@ pub(crate) fn discard(store: &Store, dir: &Key, until: Index) {
 }
 
 fn directory_of(dir: &Key) -> String {
-    format!("{COPIES}/{}", names::encode(dir))
+    format!("{COPIES_DIR}/{}", names::encode(dir))
 }
 
 fn key_of(dir: &Key, until: Index) -> String {

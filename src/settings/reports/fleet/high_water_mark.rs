@@ -23,11 +23,11 @@ use crate::settings::convert::names;
 use crate::store::{Store, View};
 
 /// The directory that holds one mark per settings directory.
-pub(crate) const MARKS: &str = "/_spinney/applied";
+pub(crate) const HIGH_WATER_MARKS_DIR: &str = "/_spinney/applied";
 
 /// The maximum number of marks. A limit is needed because marks never expire, and even a read-only
 /// user can cause them to be written.
-const MARKS_MAX: usize = 4_096;
+const HIGH_WATER_MARKS_MAX: usize = 4_096;
 
 /// The maximum number of attempts to raise a mark that other members update concurrently. Few attempts
 /// are needed, because the members nearly always write the same index.
@@ -60,7 +60,7 @@ pub(crate) async fn raise(store: &Store, dir: &Key, applied: Index) -> Result<()
 /// Like [`raise`], but does not wait or retry. Returns `None` if the mark is already high enough, or if
 /// `dir` is not known to have existed.
 ///
-/// At [`MARKS_MAX`], this evicts the mark of a deleted directory, or returns `None` if there is no such
+/// At [`HIGH_WATER_MARKS_MAX`], this evicts the mark of a deleted directory, or returns `None` if there is no such
 /// mark.
 pub(crate) fn submit(store: &Store, dir: &Key, applied: Index) -> Option<Pending<Arc<Change>>> {
     // `applied` is an index of the whole store, which also grows with unrelated writes. Use the index of the
@@ -92,19 +92,19 @@ pub(crate) fn submit(store: &Store, dir: &Key, applied: Index) -> Option<Pending
     }
 }
 
-/// Whether the number of marks has reached [`MARKS_MAX`].
+/// Whether the number of marks has reached [`HIGH_WATER_MARKS_MAX`].
 pub(crate) fn are_full(view: &View) -> bool {
-    view.get(MARKS).is_ok_and(|all| all.children().count() >= MARKS_MAX)
+    view.get(HIGH_WATER_MARKS_DIR).is_ok_and(|all| all.children().count() >= HIGH_WATER_MARKS_MAX)
 }
 
 /// Returns the least recently written mark whose directory has been deleted, so that the caller can
 /// evict it.
 fn mark_of_deleted_directory(view: &View) -> Option<Key> {
-    let all = view.get(MARKS).ok()?;
+    let all = view.get(HIGH_WATER_MARKS_DIR).ok()?;
     let unused = all.children().filter(|mark| view.get(names::decode(mark.name())).is_err());
     unused.min_by_key(|mark| mark.modified()).map(|mark| mark.key().clone())
 }
 
 fn key_of(dir: &Key) -> String {
-    format!("{MARKS}/{}", names::encode(dir))
+    format!("{HIGH_WATER_MARKS_DIR}/{}", names::encode(dir))
 }

@@ -26,14 +26,14 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::members;
-use super::record::{self, RECORDS, StoredRecord};
+use super::record::{self, RECORDS_DIR, StoredRecord};
 use super::summary::{MirrorCounts, MirrorSummary};
 use crate::base::model::ids::{Index, MemberId};
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::{SavedState, SettingsProgress};
 use crate::settings::convert::names;
 use crate::store::{Store, View};
-use copies::COPIES;
+use copies::COPIES_DIR;
 use history::DirectoryHistory;
 
 /// How long the last good values of a deleted directory are kept after its last replica has stopped. If the
@@ -215,7 +215,8 @@ pub(crate) fn clean_up_copies(store: &Store, dir: &Key) {
 /// the directory of a former tenant. A replica that returns rewrites its record, which clears the TTL. Does
 /// not wait for the writes.
 pub(crate) fn let_reports_expire(store: &Store) {
-    for reports in [RECORDS, COPIES].iter().flat_map(|parent| store.list(parent).unwrap_or_default()) {
+    for reports in [RECORDS_DIR, COPIES_DIR].iter().flat_map(|parent| store.list(parent).unwrap_or_default())
+    {
         let Ok(dir) = Key::parse(&names::decode(reports.name())) else { continue };
         if !is_retired(store, &dir) {
             continue;

@@ -14,7 +14,7 @@ use crate::base::node::Node;
 use crate::state::tree::{Effect, PutCommand, PutMode, Tree, TreeError, Value};
 
 /// The directory that contains one file for each lease.
-pub const LEASES: &str = "/_spinney/leases";
+pub const LEASES_DIR: &str = "/_spinney/leases";
 
 /// A lease of the v3 API, as read from the file that stores it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,11 +42,11 @@ pub fn lease(root: &Node, id: LeaseId) -> Option<Lease> {
 
 /// Iterates over all leases.
 pub fn leases(root: &Node) -> impl Iterator<Item = Lease> {
-    root.descendant(LEASES).into_iter().flat_map(Node::children).filter_map(Lease::of)
+    root.descendant(LEASES_DIR).into_iter().flat_map(Node::children).filter_map(Lease::of)
 }
 
 fn path_of(id: LeaseId) -> Key {
-    Key::from_canonical(&format!("{LEASES}/{id:016x}"))
+    Key::from_canonical(&format!("{LEASES_DIR}/{id:016x}"))
 }
 
 /// Parses the name of a lease's file. Returns `None` unless it consists of 16 lower-case hexadecimal digits.
@@ -174,7 +174,7 @@ impl Tree {
             }
             let old_nodes = removed.iter().flat_map(Node::descendants_with_hidden).chain(&change.prev_node);
             for node in old_nodes {
-                if node.key().starts_with(LEASES)
+                if node.key().starts_with(LEASES_DIR)
                     && let Some(id) = id_of(node.name())
                     && lease(self.root(), id).is_none()
                 {

@@ -82,18 +82,18 @@ impl Level {
     }
 }
 
-const DIGITS: &[u8; 16] = b"0123456789abcdef";
+const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
 
 /// Returns the escaped node name for a part of a v3 key: `_%` followed by the bytes in hexadecimal. Escaped
 /// names sort in the same order as the original parts.
 pub(super) fn escape(part: &[u8]) -> String {
     let digits = part.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    ESCAPE.chars().chain(digits.map(|digit| char::from(DIGITS[usize::from(digit)]))).collect()
+    ESCAPE.chars().chain(digits.map(|digit| char::from(HEX_DIGITS[usize::from(digit)]))).collect()
 }
 
 /// Decodes pairs of lower-case hexadecimal digits. Returns `None` for any other text.
 fn decode_hex(digits: &str) -> Option<Vec<u8>> {
-    let value_of = |digit: &u8| DIGITS.iter().position(|known| known == digit);
+    let value_of = |digit: &u8| HEX_DIGITS.iter().position(|known| known == digit);
     let mut bytes = Vec::new();
     for pair in digits.as_bytes().chunks(2) {
         let [high, low] = pair else { return None };

@@ -47,7 +47,7 @@ pub use apply::{branches, evaluate, preview};
 pub use command::{Action, Command, Compare, OPS_MAX, Op, Put, Relation, Target, Txn, Write};
 pub use key_range::KeyRange;
 pub(super) use leases::Attachments;
-pub use leases::{LEASES, Lease, lease, leases};
+pub use leases::{LEASES_DIR, Lease, lease, leases};
 #[cfg(any(feature = "client", feature = "ui"))]
 pub(crate) use mapping::ESCAPE;
 pub(crate) use mapping::OWN_VALUE;

@@ -154,8 +154,9 @@ impl Files {
         let next = self.index + 1;
         let done = match step {
             MatchingStep::Set(path) => {
-                let above = path.match_indices('/').map(|(slash, _)| &path[..slash]);
-                let is_refused = self.is_dir(path) || above.into_iter().any(|path| self.paths.contains(path));
+                let ancestors = path.match_indices('/').map(|(slash, _)| &path[..slash]);
+                let is_refused =
+                    self.is_dir(path) || ancestors.into_iter().any(|path| self.paths.contains(path));
                 if is_refused { None } else { Some((set(path, next), None)) }
             }
             MatchingStep::Refresh(path) if self.paths.contains(path) => Some((refresh(path, next), None)),

@@ -235,7 +235,7 @@ impl Planner<'_> {
 
         // While the cluster still has members of an older version, an edit detaches the key from its lease,
         // and the report shows that.
-        let can_keep_leases = self.store.engine().knows_version(VERSION_WITH_KEPT_LEASES);
+        let can_keep_leases = self.store.engine().all_members_support(VERSION_WITH_KEPT_LEASES);
         for draft in drafts.iter().filter(|draft| draft.kind != DraftKind::Remove) {
             let is_deleted = deleted.iter().any(|dir| draft.key.is_below(dir));
             let current = if is_deleted { None } else { self.node(&draft.key) };

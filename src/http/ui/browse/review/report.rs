@@ -22,7 +22,7 @@ use crate::state::tree::{EditLimits, EditLog};
 use crate::store::{Store, View};
 
 /// A report names at most this many of the locks and registrations that would end, and counts the others.
-const ENDING_NAMED_MAX: usize = 50;
+const LISTED_LEASED_KEYS_MAX: usize = 50;
 
 /// The numbers of files that a write affects. Existing files count only if the user may read them.
 #[derive(Default, Serialize)]
@@ -139,7 +139,7 @@ fn count_files<'a>(effects: &'a [Effect], visible: &Visibility) -> (ReviewTotals
             if change.action.is_removal() {
                 totals.deleted += 1;
                 totals.ending += usize::from(is_leased(old));
-                if is_leased(old) && ending.len() < ENDING_NAMED_MAX {
+                if is_leased(old) && ending.len() < LISTED_LEASED_KEYS_MAX {
                     ending.push(old);
                 }
             } else {
