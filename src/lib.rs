@@ -29,7 +29,7 @@
 //! let store = spinney::Store::in_memory();
 //! let app = store.settings::<App>("/app").defaults(App { workers: 4 }).guard().start().wait()?;
 //! let edit = store.set("/app/workers", 8)?;
-//! app.applied(edit.index()).wait()?; // All replicas have it now.
+//! app.applied(edit.index()).wait()?; // All service replicas have applied the edit.
 //! assert_eq!(app.load().workers, 8);
 //! assert!(store.set("/app/workers", "many").is_err());
 //! # Ok::<(), spinney::Error>(())
@@ -354,7 +354,7 @@ pub mod internals {
     }
     /// Identifies one run of a member, from its start until it stops.
     pub use crate::base::model::ids::BootId;
-    /// Cluster member without threads, clock and sockets.
+    /// Sans-I/O core of a cluster member.
     pub mod replica {
         pub use crate::state::replica::*;
         pub use crate::state::watch::HistoryLimits;
@@ -391,11 +391,11 @@ pub mod internals {
     pub mod joining {
         pub use crate::engine::join_protocol::*;
     }
-    /// Bookkeeping of leases, without threads, clock and store.
+    /// Sans-I/O bookkeeping of leases.
     pub mod ledger {
         pub use crate::locks::ledger::*;
     }
-    /// Decisions of a periodic job, without threads, clock and store.
+    /// Sans-I/O planner of a periodic job.
     pub mod planner {
         pub use crate::locks::job::planner::*;
     }

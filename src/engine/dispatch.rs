@@ -258,7 +258,7 @@ impl Engine {
     /// reservations.
     ///
     /// If the write affects a guarded directory, its space in the tree is reserved later, after the guards
-    /// have approved it. `needs_queue_memory` is false for a blocking write, which needs no queue memory.
+    /// have approved it. `needs_queue_memory` is false for a blocking write.
     fn admit(
         &self,
         command: &Command,
@@ -279,8 +279,8 @@ impl Engine {
     }
 
     /// Queues the command that lets registrations and v3 leases outlast an outage, unless it has run already
-    /// or a member does not support it. Call this before queuing such a write, so that even the first write
-    /// is covered.
+    /// or a member does not support it. Call this before queuing a command for which `needs_grace` is true,
+    /// so that even the first registration or lease is covered.
     ///
     /// A store does not do this when it opens, because earlier versions cannot read the log afterwards.
     fn enable_grace(&self) {
@@ -400,7 +400,7 @@ impl Engine {
         }
     }
 
-    /// The engine of a cluster's member; `None` without a cluster.
+    /// The engine of a cluster's member; `None` for a standalone store or a mirror.
     #[cfg(feature = "cluster")]
     pub(crate) fn cluster(&self) -> Option<&Arc<ClusterEngine>> {
         match &self.kind {
@@ -532,7 +532,7 @@ impl Engine {
         self.shared.posted_problems.slot(kind)
     }
 
-    /// Adds what `find` returns to the problems of the store, until the result is dropped.
+    /// Adds what `find` returns to the problems of the store, until the returned `ProblemFinder` is dropped.
     #[cfg(feature = "http")]
     pub(crate) fn problem_finder(
         &self,

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::state::tree::v3::{self, Action, Write};
 use crate::state::tree::{Command, Condition};
 
-/// Length that a node created in order adds to the key of its directory: a slash and 20 digits.
+/// Length that an in-order key adds to the key of its directory: a slash and 20 digits.
 pub(crate) const IN_ORDER_NAME_BYTES: usize = 21;
 
 /// Size limits of one store. A request that exceeds a limit fails with [`Error::TooLarge`], which names the

@@ -174,7 +174,7 @@ impl<'a> Transaction<'a> {
     /// Raises the store's index to `index` after the last operation, unless it is greater already. Use this
     /// to import data from another store with its index:
     ///
-    /// - New keys that are created in order sort after the imported ones.
+    /// - New in-order keys sort after the imported ones.
     /// - A watcher that has seen all changes of the other store can continue here. A watcher that has missed
     ///   some receives a [`Resync`](crate::Resync). If this store's index is already greater than `index`,
     ///   all of these watchers receive a resync.

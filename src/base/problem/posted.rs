@@ -30,8 +30,8 @@ impl PostedProblems {
         self.post(self.next_number(), HealthProblem::new(kind, text));
     }
 
-    /// Calls `find` whenever the problems are listed, until the result is dropped. This is for a problem
-    /// whose beginning nobody notices, such as a certificate that expires.
+    /// Calls `find` whenever the problems are listed, until the returned `ProblemFinder` is dropped. This is
+    /// for a problem whose beginning nobody notices, such as a certificate that expires.
     #[cfg(feature = "http")]
     pub(crate) fn finder(self: &Arc<Self>, find: FindProblem) -> ProblemFinder {
         let number = self.next_number();

@@ -78,8 +78,8 @@ fn keep_registered(
     }
 }
 
-/// The state of the key that announces the service. Dropping the claim deletes the key if this process holds
-/// it.
+/// The state of the key that announces the service. Dropping this state deletes the key if this process holds
+/// the key.
 enum RegistrationState {
     /// The request that registers the key is in progress.
     Writing(Waiter<Registration>),
@@ -92,8 +92,8 @@ enum RegistrationState {
 impl RegistrationState {
     /// Advances the registration as far as possible without blocking, and returns the new state.
     ///
-    /// An error is returned only if the key has never been registered (`first`). Later errors are printed and
-    /// retried, because they must not stop a running service.
+    /// An error is returned only if the key has never been registered (`first`) and the error is not
+    /// `Unavailable`. Other errors are printed and retried, because they must not stop a running service.
     fn advance(
         mut self,
         wrapper: &Wrapper,

@@ -175,7 +175,7 @@ struct SocketsState {
 }
 
 impl Sockets {
-    /// Registers a socket until the result is dropped. Returns `None` if the endpoint was stopped.
+    /// Registers a socket until the returned guard is dropped. Returns `None` if the endpoint was stopped.
     pub(super) fn register(self: &Arc<Self>, connection: &Arc<Connection>) -> Option<RegisteredSocket> {
         let mut state = self.state.lock();
         if state.closed {

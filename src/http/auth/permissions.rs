@@ -362,7 +362,7 @@ impl EffectivePermissions {
     }
 }
 
-/// Applies the rules of the v3 API to the other routes and to mirrors, if that API has enabled
+/// Applies the rules of the v3 API to the other routes and to mirrors, if the v3 API has enabled
 /// authentication. Otherwise, the methods in this block allow all requests and hide nothing.
 ///
 /// Those routes check the path of a request, as etcd's v2 API does. The path check alone would allow more

@@ -83,7 +83,7 @@ impl Registry {
         self.node(AUTH_ENABLED).is_some_and(|node| node.value() == b"true")
     }
 
-    /// Whether authentication was enabled through the v3 API. The rules of that API then apply everywhere:
+    /// Whether authentication was enabled through the v3 API. The v3 rules then apply everywhere:
     /// unauthenticated requests get no role, and a permission on a key does not extend to the keys below it.
     pub(in crate::http) fn is_enabled_through_v3(&self) -> bool {
         self.index_of(NO_GUESTS) > self.index_of(AUTH_ENABLED)

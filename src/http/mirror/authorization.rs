@@ -17,7 +17,7 @@ pub(super) fn check_prefixes(permissions: &EffectivePermissions, prefixes: &Pref
     prefixes.keys().iter().try_for_each(|prefix| check_key(permissions, prefix, Access::ReadAll))
 }
 
-/// Checks that the user may make the request `call`. If the key of an [`MirrorCall::Node`] turns out to be a
+/// Checks that the user may make the request `call`. If the key of a [`MirrorCall::Node`] turns out to be a
 /// directory, the caller must also check [`Access::ReadAll`].
 pub(super) fn check_request(permissions: &EffectivePermissions, call: &MirrorCall) -> Result<(), Error> {
     match call {

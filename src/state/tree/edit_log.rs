@@ -44,8 +44,8 @@ use crate::base::options::{EDITS, HISTORY_BYTES};
 pub struct EditLimits {
     /// Maximum number of edits. Default: 10,000.
     pub edits: usize,
-    /// Maximum memory in bytes for the nodes and notes of all edits. Default: 32 MiB, which is half the limit
-    /// of the history that is kept for watchers.
+    /// Maximum memory in bytes for the changed nodes and the edit notes. Default: 32 MiB, which is half the
+    /// limit of the history that is kept for watchers.
     pub bytes: usize,
 }
 
