@@ -49,7 +49,7 @@ pub(crate) const RECORDS_DIR: &str = "/_spinney/settings";
 ///
 /// A new field would have required a new record format. Version 0.2 skips records in unknown formats, so it
 /// would neither wait for the member nor use its values. An extra hidden key, however, is simply ignored.
-const KEY_REPORTS_DIR: &str = "/_spinney/keys";
+const KEY_REPORT_NAME: &str = "/_spinney/keys";
 
 /// The format number of a normal record: its member still follows the settings, and the record contains the
 /// active values.
@@ -87,7 +87,7 @@ pub(crate) struct SettingsRecord {
     pub(crate) has_guard: bool,
     /// The settings that the member runs with: files with their values, and directories with `None`. A value
     /// that may be secret is replaced by [`REDACTED`]. If the settings are too large to store, all are left
-    /// out. A stored record may end with an extra entry, [`KEY_REPORTS_DIR`], which lists the keys that the member
+    /// out. A stored record may end with an extra entry, [`KEY_REPORT_NAME`], which lists the keys that the member
     /// reads.
     values: Vec<(Key, Option<Value>)>,
     /// The whole directory, if `values` omits some of it. It is never stored in the record, only in a copy.
@@ -156,13 +156,13 @@ impl SettingsRecord {
 
     /// Whether the record contains no value. The member may have run with its defaults.
     pub(crate) fn is_empty(&self) -> bool {
-        self.values.iter().all(|(key, value)| value.is_none() || *key == KEY_REPORTS_DIR)
+        self.values.iter().all(|(key, value)| value.is_none() || *key == KEY_REPORT_NAME)
     }
 
     /// Returns the encoded [`KeyReport`], or an empty slice if the record contains none, as in version 0.2.
     pub(crate) fn keys(&self) -> &[u8] {
         match self.values.last() {
-            Some((key, Some(report))) if *key == KEY_REPORTS_DIR => &report.0,
+            Some((key, Some(report))) if *key == KEY_REPORT_NAME => &report.0,
             _ => &[],
         }
     }
@@ -194,14 +194,14 @@ impl SettingsRecord {
             self.values.clear();
         }
 
-        // Work out how much space is left for `keys`. They are appended to the record under the name `KEY_REPORTS_DIR`,
+        // Work out how much space is left for `keys`. They are appended to the record as `KEY_REPORT_NAME`,
         // which costs that name and some length prefixes. The prefixes are shorter than the name, so twice
         // its length is enough.
-        let space = limit.saturating_sub(codec::encoded_len(&self) + 2 * KEY_REPORTS_DIR.len());
+        let space = limit.saturating_sub(codec::encoded_len(&self) + 2 * KEY_REPORT_NAME.len());
         let keys =
             if keys.len() > space { KeyReport::of_secrets(KeyReport::secrets(keys)) } else { keys.to_vec() };
         if keys.len() <= space {
-            self.values.push((Key::from_canonical(KEY_REPORTS_DIR), Some(Value::new(keys))));
+            self.values.push((Key::from_canonical(KEY_REPORT_NAME), Some(Value::new(keys))));
         }
 
         let value = codec::encode(&self);

@@ -233,12 +233,9 @@ fn etcd2(root: ResponseNode, key: &str) -> Result<FileContent, FormatError> {
     let root_key = if root.key.is_empty() { "/".to_owned() } else { root.key.clone() };
     // An import into `/` keeps the full path of each key. For any other target, paths are relative to the
     // dumped directory.
-    let parent_path = if root.dir {
-        &root_key
-    } else {
-        root_key.rsplit_once('/').map_or("", |(parent_path, _)| parent_path)
-    };
-    let directory = if key == "/" { "" } else { parent_path.trim_end_matches('/') };
+    let dumped_dir =
+        if root.dir { &root_key } else { root_key.rsplit_once('/').map_or("", |(parent, _)| parent) };
+    let directory = if key == "/" { "" } else { dumped_dir.trim_end_matches('/') };
     let mut dump = Etcd2Dump { directory, ..Etcd2Dump::default() };
 
     let read = dump.document(&root, 0).map_err(|error| error.below(root_key.trim_matches('/')))?;
@@ -251,7 +248,7 @@ fn etcd2(root: ResponseNode, key: &str) -> Result<FileContent, FormatError> {
     let has_keys = !children.is_empty();
     if key == "/" {
         // Wrap the keys in the directories that were above them in etcd, from the inside out.
-        for name in parent_path.rsplit('/').filter(|name| !name.is_empty()) {
+        for name in dumped_dir.rsplit('/').filter(|name| !name.is_empty()) {
             children = [(name.to_owned(), Document::Directory(children))].into();
         }
     }
@@ -376,8 +373,8 @@ mod tests {
         assert!(content.notes[1].starts_with("omitted /app/odd"), "{:?}", content.notes);
         let metadata = |above: &str| Metadata {
             index: Some(6),
-            ttl: [(format!("{parent_path}lease"), 9)].into(),
-            omitted: vec![format!("{parent_path}odd")],
+            ttl: [(format!("{above}lease"), 9)].into(),
+            omitted: vec![format!("{above}odd")],
             renewed: Vec::new(),
         };
         assert_eq!(content.metadata, Some(metadata("")));

@@ -541,8 +541,8 @@ impl MirrorEngine {
 
 /// The calls that a mirror cannot serve from its own copy, and therefore sends to its member.
 ///
-/// Each method sends one kind of [`MirrorCall`] and unpacks the [`CallOutput`], so that callers need to know neither. The
-/// [parent module](super) lists the steps for adding a call.
+/// Each method sends one kind of [`MirrorCall`] and unpacks the [`CallOutput`], so that callers need to know neither.
+/// The [parent module](super) lists the steps for adding a call.
 impl MirrorEngine {
     /// Requests the current node at `key`. The request is queued at once, before the future is polled.
     pub(crate) fn node(&self, key: Key) -> impl Future<Output = Result<Node, Error>> + Send + use<> {

@@ -191,8 +191,8 @@ pub enum MirrorCall {
     Applied(Key, Index),
     /// Lists the past edits at and below this key, like `Store::edits`. The output is [`CallOutput::Edits`].
     Edits(Key),
-    /// Reads the node as it was at this earlier index, like `Store::get_at`. The output is [`CallOutput::Node`], or
-    /// [`CallOutput::Done`] if the key did not exist at that index.
+    /// Reads the node as it was at this earlier index, like `Store::get_at`. The output is
+    /// [`CallOutput::Node`], or [`CallOutput::Done`] if the key did not exist at that index.
     NodeAt(Key, Index),
     /// Queries which earlier versions of its settings the mirror may start with, if it cannot use the current
     /// version. The output is [`CallOutput::Fallback`].
