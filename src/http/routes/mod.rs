@@ -31,7 +31,7 @@
 //!    shares its thread with other connections.
 //! 3. Call the handler from a new arm of `dispatch` in [`router`](super::router).
 //! 4. Add a test to `tests/http/`. Three existing tests list their requests, and do not notice a missing one.
-//!    Add yours to `tests/http/permissions.rs` if it needs a permission, to `tests/http/v3/lagging_rights.rs`
+//!    Add yours to `tests/http/permissions.rs` if it needs a permission, to `tests/http/v3/lagging_permissions.rs`
 //!    if it is a write or a linearizable read, and to `tests/cli/resources.rs` if it handles large bodies.
 //! 5. Describe the route in `docs/reference/http-api.md`, and add a line to `CHANGELOG.md`.
 //!

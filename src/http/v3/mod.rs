@@ -20,7 +20,7 @@
 //! 3. Add a row to [`METHODS`]. [`IncomingCall`] explains the choice between `unary`, `waiting`, `stream` and
 //!    `download`. If [`UNSUPPORTED_METHODS`] lists the method, remove it there. If its gRPC package is new,
 //!    add the prefix to [`has_path`]. Update `tests/surface/v3_methods.txt` as its failing test says.
-//! 4. Add a test to `tests/http/v3/`. Also list a write or a linearizable read in `lagging_rights.rs` there.
+//! 4. Add a test to `tests/http/v3/`. Also list a write or a linearizable read in `lagging_permissions.rs` there.
 //! 5. Update `docs/reference/etcd-differences.md`, and add a line to `CHANGELOG.md`.
 //!
 //! If the method needs a new kind of command in the log, read "Compatibility" in `CONTRIBUTING.md` first.

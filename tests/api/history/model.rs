@@ -131,7 +131,7 @@ fn edits_lead_back_to_each_state(count: u64) {
         let mut run = Run {
             tree: Tree::new(),
             model: Model::default(),
-            complete: EditLog::new(EditLimits::NONE, Index::new(0)),
+            complete: EditLog::new(EditLimits::UNLIMITED, Index::new(0)),
             limited: EditLog::new(limits, Index::new(0)),
             limits,
             states: BTreeMap::new(),

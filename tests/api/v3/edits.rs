@@ -75,7 +75,7 @@ fn the_library_can_delete_the_file_of_a_lease() {
     let store = open(Store::builder());
     run(&store, grant(1));
     write(&store, put_with_lease("/a", "1", 1));
-    let path = format!("{}/{:016x}", v3::LEASES, 1);
+    let path = format!("{}/{:016x}", v3::LEASES_DIR, 1);
     assert_eq!(store.delete(&path).unwrap().key().as_str(), path);
     assert_eq!(value_and_lease(&store, "/a"), None);
 }

@@ -62,7 +62,7 @@ fn a_frozen_member_resumes(timeout: Duration, is_fence_gone: bool) {
         let frame = mirror::decode(&received, FRAME_BYTES_MAX).unwrap();
         frame.is_some_and(|(frame, bytes)| {
             received.drain(..bytes);
-            matches!(frame, ToMirror::Answer(_) | ToMirror::Goodbye(_))
+            matches!(frame, ToMirror::Response(_) | ToMirror::Goodbye(_))
         })
     });
     assert_eq!(text(&member.store, "/a").unwrap(), "second");

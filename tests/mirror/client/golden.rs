@@ -8,10 +8,10 @@ use serde::de::DeserializeOwned;
 use spinney::internals::codec;
 use spinney::internals::lineage::Lineage;
 use spinney::internals::mirror::{
-    self, Cache, CacheHeader, CachedSettings, Candidate, ChangeId, Changes, ConnectionId, FRAME_BYTES_MAX,
-    FallbackPlan, FallbackRequest, Fence, Hello, Image, MemberResponse, MemberSettingsState, MirrorCall,
-    Position, Prefixes, Reply, Report, ReportedSettings, Request, SavedState, SentEdit, SentError, SentNode,
-    SettingsProgress, StateSource, ToMember, ToMirror, Welcome,
+    self, Cache, CacheHeader, CachedSettings, CallOutput, Candidate, ChangeId, Changes, ConnectionId,
+    FRAME_BYTES_MAX, FallbackPlan, FallbackRequest, Fence, Hello, Image, MemberResponse, MemberSettingsState,
+    MirrorCall, Position, Prefixes, Report, ReportedSettings, Request, SavedState, SentEdit, SentError,
+    SentNode, SettingsProgress, StateSource, ToMember, ToMirror, Welcome,
 };
 use spinney::internals::tree::{Attribution, Command, EditLimits, EditLog, Put, PutMode, Tree, Value};
 use spinney::{Author, ClusterId, Error, Index, Key, Timestamp};
@@ -82,7 +82,7 @@ fn frames_and_the_cache_keep_their_bytes() {
         fence: Some(Fence { connection, until: time }),
         timeout_ms: 8,
     }));
-    for ask in [
+    for call in [
         MirrorCall::Write(Command::Put(put.clone())),
         MirrorCall::Latest,
         MirrorCall::Node(key.clone()),
@@ -92,7 +92,7 @@ fn frames_and_the_cache_keep_their_bytes() {
         MirrorCall::Edits(key.clone()),
         MirrorCall::NodeAt(key.clone(), index),
     ] {
-        lines += &frame(ToMember::Request(Request { number: 3, deadline: time, ask }));
+        lines += &frame(ToMember::Request(Request { number: 3, deadline: time, call }));
     }
     lines += &frame(ToMember::Report(Report { directory: key.clone(), state: Some(state.clone()) }));
     lines += &frame(ToMirror::Welcome(Welcome {
@@ -115,16 +115,20 @@ fn frames_and_the_cache_keep_their_bytes() {
         version: 3,
     }));
     let members = vec![MemberSettingsState { member: "m".to_owned(), mirrors: 2, state, is_reachable: true }];
-    let mut log = EditLog::new(EditLimits::NONE, Index::new(0));
+    let mut log = EditLog::new(EditLimits::UNLIMITED, Index::new(0));
     let permanent = Put { ttl_ms: None, ..put };
     tree.apply(time, Command::Put(permanent), &mut effects).unwrap();
     let attribution = Attribution { author: Some(Author::User("u".to_owned())), note: Some("n".to_owned()) };
     log.record(&effects, 0, Some(Arc::new(attribution)));
-    let edits = Reply::Edits(log.edits(tree.index(), |_| true).map(SentEdit).collect());
-    for response in
-        [Reply::Done, Reply::Changes(changes), Reply::Node(node.clone()), Reply::Members(members), edits]
-    {
-        lines += &frame(ToMirror::Answer(MemberResponse { number: 3, result: Ok(response) }));
+    let edits = CallOutput::Edits(log.edits(tree.index(), |_| true).map(SentEdit).collect());
+    for response in [
+        CallOutput::Done,
+        CallOutput::Changes(changes),
+        CallOutput::Node(node.clone()),
+        CallOutput::Members(members),
+        edits,
+    ] {
+        lines += &frame(ToMirror::Response(MemberResponse { number: 3, result: Ok(response) }));
     }
     let details = |error: &Error| {
         let current = if let Error::CompareFailed { current, .. } = error { current.as_ref() } else { None };
@@ -135,7 +139,7 @@ fn frames_and_the_cache_keep_their_bytes() {
         let sent = details(&error);
         let failure = SentError::from(error);
         assert_eq!(details(&Error::from(failure.clone())), sent);
-        lines += &frame(ToMirror::Answer(MemberResponse { number: 3, result: Err(failure) }));
+        lines += &frame(ToMirror::Response(MemberResponse { number: 3, result: Err(failure) }));
     }
     lines += &frame(ToMirror::Goodbye(Some(Error::Closed.into())));
 
@@ -158,19 +162,19 @@ fn frames_and_the_cache_keep_their_bytes() {
 fn the_additions_of_version_2_keep_their_bytes() {
     let (key, index, time) = (Key::parse("/a").unwrap(), Index::new(1), Timestamp::new(7));
     let problem: spinney::Problem = codec::decode(&codec::encode(&(&key, Index::new(2), "r"))).unwrap();
-    let standing = SettingsProgress { active: index, problem: Some(problem.clone()) };
+    let progress = SettingsProgress { active: index, problem: Some(problem.clone()) };
     let saved = SavedState { index, record: Some("m".to_owned()) };
 
     let mut lines = String::new();
     let fallback_request =
-        FallbackRequest { directory: key.clone(), problem, cached: vec![standing.clone()] };
-    for ask in [MirrorCall::Fallback(fallback_request), MirrorCall::SavedState(key.clone(), saved.clone())] {
-        lines += &frame(ToMember::Request(Request { number: 3, deadline: time, ask }));
+        FallbackRequest { directory: key.clone(), problem, cached: vec![progress.clone()] };
+    for call in [MirrorCall::Fallback(fallback_request), MirrorCall::SavedState(key.clone(), saved.clone())] {
+        lines += &frame(ToMember::Request(Request { number: 3, deadline: time, call }));
     }
     let sources = [StateSource::History, StateSource::Cache(4), StateSource::Saved(saved)];
     let candidates = sources.map(|source| Candidate { index, source, may_be_missing: false }).to_vec();
     let plan = FallbackPlan { floor: Some(index), awaits_reports: true, candidates };
-    lines += &frame(ToMirror::Answer(MemberResponse { number: 3, result: Ok(Reply::Fallback(plan)) }));
+    lines += &frame(ToMirror::Response(MemberResponse { number: 3, result: Ok(CallOutput::Fallback(plan)) }));
 
     let lineage = Lineage::with_incarnation(ClusterId::new(5), 8, time);
     lines += &frame(ToMirror::Lineage(lineage.clone()));
@@ -186,7 +190,7 @@ fn the_additions_of_version_2_keep_their_bytes() {
         image: Image::new(&prefixes, tree.root(), Vec::new(), index, position, time),
         header: CacheHeader { user: None, prefixes, settings: vec![key.clone()] },
         lineage: Some(lineage),
-        states: vec![CachedSettings { directory: key, number: 6, standing, content }],
+        states: vec![CachedSettings { directory: key, number: 6, progress, content }],
     };
     let mut bytes = Vec::new();
     cache.encode(&mut bytes).unwrap();

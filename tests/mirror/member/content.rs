@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use spinney::cluster::ClusterId;
 use spinney::http::Limits;
-use spinney::internals::mirror::{Hello, MirrorCall, Position, Reply, ToMirror};
+use spinney::internals::mirror::{CallOutput, Hello, MirrorCall, Position, ToMirror};
 use spinney::testing::Cluster;
 use spinney::{Index, Store};
 
@@ -64,12 +64,12 @@ fn renewals_and_other_keys_only_advance_the_position() {
         member.store.set("/other", 1).unwrap();
         member.store.put("/app/here").ttl(ttl).refresh().send().unwrap();
     }
-    assert_eq!(wire.ask(MirrorCall::Latest).unwrap(), Reply::Done);
+    assert_eq!(wire.call(MirrorCall::Latest).unwrap(), CallOutput::Done);
     assert_eq!((wire.position().index, wire.changes.len()), (member.store.index(), 0));
     assert!(resume(&member, wire.position()).images.is_empty(), "a quiet prefix needs no image");
     assert_eq!(
-        wire.ask(MirrorCall::Node(key("/app"))).unwrap(),
-        Reply::Node(member.store.get("/app").unwrap())
+        wire.call(MirrorCall::Node(key("/app"))).unwrap(),
+        CallOutput::Node(member.store.get("/app").unwrap())
     );
 }
 

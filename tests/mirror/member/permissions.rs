@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use spinney::internals::mirror::{Fence, Hello, MirrorCall, Reply};
+use spinney::internals::mirror::{CallOutput, Fence, Hello, MirrorCall};
 use spinney::internals::tree::{Check, Command, Delete, Expect, Transaction};
 use spinney::{Error, Index};
 
@@ -60,17 +60,17 @@ fn no_byte_of_the_stores_own_directory_is_sent_even_to_root() {
     member.store.set("/app/a", 2).unwrap();
 
     assert!(
-        matches!(wire.ask(MirrorCall::Node(key("/"))), Ok(Reply::Node(root)) if root.descendants_with_hidden().count() == 2)
+        matches!(wire.call(MirrorCall::Node(key("/"))), Ok(CallOutput::Node(root)) if root.descendants_with_hidden().count() == 2)
     );
-    assert!(matches!(wire.ask(check("/", Expect::Absent)), Err(Error::CompareFailed { .. })));
+    assert!(matches!(wire.call(check("/", Expect::Absent)), Err(Error::CompareFailed { .. })));
     assert!(
-        matches!(wire.ask(MirrorCall::Revert(key("/"), before, String::new())), Ok(Reply::Changes(changes)) if changes.len() == 1)
+        matches!(wire.call(MirrorCall::Revert(key("/"), before, String::new())), Ok(CallOutput::Changes(changes)) if changes.len() == 1)
     );
     assert!(!wire.has_received("_spinney"));
 
     let (index, user) = (member.store.index(), "/_spinney/auth/users/root");
     let remove = Delete { key: key("/_spinney"), dir: true, recursive: true, condition: None };
-    for ask in [
+    for call in [
         MirrorCall::Node(key(user)),
         MirrorCall::Revert(key("/_spinney"), before, String::new()),
         MirrorCall::Members(key("/_spinney")),
@@ -80,9 +80,9 @@ fn no_byte_of_the_stores_own_directory_is_sent_even_to_root() {
         MirrorCall::Write(Command::Delete(remove)),
         check(user, Expect::Index(Index::new(1))),
     ] {
-        assert!(matches!(wire.ask(ask.clone()), Err(Error::Unauthorized { .. })), "{ask:?}");
+        assert!(matches!(wire.call(call.clone()), Err(Error::Unauthorized { .. })), "{call:?}");
     }
-    assert!(wire.ask(check("/", Expect::Unchanged { since: index, nodes: 1 })).is_err());
+    assert!(wire.call(check("/", Expect::Unchanged { since: index, nodes: 1 })).is_err());
     assert_eq!(member.store.index(), index);
     assert!(member.store.get(user).unwrap().text().unwrap().contains("argon2"));
     assert!(!["argon2", "users", "late", "enabled"].iter().any(|text| wire.has_received(text)));
@@ -116,7 +116,7 @@ fn a_guest_reads_and_writes_no_more_than_its_role_allows() {
     let fence = Some(Fence { connection: hello(&[]).connection, until: member.store.now() });
     assert!(!guest.greet(Hello { fence, ..hello(&["/public"]) }).unwrap().is_fenced);
     guest.read_until(index);
-    for ask in [
+    for call in [
         MirrorCall::Node(key("/exact")),
         MirrorCall::Node(key("/app/a")),
         MirrorCall::Revert(key("/public"), index, String::new()),
@@ -124,7 +124,7 @@ fn a_guest_reads_and_writes_no_more_than_its_role_allows() {
         set("/public/a", "1"),
         check("/public", Expect::Absent),
     ] {
-        assert!(matches!(guest.ask(ask.clone()), Err(Error::Unauthorized { .. })), "{ask:?}");
+        assert!(matches!(guest.call(call.clone()), Err(Error::Unauthorized { .. })), "{call:?}");
     }
     assert!(!guest.has_received("private") && member.store.index() == index);
 }
@@ -153,10 +153,10 @@ fn a_mirror_that_loses_its_permission_to_read_is_disconnected_before_the_next_ch
 fn a_permission_to_write_ends_with_its_revocation() {
     let member = member_with_authentication();
     let mut wire = mirror_as(&member, Some(WEB), &["/app"]);
-    wire.ask(set("/app/a", "1")).unwrap();
-    assert!(matches!(wire.ask(set("/other", "1")), Err(Error::Unauthorized { .. })));
+    wire.call(set("/app/a", "1")).unwrap();
+    assert!(matches!(wire.call(set("/other", "1")), Err(Error::Unauthorized { .. })));
     administer(&member, "PUT", "roles/web", r#"{"role": "web", "revoke": {"kv": {"write": ["/app/*"]}}}"#);
-    assert!(matches!(wire.ask(set("/app/a", "2")), Err(Error::Unauthorized { .. })));
+    assert!(matches!(wire.call(set("/app/a", "2")), Err(Error::Unauthorized { .. })));
 }
 
 /// Each verification would take a thread and 19 MiB for tens of milliseconds.

@@ -3,7 +3,7 @@
 use spinney::Index;
 use spinney::internals::codec;
 use spinney::internals::mirror::{
-    MemberSettingsState, MirrorCall, Reply, Report, ReportedSettings, ToMember,
+    CallOutput, MemberSettingsState, MirrorCall, Report, ReportedSettings, ToMember,
 };
 
 use super::wire::Wire;
@@ -16,7 +16,9 @@ fn report(wire: &mut Wire, directory: &str, state: Option<ReportedSettings>) {
 
 /// Returns the row that sums up the mirrors of `directory`.
 fn summary(wire: &mut Wire, directory: &str) -> Option<MemberSettingsState> {
-    let Ok(Reply::Members(rows)) = wire.ask(MirrorCall::Members(key(directory))) else { panic!("no rows") };
+    let Ok(CallOutput::Members(rows)) = wire.call(MirrorCall::Members(key(directory))) else {
+        panic!("no rows")
+    };
     rows.into_iter().find(|row| row.mirrors > 0)
 }
 

@@ -113,10 +113,10 @@ fn the_ninth_image_waits_with_heartbeats_but_no_change_and_no_request_does() {
     connected.read_until(index);
 
     let mut waiting = queue_for_long(&member);
-    for ask in [set("/small", "2"), MirrorCall::Latest] {
+    for call in [set("/small", "2"), MirrorCall::Latest] {
         let mut requester = Wire::upgrade(member.address, None).unwrap();
         requester.greet(hello(&["/small"])).unwrap();
-        requester.submit_until(ask, member.store.now().after(HANG_TIMEOUT));
+        requester.submit_until(call, member.store.now().after(HANG_TIMEOUT));
         requester.next_response().unwrap();
         assert_eq!(requester.images.len(), 1);
         // The last one in the queue came earlier, and still waits.

@@ -60,7 +60,7 @@ fn a_server_that_stops_has_applied_exactly_the_writes_that_it_has_acknowledged()
     drop(wire);
     server.stop();
     assert_eq!(frames.last(), Some(&ToMirror::Goodbye(None)));
-    let responses = frames.iter().filter(|frame| matches!(frame, ToMirror::Answer(_))).count();
+    let responses = frames.iter().filter(|frame| matches!(frame, ToMirror::Response(_))).count();
     assert_eq!(store.list("/a").unwrap().len(), 1 + responses);
 }
 
@@ -111,7 +111,7 @@ fn a_router_serves_mirrors_if_its_server_has_upgrades() {
         }
     });
     assert_eq!(Wire::upgrade(address, None).err(), Some(501));
-    Wire::mirror(address, &["/"]).ask(set("/a", "1")).unwrap();
+    Wire::mirror(address, &["/"]).call(set("/a", "1")).unwrap();
     assert_eq!(store.get("/a").unwrap().text(), Some("1"));
 }
 

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use base64::Engine as _;
 use spinney::internals::mirror::{
-    self, ConnectionId, FRAME_BYTES_MAX, Hello, Image, ImageLoader, MirrorCall, Position, Prefixes, Reply,
-    Request, ToMember, ToMirror, Welcome,
+    self, CallOutput, ConnectionId, FRAME_BYTES_MAX, Hello, Image, ImageLoader, MirrorCall, Position,
+    Prefixes, Request, ToMember, ToMirror, Welcome,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::{Change, Error, Index, Timestamp};
@@ -179,28 +179,28 @@ impl Wire {
     }
 
     /// Sends a request with plenty of time.
-    pub(super) fn submit(&mut self, ask: MirrorCall) {
-        self.submit_until(ask, self.time.after(HANG_TIMEOUT));
+    pub(super) fn submit(&mut self, call: MirrorCall) {
+        self.submit_until(call, self.time.after(HANG_TIMEOUT));
     }
 
-    pub(super) fn submit_until(&mut self, ask: MirrorCall, deadline: Timestamp) {
+    pub(super) fn submit_until(&mut self, call: MirrorCall, deadline: Timestamp) {
         self.requests += 1;
-        self.send(&ToMember::Request(Request { number: self.requests, deadline, ask }));
+        self.send(&ToMember::Request(Request { number: self.requests, deadline, call }));
     }
 
     /// Reads until the next response.
-    pub(super) fn next_response(&mut self) -> Result<Reply, Error> {
+    pub(super) fn next_response(&mut self) -> Result<CallOutput, Error> {
         loop {
             match self.next() {
-                Some(ToMirror::Answer(response)) => return response.result.map_err(Error::from),
+                Some(ToMirror::Response(response)) => return response.result.map_err(Error::from),
                 Some(ToMirror::Image(_) | ToMirror::Changes(_)) => {}
                 other => panic!("{other:?}"),
             }
         }
     }
 
-    pub(super) fn ask(&mut self, ask: MirrorCall) -> Result<Reply, Error> {
-        self.submit(ask);
+    pub(super) fn call(&mut self, call: MirrorCall) -> Result<CallOutput, Error> {
+        self.submit(call);
         self.next_response()
     }
 

@@ -1,7 +1,7 @@
 //! Writes: their responses, limits, guards, deadlines and fences.
 
 use spinney::http::Limits;
-use spinney::internals::mirror::{Fence, Hello, MirrorCall, Reply, Request, ToMember};
+use spinney::internals::mirror::{CallOutput, Fence, Hello, MirrorCall, Request, ToMember};
 use spinney::internals::tree::{Command, Operation, Transaction};
 use spinney::{Error, Store};
 
@@ -22,7 +22,7 @@ fn writes_keep_their_order_and_each_response_follows_its_changes() {
     let mut wire = Wire::mirror(member.address, &["/a"]);
     (0..WRITES).for_each(|number| wire.submit(set("/a", number.to_string())));
     for _ in 0..WRITES {
-        let Ok(Reply::Changes(changes)) = wire.next_response() else { panic!("a write fails") };
+        let Ok(CallOutput::Changes(changes)) = wire.next_response() else { panic!("a write fails") };
         assert!(wire.position().index >= changes[0].index());
     }
     assert!(wire.changes.iter().map(|change| change.node.parse::<usize>().unwrap()).eq(0..WRITES));
@@ -39,17 +39,17 @@ fn the_limits_and_guards_of_the_member_apply() {
         let operations = vec![Operation::Put(put(path, vec![0; bytes])); count];
         MirrorCall::Write(Command::Transaction(Transaction { checks: Vec::new(), operations }))
     };
-    for (ask, expected) in [
+    for (call, expected) in [
         (set("/a", [0; 101]), "value_bytes"),
         (transaction("/a", 101, 1), "value_bytes"),
         (transaction("/a/key/that/is/too/long", 1, 1), "key_bytes"),
         (transaction("/a", 100, 3), "transaction_bytes"),
     ] {
-        let error = wire.ask(ask).unwrap_err();
+        let error = wire.call(call).unwrap_err();
         assert!(matches!(error, Error::TooLarge { setting, .. } if setting == expected), "{error}");
     }
-    assert!(matches!(wire.ask(set("/workers", "many")), Err(Error::Refused { .. })));
-    wire.ask(set("/workers", "5")).unwrap();
+    assert!(matches!(wire.call(set("/workers", "many")), Err(Error::Refused { .. })));
+    wire.call(set("/workers", "5")).unwrap();
     assert!(member.store.get("/a").is_err());
 }
 
@@ -74,14 +74,14 @@ fn a_fence_stops_writes_and_reverts_of_the_earlier_connection() {
     assert!(new.greet(Hello { fence: Some(fence), ..hello(&["/"]) }).unwrap().is_fenced);
     assert!(member.store.get(earlier.connection.fence_key()).unwrap().deadline().unwrap() > fence.until);
     new.read_until(member.store.index());
-    new.ask(set("/app/a", "new")).unwrap();
+    new.call(set("/app/a", "new")).unwrap();
 
-    for ask in [set("/app/a", "old"), MirrorCall::Revert(key("/app"), first, String::new())] {
-        assert!(is_timed_out_and_not_applied(&old.ask(ask).unwrap_err()));
+    for call in [set("/app/a", "old"), MirrorCall::Revert(key("/app"), first, String::new())] {
+        assert!(is_timed_out_and_not_applied(&old.call(call).unwrap_err()));
     }
     assert_eq!(member.store.get("/app/a").unwrap().text(), Some("new"));
     assert!(!old.has_received("fences"));
-    new.ask(MirrorCall::Revert(key("/app"), first, String::new())).unwrap();
+    new.call(MirrorCall::Revert(key("/app"), first, String::new())).unwrap();
     assert_eq!(member.store.get("/app/a").unwrap().text(), Some("first"));
 }
 
@@ -103,7 +103,7 @@ fn large_frames_share_the_buffers_of_the_server() {
     let member = Member::of(Store::in_memory(), limits);
     let mut slow = Wire::mirror(member.address, &[]);
     let (request, mut bytes) = (
-        Request { number: 1, deadline: slow.time.after(HANG_TIMEOUT), ask: set("/a", [7; 200 << 10]) },
+        Request { number: 1, deadline: slow.time.after(HANG_TIMEOUT), call: set("/a", [7; 200 << 10]) },
         Vec::new(),
     );
     spinney::internals::mirror::encode(&ToMember::Request(request), &mut bytes).unwrap();
@@ -114,7 +114,7 @@ fn large_frames_share_the_buffers_of_the_server() {
     });
 
     let mut other = Wire::mirror(member.address, &[]);
-    other.ask(set("/small", "1")).unwrap();
+    other.call(set("/small", "1")).unwrap();
     other.submit(set("/b", [7; 50 << 10]));
     assert!(matches!(other.read_to_goodbye(), Some(Some(Error::Busy))));
     std::io::Write::write_all(&mut slow.stream, rest).unwrap();
@@ -128,7 +128,7 @@ fn a_mirror_may_not_send_a_command_of_v3() {
 
     let member = Member::of(v3::open(Store::builder()), Limits::default());
     let command = Command::V3(Box::new(v3::txn_of([v3::put("/a", "1")]).into()));
-    let error = Wire::mirror(member.address, &[]).ask(MirrorCall::Write(command)).unwrap_err();
+    let error = Wire::mirror(member.address, &[]).call(MirrorCall::Write(command)).unwrap_err();
     assert!(error.to_string().contains("a mirror cannot write through the v3 API"), "{error}");
     assert_eq!(v3::revision(&member.store), 1);
 }
@@ -143,7 +143,7 @@ fn a_key_to_remove_must_fit_into_a_log_record() {
     };
     let long = super::key(&format!("/{}", "a".repeat(limit)));
     let delete = Command::Delete(Delete { key: long, dir: false, recursive: false, condition: None });
-    let error = Wire::mirror(member.address, &[]).ask(MirrorCall::Write(delete)).unwrap_err();
+    let error = Wire::mirror(member.address, &[]).call(MirrorCall::Write(delete)).unwrap_err();
     assert!(matches!(error, Error::TooLarge { actual, .. } if actual == limit + 1));
 }
 
@@ -165,7 +165,7 @@ fn large_lists_of_edits_share_the_buffers_of_the_server() {
 
     let mut other = Wire::mirror(member.address, &[]);
     let edits = MirrorCall::Edits(super::key("/edited"));
-    assert!(matches!(other.ask(edits.clone()), Err(Error::Busy)));
+    assert!(matches!(other.call(edits.clone()), Err(Error::Busy)));
     drop(slow);
-    crate::support::wait_until("the buffers are free again", || other.ask(edits.clone()).is_ok());
+    crate::support::wait_until("the buffers are free again", || other.call(edits.clone()).is_ok());
 }

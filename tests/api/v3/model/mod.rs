@@ -132,7 +132,7 @@ impl World {
         let is_hit =
             |key: &[u8], _: &Entry| is_below(&encode(key)) || format!("{}/_%value", encode(key)) == path;
         self.flat.delete(self.flat.revision + 1, is_hit);
-        self.flat.end_leases(|id| is_below(&format!("{}/{id:016x}", v3::LEASES)));
+        self.flat.end_leases(|id| is_below(&format!("{}/{id:016x}", v3::LEASES_DIR)));
     }
 
     /// Runs a command of the library. Other tests check what it does to values; the model derives v3 metadata

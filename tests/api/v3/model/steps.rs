@@ -162,8 +162,8 @@ impl Steps {
     /// Returns a command of the library or v2.
     pub(super) fn command(&mut self) -> Command {
         if self.random.one_in(40) {
-            let lease = format!("{}/{:016x}", v3::LEASES, self.pick(LEASES));
-            let key = Key::parse(self.pick(&["/_spinney", v3::LEASES, &lease])).unwrap();
+            let lease = format!("{}/{:016x}", v3::LEASES_DIR, self.pick(LEASES));
+            let key = Key::parse(self.pick(&["/_spinney", v3::LEASES_DIR, &lease])).unwrap();
             return Command::Delete(Delete { key, dir: true, recursive: true, condition: None });
         }
         let path = self.path();

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use spinney::internals::mirror::{
-    self, Attempt, Changes, ConnectError, FRAME_BYTES_MAX, MemberResponse, MirrorCall, Prefixes, Reply,
+    self, Attempt, CallOutput, Changes, ConnectError, FRAME_BYTES_MAX, MemberResponse, MirrorCall, Prefixes,
     Request, Session, ToMember,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
@@ -306,7 +306,7 @@ impl World {
         {
             rest = &rest[length..];
             let connection = self.connection.as_mut().unwrap();
-            let takes = if request.ask == MirrorCall::Latest { 0 } else { self.write_time };
+            let takes = if request.call == MirrorCall::Latest { 0 } else { self.write_time };
             if connection.fault != Some(Fault::RequestsAreLost) {
                 connection.running.push((request, self.now + takes));
                 connection.heartbeat_at = connection.heartbeat_at.min(self.now + 500);
@@ -350,10 +350,10 @@ impl World {
                 Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::TimedOut) }.into())
             } else if !works || self.now < *ready_at {
                 return true;
-            } else if request.ask == MirrorCall::Latest {
-                Ok(Reply::Done)
+            } else if request.call == MirrorCall::Latest {
+                Ok(CallOutput::Done)
             } else {
-                Ok(Reply::Changes(vec![Arc::clone(&self.change)]))
+                Ok(CallOutput::Changes(vec![Arc::clone(&self.change)]))
             };
             responses.push(MemberResponse { number: request.number, result });
             false

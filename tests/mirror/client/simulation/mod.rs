@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use spinney::internals::mirror::{
-    self, Address, Attempt, Changes, ConnectError, ConnectionId, FRAME_BYTES_MAX, Greeting, MemberResponse,
-    MirrorCall, Position, Prefixes, Reply, Request, SentError, Session, ToMember, ToMirror, Welcome,
+    self, Address, Attempt, CallOutput, Changes, ConnectError, ConnectionId, FRAME_BYTES_MAX, Greeting,
+    MemberResponse, MirrorCall, Position, Prefixes, Request, SentError, Session, ToMember, ToMirror, Welcome,
 };
 use spinney::internals::tree::{Command, Put, PutMode, Value};
 use spinney::{Change, ClusterId, Error, Index, Key, Store, Timestamp};
@@ -48,7 +48,7 @@ struct Call {
     is_sent: bool,
     /// Index that the mirror must have reached if the call succeeds.
     needs: Option<u64>,
-    result: Option<Result<Reply, Error>>,
+    result: Option<Result<CallOutput, Error>>,
 }
 
 /// Connection, which lives on in its member after the mirror has left.
@@ -285,7 +285,7 @@ impl World {
             && !self.fault(2)
         {
             let result = self.run(connection.id, request).map_err(SentError::from);
-            responses.push(ToMirror::Answer(MemberResponse { number: request.number, result }));
+            responses.push(ToMirror::Response(MemberResponse { number: request.number, result }));
             connection.running.pop_front();
         }
         let (position, time) =
@@ -298,18 +298,18 @@ impl World {
             let unknown = || Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) };
             let response =
                 |request: &Request| MemberResponse { number: request.number, result: Err(unknown().into()) };
-            connection.to_mirror.extend(connection.running.iter().map(response).map(ToMirror::Answer));
+            connection.to_mirror.extend(connection.running.iter().map(response).map(ToMirror::Response));
             connection.frozen_until = self.now + self.random.below(3_000);
             connection.to_mirror.push_back(ToMirror::Goodbye(None));
         }
     }
 
-    fn run(&mut self, connection: ConnectionId, request: &Request) -> Result<Reply, Error> {
+    fn run(&mut self, connection: ConnectionId, request: &Request) -> Result<CallOutput, Error> {
         let is_fenced = self.fences.get(&connection.0).is_some_and(|until| self.log_time() < *until);
         if is_fenced || request.deadline <= self.log_time() {
             return Err(Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::TimedOut) });
         }
-        let MirrorCall::Write(Command::Put(put)) = &request.ask else { return Ok(Reply::Done) };
+        let MirrorCall::Write(Command::Put(put)) = &request.call else { return Ok(CallOutput::Done) };
         let number = number_of(put);
         let is_overtaken = |call: &Call| call.kind == Kind::Write && call.needs.is_some();
         assert!(
@@ -320,7 +320,7 @@ impl World {
         assert!(self.now <= self.calls[number].deadline, "write {number} is applied late");
         self.index += 1;
         self.calls[number].needs = Some(self.index);
-        Ok(Reply::Changes(vec![Arc::clone(&self.change)]))
+        Ok(CallOutput::Changes(vec![Arc::clone(&self.change)]))
     }
 
     /// Does the work of the mirror's reader thread.
@@ -341,7 +341,7 @@ impl World {
                     self.has_heard = true;
                     self.session.handle_status(now, &changes);
                 }
-                ToMirror::Answer(response) => self.session.handle_response(now, response).unwrap(),
+                ToMirror::Response(response) => self.session.handle_response(now, response).unwrap(),
                 _ => return self.leave(|session, now| session.handle_goodbye(now, None)),
             }
             self.session.mark_listening(now);
@@ -354,7 +354,7 @@ impl World {
         while let Some((ToMember::Request(request), length)) = mirror::decode(rest, FRAME_BYTES_MAX).unwrap()
         {
             let connection = self.connections.iter_mut().find(|one| Some(one.id) == self.current).unwrap();
-            if let MirrorCall::Write(Command::Put(put)) = &request.ask {
+            if let MirrorCall::Write(Command::Put(put)) = &request.call {
                 let (earlier, own) = self.calls.split_at_mut(number_of(put));
                 let is_unsent = |call: &Call| {
                     call.kind == Kind::Write
