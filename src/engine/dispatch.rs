@@ -605,6 +605,8 @@ impl Engine {
             EngineKind::Mirror(_) => GUARDED_WRITE_CLOSE_TIMEOUT,
         };
         self.guards.close(progress_timeout, || dispatch!(self, engine => engine.close()));
+        // The guard thread has sent its last result by now, so the callbacks keep their order.
+        self.shared.callbacks.close();
         notices::flush();
     }
 }

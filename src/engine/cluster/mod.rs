@@ -563,7 +563,6 @@ impl ClusterEngine {
         for thread in threads {
             let _ = thread.join();
         }
-        self.shared.callbacks.close();
     }
 }
 

@@ -11,6 +11,7 @@ use crossbeam_utils::sync::ShardedLockWriteGuard;
 
 use super::snapshot_content::SnapshotContent;
 use super::state_machine::StateMachine;
+use super::step::respond;
 use super::{CallerResponse, Outputs, ReplicaOutput};
 use crate::base::collections::SmallMap;
 use crate::base::model::codec::{self, DecodeError};
@@ -386,7 +387,9 @@ fn decode_batch<'a>(
         let in_memory = caller.and_then(|caller| outputs.take_command(caller));
         let mut command = match in_memory {
             Some(command) => command,
-            None => codec::decode(command)?,
+            None => {
+                codec::decode(command).inspect_err(|_| respond(caller, CallerResponse::Unknown, outputs))?
+            }
         };
         let attribution = command.take_attribution(member);
         batch.push(DecodedCommand { time, command, caller, attribution });

@@ -86,7 +86,6 @@ const LOGGED_DELAY_MIN: Duration = Duration::from_millis(100);
 /// The state of a member's event loop. Whichever thread holds the lock of the [`combiner`] runs the loop.
 pub(super) struct Driver {
     local: LocalMember,
-    channels: DriverChannels,
     forwarded: ForwardedWrites,
     join: JoinState,
     demotion: Demotion,
@@ -119,6 +118,8 @@ pub(super) struct Driver {
     /// The applied entries that a simulation has yet to check. `None` outside of simulations.
     #[cfg(feature = "testing")]
     applied: Option<Vec<crate::base::model::entry::Entry>>,
+    /// The last field, because dropping the channels tells `close` that the driver is gone.
+    channels: DriverChannels,
 }
 
 /// How many requests the driver has just completed. The counts decide whether it yields briefly, so that

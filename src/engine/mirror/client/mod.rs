@@ -535,7 +535,6 @@ impl MirrorEngine {
                 let _ = thread.join();
             }
         }
-        self.shared.callbacks.close();
     }
 }
 
