@@ -2,6 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use crate::servers::{Server, installed, spinney};
 use crate::skipped;
@@ -72,6 +73,32 @@ fn an_import_asks_for_confirmation() {
     assert_eq!(code, Some(1));
     let (said, code) = on_terminal(&spinney(), &words, ("[y/N] ", "Yes\n")).unwrap();
     assert!(code == Some(0) && said.contains("[y/N] Yes\n1 change made; the index is "), "{said:?}");
+}
+
+#[test]
+#[ignore = "long"]
+fn typing_a_new_password_does_not_count_towards_the_timeout() {
+    let server = Server::spinney(&[]);
+    for verb in ["add", "passwd"] {
+        let mut command = spinney();
+        command.args([
+            "--endpoints",
+            &server.url,
+            "--timeout",
+            "8s",
+            "--total-timeout",
+            "8s",
+            "user",
+            verb,
+            "bob",
+        ]);
+        let mut child =
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        std::thread::sleep(Duration::from_secs(9));
+        writeln!(child.stdin.as_mut().unwrap(), "secret-{verb}").unwrap();
+        let output = child.run();
+        assert!(output.status.success(), "{output:?}");
+    }
 }
 
 #[test]

@@ -1,12 +1,15 @@
 //! Faults of a replica beside the core: on the disk of a running member, and during snapshot transfers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::replicas::{Replicas, VALUE_BYTES, key_of, three_voters};
+use spinney::internals::codec;
 use spinney::internals::raft::{self, Change, Envelope, Message, ProposalError, Request};
 use spinney::internals::replica::{
     BackgroundJob, CallerResponse, JobResult, Replica, ReplicaConfig, ReplicaInput, StartMode, WriteResult,
 };
+use spinney::internals::tree::Command;
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, SnapshotReader, WalConfig, WalError};
 use spinney::{LogIndex, MemberId, Term};
 
@@ -371,4 +374,35 @@ fn an_old_copy_stops_when_it_applies_a_write_of_a_later_start() {
     replicas.reopen(LEADER);
     replicas.pass(200);
     assert!(replicas.member(second).replica.raft().is_stopped());
+}
+
+#[test]
+fn a_no_op_in_place_of_a_command_means_no_space_only_before_the_deadline() {
+    let (mut replicas, [follower, _]) = three_voters();
+    let mut response_after = |delay_ms| {
+        let token = replicas.write_within(follower, 1, Duration::from_millis(100))[0];
+        let mut forward = replicas.wire.pop_front().unwrap();
+        let Message::Forward { commands, .. } = &mut forward.message else { panic!("{forward:?}") };
+        commands[0].0 = codec::encode(&Command::Expire).into();
+        replicas.step(LEADER, ReplicaInput::Receive(forward));
+        replicas.skip(delay_ms);
+        replicas.deliver(|_| false);
+        replicas.pass(20);
+        replicas.member(follower).responses[&token].clone()
+    };
+
+    let early = response_after(0);
+    assert!(matches!(&early, CallerResponse::NoSpace(why) if why.contains("tree_bytes")), "{early:?}");
+    let late = response_after(101);
+    assert!(matches!(late, CallerResponse::Refused(ProposalError::Late)), "{late:?}");
+}
+
+#[test]
+fn the_caller_of_an_undecodable_command_gets_a_response() {
+    let (mut replicas, _) = three_voters();
+    let token = replicas.token();
+    replicas.step(LEADER, ReplicaInput::Propose { token, command: Arc::from([0xff; 4]) });
+    replicas.deliver(|_| false);
+    let leader = replicas.member(LEADER);
+    assert!(leader.failure.is_some() && matches!(leader.responses[&token], CallerResponse::Unknown));
 }
