@@ -89,6 +89,7 @@ impl fmt::Debug for Guard {
     }
 }
 
+/// # Validate writes
 impl Store {
     /// Validates each write to the directory `dir` that is made through this member. `check` receives the
     /// directory as it would be after the write, or `None` if it would not exist. This covers all calls,
