@@ -32,6 +32,9 @@ const THREAD_NAME: &str = "spinney-testing";
 /// Timeout for connecting to a member on this machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Keeps a proxy from spinning while the process has no free file descriptor.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
+
 /// Maximum number of bytes that a proxy forwards at once.
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -260,8 +263,16 @@ impl Drop for Links {
 
         // The thread of each proxy is blocked in `accept`. Connect to it, so that it wakes up and exits.
         let proxies = std::mem::take(&mut self.shared.state.lock().proxies);
+        let mut are_all_awake = true;
         for proxy in proxies.values() {
-            let _ = TcpStream::connect_timeout(proxy, CONNECT_TIMEOUT);
+            if let Err(error) = TcpStream::connect_timeout(proxy, CONNECT_TIMEOUT) {
+                // A proxy that refuses the connection has exited already.
+                are_all_awake &= error.kind() == io::ErrorKind::ConnectionRefused;
+            }
+        }
+        // At the limit of open files, joining would hang, and hide the error that names the limit.
+        if !are_all_awake {
+            return;
         }
 
         let threads = std::mem::take(&mut self.shared.state.lock().threads);
@@ -468,6 +479,9 @@ impl SharedLinks {
     fn accept(self: &Arc<Self>, listener: &TcpListener, route: Route) {
         let members = [route.from.unwrap_or(route.to), route.to];
         for socket in listener.incoming() {
+            if socket.is_err() {
+                thread::sleep(ACCEPT_BACKOFF);
+            }
             let Some(mut state) = self.wait_until_open(members) else { return };
             state.threads.retain(|thread| !thread.is_finished());
             state.connections.retain(|connection| connection.strong_count() > 0);
