@@ -1,8 +1,12 @@
 //! Clusters under the limits of macOS, and on an old Linux.
 
+use std::fs::File;
+use std::net::TcpListener;
 use std::process::Command;
+use std::time::Duration;
 
 use spinney::testing::Cluster;
+use spinney::testing::internals::Proxy;
 
 use crate::support::member_builders::MemberBuilders;
 use crate::support::run::Run as _;
@@ -42,6 +46,22 @@ fn a_test_cluster_raises_the_soft_limit_on_open_files() {
         return pass_in(&mut shell);
     }
     Cluster::start(3).unwrap().store(0).set("/a", "1").unwrap();
+}
+
+#[test]
+fn a_proxy_can_be_dropped_at_the_hard_limit_on_open_files() {
+    if std::env::var_os(LIMITED).is_none() {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", r#"ulimit -n 64 && exec "$@""#, "sh"]).arg(std::env::current_exe().unwrap());
+        return pass_in(&mut shell);
+    }
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let proxy = Proxy::start(server.local_addr().unwrap());
+    // The drop is at risk only once the thread of the proxy is blocked in `accept`.
+    std::thread::sleep(Duration::from_millis(50));
+    let files: Vec<_> = std::iter::from_fn(|| File::open("/dev/null").ok()).take(64).collect();
+    assert!(files.len() < 64);
+    drop(proxy);
 }
 
 #[test]

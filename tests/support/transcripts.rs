@@ -82,7 +82,7 @@ impl Shell {
         shell
     }
 
-    /// Replaces `shown` by `actual` in all later commands, and reverses that in their output.
+    /// Replaces `shown` by `actual` in all later commands, and in their expected output.
     pub(crate) fn replace(&mut self, shown: &'static str, actual: &str) {
         self.replacements.push((shown, actual.to_owned()));
     }
@@ -99,7 +99,7 @@ impl Shell {
     pub(crate) fn play(&mut self, steps: &[Step]) {
         let mut watches = Vec::new();
         for (n, (command, printed)) in steps.iter().enumerate() {
-            let in_background = format!("{{ {command}; }} > {n}.log 2>&1 & job{n}=$!");
+            let in_background = format!("{{ {command}; }} > {n}.log 2> {n}.stderr.log & job{n}=$!");
             if steps.get(n + 1).is_some_and(|(next, _)| next == "^C") {
                 self.run(&in_background);
                 self.expect(&format!("cat {n}.log"), printed);
@@ -114,7 +114,7 @@ impl Shell {
             }
         }
         for (n, printed) in watches {
-            self.assert_prints(&format!("wait $job{n}; cat {n}.log"), printed);
+            self.assert_prints(&format!("wait $job{n}; cat {n}.log {n}.stderr.log"), printed);
         }
     }
 
@@ -143,12 +143,14 @@ impl Shell {
 
     /// Runs a command once, and compares its output.
     pub(crate) fn assert_prints(&mut self, command: &str, expected: &str) {
+        let expected = &self.with_replacements(expected);
         let output = self.output_of(command);
         assert_eq!((self.mask)(&output), (self.mask)(expected), "$ {command}\n{}", self.logs());
     }
 
     /// Retries a command until it prints `expected`. In each line, one `…` can stand for any text.
     pub(crate) fn expect(&mut self, command: &str, expected: &str) {
+        let expected = &self.with_replacements(expected);
         let mut output = String::new();
         let has_matched = becomes_true(|| {
             output = self.output_of(command);
@@ -163,10 +165,7 @@ impl Shell {
 
     /// Runs a command once, and returns what it has printed to stdout and stderr.
     pub(crate) fn output_of(&mut self, command: &str) -> String {
-        let command = self
-            .replacements
-            .iter()
-            .fold(command.to_owned(), |text, (shown, actual)| text.replace(shown, actual));
+        let command = self.with_replacements(command);
         let input = self.process.stdin.as_mut().unwrap();
         writeln!(input, "{{ {command}\n}} < /dev/null > partial 2>&1; mv partial output").unwrap();
 
@@ -174,7 +173,11 @@ impl Shell {
         assert!(becomes_true(|| path.exists()), "this does not exit: {command}\n{}", self.logs());
         let output = fs::read_to_string(&path).unwrap();
         fs::remove_file(path).unwrap();
-        self.replacements.iter().fold(output, |text, (shown, actual)| text.replace(actual, shown))
+        output
+    }
+
+    fn with_replacements(&self, text: &str) -> String {
+        self.replacements.iter().fold(text.to_owned(), |text, (shown, actual)| text.replace(shown, actual))
     }
 
     /// Returns the content of all log files, for the message of a failure.

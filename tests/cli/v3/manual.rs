@@ -21,7 +21,7 @@ fn the_sessions_with_etcdctl_are_correct() {
     };
     let etcdctl = format!("{} --dial-timeout 1m --command-timeout 1m", etcdctl.display());
     for (page, title) in
-        [("docs/guides/coming-from-etcd.md", "A session"), ("README.md", "With etcd's clients")]
+        [("docs/guides/coming-from-etcd.md", "Use etcdctl"), ("README.md", "With etcd's clients")]
     {
         let server = Server::spinney(&[]);
         let mut shell = Shell::with_server(server.address());

@@ -250,12 +250,18 @@ impl Field {
     }
 }
 
-/// Encodes `value` as the message with the name `message`. Like etcd's gateway, this ignores unknown fields, so a
+/// Encodes `value` as the message with the name `message`. This ignores the fields of other messages, so a
 /// test can send one request to several methods.
 pub(super) fn encode(message: &str, value: &Value) -> Vec<u8> {
     let mut output = Vec::new();
     for (name, value) in value.as_object().unwrap() {
-        let Some(field) = MESSAGES[message].iter().find(|field| field.name == name) else { continue };
+        let Some(field) = MESSAGES[message].iter().find(|field| field.name == name) else {
+            assert!(
+                MESSAGES.values().flatten().any(|field| field.name == name),
+                "no message has a field {name}"
+            );
+            continue;
+        };
         let values = if field.is_repeated { items(value) } else { std::slice::from_ref(value) };
         values.iter().filter(|value| !value.is_null()).for_each(|value| field.write(value, &mut output));
     }
