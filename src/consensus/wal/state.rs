@@ -38,13 +38,25 @@ pub(super) struct LogState {
 impl LogState {
     /// Creates the state of a log whose first entry follows `before`.
     pub(super) fn after(before: EntryId, hard_state: Option<HardState>, snapshot: Option<EntryId>) -> Self {
-        Self {
+        let mut state = Self {
             hard_state,
             snapshot,
             committed: LogIndex::default(),
             before,
             terms: Arc::default(),
             last: before,
+        };
+        state.learn_term(state.covered());
+        state
+    }
+
+    /// Replaces an [`UNKNOWN_TERM`] by the term of `entry`, if that is the entry before the first one.
+    fn learn_term(&mut self, entry: EntryId) {
+        if self.before == (EntryId { term: UNKNOWN_TERM, ..entry }) {
+            if self.last == self.before {
+                self.last = entry;
+            }
+            self.before = entry;
         }
     }
 
@@ -126,6 +138,7 @@ impl LogState {
         }
 
         self.snapshot = Some(snapshot);
+        self.learn_term(snapshot);
         let replaces = snapshot.index > self.last.index;
         if replaces {
             let committed = self.committed;
@@ -152,11 +165,10 @@ impl LogState {
     /// the indexes match but the state does not know the term of its last entry, it adopts the term of
     /// `last`.
     pub(super) fn matches_last(&mut self, last: EntryId) -> bool {
-        if self.last.term == UNKNOWN_TERM && self.last.index == last.index && self.last == self.before {
-            self.before = last;
-            self.last = last;
-        }
-        self.last == last
+        self.learn_term(last);
+        // Versions before 0.7 did not learn the term from a snapshot mark, and could store the placeholder.
+        let is_placeholder = last == EntryId { term: UNKNOWN_TERM, ..self.last };
+        self.last == last || (is_placeholder && self.last == self.covered())
     }
 
     /// Removes the entries up to and including `index`. Does nothing if the log does not contain that entry.
@@ -282,6 +294,26 @@ mod tests {
         state.remove_until(LogIndex::new(6));
         state.apply(&truncation(7)).unwrap();
         assert_eq!(state.last(), id(2, 6));
+    }
+
+    #[test]
+    fn a_snapshot_mark_supplies_the_term_before_a_truncation() {
+        for replacements in [&[][..], &[(4, 6)]] {
+            let mut state = LogState::after(id(3, 9), None, None);
+            for append in [truncation(6), entries(replacements), mark(2, 5), truncation(6)] {
+                state.apply(&append).unwrap();
+            }
+            assert_eq!(state.last(), id(2, 5));
+        }
+    }
+
+    #[test]
+    fn an_opening_record_of_an_older_version_may_lack_the_term_of_the_snapshot() {
+        let mut state = LogState::after(id(0, 5), None, Some(id(2, 5)));
+        assert_eq!(state.last(), id(2, 5));
+        assert!(state.matches_last(id(0, 5)) && !state.matches_last(id(1, 5)));
+        state.apply(&entries(&[(2, 6)])).unwrap();
+        assert!(!state.matches_last(id(0, 6)));
     }
 
     #[test]
