@@ -229,8 +229,8 @@ fn check_values(
     Ok(())
 }
 
-/// If the edit writes a value that an override hides, checks the edit without the overrides, because the next
-/// start may lack the command-line flag.
+/// If the edit writes a value that an override or an environment variable hides, checks the edit without those
+/// layers, because the next start may lack the flag or the variable.
 fn check_overridden_values(
     reader: &SettingsReader,
     before: &Node,
@@ -242,11 +242,23 @@ fn check_overridden_values(
         let [old, new] = [before, after].map(|directory| directory.descendant(path).map(Content::of));
         new.is_some() && new != old
     };
-    if !stack.overridden_paths().any(is_written) {
-        return Ok(());
+    let is_hidden_by_variable = stack.environment(Layer::Environment).is_some_and(|environment| {
+        std::iter::once(after).chain(after.descendants()).any(|node| {
+            !node.is_dir()
+                && environment.variable(node.key()).is_some()
+                && content_at(before, node.key()) != Some(Content::of(node))
+        })
+    });
+
+    if stack.overridden_paths().any(is_written) {
+        let lower = stack.only(|layer| !matches!(layer, Layer::Override(_)));
+        check_values(&reader.with_stack(lower), before, after, active)?;
     }
-    let without_overrides = reader.with_stack(stack.only(|layer| !matches!(layer, Layer::Override(_))));
-    check_values(&without_overrides, before, after, active)
+    if is_hidden_by_variable {
+        let lower = stack.only(|layer| !matches!(layer, Layer::Override(_) | Layer::Environment));
+        check_values(&reader.with_stack(lower), before, after, active)?;
+    }
+    Ok(())
 }
 
 fn read_and_check(reader: &SettingsReader, content: &Node) -> Result<(), KeyRefusal> {

@@ -2,7 +2,7 @@
 
 use spinney::Origin;
 
-use super::with_defaults;
+use super::{Net, assert_contains, with_defaults};
 use crate::any_store;
 use crate::settings::variables::has_variables;
 
@@ -50,4 +50,32 @@ fn a_second_prefix_is_merged() {
     let app =
         with_defaults(&store).environment("SHOP_").environment_defaults("SHOP_TEST_").start().wait().unwrap();
     assert_eq!((app.load().banner.as_deref(), app.unknown()), (Some("a"), Vec::new()));
+}
+
+#[test]
+fn the_guard_checks_a_value_that_a_variable_hides() {
+    if !has_variables(&[("HIDE_WORKERS", "9"), ("ONLY_HOST", "db"), ("ONLY_PORT", "1")]) {
+        return;
+    }
+    let store = any_store();
+    let settings = with_defaults(&store).environment("HIDE_").guard();
+    let app = settings
+        .check(|app| if app.workers > 0 { Ok(()) } else { Err("no workers") })
+        .start()
+        .wait()
+        .unwrap();
+    assert_contains(store.set("/app/workers", 0).unwrap_err(), "no workers");
+    assert_contains(store.set("/app/workers", "x").unwrap_err(), "not a whole number");
+    store.set("/app/workers", 3).unwrap();
+    store.delete("/app/workers").unwrap();
+    assert_eq!(app.load().workers, 9);
+
+    // Required values can move from variables to the store one by one, in any order.
+    for (dir, keys) in [("/first", ["host", "port"]), ("/second", ["port", "host"])] {
+        let _net = store.settings::<Net>(dir).environment("ONLY_").guard().start().wait().unwrap();
+        assert_contains(store.set(format!("{dir}/port"), "x").unwrap_err(), "not a whole number");
+        for key in keys {
+            store.set(format!("{dir}/{key}"), 2).unwrap();
+        }
+    }
 }
