@@ -13,6 +13,8 @@ fn a_prefix_may_be_lowercase_or_include_its_separator() {
         ("TWO__NET__PORT", "2"),
         ("OLD___NET__PORT", "3"),
         ("low__net__port", "4"),
+        // Windows ignores case, so this would overwrite the variable above.
+        #[cfg(not(windows))]
         ("LOW__NET__PORT", "5"),
     ]) {
         return;
