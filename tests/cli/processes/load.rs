@@ -136,7 +136,7 @@ pub(crate) enum Outcome {
     Response(Reply),
     /// The request may have been applied.
     Unknown,
-    /// No member received the request.
+    /// No member accepted the request.
     NotSent,
 }
 
@@ -159,6 +159,11 @@ impl<'a> Caller<'a> {
             return Outcome::NotSent;
         };
         match client.call(method, target, form) {
+            // The member sheds its clients, and guarantees that it has written nothing.
+            Ok(reply) if reply.head.status == 503 && reply.head.header("X-Spinney-Left-Behind").is_some() => {
+                self.change();
+                return Outcome::NotSent;
+            }
             // The member has no quorum. The write may still be applied later.
             Ok(reply) if reply.head.status == 500 && json(&reply)["errorCode"] == 300 => self.change(),
             Ok(reply) => {

@@ -77,6 +77,10 @@ fn follow(
     let target = format!("/v2/keys/?wait=true&stream=true&recursive=true&waitIndex={next}");
     client.send("GET", &target, &[], None)?;
     let head = client.head()?;
+    // The member sheds its clients, so the watcher moves on.
+    if head.status == 503 && head.header("X-Spinney-Left-Behind").is_some() {
+        return Ok(());
+    }
     assert_eq!(head.status, 200, "{member} has no change {next}: {:?}", client.chunk());
     while !is_over(changes) {
         let Some(chunk) = client.chunk()? else { return Ok(()) };
