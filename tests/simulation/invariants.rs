@@ -39,6 +39,8 @@ pub(crate) enum Invariant {
     raft_state_is_monotonic,
     /// The terms, votes, acknowledgements and boot ids in a member's messages survive its restart.
     promises_are_durable,
+    /// A member grants a vote or a pre-vote only to a candidate whose log is at least as up to date as its own.
+    election_restriction,
     /// A follower grants no pre-vote while it has a leader, or while a lease that it has granted is valid.
     followers_stick_to_their_leader,
     /// A leader begins a change of the voters only after a quorum of the new voters has responded.

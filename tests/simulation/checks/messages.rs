@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use spinney::internals::entry::EntryId;
 use spinney::internals::raft::{AppendOutcome, Envelope, Message, Role};
 use spinney::{LogIndex, MemberId, Term, Timestamp};
 
@@ -21,12 +22,29 @@ pub(crate) struct MessageChecker {
     matched: BTreeMap<(Term, MemberId), LogIndex>,
     /// As a leader, who has responded since a change of the voters was requested.
     responders: BTreeSet<MemberId>,
+    /// The candidates whose log was at least as up to date as this member's when their request arrived, each
+    /// with the term of its election.
+    eligible_candidates: BTreeSet<(Term, MemberId)>,
 }
 
 impl MessageChecker {
-    pub(crate) fn note_received(&mut self, from: MemberId, envelope: &Envelope, own_term: Term) {
-        if matches!(envelope.message, Message::Append { .. }) && envelope.term >= own_term {
-            self.append_sender = Some(from);
+    pub(crate) fn note_received(
+        &mut self,
+        from: MemberId,
+        envelope: &Envelope,
+        own_term: Term,
+        own_last: EntryId,
+    ) {
+        let is_up_to_date = |last: EntryId| (last.term, last.index) >= (own_last.term, own_last.index);
+        match envelope.message {
+            Message::Append { .. } if envelope.term >= own_term => self.append_sender = Some(from),
+            Message::PreVote { term, last } if is_up_to_date(last) => {
+                self.eligible_candidates.insert((term, from));
+            }
+            Message::Vote { last, .. } if is_up_to_date(last) => {
+                self.eligible_candidates.insert((envelope.term, from));
+            }
+            _ => {}
         }
     }
 
@@ -77,6 +95,14 @@ impl MessageChecker {
         );
     }
 
+    fn check_candidate(&self, at: usize, term: Term, candidate: MemberId) {
+        check!(
+            election_restriction,
+            self.eligible_candidates.contains(&(term, candidate)),
+            "m{at} supports member {candidate} in term {term}, whose log is behind its own"
+        );
+    }
+
     fn check_matched(&mut self, at: usize, term: Term, follower: MemberId, matched: LogIndex) {
         let before = self.matched.insert((term, follower), matched);
         check!(
@@ -104,10 +130,14 @@ impl World {
         let timeout = self.election_ticks(at);
         let process = self.machines[at].process.as_mut().unwrap();
         match *message {
-            Message::PreVoteResponse { granted: true, .. } => {
+            Message::PreVoteResponse { granted: true, term } => {
+                process.messages.check_candidate(at, term, to);
                 process.messages.check_pre_vote(at, process.raft.term, process.ticks, timeout);
             }
-            Message::VoteResponse { granted: true, .. } => self.check_vote(at, term, to),
+            Message::VoteResponse { granted: true, .. } => {
+                process.messages.check_candidate(at, term, to);
+                self.check_vote(at, term, to);
+            }
             Message::Vote { last, .. } => {
                 self.check_vote(at, term, from);
                 // While the request waited for the disk, the winner of this term may have truncated the log.

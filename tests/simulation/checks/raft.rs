@@ -19,7 +19,7 @@ pub(crate) struct RaftState {
     vote: Option<MemberId>,
     pub(super) leader: Option<MemberId>,
     pub(super) is_leader: bool,
-    pub(super) last: EntryId,
+    pub(crate) last: EntryId,
     committed: LogIndex,
     pub(super) applied: LogIndex,
     membership: LogIndex,

@@ -205,7 +205,7 @@ impl World {
         let process = self.machines[at].process.as_mut().unwrap();
         if let Content::Raft(envelope) = &content {
             process.reads.note_received(envelope, confirmed_step);
-            process.messages.note_received(from, envelope, process.raft.term);
+            process.messages.note_received(from, envelope, process.raft.term, process.raft.last);
             process.shedding.note_received(&envelope.message, self.oracle.now);
         }
         match content {
