@@ -1,7 +1,9 @@
 //! Cases that few seeds reach. They are written out, because a seed leads to another run as soon as the
 //! simulator changes.
 
+use spinney::internals::entry::HardState;
 use spinney::internals::raft::is_initial_member;
+use spinney::{MemberId, Term};
 
 use super::world::actions::Action;
 use super::world::oracle::CoveragePoint;
@@ -49,26 +51,67 @@ fn a_member_that_gets_its_id_again_keeps_raising_its_boot_id() {
     assert!(second.0 == first.0 && second.1 > first.1, "{first:?}, then {second:?}");
 }
 
-#[test]
-fn a_member_that_joins_through_its_list_of_peers_keeps_raising_its_boot_id() {
+/// Returns a world in which the wiped machine 2 has joined through its list of peers. All members have crashed
+/// after that member stored the leader's term, and before it stored an entry.
+fn with_unfinished_join() -> World {
     let mut world = World::new(1, &[]);
     world.options.waits_for_peers = true;
     world.uninstall(3);
     world.settle();
     world.perform(Action::Wipe, &[2]);
+    pass_until_joined(&mut world);
 
-    let [first, second] = [(); 2].map(|()| {
-        let has_joined =
-            |world: &World| world.process(2).has_started && !is_initial_member(world.member_at(2));
-        world.pass_until(Invariant::membership_converges, "the member joins", |world| {
-            world.awake(2).is_some() && has_joined(world)
-        });
-        let start = world.process(2).replica(|it| (it.raft().id(), it.raft().boot())).unwrap();
-        world.perform(Action::Crash, &[0, 1, 2]);
-        world.machines[2].clock.wall_error_ms -= 60_000;
-        start
+    // The delay separates the leader's first heartbeat from its entries.
+    world.machines[2].delay_ticks = 3;
+    world.pass_until(Invariant::membership_converges, "the member stores a term", |world| {
+        stored_state(world).1.term > Term::default()
     });
-    assert!(second.0 == first.0 && second.1 > first.1, "{first:?}, then {second:?}");
+    world.perform(Action::Crash, &[0, 1, 2]);
+    assert!(world.machines[2].directory.log().unwrap().has_no_entries());
+    world
+}
+
+fn pass_until_joined(world: &mut World) {
+    world.pass_until(Invariant::membership_converges, "the member joins", |world| {
+        world.awake(2).is_some_and(|it| it.has_started) && !is_initial_member(world.member_at(2))
+    });
+}
+
+fn stored_state(world: &World) -> (MemberId, HardState) {
+    let log = world.machines[2].directory.log().unwrap();
+    (log.identity().unwrap().member, log.hard_state().unwrap())
+}
+
+#[test]
+fn an_unfinished_join_keeps_its_term_and_boot_id_across_restarts() {
+    let mut world = with_unfinished_join();
+    let (member, before) = stored_state(&world);
+
+    world.perform(Action::SwitchOff, &[0, 1]);
+    world.pass_until(Invariant::waiting_member_says_why, "the member waits for its peers", |world| {
+        world.awake(2).is_some_and(|it| it.explains_wait())
+    });
+    world.perform(Action::LosePower, &[2]);
+    world.machines[2].clock.wall_error_ms -= 60_000;
+    world.perform(Action::Heal, &[0, 1]);
+    pass_until_joined(&mut world);
+
+    let (same_member, after) = stored_state(&world);
+    assert_eq!((same_member, after.term), (member, before.term));
+    assert!(after.boot > before.boot, "{before:?}, then {after:?}");
+    assert_eq!(world.settle(), [0, 1, 2]);
+}
+
+#[test]
+fn an_unfinished_join_does_not_keep_a_wiped_cluster_from_forming() {
+    let mut world = with_unfinished_join();
+    world.oracle.has_tampered = true;
+    world.perform(Action::Wipe, &[0, 1]);
+
+    world.pass_until(Invariant::membership_converges, "a new cluster forms", |world| {
+        world.leader().is_some() && (0..3).all(|at| world.store(at).is_some())
+    });
+    assert!(is_initial_member(world.member_at(2)));
 }
 
 /// Health knows only of the late writes that have reached Raft.

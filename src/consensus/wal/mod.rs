@@ -79,6 +79,7 @@ mod log;
 mod read;
 mod record;
 mod recovery;
+pub(crate) mod saved_hard_state;
 mod scan;
 mod segment;
 mod segment_allocator;

@@ -37,6 +37,7 @@ use crate::base::model::term_history::TermHistory;
 use crate::consensus::raft::{InitialState, Raft};
 use crate::consensus::wal::{
     self, Disk, Identity, Recovery, ReplayError, SnapshotHeader, SnapshotKind, Wal, WalConfig, WalError,
+    saved_hard_state,
 };
 use crate::state::revisions::RevisionLog;
 use crate::state::tree::{Command, EditLog, Effect, Tree};
@@ -181,12 +182,18 @@ fn scan(
     if let Some(found) = recovery.identity().filter(|found| *found != identity) {
         return Err(OpenError::OtherMember { found });
     }
+    let is_new_join = matches!(start_mode, StartMode::Join) && recovery.hard_state().is_none();
     let start = match start_mode {
         StartMode::NewCluster(membership) => InitialState::new_cluster(membership),
         StartMode::Bootstrap(membership) => InitialState::bootstrap(membership),
         StartMode::Join => InitialState::join(),
     };
-    let recovered = recover(disk, &recovery, config, start, apply_to(&recovery))?;
+    let mut recovered = recover(disk, &recovery, config, start, apply_to(&recovery))?;
+
+    // An earlier join may have run under the same id, with a log that was deleted since.
+    if is_new_join && let Some(saved) = saved_hard_state::read(&**disk, identity)? {
+        recovered.raft_state.hard_state = HardState { boot: saved.boot.max(config.boot_id_base), ..saved };
+    }
     Ok((recovery, recovered))
 }
 

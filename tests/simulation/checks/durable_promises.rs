@@ -7,7 +7,7 @@
 use spinney::internals::BootId;
 use spinney::internals::entry::EntryId;
 use spinney::internals::member::SteppedMember;
-use spinney::internals::raft::{AppendOutcome, Envelope, Message, Raft};
+use spinney::internals::raft::{AppendOutcome, Envelope, Message, Raft, is_initial_member};
 use spinney::internals::replica::Replica;
 use spinney::internals::wal::{Disk, Identity};
 use spinney::{LogIndex, MemberId, Term, Timestamp};
@@ -58,6 +58,11 @@ impl DurablePromises {
         let log_time = member.log_time();
         member.replica(|replica| {
             if self.identity != Some(replica.identity()) {
+                // After an unfinished join, a member may wait as an initial member, and then get its id again.
+                let has_joined = self.identity.is_some_and(|it| !is_initial_member(it.member));
+                if has_joined && replica.raft().is_bootstrapping() {
+                    return;
+                }
                 *self = Self { identity: Some(replica.identity()), ..Self::default() };
             }
             self.check_raft(at, replica.raft());
@@ -89,10 +94,6 @@ impl DurablePromises {
             Message::Forward { boot, .. } | Message::ReadIndex { boot, .. } => self.boot = boot,
             _ => {}
         }
-    }
-
-    pub(crate) fn forget_boot(&mut self) {
-        self.boot = BootId::default();
     }
 
     fn note_vote(&mut self, term: Term, candidate: MemberId) {

@@ -431,11 +431,6 @@ impl World {
                 // An earlier process may have granted a lease just before it died.
                 process.messages.note_lease(0);
             }
-            // A process may die after it has deleted an empty log. Its boot id is then lost, as with a lost
-            // disk.
-            if !has_data && machine.directory.log().is_some_and(|log| log.hard_state().is_none()) {
-                self.machines[at].directory.promises.forget_boot();
-            }
             self.machines[at].process = Some(process);
         }
     }

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::base::model::entry::{EntryId, HardState, MemberAddresses, Membership};
-use crate::base::model::ids::{BootId, ClusterId, MemberId, Term};
+use crate::base::model::ids::{ClusterId, MemberId, Term};
 use crate::base::options::{ADVERTISE, DIR};
 use crate::consensus::raft::is_initial_member;
-use crate::consensus::wal::{Disk, Identity, Recovery};
+use crate::consensus::wal::{Disk, Identity, Recovery, saved_hard_state};
 use crate::engine::cluster::config::{ClusterConfig, without_scheme};
 use crate::engine::ids::{FIRST_MEMBER, random_cluster};
 use crate::error::Error;
@@ -20,13 +20,9 @@ const CLUSTER_ID_CONTEXT: &str = "spinney cluster id, version 1";
 
 /// Returns the identity of the member that owns the directory, or `None` if the directory is to be treated as
 /// new. A leftover log without entries is then deleted, here or after the join.
-///
-/// If this deletes the log of a member that may get its id again, it stores that log's boot id in
-/// `discarded_boot`.
 pub(super) fn existing_member(
     disk: &Arc<dyn Disk>,
     cluster: &ClusterConfig,
-    discarded_boot: &mut BootId,
 ) -> Result<Option<Identity>, Error> {
     let recovery = Recovery::scan(Arc::clone(disk))?;
     let Some(existing) = recovery.identity() else { return Ok(None) };
@@ -37,10 +33,13 @@ pub(super) fn existing_member(
     let has_joined = !is_initial_member(existing.member);
     let may_join = !cluster.join.is_empty() || cluster.waits_for_peers().is_some();
     if has_joined && may_join && recovery.has_no_entries() {
-        // With `join`, the log stays until the cluster has responded, because the member may get the same id
-        // again.
+        // The member may get the same id again, and then needs its hard state. With `join`, the log stays until
+        // the cluster has responded. With `peers`, the member may first have to wait as an initial member,
+        // which needs a log of its own.
         if cluster.join.is_empty() {
-            *discarded_boot = recovery.hard_state().unwrap_or_default().boot;
+            if let Some(state) = recovery.hard_state() {
+                saved_hard_state::write(disk, existing, state)?;
+            }
             recovery.discard_replaced()?;
         }
         return Ok(None);

@@ -31,7 +31,7 @@ use super::status::ClusterStatus;
 use super::{ClusterEngine, blocking};
 use crate::base::collections::SmallMap;
 use crate::base::model::entry::{LogPosition, MemberAddresses};
-use crate::base::model::ids::{BootId, MemberId};
+use crate::base::model::ids::MemberId;
 use crate::base::options::DIR;
 use crate::consensus::raft::{BootstrapResponse, is_initial_member};
 use crate::consensus::wal::{Disk, Identity, Recovery};
@@ -75,16 +75,7 @@ impl ClusterEngine {
         };
 
         let deadline = Clock::deadline(cluster.retries_for().unwrap_or_default());
-        let mut opener = MemberOpener {
-            host,
-            run,
-            disk,
-            config,
-            cluster,
-            deadline,
-            cluster_known_at: None,
-            discarded_boot: BootId::default(),
-        };
+        let mut opener = MemberOpener { host, run, disk, config, cluster, deadline, cluster_known_at: None };
         loop {
             let reason = match opener.attempt_blocking().await? {
                 OpenAttempt::Started(engine) => return Ok(engine),
@@ -113,9 +104,6 @@ struct MemberOpener<'a> {
     /// the member that said so. The next attempt probes that member too, because the address may not be in
     /// the config.
     cluster_known_at: Option<String>,
-    /// The boot id of an empty log that an attempt has deleted. A new log continues from this id, because
-    /// peers refuse a boot id that decreases.
-    discarded_boot: BootId,
 }
 
 enum OpenAttempt {
@@ -132,7 +120,7 @@ impl MemberOpener<'_> {
 
     async fn attempt_blocking(&mut self) -> Result<OpenAttempt, Error> {
         let cluster = self.cluster;
-        let existing = existing_member(&self.disk, cluster, &mut self.discarded_boot)?;
+        let existing = existing_member(&self.disk, cluster)?;
         if existing.is_some() {
             self.check_stop_reason()?;
         } else {
@@ -256,7 +244,7 @@ impl MemberOpener<'_> {
 
     fn start_joined(&self, identity: Identity, net: BoundListeners) -> Result<OpenAttempt, Error> {
         // An earlier attempt may have left a log without entries. Keep the log if it has this identity,
-        // because it stores the boot id, and peers refuse a boot id that decreases.
+        // because it stores the term and the boot id, which must not decrease.
         let recovery = Recovery::scan(Arc::clone(&self.disk))?;
         if recovery.identity() != Some(identity) {
             recovery.discard_replaced()?;
@@ -288,8 +276,7 @@ impl MemberOpener<'_> {
 
     /// Reads the directory without changing it.
     fn read(&self, identity: Identity, mode: StartMode) -> Result<(UnopenedReplica, Lifecycle), Error> {
-        let mut config = replica_config(&self.config, self.cluster);
-        config.boot_id_base = config.boot_id_base.max(self.discarded_boot);
+        let config = replica_config(&self.config, self.cluster);
         let unopened = UnopenedReplica::read(Arc::clone(&self.disk), config, identity, mode, random());
         let unopened = unopened.map_err(|error| match error {
             OpenError::Log(error) => Error::from(error),
