@@ -39,23 +39,23 @@ fn run_demo(root: &Path, stderr: &PipeWriter) -> Result<()> {
     let start = |name| Member::start(name, &peers, root, stderr);
     let mut members = NAMES.into_iter().map(start).collect::<Result<Vec<_>>>()?;
     for member in &mut members {
-        let leader = member.ask("leader")?;
+        let leader = member.request("leader")?;
         member.print(&format!("runs as process {}; the leader is {leader}", member.process.id()));
     }
 
     // A value is set on one member and watched on all.
-    members[0].ask("set /config/port 8080")?;
+    members[0].request("set /config/port 8080")?;
     members[0].print("sets /config/port to 8080");
     for member in &mut members {
-        let change = member.ask("next-change")?;
+        let change = member.request("next-change")?;
         member.print(&format!("sees {change}"));
     }
 
     // A key with a TTL expires on all members.
-    members[1].ask("set-with-ttl /config/debug on")?;
+    members[1].request("set-with-ttl /config/debug on")?;
     members[1].print("sets /config/debug for half a second");
     for member in &mut members {
-        let changes = [member.ask("next-change")?, member.ask("next-change")?];
+        let changes = [member.request("next-change")?, member.request("next-change")?];
         member.print(&format!("sees {}", changes.join(", then ")));
     }
 
@@ -80,7 +80,7 @@ fn run_demo(root: &Path, stderr: &PipeWriter) -> Result<()> {
     members[leader] = start(NAMES[leader])?;
     members[leader].print(&format!("restarts as process {}", members[leader].process.id()));
     for member in &mut members {
-        let count: usize = member.ask("count /jobs")?.parse()?;
+        let count: usize = member.request("count /jobs")?.parse()?;
         if count != WRITES {
             return Err(format!("{WRITES} writes were acknowledged, but {} has {count}", member.name).into());
         }
@@ -97,7 +97,7 @@ fn run_member(name: &str, peers: &str) -> Result<()> {
     let watch = store.watch("/config").recursive().start()?;
 
     for line in io::stdin().lines() {
-        let reply = match line?.split(' ').collect::<Vec<_>>()[..] {
+        let response = match line?.split(' ').collect::<Vec<_>>()[..] {
             ["set", key, value] => store.set(key, value)?.index().to_string(),
             ["set-with-ttl", key, value] => {
                 store.put(key).value(value).ttl(Duration::from_millis(500)).send()?.index().to_string()
@@ -114,7 +114,7 @@ fn run_member(name: &str, peers: &str) -> Result<()> {
             }
             _ => return Err("unknown command".into()),
         };
-        writeln!(io::stdout(), "{reply}")?;
+        writeln!(io::stdout(), "{response}")?;
     }
     Ok(())
 }
@@ -140,7 +140,7 @@ impl Member {
         Ok(())
     }
 
-    fn ask(&mut self, command: &str) -> Result<String> {
+    fn request(&mut self, command: &str) -> Result<String> {
         self.send(command)?;
         self.receive()
     }
@@ -161,7 +161,7 @@ impl Member {
 
     /// Queries this member for the leader, and returns the leader's index in `NAMES`.
     fn find_leader(&mut self) -> Result<usize> {
-        let leader = self.ask("leader")?;
+        let leader = self.request("leader")?;
         Ok(NAMES.iter().position(|name| *name == leader).ok_or("unknown leader")?)
     }
 

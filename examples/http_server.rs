@@ -66,9 +66,9 @@ fn operate(address: SocketAddr) -> Result<(), Box<dyn Error>> {
              Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
             form.len()
         )?;
-        let mut answer = String::new();
-        connection.read_to_string(&mut answer)?;
-        println!("operator     {method}: {}", answer.lines().last().unwrap_or_default());
+        let mut response = String::new();
+        connection.read_to_string(&mut response)?;
+        println!("operator     {method}: {}", response.lines().last().unwrap_or_default());
     }
     Ok(())
 }

@@ -59,8 +59,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         loop {
             let socket = hyper_util::rt::TokioIo::new(listener.accept().await?.0); // Or `axum::serve`.
             let service = service.clone();
-            let answer = hyper::service::service_fn(move |request| service.clone().call(request));
-            tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(socket, answer));
+            let handler = hyper::service::service_fn(move |request| service.clone().call(request));
+            tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(socket, handler));
         }
     }
 

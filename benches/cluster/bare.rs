@@ -36,7 +36,7 @@ struct Caller {
 impl Bare {
     pub(crate) fn start(directory: &Path) -> Result<Self> {
         let log = RawLog::create(&directory.join("bare-0"))?;
-        let (answers, answered) = unbounded();
+        let (ack_sender, acks) = unbounded();
         let mut copies = Vec::new();
         for copy in 1..3 {
             let listener = TcpListener::bind("127.0.0.1:0")?;
@@ -44,14 +44,14 @@ impl Bare {
             stream.set_nodelay(true)?;
             let copy_log = RawLog::create(&directory.join(format!("bare-{copy}")))?;
             thread::spawn(move || follow(&listener, copy_log));
-            let (answers, reader) = (answers.clone(), stream.try_clone()?);
-            thread::spawn(move || read_answers(reader, &answers));
+            let (ack_sender, reader) = (ack_sender.clone(), stream.try_clone()?);
+            thread::spawn(move || read_acks(reader, &ack_sender));
             copies.push(stream);
         }
         let queue = Arc::new(Mutex::new(Queue::default()));
         let thread = thread::spawn({
             let queue = Arc::clone(&queue);
-            move || lead(log, &queue, copies, &answered)
+            move || lead(log, &queue, copies, &acks)
         });
         Ok(Self { queue, thread })
     }
@@ -85,7 +85,7 @@ impl Drop for Bare {
     }
 }
 
-fn lead(mut log: RawLog, queue: &Mutex<Queue>, mut copies: Vec<TcpStream>, answered: &Receiver<u64>) {
+fn lead(mut log: RawLog, queue: &Mutex<Queue>, mut copies: Vec<TcpStream>, acks: &Receiver<u64>) {
     let (mut records, mut callers, mut message, mut batch) = (Vec::new(), Vec::new(), Vec::new(), 0u64);
     loop {
         {
@@ -110,7 +110,7 @@ fn lead(mut log: RawLog, queue: &Mutex<Queue>, mut copies: Vec<TcpStream>, answe
         log.write(&records).and_then(|()| log.sync()).expect("the scratch disk takes writes");
         // The response of the faster copy counts. That of the slower one has an older number, and is skipped
         // later.
-        while answered.recv().expect("the copies answer") < batch {}
+        while acks.recv().expect("the copies answer") < batch {}
         records.clear();
         for caller in callers.drain(..) {
             caller.is_durable.store(true, Ordering::Release);
@@ -137,10 +137,10 @@ fn follow(listener: &TcpListener, mut log: RawLog) {
     }
 }
 
-fn read_answers(mut stream: TcpStream, answers: &Sender<u64>) {
+fn read_acks(mut stream: TcpStream, ack_sender: &Sender<u64>) {
     let mut batch = [0; 8];
     while stream.read_exact(&mut batch).is_ok() {
-        if answers.send(u64::from_le_bytes(batch)).is_err() {
+        if ack_sender.send(u64::from_le_bytes(batch)).is_err() {
             return;
         }
     }

@@ -1,7 +1,7 @@
 //! Row about the cost of verdicts for a command that changes no settings.
 //!
-//! The baseline is `spinney get`, which sends as many requests, but writes nothing and asks for no verdict. The store is
-//! in memory, because the time of an fsync would hide the difference.
+//! The baseline is `spinney get`, which sends as many requests, but writes nothing and requests no verdict. The store
+//! is in memory, because the time of an fsync would hide the difference.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;

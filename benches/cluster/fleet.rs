@@ -8,7 +8,7 @@ use crate::shared::load::{Connection, is_healthy};
 use crate::shared::servers::{Contestant, free_port, own_bytes};
 use crate::shared::table::{Table, Unit};
 use crate::shared::turns::in_turns;
-use crate::shared::waiting::{told, waiting};
+use crate::shared::waiting::{time_fan_out, waiting};
 use crate::{Bench, Result, thresholds};
 
 const CLIENTS: usize = 10_000;
@@ -51,14 +51,14 @@ pub(crate) fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
             (member.own_bytes()? - alone, own_bytes(&proxies[0].process)? - idle);
         let each = proxy_bytes / (CLIENTS / PROXIES) as f64;
         let connections = connections()?;
-        Ok([told(clients, member.address, KEY)?, connections, member_bytes / CLIENTS as f64, each])
+        Ok([time_fan_out(clients, member.address, KEY)?, connections, member_bytes / CLIENTS as f64, each])
     };
     let direct = || {
         let alone = member.own_bytes()?;
         let clients = clients(&[member.address])?;
         let each = (member.own_bytes()? - alone) / CLIENTS as f64;
         let connections = connections()?;
-        Ok([told(clients, member.address, KEY)?, connections, each, each])
+        Ok([time_fan_out(clients, member.address, KEY)?, connections, each, each])
     };
     let [[time, sockets, member_bytes, proxy_bytes], [direct_time, direct_sockets, direct_bytes, _]] =
         in_turns(bench.rounds, [Box::new(behind), Box::new(direct)])?;

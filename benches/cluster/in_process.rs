@@ -86,11 +86,11 @@ pub(crate) fn gets(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
 pub(crate) fn handovers(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let members = Members::start(bench.scratch)?;
     let rounds = if bench.is_quick { 5 } else { 20 };
-    let [[handover, set]] = in_turns(rounds, [Box::new(|| members.close_leader())])?;
+    let [[transfer, set]] = in_turns(rounds, [Box::new(|| members.close_leader())])?;
     table
-        .add("a leader closes: until the next write", Unit::Milliseconds, &handover)
+        .add("a leader closes: until the next write", Unit::Milliseconds, &transfer)
         .baseline("an ordinary write", &set)
-        .threshold(thresholds::HANDOVER);
+        .threshold(thresholds::LEADERSHIP_TRANSFER);
     Ok(())
 }
 

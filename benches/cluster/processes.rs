@@ -13,7 +13,7 @@ use crate::shared::load::{self, Connection, request};
 use crate::shared::servers::{free_port, own_bytes};
 
 /// Maximum time for each operation.
-const PATIENCE: Duration = Duration::from_secs(30);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Timeout of one write after the leader has failed. After it, the write is sent again.
 const TRY: Duration = Duration::from_millis(25);
@@ -70,20 +70,20 @@ impl Trio {
         for member in 0..3 {
             trio.open(member)?;
         }
-        (0..3).try_for_each(|member| trio.wait_until_whole(member))?;
+        (0..3).try_for_each(|member| trio.wait_until_caught_up(member))?;
         Ok(Some(trio))
     }
 
     fn open(&mut self, member: usize) -> Result<()> {
         let each = self.members.iter().map(|member| format!("{}=http://{}", member.name, member.peers));
-        let founders = each.collect::<Vec<_>>().join(",");
+        let initial_members = each.collect::<Vec<_>>().join(",");
         let Member { name, directory, clients, peers, child } = &mut self.members[member];
         let (clients, peers) = (format!("http://{clients}"), format!("http://{peers}"));
         let mut command = self.kind.command().ok_or("the program is not installed")?;
         command.args(["--name", name, "--data-dir"]).arg(directory);
         command.args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients]);
         command.args(["--listen-peer-urls", &peers, "--initial-advertise-peer-urls", &peers]);
-        command.args(["--initial-cluster", &founders]);
+        command.args(["--initial-cluster", &initial_members]);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         *child = Some(command.launch());
         Ok(())
@@ -104,17 +104,17 @@ impl Trio {
     }
 
     /// Waits until a member has all earlier writes, by writing through it.
-    pub(crate) fn wait_until_whole(&self, member: usize) -> Result<()> {
+    pub(crate) fn wait_until_caught_up(&self, member: usize) -> Result<()> {
         let address = self.members[member].clients;
-        until("a member writes", || load::is_healthy(address) && writes(address, PATIENCE))
+        until("a member writes", || load::is_healthy(address) && writes(address, OPERATION_TIMEOUT))
     }
 
     /// Finds the leader. Only the leader has statistics of its followers.
     pub(crate) fn leader(&self) -> Result<usize> {
         let leads = |address| {
-            let asked = Connection::new(address)
+            let status = Connection::new(address)
                 .and_then(|mut connection| connection.call(&request("GET", "/v2/stats/leader", "")));
-            asked.is_ok_and(|status| status == 200)
+            status.is_ok_and(|status| status == 200)
         };
         let mut leader = None;
         until("a member leads", || {
@@ -175,23 +175,23 @@ impl Trio {
     }
 
     fn rest(&self, member: usize) -> Result<()> {
-        self.wait_until_whole(member)?;
+        self.wait_until_caught_up(member)?;
         std::thread::sleep(REST);
         Ok(())
     }
 }
 
-/// Whether a write succeeds within `patience`.
-fn writes(address: SocketAddr, patience: Duration) -> bool {
+/// Whether a write succeeds within `timeout`.
+fn writes(address: SocketAddr, timeout: Duration) -> bool {
     let written = Connection::new(address).and_then(|mut connection| {
-        connection.set_patience(patience)?;
+        connection.set_timeout(timeout)?;
         connection.call(&request("PUT", "/v2/keys/next", "value=now"))
     });
     written.is_ok_and(|status| matches!(status, 200 | 201))
 }
 
 pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + OPERATION_TIMEOUT;
     while Instant::now() < deadline {
         if holds() {
             return Ok(());

@@ -112,7 +112,7 @@ pub(crate) fn memory(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let keys = bench.server_keys();
     let trio = Trio::start(Kind::Spinney, bench.scratch)?.ok_or("no spinney")?;
     fill(trio.addresses()[0], keys)?;
-    (0..3).try_for_each(|member| trio.wait_until_whole(member))?;
+    (0..3).try_for_each(|member| trio.wait_until_caught_up(member))?;
     let member = Series::of([trio.own_bytes()?]);
     drop(trio);
 

@@ -14,7 +14,7 @@ pub(crate) const SET_64: Threshold = AtLeast(0.3);
 pub(crate) const SET_256: Threshold = AtLeast(0.3);
 pub(crate) const LINEARIZABLE_GET: Threshold = AtLeast(1.4);
 pub(crate) const LEASED_GET: Threshold = AtLeast(1.4);
-pub(crate) const HANDOVER: Threshold = AtMost(15.0);
+pub(crate) const LEADERSHIP_TRANSFER: Threshold = AtMost(15.0);
 pub(crate) const CATCH_UP: Threshold = AtMost(2.5);
 
 // Three servers beside three etcd. A number in a name counts connections.

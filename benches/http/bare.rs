@@ -27,7 +27,7 @@ X-Raft-Index: 12345678\r\nX-Raft-Term: 12345678\r\nDate: Mon, 23 Nov 2026 02:11:
 \"modifiedIndex\":123456,\"createdIndex\":123}}\n";
 const HEAD: &[u8] =
     b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n";
-const NEWS: &[u8] = b"56\r\n\
+const WATCH_EVENT: &[u8] = b"56\r\n\
 {\"action\":\"set\",\"node\":{\"key\":\"/1\",\"value\":\"now\",\"modifiedIndex\":1,\"createdIndex\":1}}\n\r\n0\r\n\r\n";
 
 /// Record of one write, and the size of the file. At its end, the writer starts again at the beginning.
@@ -66,23 +66,23 @@ struct Bare {
     disk: Disk,
 }
 
-const DOOR: Token = Token(usize::MAX);
+const LISTENER: Token = Token(usize::MAX);
 
 impl Bare {
     fn new(listener: TcpListener, path: &Path) -> Result<Self> {
         let (poll, mut listener) = (Poll::new()?, mio::net::TcpListener::from_std(listener));
-        poll.registry().register(&mut listener, DOOR, Interest::READABLE)?;
+        poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
         Ok(Self { listener, poll, connections: Vec::new(), waiting: Vec::new(), disk: Disk::new(path)? })
     }
 
     fn serve(mut self) -> Result<()> {
         let (mut events, mut buffer) = (Events::with_capacity(256), vec![0; 16 << 10]);
-        let (mut asked, mut writes) = (Vec::new(), 0);
+        let (mut pending, mut writes) = (Vec::new(), 0);
         loop {
-            self.look(&mut events)?;
+            self.wait_for_events(&mut events)?;
             for event in &events {
                 match event.token() {
-                    DOOR => self.accept()?,
+                    LISTENER => self.accept()?,
                     Token(number) => match self.read(number, &mut buffer) {
                         Some(request) if find(request, b"wait=true") => {
                             self.waiting.push(number);
@@ -90,7 +90,7 @@ impl Bare {
                         }
                         Some(request) => {
                             writes += usize::from(request.starts_with(b"PUT"));
-                            asked.push(number);
+                            pending.push(number);
                         }
                         None => {}
                     },
@@ -98,16 +98,16 @@ impl Bare {
             }
             if writes > 0 {
                 self.disk.write(std::mem::take(&mut writes))?;
-                self.tell();
+                self.notify_watchers();
             }
-            for number in asked.drain(..) {
+            for number in pending.drain(..) {
                 self.write(number, RESPONSE);
             }
         }
     }
 
     /// Waits for events. It polls before it sleeps, because a wake-up takes longer than a request.
-    fn look(&mut self, events: &mut Events) -> Result<()> {
+    fn wait_for_events(&mut self, events: &mut Events) -> Result<()> {
         for _ in 0..POLLS {
             self.poll.poll(events, Some(Duration::ZERO))?;
             if !events.is_empty() {
@@ -141,27 +141,27 @@ impl Bare {
     }
 
     /// Sends the event to all waiting clients, with one thread for each CPU.
-    fn tell(&mut self) {
+    fn notify_watchers(&mut self) {
         let waiting = std::mem::take(&mut self.waiting);
         let threads = thread::available_parallelism().map_or(1, NonZero::get);
         let this = &*self;
         thread::scope(|scope| {
             for part in waiting.chunks(waiting.len().div_ceil(threads).max(1)) {
-                scope.spawn(move || part.iter().for_each(|number| this.write(*number, NEWS)));
+                scope.spawn(move || part.iter().for_each(|number| this.write(*number, WATCH_EVENT)));
             }
         });
     }
 
-    fn write(&self, number: usize, answer: &[u8]) {
+    fn write(&self, number: usize, response: &[u8]) {
         if let Some(mut stream) = self.connections[number].as_ref() {
             // The client notices an error.
-            let _ = stream.write(answer);
+            let _ = stream.write(response);
         }
     }
 }
 
-fn find(request: &[u8], mark: &[u8]) -> bool {
-    request.windows(mark.len()).any(|window| window == mark)
+fn find(request: &[u8], needle: &[u8]) -> bool {
+    request.windows(needle.len()).any(|window| window == needle)
 }
 
 /// A preallocated file, so that an fsync writes no metadata.

@@ -4,7 +4,7 @@ use crate::contestants::Contestants;
 use crate::shared::load::{self, Connection, connections, fill, name, put, request};
 use crate::shared::servers::Contestant;
 use crate::shared::table::{Table, Threshold, Unit};
-use crate::shared::waiting::{told, waiting};
+use crate::shared::waiting::{time_fan_out, waiting};
 use crate::{Bench, Result, thresholds};
 
 /// Number of keys in the rows about throughput.
@@ -67,7 +67,7 @@ pub(crate) fn event(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let title = format!("{WAITING} clients wait for one key: until the last has the event");
     servers.add_rows(table, &title, Unit::Milliseconds, thresholds::EVENT, |server| {
         let clients = waiting(&[server], WAITING, |_| "/v2/keys/awaited?wait=true".to_owned())?;
-        told(clients, server, "/awaited")
+        time_fan_out(clients, server, "/awaited")
     })
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn idle_clients(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         // Check that the watches work, so that a server cannot look good by dropping them.
         Connection::new(server.address)?.call(&request("PUT", "/v2/keys/idle/7", "value=now"))?;
         for client in clients.iter_mut().skip(7).step_by(IDLE_KEYS) {
-            client.answer()?;
+            client.read_response()?;
         }
         Ok(measured)
     })?;

@@ -45,10 +45,10 @@ fn call_all(clients: &mut Crowd, requests: &[Vec<u8>]) -> Result<()> {
     let mut unsent = requests.iter();
     (0..CLIENTS).zip(&mut unsent).try_for_each(|(client, request)| clients.send(client, request))?;
 
-    let mut answered = 0;
-    while answered < requests.len() {
-        clients.turn(|_| {
-            answered += 1;
+    let mut responses = 0;
+    while responses < requests.len() {
+        clients.poll(|_| {
+            responses += 1;
             unsent.next()
         })?;
     }

@@ -12,7 +12,7 @@ use mio::{Events, Interest, Poll, Token};
 use crate::Result;
 
 /// Maximum time until a response.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -100,13 +100,13 @@ impl Crowd {
         self.connections[number].flush()
     }
 
-    /// Waits for input and reads it. Calls `answered` for each response, with the number of its connection. The
+    /// Waits for input and reads it. Calls `on_response` for each response, with the number of its connection. The
     /// result is the next request of that connection.
-    pub(crate) fn turn<T: AsRef<[u8]>>(
+    pub(crate) fn poll<T: AsRef<[u8]>>(
         &mut self,
-        mut answered: impl FnMut(usize) -> Option<T>,
+        mut on_response: impl FnMut(usize) -> Option<T>,
     ) -> Result<()> {
-        self.poll.poll(&mut self.events, Some(PATIENCE))?;
+        self.poll.poll(&mut self.events, Some(RESPONSE_TIMEOUT))?;
         if self.events.is_empty() {
             return Err("the server does not answer".into());
         }
@@ -114,7 +114,7 @@ impl Crowd {
             let Token(number) = event.token();
             let connection = &mut self.connections[number];
             for _ in 0..connection.receive()? {
-                if let Some(message) = answered(number) {
+                if let Some(message) = on_response(number) {
                     connection.call(message.as_ref());
                 }
             }
@@ -126,7 +126,7 @@ impl Crowd {
     /// Waits for this number of responses, and sends nothing.
     pub(crate) fn wait_for(&mut self, mut responses: usize) -> Result<()> {
         while responses > 0 {
-            self.turn(|_| {
+            self.poll(|_| {
                 responses -= 1;
                 None::<&[u8]>
             })?;

@@ -29,7 +29,7 @@ pub(crate) type ChildMain = fn(&[String]) -> Result<()>;
 pub(crate) struct Suite {
     /// The groups, by their names on the command line.
     pub(crate) groups: &'static [(&'static str, Group)],
-    /// The roles in which the program starts copies of itself, by their flags.
+    /// The roles in which the benchmark starts copies of itself, by their flags.
     pub(crate) children: &'static [(&'static str, ChildMain)],
     pub(crate) full: Effort,
     pub(crate) quick: Effort,
@@ -60,7 +60,7 @@ pub(crate) struct Bench<'a> {
 impl Bench<'_> {
     /// Returns the number of rounds, at most `max`, for a group whose turns take seconds.
     pub(crate) fn slow_rounds(&self, max: usize) -> usize {
-        // A comparison of two commits repeats the whole program, so one round per run is enough.
+        // A comparison of two commits repeats the whole benchmark, so one round per run is enough.
         if self.is_quick && self.values_only { 1 } else { self.rounds.min(max) }
     }
 
@@ -79,7 +79,7 @@ struct Options {
 }
 
 impl Suite {
-    /// Runs the program. A short row does not make it fail, because a busy machine can cause one.
+    /// Runs the benchmark. A short row does not make it fail, because a busy machine can cause one.
     pub(crate) fn main(&self) -> ExitCode {
         let arguments: Vec<String> = std::env::args().skip(1).collect();
         match self.run(&arguments) {

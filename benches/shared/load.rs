@@ -10,7 +10,7 @@ use mio::{Events, Interest, Poll, Token};
 use super::Result;
 
 /// Maximum time until a response.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Encodes a request. `form` is its body; empty for none.
 pub(crate) fn request(method: &str, target: &str, form: &str) -> Vec<u8> {
@@ -25,9 +25,9 @@ pub(crate) fn request(method: &str, target: &str, form: &str) -> Vec<u8> {
 }
 
 pub(crate) fn is_healthy(address: SocketAddr) -> bool {
-    let asked =
+    let status =
         Connection::new(address).and_then(|mut connection| connection.call(&request("GET", "/health", "")));
-    asked.is_ok_and(|status| status == 200)
+    status.is_ok_and(|status| status == 200)
 }
 
 /// Measures the number of responses per second. The connections are spread over `servers`. Each starts at
@@ -47,21 +47,21 @@ pub(crate) fn rate(
     for number in 0..connections {
         crowd.send(number, request_of(number))?;
     }
-    let (started, mut answered) = (Instant::now(), 0);
+    let (started, mut responses) = (Instant::now(), 0);
     let elapsed = loop {
         let elapsed = started.elapsed();
         if elapsed >= slice {
             break elapsed;
         }
-        crowd.turn(|number, status| match status {
+        crowd.poll(|number, status| match status {
             200 | 201 => {
-                answered += 1;
+                responses += 1;
                 Ok(Some(request_of(number)))
             }
             status => Err(format!("status {status}").into()),
         })?;
     };
-    Ok(f64::from(answered) / elapsed.as_secs_f64())
+    Ok(f64::from(responses) / elapsed.as_secs_f64())
 }
 
 /// Formats a number of connections for the title of a row.
@@ -73,14 +73,14 @@ pub(crate) fn connections(count: usize) -> String {
 pub(crate) fn fill(server: SocketAddr, keys: usize) -> Result<()> {
     const CLIENTS: usize = 64;
     let mut crowd = Crowd::connect(&[server], CLIENTS)?;
-    let (mut sent, mut answered) = (0, 0);
+    let (mut sent, mut responses) = (0, 0);
     for client in 0..CLIENTS.min(keys) {
         crowd.send(client, &put(sent))?;
         sent += 1;
     }
-    while answered < keys {
-        crowd.turn(|_, _| {
-            answered += 1;
+    while responses < keys {
+        crowd.poll(|_, _| {
+            responses += 1;
             let next = (sent < keys).then(|| put(sent));
             sent += usize::from(next.is_some());
             Ok(next)
@@ -116,21 +116,21 @@ impl Connection {
     }
 
     /// Sets the read timeout.
-    pub(crate) fn set_patience(&mut self, patience: Duration) -> Result<()> {
-        Ok(self.stream.set_read_timeout(Some(patience))?)
+    pub(crate) fn set_timeout(&mut self, timeout: Duration) -> Result<()> {
+        Ok(self.stream.set_read_timeout(Some(timeout))?)
     }
 
     fn with_space(server: SocketAddr, bytes: usize) -> Result<Self> {
         let stream = TcpStream::connect(server)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         Ok(Self { stream, incoming: Incoming::with_space(bytes) })
     }
 
     /// Sends `request`. Returns the status of the complete response.
     pub(crate) fn call(&mut self, request: &[u8]) -> Result<u16> {
         self.send(request)?;
-        self.answer()
+        self.read_response()
     }
 
     pub(crate) fn send(&mut self, request: &[u8]) -> Result<()> {
@@ -138,9 +138,9 @@ impl Connection {
     }
 
     /// Reads a response. Returns its status.
-    pub(crate) fn answer(&mut self) -> Result<u16> {
+    pub(crate) fn read_response(&mut self) -> Result<u16> {
         loop {
-            if let Some(status) = self.incoming.take_answer()? {
+            if let Some(status) = self.incoming.take_response()? {
                 return Ok(status);
             }
             self.incoming.read(&mut self.stream)?;
@@ -193,21 +193,21 @@ impl Crowd {
         self.members[number].send(request)
     }
 
-    /// Waits for input and reads it. Calls `answered` for each response, with the number of its connection
+    /// Waits for input and reads it. Calls `on_response` for each response, with the number of its connection
     /// and its status. The result is the next request of that connection.
-    pub(crate) fn turn<T: AsRef<[u8]>>(
+    pub(crate) fn poll<T: AsRef<[u8]>>(
         &mut self,
-        mut answered: impl FnMut(usize, u16) -> Result<Option<T>>,
+        mut on_response: impl FnMut(usize, u16) -> Result<Option<T>>,
     ) -> Result<()> {
-        self.poll.poll(&mut self.events, Some(PATIENCE))?;
+        self.poll.poll(&mut self.events, Some(RESPONSE_TIMEOUT))?;
         if self.events.is_empty() {
             return Err("the server does not answer".into());
         }
         for event in &self.events {
             let Token(number) = event.token();
             let member = &mut self.members[number];
-            if let Some(status) = member.answer()?
-                && let Some(request) = answered(number, status)?
+            if let Some(status) = member.read_response()?
+                && let Some(request) = on_response(number, status)?
             {
                 member.send(request.as_ref())?;
             }
@@ -226,14 +226,14 @@ impl Member {
 
     /// Returns the status of the response if it is complete. No other response follows before the next
     /// request.
-    fn answer(&mut self) -> Result<Option<u16>> {
+    fn read_response(&mut self) -> Result<Option<u16>> {
         loop {
             match self.incoming.read(&mut self.stream) {
                 Ok(()) => {}
                 Err(error) if is_later(&*error) => return Ok(None),
                 Err(error) => return Err(error),
             }
-            if let Some(status) = self.incoming.take_answer()? {
+            if let Some(status) = self.incoming.take_response()? {
                 return Ok(Some(status));
             }
         }
@@ -267,7 +267,7 @@ impl Incoming {
     }
 
     /// Removes the first response from the buffer, if it is complete.
-    fn take_answer(&mut self) -> Result<Option<u16>> {
+    fn take_response(&mut self) -> Result<Option<u16>> {
         let Some(head) = self.head()? else { return Ok(None) };
         let end = match head.length {
             Some(length) => head.bytes + length,

@@ -113,7 +113,7 @@ pub(crate) fn threads(process: &Child) -> Result<f64> {
 }
 
 /// Returns the CPU time of the current threads of a process.
-pub(crate) fn processor_time(process: &Child) -> Result<Duration> {
+pub(crate) fn cpu_time(process: &Child) -> Result<Duration> {
     let threads = std::fs::read_dir(format!("/proc/{}/task", process.id()))?;
     // A thread may exit while the directory is read.
     let texts =

@@ -27,22 +27,22 @@ pub(crate) fn waiting(
 
 /// Changes the key that all `clients` wait for, and returns the time in milliseconds until the last of them has
 /// the event.
-pub(crate) fn told(clients: Vec<Connection>, member: SocketAddr, key: &str) -> Result<f64> {
+pub(crate) fn time_fan_out(clients: Vec<Connection>, member: SocketAddr, key: &str) -> Result<f64> {
     let count = clients.len();
     let mut crowd = Crowd::of(clients)?;
     let mut writer = Connection::new(member)?;
     let started = Instant::now();
     writer.send(&request("PUT", &format!("/v2/keys{key}"), "value=now"))?;
-    let mut told = 0;
-    while told < count {
-        crowd.turn(|_, _| {
-            told += 1;
+    let mut notified = 0;
+    while notified < count {
+        crowd.poll(|_, _| {
+            notified += 1;
             Ok(None::<&[u8]>)
         })?;
         // The pause avoids a wake-up of this thread for each client.
         std::thread::sleep(POLL_INTERVAL);
     }
     let elapsed = started.elapsed().saturating_sub(POLL_INTERVAL);
-    writer.answer()?;
+    writer.read_response()?;
     Ok(elapsed.as_secs_f64() * 1000.0)
 }

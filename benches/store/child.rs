@@ -14,7 +14,7 @@ pub(crate) const FLAG: &str = "--child";
 pub(crate) type Task = fn(directory: &Path) -> Result<Vec<f64>>;
 
 /// Runs a task in a child process. Returns its values.
-pub(crate) fn ask<const VALUES: usize>(task: &str, directory: &Path) -> Result<[f64; VALUES]> {
+pub(crate) fn run_in_child<const VALUES: usize>(task: &str, directory: &Path) -> Result<[f64; VALUES]> {
     let output = Command::new(std::env::current_exe()?)
         .args([FLAG, task])
         .arg(directory)
@@ -29,7 +29,7 @@ pub(crate) fn ask<const VALUES: usize>(task: &str, directory: &Path) -> Result<[
     Ok(values.map_err(|values| format!("{task} answered with {} values", values.len()))?)
 }
 
-/// Runs a task in this process. `arguments` are those of [`ask`], without the flag.
+/// Runs a task in this process. `arguments` are those of [`run_in_child`], without the flag.
 pub(crate) fn run(arguments: &[String]) -> Result<()> {
     let [name, directory] = arguments else {
         return Err("a child wants two arguments".into());

@@ -23,10 +23,10 @@ use crate::Result;
 pub(super) const SETTINGS: &str = "/app";
 
 /// Maximum time for each operation of the whole crowd.
-const PATIENCE: Duration = Duration::from_secs(60);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Interval between polls. Without it, each frame would wake this thread, at the cost of its sender.
-const GLANCE: Duration = Duration::from_micros(100);
+const POLL_INTERVAL: Duration = Duration::from_micros(100);
 
 /// TTL of the registered keys. None expires during the benchmark.
 const TTL_MS: u64 = 3_600_000;
@@ -153,7 +153,7 @@ impl Crowd {
         let mut due = Instant::now();
         for number in 0..count {
             while let Some(left) = due.checked_duration_since(Instant::now()) {
-                self.turn(left)?;
+                self.poll(left)?;
             }
             let mirror = &mut self.mirrors[number];
             let (key, mode, value) = (mirror.key.clone(), mode.clone(), Value::new(value.as_bytes()));
@@ -167,21 +167,21 @@ impl Crowd {
     fn run_until(&mut self, is_done: impl Fn(&Seen) -> bool) -> Result<Seen> {
         let began = Instant::now();
         while !is_done(&self.seen) {
-            let Some(left) = PATIENCE.checked_sub(began.elapsed()) else {
+            let Some(left) = OPERATION_TIMEOUT.checked_sub(began.elapsed()) else {
                 let Seen { starts, edits, responses, .. } = self.seen;
                 return Err(format!(
                     "mirrors wait after {starts} starts, {edits} edits, {responses} responses"
                 )
                 .into());
             };
-            std::thread::sleep(GLANCE);
-            self.turn(left)?;
+            std::thread::sleep(POLL_INTERVAL);
+            self.poll(left)?;
         }
         Ok(std::mem::take(&mut self.seen))
     }
 
     /// Waits for input, and handles it.
-    fn turn(&mut self, timeout: Duration) -> Result<()> {
+    fn poll(&mut self, timeout: Duration) -> Result<()> {
         self.poll.poll(&mut self.events, Some(timeout))?;
         let mut buffer = [0; 16 << 10];
         for event in &self.events {
@@ -266,7 +266,7 @@ impl Mirror {
             prefixes: Prefixes::try_from(vec![Key::parse(SETTINGS)?, self.key.clone()])?,
             position: self.position,
             fence: None,
-            timeout_ms: PATIENCE.as_secs() * 1_000,
+            timeout_ms: OPERATION_TIMEOUT.as_secs() * 1_000,
         }))
     }
 
@@ -294,7 +294,7 @@ impl Mirror {
         self.requests += 1;
         self.send(&ToMember::Request(Request {
             number: self.requests,
-            deadline: self.time.after(PATIENCE),
+            deadline: self.time.after(OPERATION_TIMEOUT),
             call,
         }))
     }

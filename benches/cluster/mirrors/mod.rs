@@ -14,7 +14,7 @@ use spinney::internals::mirror::HEARTBEAT_IDLE;
 
 use crate::processes::{Kind, Trio};
 use crate::shared::load::{Connection, request};
-use crate::shared::servers::{own_bytes, processor_time, threads};
+use crate::shared::servers::{cpu_time, own_bytes, threads};
 use crate::shared::table::{Table, Unit};
 use crate::shared::turns::{Series, in_turns};
 use crate::{Bench, Result, thresholds};
@@ -139,7 +139,7 @@ impl Mirrored {
 
     /// Returns the share of a core that the member takes during `work`, and that of the bystander.
     fn core_percent(&self, work: impl FnOnce() -> Result<()>) -> Result<[f64; 2]> {
-        let used = |member| processor_time(self.trio.process(member)?);
+        let used = |member| cpu_time(self.trio.process(member)?);
         let before = [used(self.member)?, used(self.bystander)?];
         let elapsed = milliseconds(work)? / 1e3;
         let after = [used(self.member)?, used(self.bystander)?];
@@ -193,7 +193,7 @@ impl Mirrored {
     /// Returns the milliseconds from the request of an edit until `wait` returns.
     fn edit(&mut self, wait: impl FnOnce() -> Result<()>) -> Result<f64> {
         let took = milliseconds(|| self.editor.send(&edit_request(0)).and_then(|()| wait()))?;
-        self.editor.answer()?;
+        self.editor.read_response()?;
         Ok(took)
     }
 

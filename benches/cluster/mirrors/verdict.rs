@@ -10,16 +10,16 @@ use super::crowd::SETTINGS;
 use crate::Result;
 
 /// Maximum time until a response. The server itself waits for 2 seconds at most.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request for a verdict whose response has not been read yet.
 pub(super) struct PendingVerdict(TcpStream);
 
 impl PendingVerdict {
-    /// Asks `member` for the verdict on the edit `index`.
+    /// Requests the verdict on the edit `index` from `member`.
     pub(super) fn request(member: SocketAddr, index: Index) -> Result<Self> {
         let mut stream = TcpStream::connect(member)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         let target = format!("/spinney/v1/verdict{SETTINGS}?index={index}");
         stream.write_all(
             format!("GET {target} HTTP/1.1\r\nHost: bench\r\nConnection: close\r\n\r\n").as_bytes(),

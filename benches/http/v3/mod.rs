@@ -136,25 +136,25 @@ fn rate(
     };
     let mut crowd = Crowd::connect(server, clients, method)?;
     (0..clients).cycle().take(calls).try_for_each(|client| crowd.send(client, request_of(client)))?;
-    let (started, mut answered) = (Instant::now(), 0);
+    let (started, mut responses) = (Instant::now(), 0);
     while started.elapsed() < slice {
-        crowd.turn(|client| {
-            answered += 1;
+        crowd.poll(|client| {
+            responses += 1;
             Some(request_of(client))
         })?;
     }
-    Ok(f64::from(answered) / started.elapsed().as_secs_f64())
+    Ok(f64::from(responses) / started.elapsed().as_secs_f64())
 }
 
 /// Writes `keys` keys, each with a put of its own.
 fn fill(server: SocketAddr, keys: usize) -> Result<()> {
     const CLIENTS: usize = 64;
     let mut crowd = Crowd::connect(server, CLIENTS, "KV/Put")?;
-    let (mut puts, mut answered) = ((0..keys).map(put), 0);
+    let (mut puts, mut responses) = ((0..keys).map(put), 0);
     (0..CLIENTS).zip(&mut puts).try_for_each(|(client, put)| crowd.send(client, &put))?;
-    while answered < keys {
-        crowd.turn(|_| {
-            answered += 1;
+    while responses < keys {
+        crowd.poll(|_| {
+            responses += 1;
             puts.next()
         })?;
     }

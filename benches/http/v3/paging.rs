@@ -72,10 +72,10 @@ fn read_pages(server: SocketAddr, keys: usize) -> Result<f64> {
 /// Sends `request`, and waits for its response.
 fn call(client: &mut Crowd, request: &[u8]) -> Result<()> {
     client.send(0, request)?;
-    let mut is_answered = false;
-    while !is_answered {
-        client.turn(|_| {
-            is_answered = true;
+    let mut has_response = false;
+    while !has_response {
+        client.poll(|_| {
+            has_response = true;
             None::<&[u8]>
         })?;
     }

@@ -19,7 +19,7 @@ impl Callbacks {
     }
 
     /// Calls all callbacks.
-    pub(crate) fn tell(&self, event: &Arc<[u8]>) {
+    pub(crate) fn notify(&self, event: &Arc<[u8]>) {
         self.0.iter().for_each(|callback| callback(event));
     }
 }

@@ -20,7 +20,7 @@ impl Channels {
     }
 
     /// Sends the event to all channels.
-    pub(crate) fn tell(&self, event: &Arc<[u8]>) {
+    pub(crate) fn notify(&self, event: &Arc<[u8]>) {
         for sender in &self.senders {
             sender.try_send(Arc::clone(event)).expect("the channels are drained after each event");
         }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::{MILLION, fill};
 use crate::baselines::Map;
-use crate::child::ask;
+use crate::child::run_in_child;
 use crate::shared::machine::Memory;
 use crate::shared::table::{Table, Unit};
 use crate::shared::turns::{Series, in_turns};
@@ -16,14 +16,14 @@ pub(super) fn a_key(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let store = || {
         fresh += 1;
         let directory = bench.scratch.join(format!("store-{fresh}"));
-        let bytes = ask("memory-store", &directory)?;
+        let bytes = run_in_child("memory-store", &directory)?;
         std::fs::remove_dir_all(&directory)?;
         Ok(bytes)
     };
     // Rounds hardly differ, and each takes long.
     let rounds = bench.slow_rounds(3);
     let [[map_own, map_mapped], [own, mapped]] =
-        in_turns(rounds, [Box::new(|| ask("memory-map", bench.scratch)), Box::new(store)])?;
+        in_turns(rounds, [Box::new(|| run_in_child("memory-map", bench.scratch)), Box::new(store)])?;
     let sum = |own: &Series, mapped| own.with(mapped, |own, mapped| own + mapped);
     table
         .add("memory per key, 1M keys", Unit::Bytes, &sum(&own, &mapped))

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use super::{MILLION, fill};
 use crate::baselines::Map;
-use crate::child::ask;
+use crate::child::run_in_child;
 use crate::shared::keys;
 use crate::shared::table::{Table, Unit};
 use crate::shared::turns::in_turns;
@@ -15,15 +15,15 @@ use crate::{Bench, Result, thresholds};
 pub(super) fn a_million(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let with_snapshot = bench.scratch.join("with-snapshot");
     let log_alone = bench.scratch.join("log-alone");
-    ask::<0>("fill-with-snapshot", &with_snapshot)?;
-    ask::<0>("fill-without-snapshot", &log_alone)?;
+    run_in_child::<0>("fill-with-snapshot", &with_snapshot)?;
+    run_in_child::<0>("fill-without-snapshot", &log_alone)?;
 
     let [[map], [snapshot], [log]] = in_turns(
         bench.slow_rounds(5),
         [
-            Box::new(|| ask("build-map", bench.scratch)),
-            Box::new(|| ask("open", &with_snapshot)),
-            Box::new(|| ask("open-without-snapshot", &log_alone)),
+            Box::new(|| run_in_child("build-map", bench.scratch)),
+            Box::new(|| run_in_child("open", &with_snapshot)),
+            Box::new(|| run_in_child("open-without-snapshot", &log_alone)),
         ],
     )?;
     table

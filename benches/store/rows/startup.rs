@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use super::footprint::bytes_in;
-use crate::child::ask;
+use crate::child::run_in_child;
 use crate::shared::keys;
 use crate::shared::table::{Table, Unit};
 use crate::shared::turns::in_turns;
@@ -31,7 +31,7 @@ pub(super) fn after_many_writes(bench: &Bench<'_>, table: &mut Table) -> Result<
         let open_copy = |directory: &Path| {
             let opened = bench.scratch.join("opened");
             copy(directory, &opened)?;
-            let [milliseconds] = ask("open-small", &opened)?;
+            let [milliseconds] = run_in_child("open-small", &opened)?;
             fs::remove_dir_all(&opened)?;
             Ok([milliseconds, bytes_in(directory)?])
         };

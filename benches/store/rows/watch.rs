@@ -41,8 +41,8 @@ fn events_to(count: usize, label: &str, bench: &Bench<'_>, table: &mut Table) ->
     let [[called, _], [sent, _], [set, received], [scattered, _]] = in_warm_turns(
         bench.rounds,
         [
-            Box::new(|| Ok([time_baseline(|event| callbacks.tell(event), || {}), f64::NAN])),
-            Box::new(|| Ok([time_baseline(|event| channels.tell(event), || channels.drain()), f64::NAN])),
+            Box::new(|| Ok([time_baseline(|event| callbacks.notify(event), || {}), f64::NAN])),
+            Box::new(|| Ok([time_baseline(|event| channels.notify(event), || channels.drain()), f64::NAN])),
             Box::new(|| time_sets(&store, &watchers, count)),
             Box::new(|| time_sets(&other_store, &scattered_watchers, count)),
         ],
@@ -66,13 +66,13 @@ fn events_to(count: usize, label: &str, bench: &Bench<'_>, table: &mut Table) ->
     Ok(())
 }
 
-/// Returns the nanoseconds that `tell` takes per event. `drain` runs after each event, and is not measured.
-fn time_baseline(tell: impl Fn(&Arc<[u8]>), drain: impl Fn()) -> f64 {
+/// Returns the nanoseconds that `notify` takes per event. `drain` runs after each event, and is not measured.
+fn time_baseline(notify: impl Fn(&Arc<[u8]>), drain: impl Fn()) -> f64 {
     let mut spent = Duration::ZERO;
     for _ in 0..EVENTS {
         let event = Arc::from(VALUE);
         let start = Instant::now();
-        tell(&event);
+        notify(&event);
         spent += start.elapsed();
         drain();
     }

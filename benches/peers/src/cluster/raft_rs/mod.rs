@@ -129,7 +129,7 @@ fn connect() -> Result<(TcpStream, TcpStream)> {
 fn read(stream: &TcpStream, shared: &Arc<Shared>) -> Result<JoinHandle<()>> {
     let (stream, shared) = (stream.try_clone()?, Arc::clone(shared));
     Ok(thread::Builder::new().name("raft-rs reads".into()).spawn(move || {
-        // The thread ends with its connection.
+        // The thread exits when its connection closes.
         let _ = wire::read(stream, &shared.inbox);
     })?)
 }
