@@ -20,7 +20,7 @@ use crate::support::{directory, directory_bytes, retry_while_locked};
 #[cfg(target_os = "linux")]
 use crate::support::{in_own_process, store_threads, wait_until};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Number of jobs, directories or subscriptions. It is far above the number of threads that they may have.
 #[cfg(target_os = "linux")]
@@ -109,7 +109,7 @@ fn idle_settings_share_their_threads_and_slow_checks_delay_no_other_directory() 
         store.set(format!("/tenants/{number}/slow"), 1).unwrap();
     }
     for _ in 1..MANY {
-        checking.recv_timeout(PATIENCE).unwrap();
+        checking.recv_timeout(LONG_TIMEOUT).unwrap();
     }
     store.set("/tenants/0/rate", 7).unwrap();
     wait_until("the first directory follows its edit", || tenants[0].load().get("rate") == Some(&7));
@@ -143,7 +143,7 @@ fn subscriptions_that_come_and_go_get_each_event_once_and_in_order() {
     let last = store.index().get();
     for (_subscription, received) in lasting {
         for index in last + 1 - WRITES..=last {
-            assert_eq!(received.recv_timeout(PATIENCE), Ok(index));
+            assert_eq!(received.recv_timeout(LONG_TIMEOUT), Ok(index));
         }
     }
 }

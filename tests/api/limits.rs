@@ -60,7 +60,7 @@ fn a_transaction_counts_with_all_that_its_events_keep() {
 }
 
 #[test]
-fn writes_in_progress_share_the_limit_of_the_tree() {
+fn writes_in_progress_share_the_tree_size_limit() {
     let store = Store::builder().tree_bytes(1 << 20).open().unwrap();
     let writes: Vec<_> =
         (0..100).map(|n| store.put(format!("/{n}")).value(vec![0; 300_000]).submit()).collect();

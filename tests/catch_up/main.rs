@@ -24,13 +24,13 @@ const DELAY: Duration = Duration::from_millis(15);
 fn a_member_that_was_away_catches_up_though_the_log_is_gone_and_both_ends_crash() {
     let mut members = Processes::start();
     let leader = members.leader(&[0, 1, 2]);
-    members.ask(leader, "write before 1000 1000");
+    members.request(leader, "write before 1000 1000");
     let away = (leader + 1) % 3;
     let other = (leader + 2) % 3;
     let before = members.facts(away).applied;
     members.kill(away);
 
-    members.ask(leader, &format!("write while {WRITES} {KEYS}"));
+    members.request(leader, &format!("write while {WRITES} {KEYS}"));
     for member in [leader, other] {
         let Facts { log_bytes, saved, .. } = members.facts(member);
         assert!(saved > before + 1000, "member {member} has not let go of the log: {saved} after {before}");
@@ -53,13 +53,13 @@ fn a_member_that_was_away_catches_up_though_the_log_is_gone_and_both_ends_crash(
     members.kill(leader);
     assert_eq!(members.leader(&[other]), other, "the other one does not have everything");
     members.links.heal();
-    members.ask(other, "write after 1000 1000");
+    members.request(other, "write after 1000 1000");
     // By the time the returning member is open, it must have received all the writes that it missed.
     members.wait_until_open(away);
     assert!(members.facts(away).files >= 1000 + KEYS);
 
     members.start_member(leader);
-    let digests = [0, 1, 2].map(|member| members.ask(member, "digest"));
+    let digests = [0, 1, 2].map(|member| members.request(member, "digest"));
     assert!(digests.iter().all(|digest| *digest == digests[0]), "members differ: {digests:?}");
     let files = members.facts(away).files;
     assert_eq!(files, 2000 + KEYS, "something is missing");

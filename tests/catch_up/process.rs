@@ -23,7 +23,7 @@ pub(crate) fn segment_bytes(member: usize) -> u32 {
 }
 
 /// Prefix that distinguishes responses from other output.
-const MARK: &str = "@ ";
+const RESPONSE_PREFIX: &str = "@ ";
 
 /// Maximum number of pending writes.
 const IN_FLIGHT_MAX: usize = 2048;
@@ -89,7 +89,7 @@ impl Processes {
         let (sender, responses) = mpsc::channel();
         std::thread::spawn(move || {
             for line in BufReader::new(said).lines().map_while(Result::ok) {
-                match line.strip_prefix(MARK) {
+                match line.strip_prefix(RESPONSE_PREFIX) {
                     Some(response) => drop(sender.send(response.to_owned())),
                     None => println!("n{} says: {line}", member + 1),
                 }
@@ -99,7 +99,7 @@ impl Processes {
     }
 
     /// Sends a command to a member, and waits for its response.
-    pub(crate) fn ask(&mut self, member: usize, what: &str) -> String {
+    pub(crate) fn request(&mut self, member: usize, what: &str) -> String {
         writeln!(self.running[member].as_mut().unwrap().words, "{what}").unwrap();
         self.response(member, what)
     }
@@ -111,7 +111,7 @@ impl Processes {
     }
 
     pub(crate) fn facts(&mut self, member: usize) -> Facts {
-        let response = self.ask(member, "facts");
+        let response = self.request(member, "facts");
         let numbers: Vec<u64> = response.split(' ').map(|number| number.parse().unwrap()).collect();
         let [is_leader, applied, saved, log_bytes, files] = numbers[..] else { panic!("{response}") };
         Facts { is_leader: is_leader == 1, applied, saved, log_bytes, files: files as usize }
@@ -162,21 +162,21 @@ fn a_member() {
     let builder = builder.request_timeout(REQUEST_TIMEOUT);
     let store = retry_while_locked(|| builder.clone().open()).unwrap();
 
-    eprintln!("{MARK}open");
+    eprintln!("{RESPONSE_PREFIX}open");
     for line in std::io::stdin().lines().map_while(Result::ok) {
         let words: Vec<&str> = line.split(' ').collect();
         match words[..] {
             ["write", below, writes, keys] => {
                 write(&store, below, writes.parse().unwrap(), keys.parse().unwrap());
-                eprintln!("{MARK}done");
+                eprintln!("{RESPONSE_PREFIX}done");
             }
-            ["digest"] => eprintln!("{MARK}{}", digest(&store)),
+            ["digest"] => eprintln!("{RESPONSE_PREFIX}{}", digest(&store)),
             ["facts"] => {
                 let (status, cluster) = (store.status(), store.cluster().unwrap());
                 let log = status.log.unwrap();
                 let (leads, applied, saved) =
                     (u8::from(cluster.is_leader()), log.applied.get(), log.saved.get());
-                eprintln!("{MARK}{leads} {applied} {saved} {} {}", log.bytes, status.files);
+                eprintln!("{RESPONSE_PREFIX}{leads} {applied} {saved} {} {}", log.bytes, status.files);
             }
             _ => panic!("{line}"),
         }

@@ -137,7 +137,7 @@ fn a_revert_waits_for_its_response_beyond_the_header_timeout() {
 }
 
 #[test]
-fn a_write_that_cannot_be_repeated_finds_the_endpoint_that_works() {
+fn a_write_that_cannot_be_retried_finds_the_endpoint_that_works() {
     let server = Server::spinney(&[]);
     let closed = format!("http://{}", free_addresses(1)[0]);
     let endpoints = [closed, serve(503), server.url.clone()].join(",");

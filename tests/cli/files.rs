@@ -140,8 +140,8 @@ fn a_dry_run_of_an_import_needs_only_the_permission_to_read() {
     let server = with_services();
     let dry_run = |url: &str, flags: &[&str]| {
         // The hash of a password is slow by design.
-        let patient = ["--no-sync", "--timeout", "30s", "--total-timeout", "30s"];
-        let words = [&patient[..], &["--endpoints", url, "import", "--dry-run", "/app", "-"]].concat();
+        let long_timeouts = ["--no-sync", "--timeout", "30s", "--total-timeout", "30s"];
+        let words = [&long_timeouts[..], &["--endpoints", url, "import", "--dry-run", "/app", "-"]].concat();
         run(spinney(), &[flags, &words].concat(), r#"{"port": 9090}"#)
     };
     let expected = dry_run(&server.url, &[]);

@@ -317,7 +317,7 @@ fn the_transcripts_of_a_cluster_and_its_recovery_are_correct() {
     let [(command, printed)] = &steps[..] else { panic!("{steps:?}") };
     assert_eq!(
         comparable(&recover(command, directory.path())),
-        comparable(&printed.replace(ANSWER, RECOVER_PROMPT))
+        comparable(&printed.replace(CONFIRMED_PROMPT, RECOVER_PROMPT))
     );
     let mut words = self::steps(START, here);
     words.retain(|(command, _)| command.contains("serve --name n3"));
@@ -332,7 +332,7 @@ fn the_transcripts_of_a_cluster_and_its_recovery_are_correct() {
 
 /// The prompt of `spinney recover`, without and with the user's answer.
 const RECOVER_PROMPT: &str = "Make a new cluster of this member alone? [y/N] ";
-const ANSWER: &str = "Make a new cluster of this member alone? [y/N] y\n";
+const CONFIRMED_PROMPT: &str = "Make a new cluster of this member alone? [y/N] y\n";
 
 /// Runs `command` on a terminal, answers the prompt with yes, and returns the output. Without the program
 /// `script`, which provides the terminal, the command runs with `--yes`.

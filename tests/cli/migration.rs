@@ -12,11 +12,11 @@ use crate::skipped;
 
 /// Returns the index of the store without a write.
 fn index_of(server: &Server) -> u64 {
-    let answer = server.request("GET", "/v2/keys/", "");
-    let header = answer
+    let response = server.request("GET", "/v2/keys/", "");
+    let header = response
         .lines()
         .find_map(|line| line.to_ascii_lowercase().strip_prefix("x-etcd-index: ")?.parse().ok());
-    header.unwrap_or_else(|| panic!("{answer}"))
+    header.unwrap_or_else(|| panic!("{response}"))
 }
 
 fn import(server: &Server, flags: &[&str], key: &str, text: &str) -> Outcome {

@@ -12,12 +12,12 @@ use crate::support::run::Run as _;
 fn proxy() -> (String, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let (asked, seen) = channel();
+    let (sender, seen) = channel();
     thread::spawn(move || {
         for mut connection in listener.incoming().map_while(Result::ok) {
             let lines = BufReader::new(connection.try_clone().unwrap()).lines().map_while(Result::ok);
             let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
-            let _ = asked.send(head.join("\n"));
+            let _ = sender.send(head.join("\n"));
             let _ = connection.write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n");
         }
     });
@@ -37,10 +37,10 @@ fn errors_of_a_proxy_have_its_url_without_the_password() {
         let said = String::from_utf8(output.stderr).unwrap();
         let named = format!("the proxy http://u:***@{address} of {variable}");
         assert!(said.contains(&named) && said.contains("403 Forbidden"), "{said}");
-        let asked = seen.recv().unwrap();
+        let received = seen.recv().unwrap();
         assert!(
-            asked.starts_with(request) && asked.contains("Proxy-Authorization: Basic dTpodW50ZXIy"),
-            "{asked}"
+            received.starts_with(request) && received.contains("Proxy-Authorization: Basic dTpodW50ZXIy"),
+            "{received}"
         );
     }
     let mut command = spinney();
@@ -125,7 +125,7 @@ impl FixedServer {
         let url = format!("http://{}", listener.local_addr().unwrap());
         let list =
             serde_json::json!({ "members": [{ "clientURLs": ([&[url.as_str()], members].concat()) }] });
-        let (asked, requests) = channel();
+        let (sender, requests) = channel();
         let thread = thread::spawn(move || {
             for mut connection in listener.incoming().map_while(Result::ok) {
                 let mut reader = BufReader::new(connection.try_clone().unwrap());
@@ -140,7 +140,7 @@ impl FixedServer {
                 let (head, body) = if request.starts_with("GET /v2/members ") {
                     ("200 OK", list.to_string())
                 } else {
-                    asked.send(request).unwrap();
+                    sender.send(request).unwrap();
                     (response.as_str(), r#"{"action":"get","node":{"key":"/a","value":"1"}}"#.to_owned())
                 };
                 let length = body.len();

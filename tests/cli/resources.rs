@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use crate::servers::{Server, clear_variables, installed};
-use crate::support::http_client::{Client, Reply};
+use crate::support::http_client::{Client, Response};
 use crate::support::quick_and_long;
 use crate::support::run::Run as _;
 
@@ -29,11 +29,11 @@ fn connect(server: &Server) -> Client {
 }
 
 /// Sends a request such as `GET /version`.
-fn call(server: &Server, request: &str, headers: &[(&str, &str)], body: &str) -> Reply {
+fn call(server: &Server, request: &str, headers: &[(&str, &str)], body: &str) -> Response {
     let ((method, target), mut client) = (request.split_once(' ').unwrap(), connect(server));
     // The server may respond and close before it has read everything.
     let _ = client.send(method, target, headers, Some(body.as_bytes()));
-    client.reply(method).unwrap()
+    client.read_response(method).unwrap()
 }
 
 /// Resources that a server has used so far.
@@ -191,8 +191,8 @@ fn cost(bytes_per_byte: usize, group: &[Case]) -> Usage {
     let usage = Usage::during(&server, || {
         for Case { request, headers, body, status } in group {
             let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
-            let reply = call(&server, request, &headers, body);
-            assert_eq!(reply.head.status, *status, "{request:.60} {body:.60}: {:.300}", reply.text());
+            let response = call(&server, request, &headers, body);
+            assert_eq!(response.head.status, *status, "{request:.60} {body:.60}: {:.300}", response.text());
         }
     });
     let largest = group.iter().map(|case| case.body.len() + case.headers[0].1.len()).max().unwrap();
@@ -251,13 +251,13 @@ fn slow_readers_of_large_values_take_little_memory() {
     const READERS: usize = 100;
     let server = start(&[]);
     for n in 0..8 {
-        let reply = call(
+        let response = call(
             &server,
             &format!("PUT /v2/keys/d/{n}?noValueOnSuccess=true"),
             &[FORM],
             &filled("value=", "<", "", MIB),
         );
-        assert_eq!(reply.head.status, 201);
+        assert_eq!(response.head.status, 201);
     }
     let usage = Usage::during(&server, || {
         let targets = [
@@ -299,7 +299,7 @@ fn concurrent_large_bodies_stay_within_buffer_bytes(writers: usize) {
 quick_and_long!(concurrent_large_bodies_stay_within_buffer_bytes, 4, 100);
 
 #[test]
-fn requests_are_served_at_the_limit_of_threads() {
+fn requests_are_served_at_the_thread_limit() {
     /// The limit does not apply to root.
     const UNPRIVILEGED: u32 = 65_534;
     let Some(prlimit) = installed("prlimit") else { return crate::skipped("prlimit") };
@@ -333,8 +333,8 @@ fn requests_are_served_at_the_limit_of_threads() {
         ("POST /spinney/v1/revert/a?index=4", "", 503),
         ("POST /spinney/v1/txn", r#"{"dry_run": true, "operations": []}"#, 503),
     ] {
-        let reply = call(&server, request, &[ROOT, FORM], body);
-        assert_eq!(reply.head.status, status, "{request}: {:.300}", reply.text());
-        assert_eq!(reply.text().contains("cannot start a thread"), status == 503, "{request}");
+        let response = call(&server, request, &[ROOT, FORM], body);
+        assert_eq!(response.head.status, status, "{request}: {:.300}", response.text());
+        assert_eq!(response.text().contains("cannot start a thread"), status == 503, "{request}");
     }
 }

@@ -90,7 +90,7 @@ fn parts<const N: usize>(title: &str, beginnings: [&str; N]) -> [Vec<Step>; N] {
     parts
 }
 
-fn there_and_back(old: Server, is_from_etcd: bool) {
+fn migrate_and_roll_back(old: Server, is_from_etcd: bool) {
     let mut moved = Migration::new(old, is_from_etcd);
     let [copy, prepare, lock, _proxy] =
         parts("v2: move the keys", ["export --all", "user add root", "auth enable", "proxy"]);
@@ -126,14 +126,14 @@ fn there_and_back(old: Server, is_from_etcd: bool) {
 #[test]
 #[ignore = "long"]
 fn a_migration_between_two_servers_prints_what_the_manual_shows() {
-    there_and_back(Server::spinney(&[]), false);
+    migrate_and_roll_back(Server::spinney(&[]), false);
 }
 
 #[test]
 #[ignore = "long"]
 fn a_migration_from_etcd_and_back_prints_what_the_manual_shows() {
     let Some(etcd) = Server::etcd() else { return skipped("etcd") };
-    there_and_back(etcd, true);
+    migrate_and_roll_back(etcd, true);
 }
 
 #[test]

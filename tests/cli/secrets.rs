@@ -106,7 +106,7 @@ fn a_user_who_may_read_only_one_key_learns_only_whether_that_is_a_secret() {
         let head = "Host: localhost\r\nAuthorization: Basic Ym9iOmJvYg==";
         let request = format!("GET /spinney/v1/settings{key}?outline=true HTTP/1.1\r\n{head}\r\n\r\n");
         client.send_raw(request.as_bytes()).unwrap();
-        client.reply("GET").unwrap().text()
+        client.read_response("GET").unwrap().text()
     };
     assert_eq!(outline("/svc/app/password").trim(), r#"{"directories":[],"secrets":["/svc/app/password"]}"#);
     assert_eq!(outline("/svc/app").trim(), r#"{"directories":[],"secrets":[]}"#);

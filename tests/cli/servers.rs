@@ -95,7 +95,7 @@ impl Server {
         Some(Self { child, url, id: String::new(), directory, is_etcd: true }.identified())
     }
 
-    /// Asks the server for its member id. This is skipped for TLS, because `request` speaks plain HTTP only,
+    /// Requests the server's member id. This is skipped for TLS, because `request` speaks plain HTTP only,
     /// and if the v2 API is off.
     fn identified(mut self) -> Self {
         if !self.url.starts_with("http://") {
@@ -171,17 +171,17 @@ impl Server {
             (&format!("users/{user}"), &account),
             ("enable", ""),
         ] {
-            let answer = self.request("PUT", &format!("/v2/auth/{path}"), body);
-            assert!(answer.starts_with("HTTP/1.1 20"), "{path}: {answer}");
+            let response = self.request("PUT", &format!("/v2/auth/{path}"), body);
+            assert!(response.starts_with("HTTP/1.1 20"), "{path}: {response}");
         }
     }
 
     fn try_request(&self, method: &str, path: &str, form: &str) -> Option<String> {
         let mut connection = TcpStream::connect(self.address()).ok()?;
         connection.write_all(request(method, path, form, "close").as_bytes()).ok()?;
-        let mut answer = String::new();
-        connection.read_to_string(&mut answer).ok()?;
-        Some(answer)
+        let mut response = String::new();
+        connection.read_to_string(&mut response).ok()?;
+        Some(response)
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
@@ -194,12 +194,12 @@ impl Server {
         if !self.is_etcd {
             let operations = vec![r#"{"set": "/_raise", "value": "1"}"#; writes].join(",");
             let transaction = format!(r#"{{"operations": [{operations}]}}"#);
-            let answer = self.request("POST", "/spinney/v1/txn", &transaction);
-            assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+            let response = self.request("POST", "/spinney/v1/txn", &transaction);
+            assert!(response.starts_with("HTTP/1.1 200"), "{response}");
             return;
         }
         let connection = TcpStream::connect(self.address()).unwrap();
-        let mut answers = BufReader::new(connection.try_clone().unwrap());
+        let mut responses = BufReader::new(connection.try_clone().unwrap());
         let mut connection = connection;
         for _ in 0..writes {
             connection
@@ -208,7 +208,7 @@ impl Server {
             let mut length = 0;
             loop {
                 let mut line = String::new();
-                answers.read_line(&mut line).unwrap();
+                responses.read_line(&mut line).unwrap();
                 if let Some(text) = line.to_ascii_lowercase().strip_prefix("content-length:") {
                     length = text.trim().parse().unwrap();
                 }
@@ -216,14 +216,14 @@ impl Server {
                     break;
                 }
             }
-            answers.read_exact(&mut vec![0; length]).unwrap();
+            responses.read_exact(&mut vec![0; length]).unwrap();
         }
     }
 
     /// Writes to a hidden key, and returns the index of that write.
     pub(crate) fn index(&self) -> u64 {
-        let answer = self.request("PUT", "/v2/keys/_base", "value=1");
-        let (_, rest) = answer.split_once("\"modifiedIndex\":").unwrap_or_else(|| panic!("{answer}"));
+        let response = self.request("PUT", "/v2/keys/_base", "value=1");
+        let (_, rest) = response.split_once("\"modifiedIndex\":").unwrap_or_else(|| panic!("{response}"));
         rest[..rest.find(',').unwrap()].parse().unwrap()
     }
 }

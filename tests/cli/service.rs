@@ -148,7 +148,7 @@ fn a_restarted_member_ignores_flags_for_the_first_start() {
 
 #[test]
 #[ignore = "long"]
-fn the_default_limit_of_values_is_that_of_etcd_and_flags_change_limits() {
+fn the_default_value_limit_is_that_of_etcd_and_flags_change_limits() {
     let large = format!("value={}", "v".repeat(9 << 20));
     assert!(Server::with_default_sizes(&[]).request("PUT", "/v2/keys/a", &large).starts_with("HTTP/1.1 201"));
     let small =

@@ -561,8 +561,11 @@ fn the_classic_session_with_curl_and_etcdctl() {
     };
     assert_eq!(output(client(), &["set", "/message1", "Book1"]), "Book1\n");
     assert_eq!(output(client(), &["get", "/message1"]), "Book1\n");
-    let answer = curl(&["-XPUT", "-d", "value=Book2"], "/v2/keys/message2");
-    assert!(answer.starts_with(r#"{"action":"set","node":{"key":"/message2","value":"Book2""#), "{answer}");
+    let response = curl(&["-XPUT", "-d", "value=Book2"], "/v2/keys/message2");
+    assert!(
+        response.starts_with(r#"{"action":"set","node":{"key":"/message2","value":"Book2""#),
+        "{response}"
+    );
     assert_eq!(output(client(), &["mkdir", "/foo-service"]), "");
     assert_eq!(output(client(), &["set", "/foo-service/container1", "localhost:1111"]), "localhost:1111\n");
     assert_eq!(output(client(), &["ls", "/foo-service"]), "/foo-service/container1\n");
@@ -572,10 +575,10 @@ fn the_classic_session_with_curl_and_etcdctl() {
     assert_eq!(output(client(), &["-o", "simple", "watch", "--after-index", &index, "/foo"]), "\n");
     let gone = output(client(), &["get", "/foo"]);
     assert!(gone.starts_with("Error:  100: Key not found (/foo) ["), "{gone}");
-    let answer = curl(&[], "/v2/keys/none");
+    let response = curl(&[], "/v2/keys/none");
     assert!(
-        answer.starts_with(r#"{"errorCode":100,"message":"Key not found","cause":"/none","index":"#),
-        "{answer}"
+        response.starts_with(r#"{"errorCode":100,"message":"Key not found","cause":"/none","index":"#),
+        "{response}"
     );
     assert_eq!(output(client(), &["rm", "--recursive", "/foo-service"]), "");
     assert!(output(client(), &["cluster-health"]).ends_with("cluster is healthy\n"));

@@ -71,11 +71,11 @@ pub(crate) fn play(script: &str, server: &Server, client: &dyn Fn() -> Command) 
     played
 }
 
-fn show(played: &mut String, mark: char, text: &str) {
+fn show(played: &mut String, marker: char, text: &str) {
     for line in text.split_inclusive('\n') {
         match line.strip_suffix('\n') {
-            Some(line) => writeln!(played, "{mark} {line}").unwrap(),
-            None => writeln!(played, "{mark}_{line}").unwrap(),
+            Some(line) => writeln!(played, "{marker} {line}").unwrap(),
+            None => writeln!(played, "{marker}_{line}").unwrap(),
         }
     }
 }
@@ -143,14 +143,14 @@ fn mask_word(word: &str, base: u64) -> String {
     }
 }
 
-/// Replaces the characters after each `mark` for which `is_masked` holds by `mask`.
-fn mask_after(text: &str, mark: &str, mask: &str, is_masked: impl Fn(char) -> bool) -> String {
-    let mut pieces = text.split(mark);
-    let mut masked = pieces.next().unwrap_or_default().to_owned();
-    for piece in pieces {
-        let rest = piece.trim_start_matches(&is_masked);
-        let found = &piece[..piece.len() - rest.len()];
-        masked.push_str(mark);
+/// Replaces the characters after each `marker` for which `is_masked` holds by `mask`.
+fn mask_after(text: &str, marker: &str, mask: &str, is_masked: impl Fn(char) -> bool) -> String {
+    let mut parts = text.split(marker);
+    let mut masked = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let rest = part.trim_start_matches(&is_masked);
+        let found = &part[..part.len() - rest.len()];
+        masked.push_str(marker);
         // An empty text and the TTL 0 are the same on all servers.
         masked.push_str(if matches!(found, "" | "0") { found } else { mask });
         masked.push_str(rest);
@@ -186,8 +186,8 @@ pub(crate) fn play_all(server: &Server, client: &dyn Fn() -> Command, record: bo
 /// Removes all keys of a session.
 fn clean(server: &Server) {
     let listing = server.request("GET", "/v2/keys/", "");
-    for piece in listing.split("\"key\":\"").skip(1) {
-        let key = piece.split('"').next().unwrap();
+    for part in listing.split("\"key\":\"").skip(1) {
+        let key = part.split('"').next().unwrap();
         if key.matches('/').count() == 1 {
             server.request("DELETE", &format!("/v2/keys{key}?recursive=true"), "");
         }

@@ -110,8 +110,8 @@ fn the_password_prompt_is_that_of_etcdctl() {
         // The hash of a password is slow by design.
         let words =
             ["--endpoints", &server.url, "--timeout", "30s", "--total-timeout", "30s", "user", "add", &user];
-        let answer = ("word: ", "secret\n");
-        let Some((said, code)) = on_terminal(&spinney(), &words, answer) else { return skipped("script") };
+        let prompt = ("word: ", "secret\n");
+        let Some((said, code)) = on_terminal(&spinney(), &words, prompt) else { return skipped("script") };
         if !said.contains("secret") {
             assert_eq!((said, code), (format!("New password: \nUser {user} created\n"), Some(0)));
             return;

@@ -14,7 +14,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// Longer than a busy machine needs for a result.
-const PATIENCE: Duration = Duration::from_secs(60);
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Writes until the write succeeds: a busy machine can miss a short timeout.
 fn set(store: &Store, key: &str, value: &str) {
@@ -42,7 +42,7 @@ fn roles(cluster: &Cluster) -> (usize, usize) {
 }
 
 fn result<T: spinney::Outcome>(write: Pending<T>) -> Result<T, Error> {
-    write.wait_timeout(PATIENCE).unwrap()
+    write.wait_timeout(LONG_TIMEOUT).unwrap()
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn a_large_queue_leaves_space_for_renewals() {
 
 #[test]
 fn writes_keep_their_order_beside_changes_of_members_without_a_leader() {
-    let (cluster, store) = without_leader(|builder| builder.request_timeout(PATIENCE));
+    let (cluster, store) = without_leader(|builder| builder.request_timeout(LONG_TIMEOUT));
     let first = store.put("/k").value(1).submit();
     std::thread::scope(|scope| {
         scope.spawn(|| store.cluster().unwrap().promote(99.into()).unwrap_err());
@@ -144,11 +144,11 @@ fn a_heartbeat_or_election_timeout_without_limit_is_refused() {
 }
 
 #[test]
-fn writes_at_several_members_share_the_limit_of_the_tree() {
+fn writes_at_several_members_share_the_tree_size_limit() {
     const TREE_BYTES: usize = 100_000;
     // The leader stays, even on a busy machine.
     let configure = |builder: Builder| {
-        builder.tree_bytes(TREE_BYTES).request_timeout(PATIENCE).election_timeout(SECOND, 2 * SECOND)
+        builder.tree_bytes(TREE_BYTES).request_timeout(LONG_TIMEOUT).election_timeout(SECOND, 2 * SECOND)
     };
     let cluster = start_cluster(3, configure);
     // No write is applied before all members have admitted theirs.

@@ -11,7 +11,7 @@ use crate::differential::pick;
 use crate::etcd::Etcd;
 use crate::harness::{self, basic};
 use crate::support::Random;
-use crate::support::http_client::{Client, Reply};
+use crate::support::http_client::{Client, Response};
 use spinney::Store;
 
 /// Default number of requests, and default seed. Each request with a password takes long, because etcd hashes
@@ -329,11 +329,11 @@ fn request(random: &mut Random, is_enabled: bool) -> Request {
 }
 
 /// Sends a request. Returns `None` if the server closes the connection, as etcd does after a panic.
-fn send(client: &mut Option<Client>, address: SocketAddr, request: &Request) -> Option<Reply> {
+fn send(client: &mut Option<Client>, address: SocketAddr, request: &Request) -> Option<Response> {
     let mut open = client.take().unwrap_or_else(|| Client::new(address).unwrap());
     let headers: Vec<_> = request.headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
     open.send(request.method, &request.target, &headers, request.body.as_deref()).unwrap();
-    let response = open.reply(request.method).ok()?;
+    let response = open.read_response(request.method).ok()?;
     if response.head.header("Connection") != Some("close") {
         *client = Some(open);
     }
@@ -341,7 +341,7 @@ fn send(client: &mut Option<Client>, address: SocketAddr, request: &Request) -> 
 }
 
 /// Returns the parts of a response that must be equal: not the indexes, the version or the list of members.
-fn comparable(request: &Request, response: &Reply) -> (u16, Vec<String>, String) {
+fn comparable(request: &Request, response: &Response) -> (u16, Vec<String>, String) {
     let mut headers: Vec<_> = response
         .head
         .headers
@@ -397,7 +397,7 @@ fn authorization_is_that_of_etcd() {
     let (requests, seed) = (variable("SPINNEY_REQUESTS", REQUESTS), variable("SPINNEY_SEED", SEED));
     let mut random = Random::new(seed);
     let (mut statuses, mut differences) = (BTreeMap::new(), Vec::new());
-    let (mut is_enabled, mut unanswered) = (false, 0);
+    let (mut is_enabled, mut without_response) = (false, 0);
     for number in 0..requests {
         let request = match FIRST_REQUESTS.get(number as usize) {
             Some(&(method, target, credentials, body)) => Request {
@@ -413,12 +413,12 @@ fn authorization_is_that_of_etcd() {
         let expected = send(&mut etcd_client, etcd.address, &request);
         if expected.is_none() && request.method != "GET" {
             // etcd has panicked before it executed the write. This server would execute it.
-            unanswered += 1;
+            without_response += 1;
             continue;
         }
         let actual = send(&mut own_client, ours, &request).expect("this server responds to all requests");
         let Some(expected) = expected else {
-            unanswered += 1;
+            without_response += 1;
             continue;
         };
         let kind = if request.target.starts_with("/v2/auth") { "auth" } else { "else" };
@@ -426,8 +426,9 @@ fn authorization_is_that_of_etcd() {
         if comparable(&request, &actual) != comparable(&request, &expected) {
             let Request { method, target, headers, body } = request;
             let body = body.map(|body| String::from_utf8_lossy(&body).into_owned());
-            let shown =
-                |reply: &Reply| format!("{} {:?} {}", reply.head.status, reply.head.headers, reply.text());
+            let shown = |response: &Response| {
+                format!("{} {:?} {}", response.head.status, response.head.headers, response.text())
+            };
             differences.push(format!(
                 "request {number}: {method} {target} {headers:?} {body:?}\n  spinney: {}\n  etcd:    {}",
                 shown(&actual),
@@ -441,9 +442,9 @@ fn authorization_is_that_of_etcd() {
         is_enabled = response.text().contains("true");
     }
     println!(
-        "{requests} requests, {unanswered} without a response of etcd; responses by status: {statuses:?}"
+        "{requests} requests, {without_response} without a response of etcd; responses by status: {statuses:?}"
     );
     assert!(differences.is_empty(), "seed {seed}:\n{}", differences.join("\n"));
-    assert!(unanswered <= requests / 100, "{unanswered} requests have no response");
+    assert!(without_response <= requests / 100, "{without_response} requests have no response");
     assert!(statuses.len() >= 9, "the requests cover too few statuses: {statuses:?}");
 }

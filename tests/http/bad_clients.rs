@@ -66,7 +66,7 @@ fn an_incomplete_body_times_out() {
               Content-Type: application/x-www-form-urlencoded\r\n\r\nvalue=",
         )
         .unwrap();
-    let response = client.reply("PUT").unwrap();
+    let response = client.read_response("PUT").unwrap();
     assert_eq!(response.head.status, 400);
     assert!(response.text().contains("\"errorCode\":210"), "{}", response.text());
     assert_serves(address);
@@ -135,7 +135,7 @@ fn connections_and_watches_are_limited() {
     fourth.send("GET", "/version", &[], None).unwrap();
     assert!(fourth.is_quiet(SHORT).unwrap(), "the fourth connection has to wait");
     drop(one);
-    assert_eq!(fourth.reply("GET").unwrap().head.status, 200);
+    assert_eq!(fourth.read_response("GET").unwrap().head.status, 200);
     wait_until("a free permit for a watch", || {
         third.send("GET", "/v2/keys/a?wait=true", &[], None).unwrap();
         match third.head().unwrap().status {
@@ -279,7 +279,7 @@ fn pipelined_requests_get_responses_in_order() {
     let requests: String = (0..200).map(request).collect();
     client.send_raw(requests.as_bytes()).unwrap();
     for n in 0..200 {
-        let response = client.reply("PUT").unwrap();
+        let response = client.read_response("PUT").unwrap();
         assert_eq!(response.head.header("X-Etcd-Index"), Some(&*(NEW_STORE_INDEX + n + 1).to_string()));
         assert!(response.text().contains(&format!("\"value\":\"{n}\"")), "{}", response.text());
     }

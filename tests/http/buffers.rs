@@ -60,7 +60,7 @@ fn a_large_body_waits_for_buffers_while_other_requests_are_served() {
     drop(first);
     assert_eq!(second.head().unwrap().status, 100);
     second.send_raw(format!("value={}", "x".repeat(LARGE - 6)).as_bytes()).unwrap();
-    assert!(second.reply("PUT").unwrap().body.len() > LARGE);
+    assert!(second.read_response("PUT").unwrap().body.len() > LARGE);
     wait_until("all buffers are free", || reserved_bytes(address) == 0);
 }
 
@@ -105,7 +105,7 @@ fn a_body_without_a_length_reserves_as_it_arrives() {
         .unwrap();
     wait_until("the body is counted", || reserved_bytes(address) >= LARGE);
     client.send_raw(b"0\r\n\r\n").unwrap();
-    assert_eq!(client.reply("PUT").unwrap().head.status, 201);
+    assert_eq!(client.read_response("PUT").unwrap().head.status, 201);
     assert_eq!(store.get("/a").unwrap().value().len(), LARGE);
 }
 
@@ -114,7 +114,7 @@ fn a_large_head_gets_status_503_while_another_connection_has_the_buffers() {
     let (_running, address) = start_smallest(&Store::in_memory());
     let status = |client: &mut Client, bytes| {
         client.send("GET", "/version", &[("X-Large", &"x".repeat(bytes))], None).unwrap();
-        client.reply("GET").unwrap().head.status
+        client.read_response("GET").unwrap().head.status
     };
     let (mut first, mut second) = (Client::new(address).unwrap(), Client::new(address).unwrap());
     first.send("GET", "/v2/keys/a?wait=true", &[("X-Large", &"x".repeat(LARGE))], None).unwrap();
@@ -130,7 +130,7 @@ fn a_large_head_gets_status_503_while_another_connection_has_the_buffers() {
         let request =
             format!("POST /v2/keys/b HTTP/1.1\r\n{headers}\r\nX-Large: {}\r\n\r\n{form}", "x".repeat(bytes));
         second.send_raw(request.as_bytes()).unwrap();
-        assert_eq!(second.reply("POST").unwrap().head.status, 201, "a body is no part of its head");
+        assert_eq!(second.read_response("POST").unwrap().head.status, 201, "a body is no part of its head");
     }
     assert_eq!(status(&mut second, LARGE), 503);
     drop(first);
@@ -144,7 +144,7 @@ fn an_idle_connection_does_not_keep_the_last_buffers_for_heads() {
     wait_until("two large heads are served", || {
         let mut client = Client::new(address).unwrap();
         client.send("GET", "/version", &[("X-Large", &"x".repeat(LARGE))], None).unwrap();
-        if client.reply("GET").unwrap().head.status == 200 {
+        if client.read_response("GET").unwrap().head.status == 200 {
             idle.push(client);
         }
         idle.len() == 2

@@ -72,7 +72,7 @@ fn targets_may_have_unescaped_bytes() {
     client
         .send_raw(b"PUT /v2/keys/a<\xfc`>?value={\"a\":1}#x HTTP/1.1\r\nContent-Length: 0\r\n\r\n")
         .unwrap();
-    let written = client.reply("PUT").unwrap();
+    let written = client.read_response("PUT").unwrap();
     assert_eq!(written.head.status, 201, "{}", written.text());
     let read = client.call("GET", "/v2/keys/a%3C%FC%60%3E", None).unwrap();
     assert!(read.text().contains(r#""value":"{\"a\":1}#x""#), "{}", read.text());
@@ -85,11 +85,11 @@ fn targets_may_have_unescaped_bytes() {
         client.send_raw(chunk).unwrap();
         std::thread::sleep(Duration::from_millis(20));
     }
-    assert!(client.reply("PUT").unwrap().text().contains(r#""value":"\u003c\u003e""#));
+    assert!(client.read_response("PUT").unwrap().text().contains(r#""value":"\u003c\u003e""#));
     client.send_raw(b"GET /v2/keys/a<").unwrap();
     std::thread::sleep(Duration::from_millis(20));
     client.send_raw(b"\xfc`> HTTP/1.1\r\n\r\n").unwrap();
-    assert_eq!(client.reply("GET").unwrap().head.status, 200);
+    assert_eq!(client.read_response("GET").unwrap().head.status, 200);
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn invalid_heads_get_a_response_with_a_reason() {
     ] {
         let mut client = Client::new(address).unwrap();
         client.send_raw(head.as_bytes()).unwrap();
-        let response = client.reply("GET").unwrap();
+        let response = client.read_response("GET").unwrap();
         assert_eq!(response.head.status, status);
         assert!(response.text().contains(reason), "{}", response.text());
         assert!(client.is_closed());
@@ -119,7 +119,7 @@ fn unread_bodies_are_discarded_before_the_connection_closes() {
     for (target, status) in [("/v2/keys/a", 413), ("/nothing", 404), ("/v2/auth/users/u", 413)] {
         let mut client = Client::new(address).unwrap();
         client.send("PUT", target, &form, Some(&body)).unwrap();
-        assert_eq!(client.reply("PUT").unwrap().head.status, status, "{target}");
+        assert_eq!(client.read_response("PUT").unwrap().head.status, status, "{target}");
     }
 }
 
@@ -139,7 +139,7 @@ fn a_connection_serves_further_requests_after_an_ignored_body() {
             client.send_raw(chunk.as_bytes()).unwrap();
             std::thread::sleep(Duration::from_millis(5));
         }
-        let response = client.reply(method).unwrap();
+        let response = client.read_response(method).unwrap();
         assert_eq!(
             (response.head.status, response.head.header("Connection")),
             (status, None),

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use crate::etcd::Etcd;
 use crate::harness;
 use crate::support::Random;
-use crate::support::http_client::{Client, Reply};
+use crate::support::http_client::{Client, Response};
 use spinney::Store;
 
 /// Default number of requests, and default seed.
@@ -134,12 +134,12 @@ fn plain(method: &'static str, target: String) -> Request {
     Request { method, target, content_type: None, body: None }
 }
 
-fn send(client: &mut Option<Client>, address: SocketAddr, request: &Request) -> Reply {
+fn send(client: &mut Option<Client>, address: SocketAddr, request: &Request) -> Response {
     let mut open = client.take().unwrap_or_else(|| Client::new(address).unwrap());
     let content_type = request.content_type.map(|value| ("Content-Type", value));
     let headers: Vec<(&str, &str)> = content_type.into_iter().collect();
     open.send(request.method, &request.target, &headers, request.body.as_deref().map(str::as_bytes)).unwrap();
-    let response = open.reply(request.method).unwrap();
+    let response = open.read_response(request.method).unwrap();
     if response.head.header("Connection") != Some("close") {
         *client = Some(open);
     }
@@ -148,7 +148,7 @@ fn send(client: &mut Option<Client>, address: SocketAddr, request: &Request) -> 
 
 /// Returns the parts of a response that must be equal. Times are removed, and listings are sorted, because
 /// etcd's have a random order.
-fn comparable(response: &Reply) -> (u16, Vec<Option<String>>, String) {
+fn comparable(response: &Response) -> (u16, Vec<Option<String>>, String) {
     let headers = ["Content-Type", "X-Etcd-Index", "Allow", "Location", "X-Content-Type-Options"];
     let headers = headers.map(|name| response.head.header(name).map(str::to_owned)).to_vec();
     let mut text = response.text();

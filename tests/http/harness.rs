@@ -47,7 +47,7 @@ pub(crate) fn call_as(
     let headers = [("Authorization", user), ("Content-Type", "application/json")];
     let body = body.map(|body| body.to_string().into_bytes());
     client.send(method, target, &headers, body.as_deref()).unwrap();
-    let response = client.reply(method).unwrap();
+    let response = client.read_response(method).unwrap();
     (response.head.status, serde_json::from_slice(&response.body).unwrap_or_default())
 }
 

@@ -209,9 +209,9 @@ fn the_history_needs_the_permissions_of_reads_and_writes() {
     call_as(address, ROOT, "PUT", "/v2/keys/app/port?value=84&ttl=900", None);
     call_as(address, AMY, "DELETE", "/v2/keys/app/port", None);
     let (_, found) = call_as(address, AMY, "GET", "/spinney/v1/history/app/port?edits=true&limit=4", None);
-    let signature = |edit: &Value| json!([edit["authorKind"], edit["author"], edit["note"]]);
+    let attribution = |edit: &Value| json!([edit["authorKind"], edit["author"], edit["note"]]);
     assert_eq!(
-        found["edits"].as_array().unwrap().iter().map(signature).collect::<Value>(),
+        found["edits"].as_array().unwrap().iter().map(attribution).collect::<Value>(),
         json!([
             ["user", "root", null],
             ["user", "cat", "txn"],

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use crate::go_json::{self, WallClock};
-use crate::support::http_client::{Client, Head, Reply};
+use crate::support::http_client::{Client, Head, Response};
 use crate::support::now;
 use crate::support::recorded::{expected, seconds};
 
@@ -59,20 +59,20 @@ struct Replay {
 }
 
 impl Caller {
-    fn call(&mut self, request: &Request) -> Result<Reply, String> {
+    fn call(&mut self, request: &Request) -> Result<Response, String> {
         let mut client = match self.client.take() {
             Some(client) => client,
             None => Client::new(self.address).map_err(failed)?,
         };
         let response =
-            request.send(&mut client).and_then(|()| client.reply(&request.method)).map_err(failed)?;
+            request.send(&mut client).and_then(|()| client.read_response(&request.method)).map_err(failed)?;
         if response.head.header("Connection") != Some("close") {
             self.client = Some(client);
         }
         Ok(response)
     }
 
-    fn plain(&mut self, method: &str, target: String) -> Result<Reply, String> {
+    fn plain(&mut self, method: &str, target: String) -> Result<Response, String> {
         self.call(&Request { method: method.to_owned(), target, headers: Vec::new(), body: None })
     }
 
@@ -256,7 +256,7 @@ fn expand(headers: &serde_json::Map<String, Value>) -> BTreeMap<String, Value> {
     all
 }
 
-fn compare_body(expected: &mut Expected, recorded: &Value, response: &Reply) -> Result<(), String> {
+fn compare_body(expected: &mut Expected, recorded: &Value, response: &Response) -> Result<(), String> {
     let text = String::from_utf8(response.body.clone()).map_err(|error| error.to_string())?;
     if let Some(wanted) = recorded["text"].as_str() {
         let wanted = expected.fill(wanted);

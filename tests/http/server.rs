@@ -6,7 +6,7 @@ use std::thread;
 
 use crate::harness;
 use crate::support::addresses::listener;
-use crate::support::http_client::{Client, Reply};
+use crate::support::http_client::{Client, Response};
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use spinney::Store;
@@ -99,7 +99,7 @@ fn responses_have_cors_headers_only_for_listed_origins() {
         for method in ["GET", "OPTIONS"] {
             let headers: Vec<_> = origin.map(|origin| ("Origin", origin)).into_iter().collect();
             client.send(method, "/version", &headers, None).unwrap();
-            let response = client.reply(method).unwrap();
+            let response = client.read_response(method).unwrap();
             assert_eq!(response.head.status, 200);
             assert_eq!(response.head.header("Access-Control-Allow-Origin"), expected, "{method} {origin:?}");
             assert_eq!(response.head.header("Access-Control-Allow-Methods").is_some(), expected.is_some());
@@ -113,7 +113,7 @@ fn pages_of_other_origins_cannot_write_by_default() {
     let mut client = Client::new(address).unwrap();
     for (origin, status) in [("http://elsewhere", 403), ("http://test", 201)] {
         client.send("PUT", "/v2/keys/a?value=1", &[("Origin", origin)], None).unwrap();
-        let response = client.reply("PUT").unwrap();
+        let response = client.read_response("PUT").unwrap();
         assert_eq!(response.head.status, status, "{origin}: {}", response.text());
         assert_eq!(response.head.header("Access-Control-Allow-Origin"), None);
     }
@@ -210,10 +210,10 @@ fn a_full_store_is_not_healthy() {
 }
 
 /// Sends a request without a body that has these headers, and no others.
-fn send(address: SocketAddr, request: &str, headers: &str) -> Reply {
+fn send(address: SocketAddr, request: &str, headers: &str) -> Response {
     let mut client = Client::new(address).unwrap();
     client.send_raw(format!("{request} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).unwrap();
-    client.reply("GET").unwrap()
+    client.read_response("GET").unwrap()
 }
 
 #[test]

@@ -6,19 +6,19 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::harness::serve;
-use crate::support::http_client::{Client, Reply};
+use crate::support::http_client::{Client, Response};
 use crate::support::wait_until;
 use spinney::Store;
 
 const PATH: &str = "/spinney/v1/snapshot";
 
 /// Sends a request with `user` as its credentials, in the form `name:password`.
-fn send(address: SocketAddr, method: &str, path: &str, user: Option<&str>, body: &str) -> Reply {
+fn send(address: SocketAddr, method: &str, path: &str, user: Option<&str>, body: &str) -> Response {
     let mut client = Client::new(address).unwrap();
     let credentials = user.map(|user| format!("Basic {}", STANDARD.encode(user)));
     let headers: Vec<_> = credentials.iter().map(|user| ("Authorization", user.as_str())).collect();
     client.send(method, path, &headers, (!body.is_empty()).then_some(body.as_bytes())).unwrap();
-    client.reply(method).unwrap()
+    client.read_response(method).unwrap()
 }
 
 #[test]

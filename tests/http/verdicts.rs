@@ -28,10 +28,10 @@ fn final_verdicts(client: &mut Client, target: &str) -> Value {
     body
 }
 
-/// Sends a write that asks for a hint, and returns the hint.
+/// Sends a write that requests a hint, and returns the hint.
 fn hint(client: &mut Client, method: &str, target: &str, body: &str) -> String {
     client.send(method, target, &[("X-Spinney-Verdict", "ask")], Some(body.as_bytes())).unwrap();
-    client.reply(method).unwrap().head.header("X-Spinney-Verdict").unwrap().to_owned()
+    client.read_response(method).unwrap().head.header("X-Spinney-Verdict").unwrap().to_owned()
 }
 
 #[test]

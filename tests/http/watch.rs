@@ -105,7 +105,7 @@ fn clients_cannot_access_the_reserved_directory() {
     let mut client = Client::new(address).unwrap();
     let mut watch = open_watch(address, "/v2/keys/?wait=true&recursive=true&stream=true");
     let user = client.send("PUT", "/v2/auth/users/u", &[], Some(br#"{"user":"u","password":"p"}"#));
-    user.and_then(|()| client.reply("PUT")).unwrap();
+    user.and_then(|()| client.read_response("PUT")).unwrap();
     assert!(store.get("/_spinney/auth/users/u").is_ok());
 
     for target in ["/v2/keys/_spinney", "/v2/keys/%5fspinney/auth", "/v2/keys/_spinney/auth/users/u"] {

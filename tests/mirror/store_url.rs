@@ -131,7 +131,7 @@ fn a_lone_store_grows_into_a_cluster_that_survives_the_shutdown_of_all() {
     let alone = format!("dir:{}/n2", data.path().display());
     open(&alone).set("/kept", "yes").unwrap();
 
-    // The two empty members start first. Although they are a majority, they must wait for the one with data.
+    // The two empty members start first. Although they form a quorum, they must wait for the one with data.
     let urls = peer_urls(data.path(), 3, "");
     let waiting = [0, 1].map(|n| begin(Store::open_url(&urls[n])));
     wait_until("both wait", || data.path().join("n0").exists() && data.path().join("n1").exists());

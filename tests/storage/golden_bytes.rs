@@ -203,15 +203,15 @@ fn messages() {
     let message = Message::ReadIndex { boot, number: 8 };
     let envelope = Envelope { from: MemberId::new(1), to: MemberId::new(2), term: Term::new(5), message };
     let reading = ClockReading { wall: Timestamp::new(6), running: Duration::ZERO };
-    let room = SpaceReport { full: Some("disk".to_owned()), is_waiting: true, ..SpaceReport::default() };
+    let space = SpaceReport { full: Some("disk".to_owned()), is_waiting: true, ..SpaceReport::default() };
     let stall = wire::StallReport { is_disk_stalled: true, why_no_commit: Some("n2".to_owned()) };
-    let stalled = SpaceReport { stall, ..room.clone() };
-    for (room, expected) in [
+    let stalled = SpaceReport { stall, ..space.clone() };
+    for (space, expected) in [
         (None, "06010700"),
-        (Some(room), "0601070001046469736b0100"),
+        (Some(space), "0601070001046469736b0100"),
         (Some(stalled), "0601070001046469736b01000101026e32"),
     ] {
-        let extras = Some(Extras::new(reading, Some(clock), room));
+        let extras = Some(Extras::new(reading, Some(clock), space));
         let bytes = wire::encode(&envelope, extras.clone());
         assert_eq!(hex(&bytes), format!("{}{expected}", hex(&encode(&envelope))));
         assert_eq!(wire::decode(&bytes).unwrap(), (envelope.clone(), extras));

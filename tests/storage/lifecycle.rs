@@ -432,8 +432,8 @@ fn a_failing_writer_fails_only_the_backup() {
     }
     let store = Store::in_memory();
     store.set("/a", [0; 10_000]).unwrap();
-    for room in [0, 10, 100, 5000] {
-        let error = store.backup(Full(room)).unwrap_err();
+    for capacity in [0, 10, 100, 5000] {
+        let error = store.backup(Full(capacity)).unwrap_err();
         assert!(matches!(&error, Error::Backup { source: Some(_), .. }), "{error:?}");
     }
     store.set("/a", 1).unwrap();

@@ -4,12 +4,12 @@
 //!   create                create a log on an empty simulated disk
 //!   append TEXT…          append one record with an entry for each text; term=N vote=N truncate=N
 //!   fill N                append N records with one entry of 1,000 bytes each
-//!   sync, close           sync or close the log
+//!   sync, close           fsync or close the log
 //!   mark N, release N     mark a snapshot up to entry N; release the segments before it
 //!   power_loss            lose any of the unsynced data; seed=N selects it
 //!   flip FILE OFFSET      flip one bit of a file
 //!   capacity FREE         limit the free space in bytes; without a number, remove the limit
-//!   fail_sync             let the next sync fail
+//!   fail_sync             let the next fsync fail
 //!   scan                  show the result of a scan, which changes nothing
 //!   open                  recover and open the log
 //!   files                 list the files
@@ -69,9 +69,9 @@ impl Runner {
 
     fn fill(&mut self, records: usize) -> Outcome {
         for _ in 0..records {
-            let room = self.wal()?.ensure_space(1010, WriteClass::Ordinary);
-            if room.is_err() {
-                return Ok(output(room));
+            let space = self.wal()?.ensure_space(1010, WriteClass::Ordinary);
+            if space.is_err() {
+                return Ok(output(space));
             }
             let output = self.append(vec![vec![b'x'; 1000]], LogAppend::default())?;
             if !output.is_empty() {

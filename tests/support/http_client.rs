@@ -23,7 +23,7 @@ pub(crate) struct Head {
 
 /// A complete response.
 #[derive(Debug)]
-pub(crate) struct Reply {
+pub(crate) struct Response {
     pub(crate) head: Head,
     pub(crate) body: Vec<u8>,
 }
@@ -35,7 +35,7 @@ impl Head {
     }
 }
 
-impl Reply {
+impl Response {
     pub(crate) fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
@@ -98,11 +98,11 @@ impl Client {
     }
 
     /// Reads the complete response to a request that was sent with `method`.
-    pub(crate) fn reply(&mut self, method: &str) -> io::Result<Reply> {
+    pub(crate) fn read_response(&mut self, method: &str) -> io::Result<Response> {
         let head = self.head()?;
         let mut body = Vec::new();
         if method == "HEAD" || head.status == 204 {
-            return Ok(Reply { head, body });
+            return Ok(Response { head, body });
         }
         if self.left.is_some() || head.header("Transfer-Encoding") == Some("chunked") {
             while let Some(chunk) = self.chunk()? {
@@ -111,13 +111,13 @@ impl Client {
         } else {
             self.reader.read_to_end(&mut body)?;
         }
-        Ok(Reply { head, body })
+        Ok(Response { head, body })
     }
 
-    pub(crate) fn call(&mut self, method: &str, target: &str, form: Option<&str>) -> io::Result<Reply> {
+    pub(crate) fn call(&mut self, method: &str, target: &str, form: Option<&str>) -> io::Result<Response> {
         let headers = [("Content-Type", "application/x-www-form-urlencoded")];
         self.send(method, target, if form.is_some() { &headers } else { &[] }, form.map(str::as_bytes))?;
-        self.reply(method)
+        self.read_response(method)
     }
 
     /// Reads the next chunk of a streamed body, which for a watch is one event. Returns `None` at the end.

@@ -213,8 +213,8 @@ fn matches_output(expected: &str, output: &str) -> bool {
 /// Number of watches that wait on a server.
 fn watchers(address: SocketAddr) -> u64 {
     let mut client = Client::new(address).unwrap();
-    let reply = client.call("GET", "/v2/stats/store", None).unwrap();
-    let stats: serde_json::Value = serde_json::from_slice(&reply.body).unwrap();
+    let response = client.call("GET", "/v2/stats/store", None).unwrap();
+    let stats: serde_json::Value = serde_json::from_slice(&response.body).unwrap();
     stats["watchers"].as_u64().unwrap()
 }
 

@@ -152,7 +152,7 @@ fn applied_leaves_out_a_mirror_that_stays_silent() {
         }
         Ok::<_, &str>(())
     };
-    let _stuck = mirror.settings::<App>("/app").check(check).start().wait().unwrap();
+    let _stalled = mirror.settings::<App>("/app").check(check).start().wait().unwrap();
     let (on_member, _release) = (start(&member.store), release);
     wait_until("it is counted", || mirrors(&on_member) == 1);
     let started = now();

@@ -26,8 +26,8 @@ impl Api {
 
     pub(super) fn get(&self, target: &str) -> Value {
         let mut connection = Client::new(self.0.addresses()[0]).unwrap();
-        let reply = connection.call("GET", &format!("/spinney/v1/settings{target}"), None).unwrap();
-        serde_json::from_str(&reply.text()).unwrap()
+        let response = connection.call("GET", &format!("/spinney/v1/settings{target}"), None).unwrap();
+        serde_json::from_str(&response.text()).unwrap()
     }
 
     /// Returns each key below `/app` with its origins, as `path=origin`.

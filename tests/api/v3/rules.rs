@@ -11,9 +11,9 @@ use crate::support::hex;
 use crate::support::v3::{delete, put, txn_of};
 
 pub(super) fn run(tree: &mut Tree, command: impl Into<v3::Command>) -> Result<CommandOutput, Error> {
-    let reply = tree.apply_v3(Timestamp::new(0), command.into(), &mut Vec::new());
+    let output = tree.apply_v3(Timestamp::new(0), command.into(), &mut Vec::new());
     tree.update_derived(usize::MAX);
-    reply
+    output
 }
 
 fn branches(success: impl IntoIterator<Item = Op>, failure: impl IntoIterator<Item = Op>) -> Txn {
@@ -211,8 +211,8 @@ fn comparisons_look_at_a_million_keys_at_most() {
     };
     for (count, expected) in [(100, Ok(true)), (101, Err(Error::TooManyOps))] {
         let txn = Txn { compares: vec![compare.clone(); count], ..Txn::default() };
-        assert_eq!(v3::evaluate(tree.root(), &txn).map(|reply| reply.succeeded), expected);
-        assert_eq!(run(&mut tree, Action::Txn(txn)).map(|reply| reply.succeeded), expected);
+        assert_eq!(v3::evaluate(tree.root(), &txn).map(|output| output.succeeded), expected);
+        assert_eq!(run(&mut tree, Action::Txn(txn)).map(|output| output.succeeded), expected);
     }
 }
 

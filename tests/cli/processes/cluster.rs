@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use crate::servers::set_sizes_of_run;
 pub(crate) use crate::support::addresses::url;
 use crate::support::addresses::{free_address, unique_host};
-use crate::support::http_client::{Client, Reply};
+use crate::support::http_client::{Client, Response};
 pub(crate) use crate::support::launcher::spinney;
 use crate::support::launcher::{Launch as _, Process, clean_command, signal_process};
 use crate::support::run::Run as _;
@@ -92,7 +92,7 @@ impl Cluster {
 
     pub(crate) fn bootstrap(&mut self) {
         (0..self.members.len()).for_each(|member| self.start(member, "new"));
-        self.wait_until_well();
+        self.wait_until_healthy();
     }
 
     /// Adds a member, without starting it.
@@ -172,11 +172,11 @@ impl Cluster {
     /// Stops a member with SIGTERM, and waits for it to exit.
     pub(crate) fn stop(&mut self, member: usize) {
         self.signal(member, "TERM");
-        assert_eq!(self.ended(member), Some(0), "{}", self.said(member));
+        assert_eq!(self.wait_for_exit(member), Some(0), "{}", self.said(member));
     }
 
     /// Waits until a member exits, and returns its exit code.
-    pub(crate) fn ended(&mut self, member: usize) -> Option<i32> {
+    pub(crate) fn wait_for_exit(&mut self, member: usize) -> Option<i32> {
         let child = &mut self.members[member].child;
         let mut ended = None;
         wait_until("a member ends", || {
@@ -191,20 +191,20 @@ impl Cluster {
         self.members.iter().map(|member| member.clients).collect()
     }
 
-    pub(crate) fn ask(
+    pub(crate) fn request(
         &self,
         member: usize,
         method: &str,
         target: &str,
         form: Option<&str>,
-    ) -> io::Result<Reply> {
+    ) -> io::Result<Response> {
         call(self.members[member].clients, method, target, form)
     }
 
     /// Returns the value of a key on a member.
     pub(crate) fn value(&self, member: usize, target: &str) -> Option<String> {
-        let reply = self.ask(member, "GET", &format!("/v2/keys{target}"), None).ok()?;
-        Some(json(&reply)["node"]["value"].as_str()?.to_owned())
+        let response = self.request(member, "GET", &format!("/v2/keys{target}"), None).ok()?;
+        Some(json(&response)["node"]["value"].as_str()?.to_owned())
     }
 
     /// Writes the last change of a test, and returns its index. Watchers have to get all changes up to that
@@ -215,28 +215,28 @@ impl Cluster {
         for &member in members {
             wait_until("the end marker", || self.set(member, "/end", "1"));
         }
-        let end = self.ask(members[0], "GET", "/v2/keys/end?quorum=true", None).unwrap();
+        let end = self.request(members[0], "GET", "/v2/keys/end?quorum=true", None).unwrap();
         json(&end)["node"]["modifiedIndex"].as_u64().unwrap()
     }
 
     pub(crate) fn set(&self, member: usize, key: &str, value: &str) -> bool {
         let form = format!("value={value}");
-        let reply = self.ask(member, "PUT", &format!("/v2/keys{key}"), Some(&form));
-        if !reply.as_ref().is_ok_and(|reply| matches!(reply.head.status, 200 | 201)) {
-            println!("member {member} does not set {key}: {reply:?}, and said {}", self.said(member));
+        let response = self.request(member, "PUT", &format!("/v2/keys{key}"), Some(&form));
+        if !response.as_ref().is_ok_and(|response| matches!(response.head.status, 200 | 201)) {
+            println!("member {member} does not set {key}: {response:?}, and said {}", self.said(member));
             return false;
         }
         true
     }
 
-    pub(crate) fn is_well(&self, member: usize) -> bool {
-        self.ask(member, "GET", "/health", None).is_ok_and(|reply| reply.head.status == 200)
+    pub(crate) fn is_healthy(&self, member: usize) -> bool {
+        self.request(member, "GET", "/health", None).is_ok_and(|response| response.head.status == 200)
     }
 
     /// Waits until all running members are healthy.
-    pub(crate) fn wait_until_well(&self) {
+    pub(crate) fn wait_until_healthy(&self) {
         for member in 0..self.members.len() {
-            if self.members[member].child.is_some() && !becomes_true(|| self.is_well(member)) {
+            if self.members[member].child.is_some() && !becomes_true(|| self.is_healthy(member)) {
                 (0..self.members.len()).for_each(|member| self.print_state(member));
                 panic!("{} is not well", self.members[member].name);
             }
@@ -247,8 +247,8 @@ impl Cluster {
     fn print_state(&self, member: usize) {
         println!("{} said {}", self.members[member].name, self.said(member));
         for target in ["/metrics", "/v2/stats/self", "/v2/members/leader"] {
-            match self.ask(member, "GET", target, None) {
-                Ok(reply) => println!("{target}: {}", reply.text()),
+            match self.request(member, "GET", target, None) {
+                Ok(response) => println!("{target}: {}", response.text()),
                 Err(error) => println!("{target}: {error}"),
             }
         }
@@ -256,19 +256,19 @@ impl Cluster {
 
     /// Waits until a member reports no problem: it has a vote, reaches all others, and no change of members
     /// is in progress.
-    pub(crate) fn wait_until_whole(&self, member: usize) {
+    pub(crate) fn wait_until_no_problems(&self, member: usize) {
         let name = &self.members[member].name;
         wait_until(format!("{name} has no problems"), || {
-            let metrics = self.ask(member, "GET", "/metrics", None);
+            let metrics = self.request(member, "GET", "/metrics", None);
             metrics.is_ok_and(|metrics| metrics.text().contains("\nspinney_problems 0\n"))
         });
     }
 
     /// Returns the names and ids in the list of a member.
     pub(crate) fn listed(&self, member: usize) -> Vec<(String, String)> {
-        let Ok(reply) = self.ask(member, "GET", "/v2/members", None) else { return Vec::new() };
+        let Ok(response) = self.request(member, "GET", "/v2/members", None) else { return Vec::new() };
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let members = json(&reply)["members"].as_array().cloned().unwrap_or_default();
+        let members = json(&response)["members"].as_array().cloned().unwrap_or_default();
         members.iter().map(|member| (text(&member["name"]), text(&member["id"]))).collect()
     }
 
@@ -291,8 +291,8 @@ impl Cluster {
         let mut leader = None;
         wait_until("a leader", || {
             leader = members.iter().find_map(|&member| {
-                let reply = self.ask(member, "GET", "/v2/members/leader", None).ok()?;
-                let told = json(&reply);
+                let response = self.request(member, "GET", "/v2/members/leader", None).ok()?;
+                let told = json(&response);
                 self.members.iter().position(|member| told["name"] == member.name.as_str())
             });
             leader.is_some()
@@ -309,12 +309,12 @@ pub(crate) fn outcome(command: &mut Command) -> (Option<i32>, String, String) {
 }
 
 /// Sends a request on a new connection.
-pub(crate) fn call(to: SocketAddr, method: &str, target: &str, form: Option<&str>) -> io::Result<Reply> {
+pub(crate) fn call(to: SocketAddr, method: &str, target: &str, form: Option<&str>) -> io::Result<Response> {
     let mut client = Client::new(to)?;
     client.stream().set_read_timeout(Some(TIMEOUT))?;
     client.call(method, target, form)
 }
 
-pub(crate) fn json(reply: &Reply) -> Value {
-    serde_json::from_slice(&reply.body).unwrap_or_default()
+pub(crate) fn json(response: &Response) -> Value {
+    serde_json::from_slice(&response.body).unwrap_or_default()
 }

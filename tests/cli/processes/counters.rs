@@ -36,7 +36,7 @@ fn count(load: &Load, counter: usize) -> Counted {
     let mut counted = Counted::default();
     let mut caller = Caller::new(load, counter);
     let target = format!("/v2/keys/counter/{counter}");
-    while load.goes_on() {
+    while load.is_running() {
         let next = counted.to + 1;
         let condition = match counted.to {
             0 => "prevExist=false".to_owned(),
@@ -45,17 +45,17 @@ fn count(load: &Load, counter: usize) -> Counted {
         let form = format!("value={next}&{condition}");
         let mut may_be_done = false;
         let index = (0..TRIES_MAX).find_map(|_| match caller.call("PUT", &target, Some(&form)) {
-            Outcome::Response(reply) if matches!(reply.head.status, 200 | 201) => {
-                Some(json(&reply)["node"]["modifiedIndex"].as_u64().unwrap())
+            Outcome::Response(response) if matches!(response.head.status, 200 | 201) => {
+                Some(json(&response)["node"]["modifiedIndex"].as_u64().unwrap())
             }
-            Outcome::Response(reply) => {
-                assert!(may_be_done, "{form} was refused at once: {}", reply.text());
+            Outcome::Response(response) => {
+                assert!(may_be_done, "{form} was refused at once: {}", response.text());
                 let Outcome::Response(there) = caller.call("GET", &format!("{target}?quorum=true"), None)
                 else {
                     return None;
                 };
                 let node = &json(&there)["node"];
-                assert_eq!(node["value"], next.to_string(), "{form} was refused: {}", reply.text());
+                assert_eq!(node["value"], next.to_string(), "{form} was refused: {}", response.text());
                 counted.applied_unknown += 1;
                 Some(node["modifiedIndex"].as_u64().unwrap())
             }

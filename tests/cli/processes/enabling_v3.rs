@@ -5,15 +5,15 @@ use crate::support::wait_until;
 
 /// Whether a member serves a call of the v3 API. Otherwise it has to name the flag.
 fn has_v3(cluster: &Cluster, member: usize) -> bool {
-    let mut answer = None;
+    let mut served = None;
     wait_until("an answer", || {
-        let reply = call(cluster.addresses()[member], "POST", "/v3/lease/leases", Some("{}"));
-        answer = reply.ok().filter(|reply| reply.head.status != 503);
-        answer.is_some()
+        let response = call(cluster.addresses()[member], "POST", "/v3/lease/leases", Some("{}"));
+        served = response.ok().filter(|response| response.head.status != 503);
+        served.is_some()
     });
-    let reply = answer.unwrap();
-    assert!(reply.head.status == 200 || reply.text().contains("--enable-v3"), "{}", reply.text());
-    json(&reply)["header"].is_object()
+    let response = served.unwrap();
+    assert!(response.head.status == 200 || response.text().contains("--enable-v3"), "{}", response.text());
+    json(&response)["header"].is_object()
 }
 
 #[test]
@@ -26,7 +26,7 @@ fn an_existing_store_gets_v3_only_by_the_flag_and_keeps_it() {
         (&["--enable-v3=false"], true),
     ] {
         cluster.start_with(0, "new", flags);
-        cluster.wait_until_well();
+        cluster.wait_until_healthy();
         wait_until(format!("v3 is {expected} with {flags:?}"), || has_v3(&cluster, 0) == expected);
         wait_until("a write", || cluster.set(0, "/a", "1"));
         cluster.stop(0);
@@ -42,7 +42,7 @@ fn an_existing_store_gets_v3_only_by_the_flag_and_keeps_it() {
 fn a_new_cluster_gets_v3_before_its_last_member_starts() {
     let mut cluster = Cluster::prepared(3, &[]);
     (0..2).for_each(|member| cluster.start(member, "new"));
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     wait_until("v3 with two members", || has_v3(&cluster, 0));
 
     cluster.start(2, "new");

@@ -64,7 +64,7 @@ fn members_use_tls_and_report_one_without_it() {
     let mut cluster = Cluster::of_three(&["--peer-auto-tls", "--peer-secret-file", secret.to_str().unwrap()]);
     assert!(cluster.set(0, "/a", "1"));
     assert_eq!(cluster.value(2, "/a?quorum=true").as_deref(), Some("1"));
-    let members = json(&cluster.ask(1, "GET", "/v2/members", None).unwrap());
+    let members = json(&cluster.request(1, "GET", "/v2/members", None).unwrap());
     let peers = cluster.members[0].peers;
     assert!(members.to_string().contains(&format!("https://{peers}")), "{members}");
 
@@ -112,14 +112,14 @@ fn members_with_certificates_join_and_restart() {
     let authority = Authority::new("members");
     let mut cluster = with_certificates(&authority, 2);
     (0..2).for_each(|member| cluster.start(member, "new"));
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     let late = cluster.new_member();
     cluster.start(late, "existing");
-    cluster.wait_until_whole(late);
+    cluster.wait_until_no_problems(late);
     cluster.stop(0);
     assert!(cluster.set(late, "/a", "1"));
     cluster.start(0, "new");
-    cluster.wait_until_whole(0);
+    cluster.wait_until_no_problems(0);
     assert_eq!(cluster.value(0, "/a").as_deref(), Some("1"));
 }
 
@@ -134,7 +134,7 @@ fn renewed_certificates_are_used_while_clients_write() {
     let host = host(&cluster);
     authority.sign_with_lifetime("member", &host, LIFETIME);
     (0..3).for_each(|member| cluster.start(member, "new"));
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     let (counted, changes) = counters::during(&mut cluster, |cluster, load| {
         load.progress(PROGRESS, "with the first certificates");
         authority.sign_for("member", &host);
@@ -143,7 +143,7 @@ fn renewed_certificates_are_used_while_clients_write() {
         for member in 0..3 {
             cluster.stop(member);
             cluster.start(member, "new");
-            cluster.wait_until_whole(member);
+            cluster.wait_until_no_problems(member);
             load.progress(PROGRESS, "after a restart");
         }
         vec![0, 1, 2]

@@ -32,10 +32,10 @@ fn a_member_whose_directory_was_removed_says_so_and_leads_no_more() {
 
     // Without a write, too.
     let why = "it was removed while the store was open";
-    wait_until("it is not healthy", || !cluster.is_well(lost));
-    let health = json(&cluster.ask(lost, "GET", "/health", None).unwrap());
+    wait_until("it is not healthy", || !cluster.is_healthy(lost));
+    let health = json(&cluster.request(lost, "GET", "/health", None).unwrap());
     assert!(health["health"] == "false" && health["reason"].as_str().unwrap().contains(why), "{health}");
-    let write = cluster.ask(lost, "PUT", "/v2/keys/a", Some("value=1")).unwrap();
+    let write = cluster.request(lost, "PUT", "/v2/keys/a", Some("value=1")).unwrap();
     assert!(
         write.head.status == 500 && json(&write)["cause"].as_str().unwrap().contains(why),
         "{}",
@@ -58,10 +58,12 @@ fn a_member_whose_disk_has_failed_exits_with_an_error() {
     let mut cluster = Cluster::of_three(&[]);
     remove_directory(&cluster, 0);
     wait_until("the log has failed", || {
-        cluster.ask(0, "GET", "/health", None).is_ok_and(|health| health.text().contains("it was removed"))
+        cluster
+            .request(0, "GET", "/health", None)
+            .is_ok_and(|health| health.text().contains("it was removed"))
     });
     cluster.signal(0, "TERM");
-    assert_eq!(cluster.ended(0), Some(1), "{}", cluster.said(0));
+    assert_eq!(cluster.wait_for_exit(0), Some(1), "{}", cluster.said(0));
     assert!(cluster.said(0).contains("may lack the newest writes"), "{}", cluster.said(0));
     // Other problems, such as an unreachable member, are no errors.
     cluster.stop(1);
@@ -151,7 +153,7 @@ fn the_alerts_of_the_manual_read_metrics_that_exist() {
         fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operations/monitoring.md")).unwrap();
     let rules: Vec<_> = manual.lines().filter_map(|line| line.trim().strip_prefix("expr: ")).collect();
     assert_eq!(rules.len(), 11);
-    let metrics = cluster.ask(leader, "GET", "/metrics", None).unwrap().text();
+    let metrics = cluster.request(leader, "GET", "/metrics", None).unwrap().text();
     let words = rules.iter().flat_map(|rule| rule.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
     for name in words.filter(|word| word.starts_with("spinney_") || word.starts_with("etcd_")) {
         assert!(metrics.lines().any(|line| line.starts_with(name)), "{name} is not in {metrics}");

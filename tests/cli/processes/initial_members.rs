@@ -25,7 +25,7 @@ fn a_late_initial_member_waits_for_all_others() {
     wait_until("n3 logs it again", || cluster.said(2).matches(waits).count() == 2);
 
     cluster.start(0, "new");
-    cluster.wait_until_whole(2);
+    cluster.wait_until_no_problems(2);
     let over = "a majority of the members has answered";
     wait_until("n3 logs the end of the wait", || cluster.said(2).contains(over));
     assert_eq!(cluster.value(2, "/a?quorum=true").as_deref(), Some("1"));
@@ -49,7 +49,7 @@ fn initial_members_wait_for_one_that_does_not_respond() {
     assert!(!cluster.set(0, "/a", "1"), "n3 may have had more: {}", cluster.said(0));
     cluster.signal(2, "CONT");
     wait_until("all begin", || cluster.set(0, "/a", "1"));
-    cluster.wait_until_whole(2);
+    cluster.wait_until_no_problems(2);
 }
 
 #[test]
@@ -64,14 +64,14 @@ fn a_waiting_initial_member_can_join_only_with_an_empty_directory() {
     wait_until("n3 has created its directory", || cluster.said(2).contains("waiting for n1 to confirm"));
     cluster.kill(2);
     cluster.start(0, "new");
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     cluster.start(2, "existing");
-    assert_eq!(cluster.ended(2), Some(1));
+    assert_eq!(cluster.wait_for_exit(2), Some(1));
     let said = cluster.said(2);
     assert!(said.contains("empty the directory to join as a new member"), "{said}");
     fs::remove_dir_all(cluster.data(2)).unwrap();
     cluster.start(2, "existing");
-    cluster.wait_until_whole(2);
+    cluster.wait_until_no_problems(2);
     assert_eq!(cluster.value(2, "/a?quorum=true").as_deref(), Some("1"));
 }
 
@@ -80,10 +80,10 @@ fn a_waiting_initial_member_can_join_only_with_an_empty_directory() {
 fn a_single_initial_member_that_lost_its_disk_forms_another_cluster() {
     let mut cluster = Cluster::prepared(1, &[]);
     cluster.start(0, "new");
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     cluster.new_member();
     cluster.start(1, "existing");
-    cluster.wait_until_whole(1);
+    cluster.wait_until_no_problems(1);
     assert!(cluster.set(0, "/a", "1"));
     wait_until("the other one has it", || cluster.value(1, "/a").is_some());
     cluster.kill(0);
@@ -91,7 +91,7 @@ fn a_single_initial_member_that_lost_its_disk_forms_another_cluster() {
     // Restart with the flags of the first start.
     let other = cluster.members.pop().unwrap();
     cluster.start(0, "new");
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     cluster.members.push(other);
     assert_eq!(cluster.value(0, "/a?quorum=true"), None, "the new cluster is empty");
     assert_ne!(cluster_id(&cluster, 0), cluster_id(&cluster, 1));
@@ -102,6 +102,6 @@ fn a_single_initial_member_that_lost_its_disk_forms_another_cluster() {
 }
 
 fn cluster_id(cluster: &Cluster, member: usize) -> String {
-    let reply = cluster.ask(member, "GET", "/v2/keys/", None).unwrap();
-    reply.head.headers.iter().find(|(name, _)| name == "X-Etcd-Cluster-Id").unwrap().1.clone()
+    let response = cluster.request(member, "GET", "/v2/keys/", None).unwrap();
+    response.head.headers.iter().find(|(name, _)| name == "X-Etcd-Cluster-Id").unwrap().1.clone()
 }

@@ -8,7 +8,7 @@ use crate::support::wait_until;
 fn recommended(cluster: &mut Cluster, member: usize) -> Vec<String> {
     let before = cluster.said(member).len();
     cluster.start(member, "existing");
-    assert_eq!(cluster.ended(member), Some(1), "{}", cluster.said(member));
+    assert_eq!(cluster.wait_for_exit(member), Some(1), "{}", cluster.said(member));
     let said = cluster.said(member)[before..].to_owned();
     assert!(said.contains("--peer-secret-file") && !said.contains("--initial-cluster"), "{said}");
     said.split("`spinney -u root ").skip(1).map(|rest| rest.split('`').next().unwrap().to_owned()).collect()
@@ -35,10 +35,10 @@ fn with_authentication_root_decides_which_members_join() {
         cluster.start(member, "existing");
         wait_until("it takes part", || cluster.set(member, "/a", "1"));
     }
-    cluster.wait_until_whole(new);
+    cluster.wait_until_no_problems(new);
     assert_eq!(cluster.listed(0).len(), 4);
     // A member needs no consent to start again.
     cluster.stop(new);
     cluster.start(new, "existing");
-    cluster.wait_until_whole(new);
+    cluster.wait_until_no_problems(new);
 }

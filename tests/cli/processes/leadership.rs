@@ -45,7 +45,7 @@ fn only_the_debug_level_logs_elections() {
     for (member, level) in ["debug", "info", "warn"].into_iter().enumerate() {
         cluster.start_with(member, "new", &["--log-level", level]);
     }
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     wait_until("the first member leads", || {
         run(&url(cluster.members[0].clients), &["member", "transfer", "n1"]).0 == Some(0)
     });
@@ -64,7 +64,7 @@ fn with_authentication_only_root_transfers_leadership() {
     assert_eq!(run(&endpoint, &["user", "add", "root:secret"]).0, Some(0));
     assert_eq!(run(&endpoint, &["auth", "enable"]).0, Some(0));
     wait_until("authentication is on everywhere", || {
-        let status = |member| cluster.ask(member, "GET", "/v2/auth/enable", None).unwrap();
+        let status = |member| cluster.request(member, "GET", "/v2/auth/enable", None).unwrap();
         (0..3).all(|member| json(&status(member))["enabled"] == true)
     });
     let (code, _, err) = run(&endpoint, &["member", "transfer"]);

@@ -26,7 +26,7 @@ pub(crate) struct Operation {
     /// Time at which the client made the call.
     pub(crate) called: u64,
     /// Time of the response, or `None` if none arrived. Such a call may have taken effect at any later time, or never.
-    pub(crate) answered: Option<u64>,
+    pub(crate) returned: Option<u64>,
     /// The call and its result.
     pub(crate) call: Call,
 }
@@ -41,7 +41,7 @@ pub(crate) enum Verdict {
     Linearizable,
     /// No order of the operations explains all results.
     Impossible,
-    /// The search reached its limit of steps.
+    /// The search reached its step limit.
     Unknown,
 }
 
@@ -113,7 +113,7 @@ impl Search {
     /// Whether all completed operations are placed. The others may never have taken effect.
     fn is_done(&self) -> bool {
         (self.first..self.operations.len())
-            .all(|at| self.is_taken(at) || self.operations[at].answered.is_none())
+            .all(|at| self.is_taken(at) || self.operations[at].returned.is_none())
     }
 
     /// Finds the first operation, starting at `from`, that may come next and would return its recorded result. Returns
@@ -121,7 +121,7 @@ impl Search {
     fn next_candidate(&self, from: usize, state: Option<u64>) -> Option<(usize, Option<u64>)> {
         let waiting = || (self.first..self.operations.len()).filter(|at| !self.is_taken(*at));
         // An operation that was called after another returned cannot come before that one.
-        let deadline = waiting().filter_map(|at| self.operations[at].answered).min().unwrap_or(u64::MAX);
+        let deadline = waiting().filter_map(|at| self.operations[at].returned).min().unwrap_or(u64::MAX);
         waiting()
             .filter(|at| *at >= from)
             .take_while(|at| self.operations[*at].called <= deadline)
@@ -177,12 +177,12 @@ fn apply(call: &Call, state: Option<u64>) -> Option<Option<u64>> {
 mod tests {
     use super::*;
 
-    fn operation(called: u64, answered: u64, call: Call) -> Operation {
-        Operation { called, answered: Some(answered), call }
+    fn operation(called: u64, returned: u64, call: Call) -> Operation {
+        Operation { called, returned: Some(returned), call }
     }
 
     fn unknown(called: u64, call: Call) -> Operation {
-        Operation { called, answered: None, call }
+        Operation { called, returned: None, call }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use super::cluster::json;
-use crate::support::http_client::{Client, Reply};
+use crate::support::http_client::{Client, Response};
 use crate::support::{now, wait_until};
 
 /// Pause between two requests of a client.
@@ -73,7 +73,7 @@ impl Load {
         }
     }
 
-    pub(crate) fn goes_on(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         !self.has_ended.load(Ordering::Acquire)
     }
 
@@ -89,7 +89,7 @@ impl Load {
         let is_behind = |watched: &AtomicU64| {
             watched.load(Ordering::Relaxed) + LAG_MAX < self.newest.load(Ordering::Relaxed)
         };
-        while self.goes_on() && self.watched.iter().any(is_behind) {
+        while self.is_running() && self.watched.iter().any(is_behind) {
             std::thread::sleep(PAUSE);
         }
     }
@@ -110,19 +110,19 @@ impl Load {
         let mut acknowledged = Vec::new();
         let mut caller = Caller::new(self, client);
         for number in 0.. {
-            if !self.goes_on() {
+            if !self.is_running() {
                 break;
             }
             let value = format!("{client}-{number}");
             match caller.call("POST", "/v2/keys/queue", Some(&format!("value={value}"))) {
-                Outcome::Response(reply) if reply.head.status == 201 => {
-                    let node = &json(&reply)["node"];
+                Outcome::Response(response) if response.head.status == 201 => {
+                    let node = &json(&response)["node"];
                     let key = node["key"].as_str().unwrap().to_owned();
                     let index = node["createdIndex"].as_u64().unwrap();
                     acknowledged.push(Acknowledged { value, key, index });
                     self.acknowledge(index);
                 }
-                Outcome::Response(reply) => panic!("{}: {}", reply.head.status, reply.text()),
+                Outcome::Response(response) => panic!("{}: {}", response.head.status, response.text()),
                 Outcome::Unknown | Outcome::NotSent => {}
             }
             std::thread::sleep(PAUSE);
@@ -133,7 +133,7 @@ impl Load {
 
 /// Result of a request.
 pub(crate) enum Outcome {
-    Response(Reply),
+    Response(Response),
     /// The request may have been applied.
     Unknown,
     /// No member accepted the request.
@@ -160,15 +160,19 @@ impl<'a> Caller<'a> {
         };
         match client.call(method, target, form) {
             // The member sheds its clients, and guarantees that it has written nothing.
-            Ok(reply) if reply.head.status == 503 && reply.head.header("X-Spinney-Left-Behind").is_some() => {
+            Ok(response)
+                if response.head.status == 503 && response.head.header("X-Spinney-Left-Behind").is_some() =>
+            {
                 self.change();
                 return Outcome::NotSent;
             }
             // The member has no quorum. The write may still be applied later.
-            Ok(reply) if reply.head.status == 500 && json(&reply)["errorCode"] == 300 => self.change(),
-            Ok(reply) => {
+            Ok(response) if response.head.status == 500 && json(&response)["errorCode"] == 300 => {
+                self.change()
+            }
+            Ok(response) => {
                 self.client = Some(client);
-                return Outcome::Response(reply);
+                return Outcome::Response(response);
             }
             Err(_) => self.change(),
         }

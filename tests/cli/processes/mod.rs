@@ -52,20 +52,20 @@ fn a_minority_rejects_writes_and_reports_it() {
     others.iter().for_each(|&member| cluster.kill(member));
 
     let check_timeout = |method, target, form| {
-        let reply = cluster.ask(survivor, method, target, form).unwrap();
-        assert_eq!(reply.head.status, 500, "{}", reply.text());
-        assert_eq!(json(&reply)["errorCode"], 300, "{}", reply.text());
+        let response = cluster.request(survivor, method, target, form).unwrap();
+        assert_eq!(response.head.status, 500, "{}", response.text());
+        assert_eq!(json(&response)["errorCode"], 300, "{}", response.text());
     };
     std::thread::scope(|scope| {
         scope.spawn(|| check_timeout("PUT", "/v2/keys/a", Some("value=2")));
         check_timeout("GET", "/v2/keys/a?quorum=true", None);
     });
     assert_eq!(cluster.value(survivor, "/a").as_deref(), Some("1"), "plain reads work");
-    let health = cluster.ask(survivor, "GET", "/health", None).unwrap();
+    let health = cluster.request(survivor, "GET", "/health", None).unwrap();
     let reason = json(&health)["reason"].as_str().unwrap().to_owned();
     assert_eq!((health.head.status, &json(&health)["health"]), (503, &"false".into()));
     assert!(reason.contains("leader"), "{reason}");
-    let leader = cluster.ask(survivor, "GET", "/v2/members/leader", None).unwrap();
+    let leader = cluster.request(survivor, "GET", "/v2/members/leader", None).unwrap();
     assert_eq!((leader.head.status, leader.text().as_str()), (503, r#"{"message":"During election"}"#));
     let endpoint = url(cluster.members[survivor].clients);
     let output = spinney().args(["--endpoints", &endpoint, "cluster-health"]).run();

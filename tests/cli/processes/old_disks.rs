@@ -83,7 +83,7 @@ fn assert_in_manual(words: &str) {
 /// Waits until a member exits with a last line that contains `words`, and returns that line.
 fn exit_message(cluster: &mut Cluster, member: usize, words: &str) -> String {
     assert_in_manual(words);
-    assert_eq!(cluster.ended(member), Some(1), "{}", cluster.said(member));
+    assert_eq!(cluster.wait_for_exit(member), Some(1), "{}", cluster.said(member));
     let log = cluster.said(member);
     let last = log.lines().last().unwrap();
     assert!(last.contains(words), "{log}");
@@ -105,8 +105,8 @@ fn refusal(cluster: &mut Cluster, member: usize, words: &str) -> String {
 fn assert_waits(cluster: &Cluster, member: usize, words: &str) {
     assert_in_manual(words);
     wait_until(words, || {
-        let health = cluster.ask(member, "GET", "/health", None);
-        health.is_ok_and(|reply| reply.text().contains(words)) && cluster.said(member).contains(words)
+        let health = cluster.request(member, "GET", "/health", None);
+        health.is_ok_and(|response| response.text().contains(words)) && cluster.said(member).contains(words)
     });
 }
 
@@ -218,7 +218,7 @@ fn an_old_copy_continued_with_a_member_that_lagged() {
     let exported = spinney().args(["export", "--all", "--data-dir"]).arg(cluster.data(0)).arg("/").run();
     assert!(String::from_utf8_lossy(&exported.stdout).contains("lost\""), "{exported:?}");
     replace(&mut cluster, 0, "/after");
-    cluster.wait_until_whole(2);
+    cluster.wait_until_no_problems(2);
 }
 
 #[test]
@@ -358,7 +358,7 @@ fn a_mistaken_restore_is_undone_and_then_serves_as_a_second_cluster() {
     start(&mut cluster, &[1]);
     for member in 0..3 {
         wait_until("the log has the report", || cluster.said(member).contains(report));
-        wait_until("the member is healthy", || cluster.is_well(member));
+        wait_until("the member is healthy", || cluster.is_healthy(member));
         wait_until("cluster-health has the report", || {
             let health = spinney()
                 .args(["--endpoints", &url(cluster.members[member].clients), "cluster-health"])
@@ -422,7 +422,7 @@ fn force_new_cluster_stayed_in_the_unit_file() {
     wait_for_key(&cluster, 0, "/first");
     assert_eq!(cluster.said(0).matches("--force-new-cluster: lost: n").count(), 2, "{}", cluster.said(0));
     replace(&mut cluster, 1, "/first");
-    cluster.wait_until_whole(1);
+    cluster.wait_until_no_problems(1);
 
     stop(&mut cluster, &[0, 1]);
     cluster.start_with(0, "new", &["--force-new-cluster"]);
@@ -440,7 +440,7 @@ fn force_new_cluster_stayed_in_the_unit_file() {
     write(&cluster, 0, "/alone");
 }
 
-/// Needs the program of an earlier version in `SPINNEY_OLD_PROGRAM`. Without it, all members run this version.
+/// Needs the binary of an earlier version in `SPINNEY_OLD_PROGRAM`. Without it, all members run this version.
 #[test]
 #[ignore = "long"]
 fn wiped_disks_and_a_recovery_are_recognized_across_an_upgrade() {
@@ -462,7 +462,7 @@ fn wiped_disks_and_a_recovery_are_recognized_across_an_upgrade() {
     take_copy(&cluster, 0);
     wipe(&cluster, &[0]);
     start(&mut cluster, &[1, 0]);
-    assert_eq!(cluster.ended(0), Some(1), "{}", cluster.said(0));
+    assert_eq!(cluster.wait_for_exit(0), Some(1), "{}", cluster.said(0));
 
     // The directory that the earlier version has written has the lineage of the others.
     restore_copy(&cluster, 0);

@@ -132,8 +132,8 @@ impl Operations<'_> {
 
     /// Waits as an administrator does before the next step.
     fn wait_until_healthy(&self) {
-        self.cluster.wait_until_well();
-        self.members.iter().for_each(|&member| self.cluster.wait_until_whole(member));
+        self.cluster.wait_until_healthy();
+        self.members.iter().for_each(|&member| self.cluster.wait_until_no_problems(member));
         let endpoint = url(self.cluster.members[self.members[0]].clients);
         wait_until("the cluster is healthy", || {
             let output = spinney().args(["--endpoints", &endpoint, "cluster-health"]).run();
@@ -192,7 +192,7 @@ impl Operations<'_> {
             let others = self.others(leader);
             let id = self.cluster.id(others[0], leader);
             self.cluster.run(others[0], &["member", "remove", &id]);
-            assert_eq!(self.cluster.ended(leader), Some(1), "{}", self.cluster.said(leader));
+            assert_eq!(self.cluster.wait_for_exit(leader), Some(1), "{}", self.cluster.said(leader));
             self.members = others;
             self.wait_until_healthy();
         }
@@ -210,8 +210,8 @@ impl Operations<'_> {
     /// Writes a large value through a member, if that succeeds at once.
     fn write_large(&self, member: usize) {
         let form = format!("value={}", "x".repeat(LARGE_VALUE_BYTES));
-        let written = self.cluster.ask(member, "PUT", "/v2/keys/large", Some(&form));
-        let index = written.ok().and_then(|reply| json(&reply)["node"]["modifiedIndex"].as_u64());
+        let written = self.cluster.request(member, "PUT", "/v2/keys/large", Some(&form));
+        let index = written.ok().and_then(|response| json(&response)["node"]["modifiedIndex"].as_u64());
         index.into_iter().for_each(|index| self.load.acknowledge(index));
     }
 
@@ -284,7 +284,7 @@ impl Operations<'_> {
             wait_until("the member reports its full disk", || {
                 fill(&file);
                 self.write_large(others[0]);
-                let health = self.cluster.ask(member, "GET", "/health", None);
+                let health = self.cluster.request(member, "GET", "/health", None);
                 health.is_ok_and(|health| health.text().contains("No space left"))
             });
             wait_until("a member with room leads", || self.cluster.leader(&others) != member);
@@ -325,11 +325,11 @@ fn writes_are_applied_once_during_all_operations() {
         disks.clear(member, &cluster.data(member));
         cluster.start_with(member, "new", &[limits, &secret].concat());
     }
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     if old_program.is_some() {
         // New clusters of that version start at index 0.
         assert!(cluster.set(0, "/before", "1") && cluster.set(0, "/before", "2"));
-        assert_eq!(cluster.ask(0, "DELETE", "/v2/keys/before", None).unwrap().head.status, 200);
+        assert_eq!(cluster.request(0, "DELETE", "/v2/keys/before", None).unwrap().head.status, 200);
     }
     for _ in 3..MEMBERS {
         let member = cluster.new_member();

@@ -239,14 +239,14 @@ impl Drop for Ending<'_> {
 impl Traffic {
     fn run(&self, proxy: SocketAddr) {
         while !self.has_ended.load(Ordering::Relaxed) {
-            let reply = Client::new(proxy).and_then(|mut client| client.call("GET", "/", None));
-            let outcome = reply.map_or_else(|error| error.to_string(), |reply| reply.text());
+            let response = Client::new(proxy).and_then(|mut client| client.call("GET", "/", None));
+            let outcome = response.map_or_else(|error| error.to_string(), |response| response.text());
             *self.outcomes.lock().unwrap().entry(outcome).or_default() += 1;
             thread::sleep(PAUSE);
         }
     }
 
-    fn answers_of(&self, backend: &str) -> usize {
+    fn responses_from(&self, backend: &str) -> usize {
         self.outcomes.lock().unwrap().get(&format!("hello from {backend}\n")).copied().unwrap_or(0)
     }
 
@@ -255,13 +255,13 @@ impl Traffic {
         host.wait_until(&format!("proxy.conf has just {backends:?}"), |host| {
             BACKENDS.iter().all(|name| host.read("proxy.conf").contains(name) == backends.contains(name))
         });
-        self.goes_on(host, backends);
+        self.wait_for_responses(host, backends);
     }
 
-    fn goes_on(&self, host: &mut Host, backends: &[&str]) {
+    fn wait_for_responses(&self, host: &mut Host, backends: &[&str]) {
         for backend in backends {
-            let before = self.answers_of(backend);
-            host.wait_until(&format!("{backend} answers"), |_| self.answers_of(backend) > before + 3);
+            let before = self.responses_from(backend);
+            host.wait_until(&format!("{backend} answers"), |_| self.responses_from(backend) > before + 3);
         }
     }
 
@@ -293,8 +293,9 @@ fn wrapper_of(pid: u32) -> Option<u32> {
 
 /// Returns the index at which a backend has registered, unless its key is missing.
 fn registration(cluster: &Cluster, backend: &str) -> Option<u64> {
-    let reply = cluster.ask(0, "GET", &format!("/v2/keys/services/web/{backend}?quorum=true"), None).ok()?;
-    json(&reply)["node"]["createdIndex"].as_u64()
+    let response =
+        cluster.request(0, "GET", &format!("/v2/keys/services/web/{backend}?quorum=true"), None).ok()?;
+    json(&response)["node"]["createdIndex"].as_u64()
 }
 
 /// Process of a backend that gets SIGKILL.
@@ -328,7 +329,7 @@ fn kill_a_backend(
     }
     host.wait_until("the backend has ended", |_| !is_running(nginx));
     if victim == Victim::Render {
-        traffic.goes_on(host, &[other]);
+        traffic.wait_for_responses(host, &[other]);
         host.start(render);
     }
     traffic.wait_for(host, &[other]);
@@ -368,7 +369,7 @@ fn kill_the_leader(cluster: &mut Cluster, host: &mut Host, traffic: &Traffic) {
     host.wait_until("the others take writes", |_| cluster.set((leader + 1) % 3, "/other", "1"));
     traffic.wait_for(host, &BACKENDS);
     cluster.start(leader, "new");
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
 }
 
 /// Freezes all members until the job has lost its lock.
@@ -376,9 +377,9 @@ fn freeze(cluster: &Cluster, host: &mut Host, traffic: &Traffic) {
     let (job, _) = running_job(host);
     (0..3).for_each(|member| cluster.signal(member, "STOP"));
     host.wait_until("the job is stopped", |_| !is_running(job));
-    let answers = || BACKENDS.map(|backend| traffic.answers_of(backend)).iter().sum::<usize>();
-    let before = answers();
-    host.wait_until("the proxy answers without a cluster", |_| answers() > before + 10);
+    let responses = || BACKENDS.map(|backend| traffic.responses_from(backend)).iter().sum::<usize>();
+    let before = responses();
+    host.wait_until("the proxy answers without a cluster", |_| responses() > before + 10);
     (0..3).for_each(|member| cluster.signal(member, "CONT"));
     host.wait_until("the next job runs", |host| host.jobs().last().unwrap().1 != job);
     traffic.wait_for(host, &BACKENDS);

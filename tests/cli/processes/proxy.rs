@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use super::cluster::{Cluster, call, json, spinney, url};
 use crate::support::addresses::{free_address, unique_host};
-use crate::support::http_client::{Client, Reply};
+use crate::support::http_client::{Client, Response};
 use crate::support::launcher::{Launch as _, Process, signal_process};
 use crate::support::run::{Run as _, wait_for_exit};
 use crate::support::{directory, wait_until};
@@ -55,7 +55,7 @@ impl Proxy {
         fs::read_to_string(log).unwrap()
     }
 
-    fn call(&self, method: &str, target: &str, form: Option<&str>) -> Reply {
+    fn call(&self, method: &str, target: &str, form: Option<&str>) -> Response {
         call(self.address, method, target, form).unwrap()
     }
 
@@ -100,7 +100,7 @@ fn next_key(watch: &mut Client) -> Option<String> {
 /// Returns the one of `members` that has a watcher.
 fn watched(cluster: &Cluster, members: &[usize]) -> Option<usize> {
     members.iter().copied().find(|&member| {
-        let metrics = cluster.ask(member, "GET", "/metrics", None).unwrap();
+        let metrics = cluster.request(member, "GET", "/metrics", None).unwrap();
         metrics.text().contains("\nspinney_watchers 1\n")
     })
 }
@@ -116,10 +116,11 @@ fn clients_continue_while_members_fail_leave_and_join() {
     // The proxy forwards responses unchanged.
     assert_eq!(proxy.set("/a"), 201);
     let (through, direct) = (proxy.call("GET", "/v2/keys/a?quorum=true", None), || {
-        cluster.ask(0, "GET", "/v2/keys/a?quorum=true", None).unwrap()
+        cluster.request(0, "GET", "/v2/keys/a?quorum=true", None).unwrap()
     });
     assert_eq!(through.body, direct().body);
-    let names = |reply: &Reply| reply.head.headers.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>();
+    let names =
+        |response: &Response| response.head.headers.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>();
     assert_eq!(names(&through), names(&direct()));
     let head = proxy.call("HEAD", "/v2/keys/a", None).head;
     assert_eq!(head.header("Content-Length"), Some(through.body.len().to_string().as_str()));
@@ -149,7 +150,7 @@ fn clients_continue_while_members_fail_leave_and_join() {
     proxy.wait_for(rest.iter().map(|&member| address(&cluster, member)).collect());
     let fourth = cluster.new_member();
     cluster.start(fourth, "existing");
-    cluster.wait_until_whole(fourth);
+    cluster.wait_until_no_problems(fourth);
     let three = [rest[0], rest[1], fourth];
     proxy.wait_for(three.iter().map(|&member| address(&cluster, member)).collect());
     assert_eq!((proxy.set("/w/3"), next_key(&mut watch).as_deref()), (201, Some("/w/3")));
@@ -181,8 +182,8 @@ fn clients_of_several_proxies_share_one_watch() {
         client
     };
     let set = |value: u64| {
-        let reply = call(member, "PUT", &format!("/v2/keys/w/{value}"), Some("value=1")).unwrap();
-        json(&reply)["node"]["modifiedIndex"].as_u64().unwrap()
+        let response = call(member, "PUT", &format!("/v2/keys/w/{value}"), Some("value=1")).unwrap();
+        json(&response)["node"]["modifiedIndex"].as_u64().unwrap()
     };
     let mut clients: Vec<_> = (0..50).map(|_| poll(None)).collect();
     let metrics = call(member, "GET", "/metrics", None).unwrap().text();
@@ -243,9 +244,9 @@ fn a_read_only_proxy_rejects_all_methods_but_get() {
     let member = FakeMember::start(Behavior::Responds);
     let proxy = Proxy::start(&[member.address], &["--readonly"]);
     for method in ["PUT", "POST", "DELETE", "HEAD", "OPTIONS", "PATCH"] {
-        let reply = proxy.call(method, "/v2/keys/a", None);
-        assert_eq!((reply.head.status, reply.body.len()), (501, 0), "{method}");
-        assert_eq!(reply.head.header("Access-Control-Allow-Origin"), None);
+        let response = proxy.call(method, "/v2/keys/a", None);
+        assert_eq!((response.head.status, response.body.len()), (501, 0), "{method}");
+        assert_eq!(response.head.header("Access-Control-Allow-Origin"), None);
     }
     assert_eq!(member.requests.load(Ordering::Relaxed), 0);
     assert_eq!(proxy.call("GET", "/v2/keys/a", None).text(), "whole");
@@ -256,17 +257,17 @@ fn a_read_only_proxy_rejects_all_methods_but_get() {
 fn without_a_member_the_proxy_responds_as_that_of_etcd() {
     let unreachable = free_address(&unique_host());
     let proxy = Proxy::start(&[unreachable], &["--proxy-failure-wait", "60000"]);
-    let reply = proxy.call("GET", "/v2/keys/a", None);
+    let response = proxy.call("GET", "/v2/keys/a", None);
     let none = "{\"message\":\"httpproxy: unable to get response from 1 endpoint(s)\"}";
-    assert_eq!((reply.head.status, reply.text().as_str()), (502, none));
-    let reply = proxy.call("PUT", "/v2/keys/a", Some("value=1"));
+    assert_eq!((response.head.status, response.text().as_str()), (502, none));
+    let response = proxy.call("PUT", "/v2/keys/a", Some("value=1"));
     let none = "{\"message\":\"httpproxy: zero endpoints currently available\"}";
-    assert_eq!((reply.head.status, reply.text().as_str()), (503, none));
-    assert_eq!(reply.head.header("Content-Type"), Some("application/json"));
-    assert_eq!(reply.head.header("Access-Control-Allow-Origin"), Some("*"));
+    assert_eq!((response.head.status, response.text().as_str()), (503, none));
+    assert_eq!(response.head.header("Content-Type"), Some("application/json"));
+    assert_eq!(response.head.header("Access-Control-Allow-Origin"), Some("*"));
     assert_eq!(proxy.call("GET", "/v2/config/local/proxy", None).text(), "{\"endpoints\":[]}\n");
-    let reply = proxy.call("POST", "/v2/config/local/proxy", None);
-    assert_eq!((reply.head.status, reply.head.header("Allow")), (405, Some("GET")));
+    let response = proxy.call("POST", "/v2/config/local/proxy", None);
+    assert_eq!((response.head.status, response.head.header("Allow")), (405, Some("GET")));
     assert_eq!(proxy.call("OPTIONS", "/v2/keys/a", None).head.status, 200);
 
     // Metrics of the proxy.
@@ -408,7 +409,7 @@ impl Drop for FakeMember {
 #[test]
 fn the_v3_api_is_refused_with_the_way_out() {
     let proxy = Proxy::start(&[free_address(&unique_host())], &[]);
-    let reply = call(proxy.address, "POST", "/v3/kv/range", Some("{}")).unwrap();
-    assert_eq!((reply.head.status, &json(&reply)["code"]), (501, &12.into()));
-    assert!(reply.text().contains("use the client URLs of the members"), "{}", reply.text());
+    let response = call(proxy.address, "POST", "/v3/kv/range", Some("{}")).unwrap();
+    assert_eq!((response.head.status, &json(&response)["code"]), (501, &12.into()));
+    assert!(response.text().contains("use the client URLs of the members"), "{}", response.text());
 }

@@ -48,7 +48,7 @@ fn recover_lists_the_losses_and_the_member_works_again() {
 
     // Restart with the same flags as before.
     cluster.start(2, "new");
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     assert!(cluster.set(2, "/b", "2") && cluster.value(2, "/a?quorum=true").is_some());
     assert_eq!(cluster.listed(2).into_iter().map(|(name, _)| name).collect::<Vec<_>>(), ["n3"]);
 }
@@ -60,10 +60,10 @@ fn force_new_cluster_is_refused_for_good_if_other_members_respond() {
     let secret = scratch.path().join("secret");
     std::fs::write(&secret, "a secret of many words").unwrap();
     let mut cluster = Cluster::of_three(&["--peer-secret-file", secret.to_str().unwrap(), "--peer-auto-tls"]);
-    (0..3).for_each(|member| cluster.wait_until_whole(member));
+    (0..3).for_each(|member| cluster.wait_until_no_problems(member));
     cluster.stop(2);
     cluster.start_with(2, "new", &["--force-new-cluster"]);
-    assert_eq!(cluster.ended(2), Some(1), "{}", cluster.said(2));
+    assert_eq!(cluster.wait_for_exit(2), Some(1), "{}", cluster.said(2));
     assert!(cluster.said(2).contains("which still runs on n1, n2; remove the flag"), "{}", cluster.said(2));
 
     // A supervisor tries again while the others are down.
@@ -71,7 +71,7 @@ fn force_new_cluster_is_refused_for_good_if_other_members_respond() {
     cluster.start_with(2, "new", &["--force-new-cluster"]);
     wait_until("the flag is ignored", || cluster.said(2).contains("--force-new-cluster is ignored"));
     cluster.start(1, "new");
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     assert_eq!(cluster.listed(2).len(), 3, "the directory is unchanged");
 }
 
@@ -99,11 +99,11 @@ fn a_restore_after_a_recovery_has_new_indexes() {
 #[ignore = "long"]
 fn force_new_cluster_is_refused_beside_a_member_that_was_recovered() {
     let mut cluster = Cluster::of_three(&[]);
-    (0..3).for_each(|member| cluster.wait_until_whole(member));
+    (0..3).for_each(|member| cluster.wait_until_no_problems(member));
     (0..3).for_each(|member| cluster.kill(member));
     cluster.start_with(0, "new", &["--force-new-cluster"]);
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     cluster.start_with(1, "new", &["--force-new-cluster"]);
-    assert_eq!(cluster.ended(1), Some(1), "{}", cluster.said(1));
+    assert_eq!(cluster.wait_for_exit(1), Some(1), "{}", cluster.said(1));
     assert!(cluster.said(1).contains("would make a second cluster: n1 was recovered"), "{}", cluster.said(1));
 }

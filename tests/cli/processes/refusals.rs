@@ -23,15 +23,15 @@ fn a_change_without_a_reachable_quorum_is_rejected_at_once() {
     let (lost, other) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.kill(lost);
     wait_until("the leader reports the lost member", || {
-        let metrics = cluster.ask(leader, "GET", "/metrics", None).unwrap();
+        let metrics = cluster.request(leader, "GET", "/metrics", None).unwrap();
         !metrics.text().contains("\nspinney_problems 0\n")
     });
     for at in [leader, other] {
         let alive = cluster.members[at].clients;
         let target = format!("/v2/members/{}", cluster.id(at, other));
-        let reply = cluster.ask(at, "DELETE", &target, None).unwrap();
+        let response = cluster.request(at, "DELETE", &target, None).unwrap();
         let why = "the leader refuses: too few of the voters would be reachable: first start the unreachable members, or remove them";
-        assert_eq!(json(&reply)["message"], why);
+        assert_eq!(json(&response)["message"], why);
 
         // The clients wait for at most two seconds, and have their own message for this status.
         let id = cluster.id(at, other);
@@ -49,8 +49,8 @@ fn a_change_without_a_reachable_quorum_is_rejected_at_once() {
     let id = cluster.id(leader, lost);
     wait_until("the lost member is removed", || {
         cluster
-            .ask(other, "DELETE", &format!("/v2/members/{id}"), None)
-            .is_ok_and(|reply| reply.head.status == 204)
+            .request(other, "DELETE", &format!("/v2/members/{id}"), None)
+            .is_ok_and(|response| response.head.status == 204)
     });
     wait_until("two are left", || cluster.listed(leader).len() == 2);
     assert!(cluster.set(leader, "/a", "2"));
@@ -65,7 +65,9 @@ fn without_a_leader_changes_fail_at_once() {
     cluster.kill(0);
     cluster.kill(1);
     wait_until("there is no leader", || {
-        cluster.ask(survivor, "GET", "/v2/members/leader", None).is_ok_and(|reply| reply.head.status == 503)
+        cluster
+            .request(survivor, "GET", "/v2/members/leader", None)
+            .is_ok_and(|response| response.head.status == 503)
     });
     let at = cluster.members[survivor].clients;
     let no_leader = format!(

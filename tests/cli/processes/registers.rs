@@ -39,7 +39,7 @@ impl Registers {
         let mut caller = Caller::new(load, client);
         let mut history = History::new();
         let mut last = 0;
-        while load.goes_on() {
+        while load.is_running() {
             let era = self.calls.fetch_add(1, Ordering::Relaxed) / OPERATIONS;
             let register = era * REGISTERS + random.below(REGISTERS);
             let key = format!("/v2/keys/register/{register}");
@@ -58,16 +58,16 @@ impl Registers {
                 }
                 Call::Remove { .. } => caller.call("DELETE", &key, None),
             };
-            let answered = load.moment();
+            let returned = load.moment();
             let operation = match said {
                 Outcome::NotSent => continue,
-                Outcome::Unknown => Operation { called, answered: None, call },
-                Outcome::Response(reply) => {
-                    let body = json(&reply);
-                    let is_done = match reply.head.status {
+                Outcome::Unknown => Operation { called, returned: None, call },
+                Outcome::Response(response) => {
+                    let body = json(&response);
+                    let is_done = match response.head.status {
                         200 | 201 => true,
                         404 | 412 => false,
-                        status => panic!("{call:?}: {status} {}", reply.text()),
+                        status => panic!("{call:?}: {status} {}", response.text()),
                     };
                     if is_done && !matches!(call, Call::Read(_)) {
                         load.acknowledge(body["node"]["modifiedIndex"].as_u64().unwrap());
@@ -75,7 +75,7 @@ impl Registers {
                     let call = match call {
                         Call::Read(_) => {
                             let value = body["node"]["value"].as_str().map(|text| text.parse().unwrap());
-                            assert_eq!(value.is_some(), is_done, "{}", reply.text());
+                            assert_eq!(value.is_some(), is_done, "{}", response.text());
                             last = value.unwrap_or(last);
                             Call::Read(value)
                         }
@@ -83,11 +83,11 @@ impl Registers {
                         Call::Remove { .. } => Call::Remove { done: Some(is_done) },
                         written => written,
                     };
-                    Operation { called, answered: Some(answered), call }
+                    Operation { called, returned: Some(returned), call }
                 }
             };
             // A read without a response has no effect and no result.
-            if operation.answered.is_some() || !matches!(operation.call, Call::Read(_)) {
+            if operation.returned.is_some() || !matches!(operation.call, Call::Read(_)) {
                 history.entry(register).or_default().push(operation);
             }
             std::thread::sleep(PAUSE);
@@ -110,7 +110,7 @@ pub(crate) fn check(histories: Vec<History>, changes: &[WatchedChange]) {
     let mut calls = 0;
     for (register, operations) in &mut all {
         operations.retain(|operation| match &operation.call {
-            Call::Write(new) | Call::Swap { new, .. } if operation.answered.is_none() => {
+            Call::Write(new) | Call::Swap { new, .. } if operation.returned.is_none() => {
                 written.contains(new.to_string().as_str())
             }
             _ => true,

@@ -52,7 +52,7 @@ pub(crate) fn rejected_connections(cluster: &Cluster, member: usize) -> u64 {
 
 /// Returns a metric of a member.
 pub(crate) fn metric(cluster: &Cluster, member: usize, name: &str) -> u64 {
-    let metrics = cluster.ask(member, "GET", "/metrics", None).unwrap().text();
+    let metrics = cluster.request(member, "GET", "/metrics", None).unwrap().text();
     let line = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.unwrap().parse().unwrap()
 }
@@ -64,7 +64,7 @@ fn rejected_connections_are_counted_and_logged_once_for_each_reason() {
     let secret = directory.path().join("secret");
     std::fs::write(&secret, "a secret of many words\n").unwrap();
     let cluster = Cluster::of_three(&["--peer-secret-file", secret.to_str().unwrap()]);
-    (0..3).for_each(|member| cluster.wait_until_whole(member));
+    (0..3).for_each(|member| cluster.wait_until_no_problems(member));
     let before = cluster.said(0);
 
     let other_secret = directory.path().join("other");
@@ -135,6 +135,6 @@ fn members_with_different_tokens_reject_each_other() {
         let reason = "the members belong to different clusters";
         other.said(1).contains(reason) && other.said(0)[said..].contains(reason)
     });
-    assert!(!other.is_well(0) && other.set(1, "/a", "1"));
+    assert!(!other.is_healthy(0) && other.set(1, "/a", "1"));
     assert!(other.value(0, "/a").is_none());
 }

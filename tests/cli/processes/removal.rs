@@ -14,15 +14,15 @@ pub(super) fn remove(cluster: &Cluster, other: usize, member: usize) {
     let id = cluster.id(other, member);
     let mut status = 0;
     wait_until("the member is removed", || {
-        let reply = cluster.ask(other, "DELETE", &format!("/v2/members/{id}"), None);
-        status = reply.map_or(0, |reply| reply.head.status);
+        let response = cluster.request(other, "DELETE", &format!("/v2/members/{id}"), None);
+        status = response.map_or(0, |response| response.head.status);
         matches!(status, 204 | 404)
     });
 }
 
 /// Waits until a member exits, and checks that its log after position `before` has the reason.
 fn assert_exits(cluster: &mut Cluster, member: usize, before: usize, reason: &str) {
-    assert_eq!(cluster.ended(member), Some(1), "{}", cluster.said(member));
+    assert_eq!(cluster.wait_for_exit(member), Some(1), "{}", cluster.said(member));
     let said = cluster.said(member)[before..].to_owned();
     assert!(said.contains(reason), "{said}");
 }
@@ -39,18 +39,18 @@ fn a_member_with_an_old_copy_of_its_directory_exits_without_a_stale_response() {
     let copy = cluster.data(victim).with_extension("copy");
     replace_by_copy(&copy, &cluster.data(victim));
     cluster.start(victim, "new");
-    cluster.wait_until_whole(victim);
+    cluster.wait_until_no_problems(victim);
     cluster.stop(victim);
     cluster.start(victim, "new");
-    cluster.wait_until_whole(victim);
+    cluster.wait_until_no_problems(victim);
     assert!((0..20).all(|n| cluster.set(victim, "/b", &n.to_string())));
     wait_until("the member has all writes", || cluster.value(victim, "/b").as_deref() == Some("19"));
     cluster.kill(victim);
     replace_by_copy(&cluster.data(victim), &copy);
 
-    let (running, has_ended) = mpsc::channel();
+    let (running, has_exited) = mpsc::channel();
     let clients = cluster.members[victim].clients;
-    let reader = thread::spawn(move || responses(clients, "/v2/keys/b", &has_ended));
+    let reader = thread::spawn(move || responses(clients, "/v2/keys/b", &has_exited));
     let before = cluster.said(victim).len();
     cluster.start(victim, "new");
     assert_exits(&mut cluster, victim, before, "has lost data that it had acknowledged");
@@ -64,13 +64,13 @@ fn a_member_with_an_old_copy_of_its_directory_exits_without_a_stale_response() {
     assert!(cluster.set(leader, "/a", "2"), "the other members work");
 }
 
-/// Reads a key from a member that starts and exits, until the sender of `has_ended` is dropped. Returns all
+/// Reads a key from a member that starts and exits, until the sender of `has_exited` is dropped. Returns all
 /// responses.
-fn responses(clients: SocketAddr, target: &str, has_ended: &Receiver<()>) -> Vec<String> {
+fn responses(clients: SocketAddr, target: &str, has_exited: &Receiver<()>) -> Vec<String> {
     let mut responses = Vec::new();
-    while has_ended.try_recv() != Err(TryRecvError::Disconnected) {
+    while has_exited.try_recv() != Err(TryRecvError::Disconnected) {
         match call(clients, "GET", target, None) {
-            Ok(reply) => responses.push(reply.text()),
+            Ok(response) => responses.push(response.text()),
             Err(_) => thread::sleep(Duration::from_millis(1)),
         }
     }

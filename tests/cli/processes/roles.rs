@@ -66,7 +66,7 @@ fn a_member_reports_its_version_and_when_a_downgrade_becomes_impossible() {
     const NOTE: &str = "going back to Spinney 0.3";
     let mut cluster = Cluster::prepared(1, &[]);
     cluster.bootstrap();
-    let metrics = cluster.ask(0, "GET", "/metrics", None).unwrap().text();
+    let metrics = cluster.request(0, "GET", "/metrics", None).unwrap().text();
     assert!(metrics.contains(&format!("\nspinney_build_info{{version=\"{VERSION}\"}} 1\n")), "{metrics}");
     let said = cluster.said(0);
     assert!(said.contains(&format!("this is Spinney {VERSION}\n")) && !said.contains(NOTE), "{said}");

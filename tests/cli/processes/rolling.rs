@@ -29,15 +29,15 @@ fn commands_work_while_the_first_member_is_away() {
     let cluster = Cluster::of_three(&[]);
     let mut members = [0, 1, 2];
     members.sort_by_key(|&member| url(cluster.members[member].clients));
-    let [away, asked, other] = members;
+    let [away, contacted, other] = members;
     // Like a machine that is switched off, a stopped process does not even refuse connections.
     cluster.signal(away, "STOP");
-    wait_until("the others have a leader", || cluster.set(asked, "/a", "1"));
+    wait_until("the others have a leader", || cluster.set(contacted, "/a", "1"));
 
     for words in [&["rm", "/a"][..], &["mk", "/a", "2"], &["mkdir", "/b"]] {
-        succeed(&cluster, asked, words);
+        succeed(&cluster, contacted, words);
     }
-    succeed(&cluster, asked, &["member", "transfer", &cluster.members[other].name]);
+    succeed(&cluster, contacted, &["member", "transfer", &cluster.members[other].name]);
 }
 
 /// Runs a command at a member, and returns its output.
@@ -98,8 +98,8 @@ fn switch_all(cluster: &mut Cluster, program: Option<&OsStr>) {
         cluster.stop(member);
         cluster.members[member].program = program.map(PathBuf::from);
         cluster.start(member, "new");
-        cluster.wait_until_well();
-        cluster.wait_until_whole(member);
+        cluster.wait_until_healthy();
+        cluster.wait_until_no_problems(member);
 
         let upgraded = cluster.members.iter().filter(|member| member.program.is_none()).count();
         wait_until("the list shows the progress", || {
@@ -114,15 +114,15 @@ fn write_until_all_have_a_snapshot(cluster: &Cluster) {
     let value = "x".repeat(30_000);
     wait_until("all members have a snapshot", || {
         cluster.set(0, "/filler", &value);
-        let metrics = |member| cluster.ask(member, "GET", "/metrics", None).unwrap().text();
+        let metrics = |member| cluster.request(member, "GET", "/metrics", None).unwrap().text();
         (0..3).all(|member| !metrics(member).contains("\nspinney_saved_index 0\n"))
     });
 }
 
 pub(super) fn grant_lease(cluster: &Cluster) {
     wait_until("a lease is granted", || {
-        let reply = cluster.ask(0, "POST", "/v3/lease/grant", Some(r#"{"TTL": 600}"#));
-        reply.is_ok_and(|reply| reply.head.status == 200)
+        let response = cluster.request(0, "POST", "/v3/lease/grant", Some(r#"{"TTL": 600}"#));
+        response.is_ok_and(|response| response.head.status == 200)
     });
 }
 
@@ -159,15 +159,15 @@ fn an_import_raises_the_index_during_an_upgrade() {
         let outcome = run(spinney(), &words, &file);
         let values = (0..3).map(|member| cluster.value(member, "/index?quorum=true"));
         assert!(values.into_iter().all(|value| value.as_deref() == Some(&index.to_string())), "{outcome:?}");
-        cluster.wait_until_well();
+        cluster.wait_until_healthy();
         outcome
     };
     let upgrade = |cluster: &mut Cluster, member: usize| {
         cluster.stop(member);
         cluster.members[member].program = None;
         cluster.start(member, "new");
-        cluster.wait_until_well();
-        cluster.wait_until_whole(member);
+        cluster.wait_until_healthy();
+        cluster.wait_until_no_problems(member);
     };
     upgrade(&mut cluster, 0);
     let (code, out, err) = import(&cluster, 500);
@@ -208,8 +208,8 @@ fn v3_stays_on_during_the_upgrade_and_downgrade(mut cluster: Cluster, old: &OsSt
             cluster.stop(member);
             cluster.members[member].program.clone_from(&program);
             cluster.start(member, "new");
-            cluster.wait_until_well();
-            cluster.wait_until_whole(member);
+            cluster.wait_until_healthy();
+            cluster.wait_until_no_problems(member);
             wait_until("all members serve v3", || (0..3).all(|member| has_key(&cluster, member)));
 
             // Beside a member of 0.3, a lease must not enable grace periods. That member would stop at the
@@ -227,8 +227,8 @@ fn v3_waits_for_the_last_upgrade_and_prevents_a_downgrade(mut cluster: Cluster, 
         cluster.stop(member);
         cluster.members[member].program = None;
         cluster.start_with(member, "new", if member == 0 { &["--enable-v3"] } else { &[] });
-        cluster.wait_until_well();
-        cluster.wait_until_whole(member);
+        cluster.wait_until_healthy();
+        cluster.wait_until_no_problems(member);
     }
     (0..3).for_each(|member| wait_until("v3 is served", || has_key(&cluster, member)));
 
@@ -236,7 +236,7 @@ fn v3_waits_for_the_last_upgrade_and_prevents_a_downgrade(mut cluster: Cluster, 
     cluster.stop(2);
     cluster.members[2].program = Some(old.into());
     cluster.start(2, "new");
-    assert_eq!(cluster.ended(2), Some(1), "{}", cluster.said(2));
+    assert_eq!(cluster.wait_for_exit(2), Some(1), "{}", cluster.said(2));
     cluster.members[2].program = None;
     cluster.start(2, "new");
     wait_until("v3 is served again", || has_key(&cluster, 2));
@@ -244,8 +244,8 @@ fn v3_waits_for_the_last_upgrade_and_prevents_a_downgrade(mut cluster: Cluster, 
 
 /// Whether a member's v3 API returns the value 1 for the key `/a`.
 fn has_key(cluster: &Cluster, member: usize) -> bool {
-    let reply = call(cluster.members[member].clients, "POST", "/v3/kv/range", Some(r#"{"key": "L2E="}"#));
-    reply.is_ok_and(|reply| reply.text().contains(r#""value":"MQ==""#))
+    let response = call(cluster.members[member].clients, "POST", "/v3/kv/range", Some(r#"{"key": "L2E="}"#));
+    response.is_ok_and(|response| response.text().contains(r#""value":"MQ==""#))
 }
 
 /// Whether `program` can serve the v3 API, as versions from 0.3 on can.
@@ -271,8 +271,8 @@ fn restart_each(mut cluster: Cluster, programs: &[Option<PathBuf>]) {
             load.progress(PROGRESS, "while a member is away");
             cluster.members[member].program.clone_from(program);
             cluster.start(member, "new");
-            cluster.wait_until_well();
-            cluster.wait_until_whole(member);
+            cluster.wait_until_healthy();
+            cluster.wait_until_no_problems(member);
         }
         load.progress(PROGRESS, "after all");
         vec![0, 1, 2]

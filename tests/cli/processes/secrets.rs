@@ -16,7 +16,7 @@ const PROGRESS: usize = 50;
 /// Returns the longest time without an acknowledged write, until the load ends.
 fn longest_gap(load: &Load) -> Duration {
     let (mut longest, mut before, mut changed) = (Duration::ZERO, 0, now());
-    while load.goes_on() {
+    while load.is_running() {
         let acknowledged = load.acknowledged.load(std::sync::atomic::Ordering::Relaxed);
         if acknowledged != before {
             (before, changed) = (acknowledged, now());
@@ -40,7 +40,7 @@ fn a_new_secret_replaces_the_old_one_without_a_gap_in_writes() {
     let (old, new) = (file("old", old_text), file("new", new_text));
     let mut cluster = Cluster::prepared(3, &[]);
     (0..3).for_each(|member| cluster.start_with(member, "new", &["--peer-secret-file", &old]));
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
 
     let load = Load::new(cluster.addresses(), 0);
     let gap = thread::scope(|scope| {
@@ -54,7 +54,7 @@ fn a_new_secret_replaces_the_old_one_without_a_gap_in_writes() {
             for member in 0..3 {
                 cluster.stop(member);
                 cluster.start_with(member, "new", flags);
-                cluster.wait_until_whole(member);
+                cluster.wait_until_no_problems(member);
                 load.progress(PROGRESS, "after a restart");
             }
         }
@@ -66,7 +66,7 @@ fn a_new_secret_replaces_the_old_one_without_a_gap_in_writes() {
 
     let late = cluster.new_member();
     cluster.start_with(late, "existing", &["--peer-secret-file", &old]);
-    assert_eq!(cluster.ended(late), Some(1), "the old secret does not count any more");
+    assert_eq!(cluster.wait_for_exit(late), Some(1), "the old secret does not count any more");
     for member in 0..4 {
         let said = cluster.said(member);
         assert!(!said.contains(old_text) && !said.contains("the next one"), "{said}");

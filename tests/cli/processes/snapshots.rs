@@ -31,21 +31,21 @@ fn a_new_cluster_starts_from_a_snapshot_of_the_old_one() {
     good(&["snapshot", "restore", file, "--data-dir", Path::to_str(&first).unwrap()]);
     // All members keep their flags.
     cluster.start(0, "new");
-    wait_until("the first member serves", || cluster.is_well(0));
+    wait_until("the first member serves", || cluster.is_healthy(0));
     cluster.start(1, "new");
-    assert_eq!(cluster.ended(1), Some(1), "it would form an empty cluster with the third member");
+    assert_eq!(cluster.wait_for_exit(1), Some(1), "it would form an empty cluster with the third member");
     assert!(cluster.said(1).contains("with --initial-cluster-state existing"), "{}", cluster.said(1));
     lost(&cluster, 1);
     cluster.start(1, "existing");
     cluster.start(2, "existing");
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     for member in 0..3 {
-        cluster.wait_until_whole(member);
+        cluster.wait_until_no_problems(member);
         assert_eq!(cluster.value(member, "/app/port?quorum=true").as_deref(), Some("8080"));
         assert_eq!(cluster.value(member, "/app/_hidden").as_deref(), Some("h"));
         assert_eq!(cluster.listed(member).len(), 3);
     }
-    let written = cluster.ask(2, "PUT", "/v2/keys/new", Some("value=1")).unwrap();
+    let written = cluster.request(2, "PUT", "/v2/keys/new", Some("value=1")).unwrap();
     assert!(json(&written)["node"]["createdIndex"].as_u64().unwrap() > 1_000_000_000);
     // The cluster works without the restored member.
     cluster.kill(0);

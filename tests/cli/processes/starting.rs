@@ -17,21 +17,21 @@ use crate::support::wait_until;
 fn a_directory_of_another_member_is_refused() {
     let mut cluster = Cluster::of_three(&[]);
     assert!(cluster.set(0, "/a", "1"));
-    (0..3).for_each(|member| cluster.wait_until_whole(member));
+    (0..3).for_each(|member| cluster.wait_until_no_problems(member));
     cluster.stop(2);
     // As after a restore of the wrong disk: the third member has the directory of the second, which runs.
     let (own, kept) = (cluster.data(2), cluster.data(2).with_extension("kept"));
     fs::rename(&own, &kept).unwrap();
     replace_by_copy(&own, &cluster.data(1));
     cluster.start(2, "new");
-    assert_eq!(cluster.ended(2), Some(1), "{}", cluster.said(2));
+    assert_eq!(cluster.wait_for_exit(2), Some(1), "{}", cluster.said(2));
     let why = "belongs to member n2, and not to n3, another member of its cluster: set the name n2, or use the directory of n3";
     assert!(cluster.said(2).contains(why), "{}", cluster.said(2));
 
     fs::remove_dir_all(&own).unwrap();
     fs::rename(&kept, &own).unwrap();
     cluster.start(2, "new");
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     assert!(cluster.set(1, "/a", "2"), "the second member still takes part");
 }
 
@@ -54,9 +54,9 @@ fn a_member_without_a_quorum_does_not_log_that_it_serves_clients() {
 /// Waits until the member at `address` tells monitoring that it is not healthy, because of `reason`, and has no leader.
 fn assert_alerts(address: SocketAddr, reason: &str) {
     wait_until(format!("/health says: {reason}"), || {
-        call(address, "GET", "/health", None).is_ok_and(|reply| {
-            assert_eq!((reply.head.status, &json(&reply)["health"]), (503, &"false".into()));
-            reply.text().contains(reason)
+        call(address, "GET", "/health", None).is_ok_and(|response| {
+            assert_eq!((response.head.status, &json(&response)["health"]), (503, &"false".into()));
+            response.text().contains(reason)
         })
     });
     let metrics = call(address, "GET", "/metrics", None).unwrap().text();
@@ -137,14 +137,14 @@ fn the_log_names_the_present_members_if_the_flag_has_others() {
     const IGNORED: &str = "--initial-cluster is ignored after the first start";
     let mut cluster = Cluster::prepared(1, &[]);
     cluster.start(0, "new");
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     cluster.stop(0);
     // With a new name, the flag has the same members as the cluster.
     let data = cluster.data(0);
     cluster.members[0].name = "renamed".to_owned();
     fs::rename(data, cluster.data(0)).unwrap();
     cluster.start(0, "new");
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     assert!(!cluster.said(0).contains(IGNORED), "{}", cluster.said(0));
 
     let endpoint = url(cluster.members[0].clients);
@@ -154,7 +154,7 @@ fn the_log_names_the_present_members_if_the_flag_has_others() {
     assert!(added.status.success(), "{}", String::from_utf8_lossy(&added.stderr));
     cluster.stop(0);
     cluster.start(0, "new");
-    cluster.wait_until_well();
+    cluster.wait_until_healthy();
     let present = format!("{IGNORED}; the members are 127.0.0.1:1 (not started yet), renamed\n");
     assert!(cluster.said(0).contains(&present), "{}", cluster.said(0));
 }
@@ -204,7 +204,7 @@ fn one_server_becomes_three_although_the_others_start_first() {
         });
     }
     cluster.start(0, "auto");
-    (0..3).for_each(|member| cluster.wait_until_whole(member));
+    (0..3).for_each(|member| cluster.wait_until_no_problems(member));
     wait_until("the data is kept", || cluster.value(2, "/a?quorum=true").as_deref() == Some("1"));
 
     let endpoint = url(cluster.members[0].clients);
@@ -221,7 +221,7 @@ fn a_former_single_server_exits_beside_a_cluster_of_its_peers() {
     cluster.start(2, "new");
     wait_until("two of three begin a cluster", || cluster.set(1, "/b", "1"));
     cluster.start(0, "new");
-    assert_eq!(cluster.ended(0), Some(1), "{}", cluster.said(0));
+    assert_eq!(cluster.wait_for_exit(0), Some(1), "{}", cluster.said(0));
     let said = cluster.said(0);
     assert!(
         said.contains("has found one of its peers in another cluster") && said.contains("stop both clusters"),

@@ -6,8 +6,8 @@ use super::cluster::{Cluster, STEADY_LEADER, json};
 use crate::support::wait_until;
 
 fn told(cluster: &Cluster, member: usize, what: &str) -> (u16, Value) {
-    let reply = cluster.ask(member, "GET", &format!("/v2/stats/{what}"), None).unwrap();
-    (reply.head.status, json(&reply))
+    let response = cluster.request(member, "GET", &format!("/v2/stats/{what}"), None).unwrap();
+    (response.head.status, json(&response))
 }
 
 /// Converts a time to text that sorts by time.
@@ -83,7 +83,7 @@ fn check_replication(cluster: &Cluster, leader: usize) {
 fn all_members_report_the_leader_and_its_start() {
     let mut cluster = Cluster::of_three(STEADY_LEADER);
     let leader = cluster.leader(&[0, 1, 2]);
-    (0..3).for_each(|member| cluster.wait_until_whole(member));
+    (0..3).for_each(|member| cluster.wait_until_no_problems(member));
     let before = check_leader(&cluster, &[0, 1, 2], leader);
     // A member counts the requests of its clients.
     assert!(cluster.set((leader + 1) % 3, "/a", "1"));

@@ -108,7 +108,7 @@ fn three_members_with_a_secret_lose_no_write_under_faults(faults: usize) {
         for fault in random.shuffled(&[Fault::ALL, Fault::ALL].concat()).into_iter().take(faults) {
             load.progress(PROGRESS, &format!("before {fault:?}"));
             inject(&mut cluster, load, fault, &mut random);
-            cluster.wait_until_well();
+            cluster.wait_until_healthy();
         }
         load.progress(PROGRESS, "after all");
         drop(ending);
@@ -138,9 +138,9 @@ fn inject(cluster: &mut Cluster, load: &Load, fault: Fault, random: &mut Random)
     let second = others[0];
     let passed = cluster.links().connection_count();
     println!("{fault:?}: {leader}");
-    let goes_on = |when: &str| load.progress(PROGRESS, &format!("{when} {fault:?}"));
+    let is_running = |when: &str| load.progress(PROGRESS, &format!("{when} {fault:?}"));
     let goes_on_without = |cluster: &Cluster| {
-        goes_on("during");
+        is_running("during");
         wait_until(format!("another leader during {fault:?}"), || cluster.leader(&others) != leader);
     };
     match fault {
@@ -155,12 +155,12 @@ fn inject(cluster: &mut Cluster, load: &Load, fault: Fault, random: &mut Random)
                 cluster.start(leader, "new");
                 thread::sleep(Duration::from_millis(random.below(300)));
             }
-            goes_on("after");
+            is_running("after");
         }
         Fault::KillAll => {
             all.iter().for_each(|&member| cluster.kill(member));
             all.iter().for_each(|&member| cluster.start(member, "new"));
-            goes_on("after");
+            is_running("after");
         }
         Fault::Pause => {
             cluster.signal(leader, "STOP");
@@ -169,7 +169,7 @@ fn inject(cluster: &mut Cluster, load: &Load, fault: Fault, random: &mut Random)
         }
         Fault::PauseFollower => {
             cluster.signal(second, "STOP");
-            goes_on("during");
+            is_running("during");
             cluster.signal(second, "CONT");
         }
         Fault::Isolate => {
@@ -188,11 +188,11 @@ fn inject(cluster: &mut Cluster, load: &Load, fault: Fault, random: &mut Random)
         Fault::CutPair => {
             cluster.links().link(leader, second).cut();
             cluster.links().link(second, leader).cut();
-            goes_on("during");
+            is_running("during");
         }
         Fault::Delay => {
             cluster.links().each(&all, &all).for_each(|link| link.delay(Duration::from_millis(30)));
-            goes_on("during");
+            is_running("during");
         }
         Fault::Truncate | Fault::Corrupt => {
             let links: Vec<_> = cluster.links().each(&all, &all).collect();
@@ -205,7 +205,7 @@ fn inject(cluster: &mut Cluster, load: &Load, fault: Fault, random: &mut Random)
                 }
                 thread::sleep(CORRUPTION_PAUSE);
             }
-            goes_on("during");
+            is_running("during");
             wait_until("damaged connections are replaced", || cluster.links().connection_count() > passed);
         }
     }
@@ -218,8 +218,10 @@ pub(crate) fn are_equal(cluster: &Cluster, members: &[usize], changes: &[Watched
     let everything = "/v2/keys/?recursive=true&quorum=true";
     let all: Vec<_> = members
         .iter()
-        .map(|&member| cluster.ask(member, "GET", everything, None).unwrap())
-        .map(|reply| (reply.head.status, reply.head.header("X-Etcd-Index").unwrap().to_owned(), reply.body))
+        .map(|&member| cluster.request(member, "GET", everything, None).unwrap())
+        .map(|response| {
+            (response.head.status, response.head.header("X-Etcd-Index").unwrap().to_owned(), response.body)
+        })
         .collect();
     assert_eq!((all[0].0, all[0].1.as_str()), (200, watchers::last_index(changes).to_string().as_str()));
     for (member, had) in members.iter().zip(&all) {

@@ -57,7 +57,7 @@ fn servers_replace_each_other_and_the_cluster_stays_healthy() {
 fn an_even_number_of_voters_is_refused() {
     let mut cluster = Cluster::prepared(3, &["--voters", "4"]);
     cluster.start(0, "new");
-    assert_eq!(cluster.ended(0), Some(1));
+    assert_eq!(cluster.wait_for_exit(0), Some(1));
     assert!(cluster.said(0).contains("--voters is 4, but must be an odd number"), "{}", cluster.said(0));
 }
 
@@ -74,7 +74,7 @@ fn members_get_the_setting_during_an_upgrade() {
         cluster.stop(member);
         cluster.members[member].program = None;
         cluster.start_with(member, "new", &["--voters", "3"]);
-        cluster.wait_until_well();
+        cluster.wait_until_healthy();
         (0..3).for_each(|at| wait_until("a write", || cluster.set(at, "/a", "1")));
         wait_until("a warning until all have it", || {
             cluster_health(&cluster, &[0]).1.contains("members differ in --voters") == (member < 2)

@@ -291,7 +291,7 @@ fn only_a_file_is_replaced() {
 }
 
 #[test]
-fn the_check_sees_the_new_text_and_a_failed_reload_is_repeated_after_a_restart() {
+fn the_check_sees_the_new_text_and_a_failed_reload_is_retried_after_a_restart() {
     let (store, _server, site) = start(PORT);
     site.text(PORT);
     store.set("/app/port", 81).unwrap();

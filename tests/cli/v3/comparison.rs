@@ -201,11 +201,11 @@ impl Clients {
             return response.unwrap_or_else(|error| json!({"code": error.code, "message": error.message}));
         }
         self.http.send("POST", &format!("/v3/{method}"), &[], Some(request.to_string().as_bytes())).unwrap();
-        let reply = self.http.reply("POST").unwrap();
+        let raw = self.http.read_response("POST").unwrap();
         let mut response: Value =
-            serde_json::from_slice(&reply.body).unwrap_or_else(|_| panic!("{method}: {}", reply.text()));
-        if reply.head.status != 200 {
-            response["status"] = json!(reply.head.status);
+            serde_json::from_slice(&raw.body).unwrap_or_else(|_| panic!("{method}: {}", raw.text()));
+        if raw.head.status != 200 {
+            response["status"] = json!(raw.head.status);
         }
         if method == "lease/keepalive" { response.get_mut("result").unwrap().take() } else { response }
     }

@@ -24,7 +24,7 @@ const CONTROLLER: &str = r#"for round in $(seq 100); do
 done"#;
 
 /// Writes the 300 keys of the page. One deletion of `/gone/` or of
-/// the lease of `/events/` exceeds the default limit of a transaction.
+/// the lease of `/events/` exceeds the default transaction limit.
 fn fill(client: &Client) {
     for lease in ["1", "2"] {
         client.call("lease/grant", json!({"ID": lease, "TTL": "3600"})).unwrap();

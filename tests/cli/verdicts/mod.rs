@@ -1,7 +1,7 @@
 //! Commands report whether replicas have applied an edit of their settings, and `--verify` reverts a refused edit.
 
 mod faults;
-mod taking_back;
+mod reverting;
 mod warnings;
 
 use std::net::SocketAddr;
@@ -86,12 +86,12 @@ impl Fleet {
 
     /// Runs a command, and returns its exit code, stdout and stderr.
     pub(crate) fn run(&self, words: &[&str]) -> (i32, String, String) {
-        run(self.program(), &patient(words), "")
+        run(self.program(), &with_long_timeouts(words), "")
     }
 
     fn import(&self, key: &str, json: &str, flags: &[&str]) -> (i32, String, String) {
         let words = [&["import", "--yes", "--format", "json", key, "-"], flags].concat();
-        run(self.program(), &patient(&words), json)
+        run(self.program(), &with_long_timeouts(&words), json)
     }
 
     pub(crate) fn value(&self, key: &str) -> String {
@@ -100,6 +100,6 @@ impl Fleet {
 }
 
 /// Adds long timeouts to a command, so that no replica counts as silent on a busy machine.
-fn patient<'a>(words: &[&'a str]) -> Vec<&'a str> {
+fn with_long_timeouts<'a>(words: &[&'a str]) -> Vec<&'a str> {
     [&LONG_TIMEOUTS, words].concat()
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-use super::{App, Fleet, patient};
+use super::{App, Fleet, with_long_timeouts};
 use crate::own::run;
 use crate::servers::{clear_variables, installed};
 use crate::skipped;
@@ -21,7 +21,8 @@ fn the_transcripts_of_the_manual_are_correct() {
     for title in ["Read the verdict", "Revert a refused edit"] {
         for (command, printed) in transcript("docs/operations/editing-settings.md", title) {
             let words: Vec<_> = command.split(' ').skip(1).collect();
-            let Some((shown, _)) = on_terminal(&fleet.program(), &patient(&words), ("", "")) else {
+            let Some((shown, _)) = on_terminal(&fleet.program(), &with_long_timeouts(&words), ("", ""))
+            else {
                 return skipped("script");
             };
             assert_eq!(without_index(&shown), without_index(&printed), "{command}");
@@ -57,13 +58,13 @@ fn the_undo_command_can_be_pasted_into_a_shell() {
         let key = format!("{directory}/pool");
         fleet.store.set(&key, 20).unwrap();
         let _replica = fleet.replica::<App>(|mirror| mirror.settings(directory));
-        let words = patient(&["--endpoints", &fleet.url, "set", &key, "2O"]);
+        let words = with_long_timeouts(&["--endpoints", &fleet.url, "set", &key, "2O"]);
         let (_, _, err) = run(crate::servers::spinney(), &words, "");
         assert!(!err.contains('\u{1b}'), "{err:?}");
 
         let (_, arguments) = err.split_once("\nto undo the edit: spinney ").expect(&err);
         assert!(arguments.starts_with(&format!("--endpoints {} revert ", fleet.url)), "{err}");
-        let script = format!("\"$0\" {} {arguments}", patient(&[]).join(" "));
+        let script = format!("\"$0\" {} {arguments}", with_long_timeouts(&[]).join(" "));
         let mut shell = Command::new(&bash);
         clear_variables(&mut shell);
         let (code, _, err) = run(shell, &["-c", &script, env!("CARGO_BIN_EXE_spinney")], "");

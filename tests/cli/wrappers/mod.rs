@@ -4,7 +4,7 @@
 //! lost have a TTL of ten minutes.
 
 mod connecting;
-mod ending;
+mod exiting;
 mod lock;
 mod once;
 mod outages;

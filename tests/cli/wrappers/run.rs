@@ -183,7 +183,7 @@ fn an_edit_leaves_a_setting_with_a_ttl_a_setting_and_a_registration_a_registrati
 }
 
 #[test]
-fn signals_are_forwarded_while_a_question_about_a_new_key_is_unanswered() {
+fn signals_are_forwarded_while_a_request_about_a_new_key_is_pending() {
     let site = Site::new();
     site.store.set("/app/a", 1).unwrap();
     site.script("job", "trap 'echo signal >> log' USR1; echo start $APP__TOKEN >> log; idle");

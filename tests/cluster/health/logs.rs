@@ -15,13 +15,13 @@ use crate::support::wait_until;
 
 /// Size of a write, and number of writes in progress at a time. A few rounds of them fill a segment.
 const VALUE_BYTES: usize = 4 << 10;
-const UNDER_WAY: u64 = 8;
+const IN_FLIGHT: u64 = 8;
 
-/// Writes `UNDER_WAY` values through one member, and waits for all of them.
+/// Writes `IN_FLIGHT` values through one member, and waits for all of them.
 pub(super) fn write_batch(cluster: &Cluster, member: usize, round: u64) -> Result<(), Error> {
     let value = format!("{round} {}", "x".repeat(VALUE_BYTES));
     let put = |n: u64| cluster.store(member).put(format!("/n/{n}")).value(&value).submit();
-    let pending: Vec<Pending<_>> = (0..UNDER_WAY).map(put).collect();
+    let pending: Vec<Pending<_>> = (0..IN_FLIGHT).map(put).collect();
     pending.into_iter().try_for_each(|pending| pending.wait().map(drop))
 }
 
@@ -34,7 +34,7 @@ fn check_logs(cluster: &Cluster) {
 }
 
 /// Number of rounds that write twice as much as a log may have.
-const ROUNDS: u64 = 8 * LOG_BYTES / (UNDER_WAY * VALUE_BYTES as u64);
+const ROUNDS: u64 = 8 * LOG_BYTES / (IN_FLIGHT * VALUE_BYTES as u64);
 
 #[test]
 #[ignore = "long"]
@@ -68,7 +68,7 @@ fn a_log_whose_snapshot_never_ends_stops_at_four_times_its_size() {
     let read = cluster.store(leader).get_latest("/n").map(|node| node.children().count());
     // A new leader confirms no reads before the members have space for its first entry.
     if leader_at(&cluster, leader) == before {
-        assert_eq!(read.unwrap(), UNDER_WAY as usize, "reads go on");
+        assert_eq!(read.unwrap(), IN_FLIGHT as usize, "reads go on");
     }
 
     (0..3).for_each(|n| cluster.disk(n).set_snapshot_syncs(Syncs::Normal));
@@ -91,7 +91,7 @@ fn logs_stay_limited_while_a_follower_never_finishes_its_snapshot() {
         check_logs(&cluster);
     }
     unblock(&cluster, slow);
-    assert_eq!(cluster.store(slow).get_latest("/n").unwrap().children().count(), UNDER_WAY as usize);
+    assert_eq!(cluster.store(slow).get_latest("/n").unwrap().children().count(), IN_FLIGHT as usize);
 }
 
 /// The log stays longer for the stopped member. Snapshots do not make it shorter, so they are not more frequent.

@@ -11,7 +11,7 @@ use spinney::testing::internals::Syncs;
 use super::helpers::{for_three_elections, problems_at, start_healthy, wait_for_problem, with_small_logs};
 use super::logs::write_batch;
 use crate::support::cluster::wait_for_leader;
-use crate::support::http_client::{Client, Reply};
+use crate::support::http_client::{Client, Response};
 use crate::support::wait_until;
 
 /// The HTTP/2 preface, and an empty SETTINGS frame.
@@ -55,7 +55,7 @@ impl Served {
     }
 
     /// Retries a request whose connection is reset.
-    fn call(&self, member: usize, method: &str, target: &str) -> Reply {
+    fn call(&self, member: usize, method: &str, target: &str) -> Response {
         let mut response = None;
         wait_until("a response", || {
             response = self.connect(member).call(method, target, None).ok();

@@ -26,7 +26,7 @@ fn stopping_leaves_no_thread_and_waits_for_no_timeout(rounds: u32) {
     }
     // So long that a thread that waits for one of these timeouts would still run at the end.
     let hour = Duration::from_secs(3600);
-    let patient = NetConfig {
+    let long_timeouts = NetConfig {
         handshake_timeout: hour,
         write_timeout: hour,
         ping_interval: hour,
@@ -38,7 +38,7 @@ fn stopping_leaves_no_thread_and_waits_for_no_timeout(rounds: u32) {
         ..options()
     };
     for round in 0..rounds {
-        let (one, two) = pair_with(None, &patient);
+        let (one, two) = pair_with(None, &long_timeouts);
         // Everything that stopping has to end: bulk messages, unreachable peers, silent connections, an owner
         // that takes no events, and full queues.
         one.peers(&[(2, two.address()), (3, nowhere()), (4, nowhere())]);
@@ -69,8 +69,8 @@ fn the_exit_of_a_process_is_reported_at_once() {
     }
     // So long that neither a ping nor a timeout can detect the exit within this test.
     let hour = Duration::from_secs(3600);
-    let patient = NetConfig { ping_interval: hour, silence_timeout: 2 * hour, ..options() };
-    let one = Member::start_as(identity(1, 1), None, patient);
+    let long_timeouts = NetConfig { ping_interval: hour, silence_timeout: 2 * hour, ..options() };
+    let one = Member::start_as(identity(1, 1), None, long_timeouts);
     let mut command = crate::support::this_program::command();
     let name = "net::ending::the_exit_of_a_process_is_reported_at_once";
     let mut child = command

@@ -12,9 +12,9 @@ use crate::support::wait_until;
 fn a_cut_connection_is_reported_at_once_and_replaced() {
     // So long that neither a ping nor a timeout can detect the cut within this test.
     let hour = Duration::from_secs(3600);
-    let patient = NetConfig { ping_interval: hour, silence_timeout: 2 * hour, ..options() };
-    let one = Member::start_as(identity(1, 1), None, patient.clone());
-    let two = Member::start_as(identity(2, 1), None, patient);
+    let long_timeouts = NetConfig { ping_interval: hour, silence_timeout: 2 * hour, ..options() };
+    let one = Member::start_as(identity(1, 1), None, long_timeouts.clone());
+    let two = Member::start_as(identity(2, 1), None, long_timeouts);
     let proxy = Proxy::start(two.address());
     one.peers(&[(2, proxy.address())]);
     let mut sessions = vec![(one.connected(2), two.connected(1))];

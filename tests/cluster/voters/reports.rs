@@ -43,7 +43,7 @@ fn a_count_of_absence_outlasts_a_peer_that_closes_before_the_next_tick() {
 }
 
 /// Lets the leader run a request. Returns whether it has to report.
-fn ask(raft: &mut Raft, voters: &mut Voters, request: Request) -> bool {
+fn run_request(raft: &mut Raft, voters: &mut Voters, request: Request) -> bool {
     voters.note_membership(raft);
     step(raft, Input::LeaderRequest { token: 0, request });
     voters.note_membership(raft)
@@ -56,10 +56,10 @@ fn removal(member: MemberId) -> Request {
 #[test]
 fn a_requested_removal_is_reported_and_passed_on_but_not_one_for_absence() {
     let (mut raft, mut voters) = (leader(3), Voters::new(CONFIG, Intent::Vote));
-    assert!(ask(&mut raft, &mut voters, removal(PEER)));
+    assert!(run_request(&mut raft, &mut voters, removal(PEER)));
     let removed = [(PEER, raft.membership_index())].into();
     let forget = voters.tick(&raft, CONFIG.forget_ticks).unwrap();
-    assert!(!ask(&mut raft, &mut voters, forget) && raft.is_removed(ABSENT));
+    assert!(!run_request(&mut raft, &mut voters, forget) && raft.is_removed(ABSENT));
 
     let mut successor = Voters::new(CONFIG, Intent::Vote);
     successor.receive(LEADER, voters.report());
@@ -81,6 +81,6 @@ fn a_removal_that_was_not_committed_is_dropped() {
 fn only_the_newest_removals_are_remembered() {
     let last = REMOVALS_MAX as u64 + 2;
     let (mut raft, mut voters) = (leader(last), Voters::new(CONFIG, Intent::Vote));
-    assert!((2..=last).rev().all(|id| ask(&mut raft, &mut voters, removal(MemberId::new(id)))));
+    assert!((2..=last).rev().all(|id| run_request(&mut raft, &mut voters, removal(MemberId::new(id)))));
     assert!(voters.report().removed.keys().copied().eq((2..last).map(MemberId::new)));
 }

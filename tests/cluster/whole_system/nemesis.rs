@@ -111,7 +111,7 @@ impl Nemesis<'_> {
         self.run.record(|records| records.suspensions.push(Suspension { member, span }));
     }
 
-    /// The other members have log time meanwhile. After an outage of a majority, a wall clock would count.
+    /// The other members have log time meanwhile. After a loss of quorum, a wall clock would count.
     fn restart(&mut self, member: usize) {
         let Run { cluster, restarts, .. } = self.run;
         self.run.settle();

@@ -30,7 +30,7 @@ const LOCK: &str = "/v3-lock";
 const FENCED: &str = "/v3-fenced";
 
 /// Time after which a client gives up its connection.
-const PATIENCE: Duration = Duration::from_secs(3);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Events of one revision: the new value of each key, or `None` for a deletion.
 type Events = Vec<(String, Option<String>)>;
@@ -69,13 +69,13 @@ impl World<'_> {
         // Without the lock, the server could be replaced, and one of another test could get its port.
         let mut client = Client::new(servers[&member].1.addresses()[0])?;
         drop(servers);
-        client.stream().set_read_timeout(Some(PATIENCE))?;
+        client.stream().set_read_timeout(Some(READ_TIMEOUT))?;
         client.send("POST", &format!("/v3/{route}"), &[], Some(request.to_string().as_bytes()))?;
         Ok(client)
     }
 
     fn call(&self, member: usize, route: &str, request: &Value) -> io::Result<Value> {
-        let response = self.send(member, route, request)?.reply("POST")?;
+        let response = self.send(member, route, request)?.read_response("POST")?;
         match response.head.status {
             200 => Ok(serde_json::from_slice(&response.body)?),
             _ => Err(io::Error::other(response.text())),
@@ -138,7 +138,7 @@ fn contend(world: &World<'_>, member: usize, random: &mut Random) -> io::Result<
     while !is_short && !world.run.is_over.load(Ordering::SeqCst) {
         let request = world.send(members.next().unwrap(), "lease/revoke", &json!({ "ID": lease }));
         if request
-            .and_then(|mut client| client.reply("POST"))
+            .and_then(|mut client| client.read_response("POST"))
             .is_ok_and(|response| [200, 404].contains(&response.head.status))
         {
             break;

@@ -11,12 +11,12 @@ use tower_service::Service as _;
 
 use super::Site;
 use crate::harness::start;
-use crate::support::http_client::{Client, Reply};
+use crate::support::http_client::{Client, Response};
 
-fn get(site: &Site, target: &str, headers: &[(&str, &str)]) -> Reply {
+fn get(site: &Site, target: &str, headers: &[(&str, &str)]) -> Response {
     let mut client = Client::new(site.address).unwrap();
     client.send("GET", target, &[headers, &[("Connection", "close")]].concat(), None).unwrap();
-    client.reply("GET").unwrap()
+    client.read_response("GET").unwrap()
 }
 
 #[test]
@@ -39,7 +39,7 @@ fn each_file_of_the_page_is_served_with_its_type_and_the_policy() {
             _ => continue,
         };
         let name = path.strip_prefix(&page).unwrap().display();
-        let Reply { head, body } = get(&site, &format!("/ui/{name}"), &[]);
+        let Response { head, body } = get(&site, &format!("/ui/{name}"), &[]);
         assert!(body == fs::read(&path).unwrap(), "{name} is missing in files.rs");
         assert!(head.header("Content-Type").unwrap().starts_with(kind), "{name}");
         assert_eq!(head.header("X-Content-Type-Options"), Some("nosniff"));
@@ -97,11 +97,11 @@ fn only_a_browser_is_led_from_the_root_to_the_page() {
 fn the_page_proves_its_origin_behind_a_proxy_that_replaces_the_host() {
     let site = Site::with(&[]);
     let origin = ("Origin", "http://front.example");
-    let mark = ("X-Spinney-Same-Origin", "1");
+    let same_origin = ("X-Spinney-Same-Origin", "1");
     let status = |headers: &[(&str, &str)]| get(&site, "/spinney/v1/nodes", headers).head.status;
     assert_eq!(status(&[origin]), 403);
-    assert_eq!(status(&[origin, mark]), 200);
-    assert_eq!(status(&[origin, mark, ("Sec-Fetch-Site", "cross-site")]), 403);
+    assert_eq!(status(&[origin, same_origin]), 200);
+    assert_eq!(status(&[origin, same_origin, ("Sec-Fetch-Site", "cross-site")]), 403);
 
     // The header proves something only as long as browsers do not let other pages send it.
     let head = get(&site, "/version", &[origin]).head;

@@ -144,7 +144,7 @@ fn a_refusal_makes_a_browser_neither_ask_for_a_password_nor_keep_one() {
         client
             .send("GET", &format!("/spinney/v1/{route}"), &[("Authorization", authorization)], None)
             .unwrap();
-        let head = client.reply("GET").unwrap().head;
+        let head = client.read_response("GET").unwrap().head;
         assert_eq!(
             (head.status, head.header("WWW-Authenticate"), head.header("Set-Cookie")),
             (401, None, None),

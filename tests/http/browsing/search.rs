@@ -34,7 +34,7 @@ fn a_search_says_when_there_are_more_matches() {
 
 #[test]
 #[ignore = "long"]
-fn a_search_says_when_it_has_reached_the_limit_of_work() {
+fn a_search_says_when_it_has_reached_the_work_limit() {
     let site = Site::of(Store::in_memory());
     for number in 0..300 {
         site.store.set(format!("/{number}"), vec![b'a'; 1 << 20]).unwrap();

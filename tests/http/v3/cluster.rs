@@ -218,8 +218,8 @@ fn contend(client: &Client) -> Stream {
         call.close();
         let has_joined =
             || !retry(|| client.call("kv/range", key(format!("job/{lease:x}"))))["kvs"].is_null();
-        wait_until("the key is in the queue", || call.has_answered() || has_joined());
-        if call.has_answered() { Err(call.next().unwrap_err()) } else { Ok(call) }
+        wait_until("the key is in the queue", || call.has_responded() || has_joined());
+        if call.has_responded() { Err(call.next().unwrap_err()) } else { Ok(call) }
     })
 }
 
@@ -230,7 +230,7 @@ fn a_member_without_a_leader_ends_only_the_calls_that_require_one() {
     let [grpc, json] = Client::both(addresses[0]);
     retry(|| grpc.call("kv/put", key("job/holder")));
     let watch = json!({"create_request": key("a")});
-    let patient = [&grpc, &json].map(|client| open(client, "watch", watch.clone()));
+    let ordinary_watches = [&grpc, &json].map(|client| open(client, "watch", watch.clone()));
     let requiring = [grpc.with("hasleader", "true"), json.with("grpc-metadata-hasleader", "true")];
     let (mut streams, mut locks) = (Vec::new(), Vec::new());
     for client in &requiring {
@@ -263,7 +263,7 @@ fn a_member_without_a_leader_ends_only_the_calls_that_require_one() {
 
     cluster.heal();
     retry(|| requiring[0].call("kv/put", key("a")));
-    for mut stream in patient {
+    for mut stream in ordinary_watches {
         assert_eq!(stream.next().unwrap().unwrap()["events"][0]["kv"]["key"], b64("a"));
     }
 }

@@ -40,7 +40,7 @@ fn an_observer_sees_each_value_of_the_leader_and_then_its_successor() {
         assert_eq!(client.call("election/campaign", candidate(1, "again")).unwrap()["leader"], leader);
         assert_eq!([observed(&mut observer), observed(&mut observer)], ["proclaimed", "again"]);
         assert_eq!(text(&client.call("election/leader", name).unwrap()["kv"]["value"]), "again");
-        assert!(!second.has_answered());
+        assert!(!second.has_responded());
 
         client.call("election/resign", json!({"leader": leader})).unwrap();
         assert_eq!(text(&second.next().unwrap().unwrap()["leader"]["key"]), "chair/2");

@@ -235,7 +235,7 @@ fn an_authority_may_list_endpoints_or_name_a_socket() {
 }
 
 #[test]
-fn each_ping_is_answered() {
+fn each_ping_is_acknowledged() {
     let (_running, address) = harness::serve(&Store::in_memory());
     let mut connection = Connection::open(address);
     for number in 0..20 {
@@ -311,9 +311,9 @@ fn a_connection_ends_when_it_is_idle_but_not_while_it_waits() {
     wait_until("a watch", || {
         let connection = waiting.insert(Connection::open(address));
         connection.request(1, "GET", "test", "/v2/keys/a?wait=true");
-        let is_answered =
+        let has_response =
             |frame: Frame| [HEADERS, GO_AWAY].contains(&frame.kind).then_some(frame.kind == HEADERS);
-        std::iter::from_fn(|| connection.receive()).find_map(is_answered) == Some(true)
+        std::iter::from_fn(|| connection.receive()).find_map(has_response) == Some(true)
     });
     let mut connection = waiting.unwrap();
     std::thread::sleep(4 * TIMEOUT);

@@ -37,10 +37,10 @@ fn contenders_get_the_lock_in_the_order_of_their_arrival() {
             "job/1c",
             "it is reentrant"
         );
-        assert!(!second.has_answered());
+        assert!(!second.has_responded());
         client.call("lock/unlock", key("job/1c")).unwrap();
         assert_eq!(granted(&mut second), "job/1b");
-        assert!(!third.has_answered());
+        assert!(!third.has_responded());
         client.call("lease/revoke", json!({"ID": 0x1b})).unwrap();
         assert_eq!(granted(&mut third), "job/1a");
         assert_eq!(client.all_keys(), ["job/1a"]);
@@ -54,7 +54,7 @@ fn a_waiter_that_leaves_removes_its_key_and_gives_the_lock_to_no_other() {
         granted(&mut holder);
         drop((holder, leaving));
         wait_until("the key is removed", || client.all_keys() == ["job/1", "job/3"]);
-        assert!(!last.has_answered());
+        assert!(!last.has_responded());
         client.call("lock/unlock", key("job/1")).unwrap();
         assert_eq!(granted(&mut last), "job/3");
     });

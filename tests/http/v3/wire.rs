@@ -18,7 +18,7 @@ use crate::support::wait_until;
 fn post(address: SocketAddr, target: &str, headers: &[(&str, &str)], body: &str) -> (u16, String) {
     let mut client = http_client::Client::new(address).unwrap();
     client.send("POST", target, headers, Some(body.as_bytes())).unwrap();
-    let response = client.reply("POST").unwrap();
+    let response = client.read_response("POST").unwrap();
     (response.head.status, response.text().to_string())
 }
 
@@ -301,7 +301,7 @@ fn events_larger_than_the_buffers_reach_all_watchers() {
 
 #[test]
 fn a_client_without_permissions_cannot_keep_a_silent_stream() {
-    let (store, _patient, address) = serve();
+    let (store, _default_server, address) = serve();
     manage(address, "users/root", json!({"user": "root", "password": "root"}));
     manage(address, "enable", json!({}));
     let mut limits = Limits::default();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use spinney::{Connector, Error, Event, Index, Store};
 
-use super::{Member, PATIENCE, url, wait_for_problem, wait_for_text};
+use super::{LONG_TIMEOUT, Member, url, wait_for_problem, wait_for_text};
 use crate::support::http_client::Client;
 
 pub(super) const PASSWORD: &str = "open sesame";
@@ -26,7 +26,7 @@ fn administer(member: &Member, path: &str, json: &str) {
     client
         .send("PUT", &format!("/v2/auth/{path}"), &[("Authorization", &root)], Some(json.as_bytes()))
         .unwrap();
-    let response = client.reply("PUT").unwrap();
+    let response = client.read_response("PUT").unwrap();
     assert!(response.head.status < 300, "{}", response.text());
 }
 
@@ -117,7 +117,7 @@ fn wrong_credentials_and_missing_permissions_are_named() {
     }
     let mut client = Client::new(member.server.addresses()[0]).unwrap();
     client.send("GET", "/metrics", &[], None).unwrap();
-    let metrics = client.reply("GET").unwrap().text().to_string();
+    let metrics = client.read_response("GET").unwrap().text().to_string();
     let refused = metrics.lines().find_map(|line| line.strip_prefix("spinney_mirrors_refused_total "));
     assert!(refused.unwrap().parse::<u64>().unwrap() >= 3, "{refused:?}");
 
@@ -149,7 +149,7 @@ fn a_server_does_not_hash_the_passwords_of_mirrors_that_have_left() {
              Authorization: Basic {user}\r\n\r\n"
         );
         let mut stream = std::net::TcpStream::connect(member.server.addresses()[0]).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(LONG_TIMEOUT)).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
         stream.shutdown(std::net::Shutdown::Write).unwrap();
         streams.push(stream);
@@ -195,7 +195,7 @@ fn a_mirror_enforces_limits_of_its_own() {
 fn an_unreachable_member_is_skipped_and_is_an_error_if_it_is_the_only_one() {
     let (member, cut) = (Member::start(), Member::start());
     cut.link.cut();
-    let connect = |urls: &[String]| Store::connector(urls).request_timeout(PATIENCE).connect();
+    let connect = |urls: &[String]| Store::connector(urls).request_timeout(LONG_TIMEOUT).connect();
     (0..4).for_each(|_| drop(connect(&[cut.url(), member.url()]).unwrap()));
     let error = cut.connector().request_timeout(Duration::from_millis(200)).connect().unwrap_err();
     assert!(matches!(error, Error::NotConnected { .. }) && error.is_retryable(), "{error}");
@@ -221,7 +221,8 @@ fn a_mirror_keeps_as_much_of_the_history_as_its_limits_allow() {
         let mirror = member.connector().tree_bytes(20_000).history_bytes(history_bytes).connect().unwrap();
         assert_eq!(mirror.get("/a").unwrap().modified(), indexes[49]);
         let is_kept = |index: &&Index| {
-            let event = mirror.watch("/a").since(**index).start().map(|watch| watch.recv_timeout(PATIENCE));
+            let event =
+                mirror.watch("/a").since(**index).start().map(|watch| watch.recv_timeout(LONG_TIMEOUT));
             matches!(event, Ok(Ok(Event::Change(change))) if change.index() == **index)
         };
         assert!(indexes.iter().filter(is_kept).eq(&indexes[50 - kept..]), "{history_bytes}");

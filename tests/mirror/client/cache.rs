@@ -47,7 +47,7 @@ fn a_mirror_starts_from_its_cache_only_while_no_member_responds() {
 
     let watch = mirror.watch("/app/port").start().unwrap();
     member.link.heal();
-    assert_eq!(watch.recv_timeout(super::PATIENCE).unwrap().change(), Some(&*change));
+    assert_eq!(watch.recv_timeout(super::LONG_TIMEOUT).unwrap().change(), Some(&*change));
     drop(mirror);
     member.store.set("/app/port", 82).unwrap();
     assert_eq!(text(&with_cache(&member, &path).connect().unwrap(), "/app/port").unwrap(), "82");

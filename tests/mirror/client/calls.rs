@@ -7,7 +7,7 @@ use std::time::Duration;
 use spinney::http::Server;
 use spinney::{Action, Error, Store};
 
-use super::{Member, PATIENCE, text, wait_for_text};
+use super::{LONG_TIMEOUT, Member, text, wait_for_text};
 use crate::support::{directory, wait_until};
 #[cfg(target_os = "linux")]
 use crate::support::{in_own_process, store_threads};
@@ -24,7 +24,7 @@ fn a_mirror_starts_with_content_and_history_and_follows_changes() {
 
     let watch = mirror.watch("/app/port").start().unwrap();
     let change = member.store.set("/app/port", 82).unwrap();
-    assert_eq!(watch.recv_timeout(PATIENCE).unwrap().change(), Some(&*change));
+    assert_eq!(watch.recv_timeout(LONG_TIMEOUT).unwrap().change(), Some(&*change));
     assert_eq!(mirror.get("/app/port").unwrap(), change.node);
 
     let status = mirror.status();
@@ -104,7 +104,7 @@ fn a_key_outside_the_prefixes_is_never_reported_as_missing() {
 }
 
 #[test]
-fn a_mirror_of_nothing_writes_and_asks_the_member() {
+fn a_mirror_of_nothing_writes_and_queries_the_member() {
     let member = Member::start();
     let mirror = member.connector().mirror_nothing().connect().unwrap();
     mirror.txn().set("/reports/a/b", 1).set("/reports/_c", 2).commit().unwrap();
@@ -130,7 +130,7 @@ fn only_the_member_lets_a_key_expire() {
 
     let watch = mirror.watch("/a").start().unwrap();
     mirror.put("/a").ttl(Duration::from_millis(1)).refresh().send().unwrap();
-    assert_eq!(watch.recv_timeout(PATIENCE).unwrap().change().unwrap().action, Action::Expire);
+    assert_eq!(watch.recv_timeout(LONG_TIMEOUT).unwrap().change().unwrap().action, Action::Expire);
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn no_write_above_the_prefixes_gets_around_a_guard() {
     let in_top = || mirror.txn().set("/top/app/a", 1);
     let deletion = in_top().remove("/top", |delete| delete.recursive()).commit();
     assert!(matches!(deletion, Err(Error::NotMirrored { key }) if key == "/top"));
-    let expiry = in_top().put("/top", |put| put.dir().if_exists().ttl(PATIENCE)).commit();
+    let expiry = in_top().put("/top", |put| put.dir().if_exists().ttl(LONG_TIMEOUT)).commit();
     assert!(matches!(expiry, Err(Error::Refused { key, .. }) if key == "/top"));
 }
 
@@ -217,8 +217,10 @@ fn a_mirror_connects_to_a_unix_socket() {
     let (store, directory) = (Store::in_memory(), directory());
     let path = directory.path().join("socket");
     let _server = Server::new(store.clone()).listen_unix(&path).unwrap().start().unwrap();
-    let mirror =
-        Store::connector([format!("unix:{}", path.display())]).request_timeout(PATIENCE).connect().unwrap();
+    let mirror = Store::connector([format!("unix:{}", path.display())])
+        .request_timeout(LONG_TIMEOUT)
+        .connect()
+        .unwrap();
     store.set("/a", 1).unwrap();
     wait_for_text(&mirror, "/a", "1");
 }

@@ -24,10 +24,10 @@ fn a_new_mirror_reaches_back_as_far_as_its_member() {
 
     let edits = mirror.edits("/app").wait().unwrap();
     assert_eq!(edits, member.store.edits("/app").wait().unwrap());
-    let signatures: Vec<_> =
+    let attributions: Vec<_> =
         edits[3..].iter().map(|edit| (edit.author.clone(), edit.note.as_deref())).collect();
     let author = Some(Author::Mirror("web-7".to_owned()));
-    assert_eq!(signatures, [(author.clone(), Some("rename")), (author, Some("back"))]);
+    assert_eq!(attributions, [(author.clone(), Some("rename")), (author, Some("back"))]);
 
     // Without its member, a mirror responds from its own history.
     drop(member);

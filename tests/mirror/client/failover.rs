@@ -7,7 +7,7 @@ use spinney::Store;
 use spinney::testing::Cluster;
 use spinney::testing::internals::Proxy;
 
-use super::{Member, PATIENCE, is_unknown, url, wait_for_problem};
+use super::{LONG_TIMEOUT, Member, is_unknown, url, wait_for_problem};
 use crate::support::wait_until;
 
 #[test]
@@ -19,7 +19,7 @@ fn a_mirror_leaves_a_follower_or_a_leader_whose_disk_has_stalled() {
         let mut mirrors = (0..200).map(|_| cluster.mirror().unwrap());
         let mirror = mirrors.find(|mirror| mirror.member() == Some(stalled)).unwrap();
 
-        cluster.slow_disk(stalled, 4 * PATIENCE);
+        cluster.slow_disk(stalled, 4 * LONG_TIMEOUT);
         let writes_again = (0..5).any(|_| mirror.store().set("/a", 1).is_ok());
         cluster.slow_disk(stalled, Duration::ZERO);
         assert!(writes_again, "the mirror is at {:?}, and {stalled} has stalled", mirror.member());
@@ -59,7 +59,7 @@ fn a_slow_transfer_is_no_reason_to_leave() {
     let member = Member::start();
     let narrow = Proxy::throttled(member.server.addresses()[0], 200_000);
     let connector = Store::connector([url(narrow.address())]).mirror_nothing();
-    let mirror = connector.request_timeout(PATIENCE).connect().unwrap();
+    let mirror = connector.request_timeout(LONG_TIMEOUT).connect().unwrap();
     // The request takes two seconds, and so does the response, which contains the value.
     mirror.set("/a", vec![0; 400_000]).unwrap();
 }

@@ -12,7 +12,7 @@ use spinney::internals::mirror::{self, FRAME_BYTES_MAX, ToMirror};
 use spinney::testing::Cluster;
 use spinney::{Error, Event, Store};
 
-use super::{Member, PATIENCE, is_unknown, text, url, wait_for_problem, wait_for_text};
+use super::{LONG_TIMEOUT, Member, is_unknown, text, url, wait_for_problem, wait_for_text};
 use crate::support::{backup_of, directory, retry_while_locked, small_builder, wait_until};
 
 fn members_of(cluster: &Cluster) -> Vec<Member> {
@@ -70,7 +70,7 @@ fn a_frozen_member_resumes(timeout: Duration, is_fence_gone: bool) {
 
 #[test]
 fn an_unknown_write_cannot_undo_a_later_one() {
-    a_frozen_member_resumes(PATIENCE, false);
+    a_frozen_member_resumes(LONG_TIMEOUT, false);
 }
 
 #[test]
@@ -94,10 +94,10 @@ fn a_mirror_leaves_a_member_that_reads_nothing_of_large_writes() {
 
 #[test]
 fn a_rolling_restart_fails_no_write() {
-    let cluster = Cluster::start_with(3, |builder| builder.request_timeout(PATIENCE)).unwrap();
+    let cluster = Cluster::start_with(3, |builder| builder.request_timeout(LONG_TIMEOUT)).unwrap();
     let mut members = members_of(&cluster);
     let mirror =
-        Store::connector(members.iter().map(Member::url)).request_timeout(PATIENCE).connect().unwrap();
+        Store::connector(members.iter().map(Member::url)).request_timeout(LONG_TIMEOUT).connect().unwrap();
     let is_over = AtomicBool::new(false);
     let results = thread::scope(|scope| {
         let writer = scope.spawn(|| {
@@ -137,7 +137,7 @@ fn a_mirror_leaves_a_member_that_is_partitioned_from_the_others() {
     let cluster = Cluster::start(3).unwrap();
     let members = members_of(&cluster);
     let mirror =
-        Store::connector(members.iter().map(Member::url)).request_timeout(PATIENCE).connect().unwrap();
+        Store::connector(members.iter().map(Member::url)).request_timeout(LONG_TIMEOUT).connect().unwrap();
     let first = member_of(&mirror).unwrap();
     cluster.isolate(&[first]);
     wait_until("the others write", || cluster.store((first + 1) % 3).set("/a", 1).is_ok());
@@ -149,7 +149,7 @@ fn a_mirror_leaves_a_member_that_is_partitioned_from_the_others() {
             .connect()
     };
     for _ in 0..4 {
-        assert!(text(&connect(&[first, (first + 1) % 3], PATIENCE).unwrap(), "/a").is_some());
+        assert!(text(&connect(&[first, (first + 1) % 3], LONG_TIMEOUT).unwrap(), "/a").is_some());
     }
     let old = connect(&[first], Duration::from_secs(5)).unwrap();
     assert!(text(&old, "/a").is_none() && old.status().problems[0].contains("may be old"));
@@ -180,7 +180,9 @@ fn a_mirror_follows_a_restored_cluster_and_its_leases_end() {
     let watch = mirror.watch("/a").start().unwrap();
     Store::restore(&backup[..], directory.path()).unwrap();
     member.replace("n1", retry_while_locked(|| Store::open(directory.path())).unwrap());
-    let Ok(Event::Resync(resync)) = watch.recv_timeout(PATIENCE) else { panic!("the watch needs a resync") };
+    let Ok(Event::Resync(resync)) = watch.recv_timeout(LONG_TIMEOUT) else {
+        panic!("the watch needs a resync")
+    };
     assert_eq!(resync.node.as_ref().unwrap().text(), Some("saved"));
     assert_eq!(mirror.status().cluster, member.store.status().cluster);
     assert!(!lock.is_held());
@@ -257,7 +259,7 @@ fn an_old_copy_that_is_not_ahead_is_not_followed() {
 #[test]
 fn an_old_copy_that_is_ahead_is_never_mixed_with_the_lost_changes() {
     after_going_back(3, |mirror, watch| {
-        assert!(matches!(watch.recv_timeout(PATIENCE), Ok(Event::Resync(_))));
+        assert!(matches!(watch.recv_timeout(LONG_TIMEOUT), Ok(Event::Resync(_))));
         assert_eq!((text(mirror, "/old"), text(mirror, "/new").unwrap()), (None, "2".to_owned()));
     });
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use spinney::{Error, Store};
 
-use super::{Member, PATIENCE, text, wait_for_problem, wait_for_text};
+use super::{LONG_TIMEOUT, Member, text, wait_for_problem, wait_for_text};
 use crate::support::jobs::LONG_TTL;
 use crate::support::{backup_of, directory, retry_while_locked, wait_until};
 
@@ -23,7 +23,8 @@ fn a_stray_server_is_skipped_whether_it_is_behind_or_ahead() {
         let own = member_with("own", 10);
         let stray = member_with("stray", writes);
         stray.link.cut();
-        let mirror = Store::connector([own.url(), stray.url()]).request_timeout(PATIENCE).connect().unwrap();
+        let mirror =
+            Store::connector([own.url(), stray.url()]).request_timeout(LONG_TIMEOUT).connect().unwrap();
 
         stray.link.heal();
         own.link.cut();
@@ -117,11 +118,11 @@ fn the_cache_remembers_whose_data_it_has() {
         let connector = Store::connector(members.iter().map(|member| member.url()));
         connector.cache(directory.path().join("cache")).request_timeout(timeout).connect().unwrap()
     };
-    drop(start(&[&own], PATIENCE));
+    drop(start(&[&own], LONG_TIMEOUT));
 
     // The order of the addresses is random.
     for _ in 0..5 {
-        let mirror = start(&[&own, &stray], PATIENCE);
+        let mirror = start(&[&own, &stray], LONG_TIMEOUT);
         assert!(text(&mirror, "/a").unwrap() == "own" && mirror.status().warnings.is_empty());
     }
 
@@ -131,11 +132,11 @@ fn the_cache_remembers_whose_data_it_has() {
     wait_for_problem(&from_cache, "the data of another store");
     drop(from_cache);
 
-    let restarted = start(&[&stray], PATIENCE);
+    let restarted = start(&[&stray], LONG_TIMEOUT);
     assert_eq!(text(&restarted, "/a").unwrap(), "own");
     wait_for_problem(&restarted, "delete the mirror's cache file");
     drop(restarted);
 
     std::fs::remove_file(directory.path().join("cache")).unwrap();
-    assert_eq!(text(&start(&[&stray], PATIENCE), "/a").unwrap(), "stray");
+    assert_eq!(text(&start(&[&stray], LONG_TIMEOUT), "/a").unwrap(), "stray");
 }

@@ -23,7 +23,7 @@ use crate::support::addresses::{listener, url};
 use crate::support::wait_until;
 
 /// Longer than a busy machine needs.
-const PATIENCE: Duration = Duration::from_secs(30);
+const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Store with a server, which mirrors reach only through `link`.
 struct Member {
@@ -54,7 +54,7 @@ impl Member {
     }
 
     fn connector(&self) -> Connector {
-        Store::connector([self.url()]).request_timeout(PATIENCE)
+        Store::connector([self.url()]).request_timeout(LONG_TIMEOUT)
     }
 
     fn mirror(&self, prefix: &str) -> Store {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use spinney::testing::internals::Proxy;
 use spinney::{Event, Index, Key, Node, Store, Transaction, View};
 
-use super::{Member, PATIENCE, url};
+use super::{LONG_TIMEOUT, Member, url};
 use crate::support::{Random, quick_and_long, run_seeds_in_parallel, seeds};
 
 const NAMES: [&str; 3] = ["a", "b", "_c"];
@@ -64,7 +64,7 @@ fn run(seed: u64, steps: u32) {
     // This test counts connections. A mirror with a single URL would open a second one whenever the first is slow.
     let spare = Proxy::start(member.server.addresses()[0]);
     spare.cut();
-    let connector = Store::connector([member.url(), url(spare.address())]).request_timeout(PATIENCE);
+    let connector = Store::connector([member.url(), url(spare.address())]).request_timeout(LONG_TIMEOUT);
     let connector = prefixes.iter().fold(connector.history(10), |all, prefix| all.mirror(prefix));
     let mirror = connector.connect().unwrap();
     let watch = mirror.watch(&prefixes[0]).recursive().hidden().buffer(4).start().unwrap();
@@ -139,10 +139,10 @@ quick_and_long!(each_view_equals_that_of_the_member, 6, 120);
 fn a_transaction_of_several_frames_is_applied_at_once() {
     let member = Member::start();
     let link = Proxy::throttled(member.server.addresses()[0], 2_000_000);
-    let mirror = Store::connector([url(link.address())]).request_timeout(PATIENCE).connect().unwrap();
+    let mirror = Store::connector([url(link.address())]).request_timeout(LONG_TIMEOUT).connect().unwrap();
     let watch = mirror.watch("/a").recursive().start().unwrap();
     let set = |all, name| Transaction::set(all, format!("/a/{name}"), vec![0; 100_000]);
     (0..5).fold(member.store.txn(), set).commit().unwrap();
-    watch.recv_timeout(PATIENCE).unwrap();
+    watch.recv_timeout(LONG_TIMEOUT).unwrap();
     assert_eq!(mirror.list("/a").unwrap().len(), 5);
 }

@@ -16,7 +16,7 @@ use spinney::Store;
 use spinney::http::{Limits, Running, Server};
 
 use crate::support::addresses::listener;
-use crate::support::http_client::{Client, Reply};
+use crate::support::http_client::{Client, Response};
 use crate::support::{key, wait_until};
 
 /// Store with a server.
@@ -36,7 +36,7 @@ impl Member {
         Self { store, address: server.addresses()[0], server }
     }
 
-    fn get(&self, path: &str) -> Reply {
+    fn get(&self, path: &str) -> Response {
         Client::new(self.address).unwrap().call("GET", path, None).unwrap()
     }
 

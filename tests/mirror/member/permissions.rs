@@ -19,7 +19,7 @@ fn administer(member: &Member, method: &str, path: &str, json: &str) {
     let mut client = Client::new(member.address).unwrap();
     let headers = [("Authorization", &*basic(ROOT))];
     client.send(method, &format!("/v2/auth/{path}"), &headers, Some(json.as_bytes())).unwrap();
-    let response = client.reply(method).unwrap();
+    let response = client.read_response(method).unwrap();
     assert!(response.head.status < 300, "{}", response.text());
 }
 

@@ -20,7 +20,7 @@ fn a_request_without_a_known_protocol_is_told_which_to_use() {
     let mut client = Client::new(member.address).unwrap();
     for headers in [&[][..], &[("Upgrade", "spinney-mirror/3, h2c")]] {
         client.send("GET", PATH, headers, None).unwrap();
-        let response = client.reply("GET").unwrap();
+        let response = client.read_response("GET").unwrap();
         assert_eq!((response.head.status, response.head.header("Upgrade")), (426, Some(UPGRADE)));
     }
     assert_eq!(client.call("POST", PATH, None).unwrap().head.status, 405);
@@ -45,7 +45,7 @@ fn a_mirror_is_counted_and_keeps_its_place_among_the_connections() {
     waiting.send("GET", "/version", &[], None).unwrap();
     assert!(waiting.is_quiet(Duration::from_millis(100)).unwrap());
     drop((first, second));
-    assert_eq!(waiting.reply("GET").unwrap().head.status, 200);
+    assert_eq!(waiting.read_response("GET").unwrap().head.status, 200);
     member.wait_for_mirrors(0);
 }
 

@@ -207,12 +207,12 @@ impl Cluster {
 
     /// Runs one round of the bootstrap check of `member`: these peers respond, or are unreachable.
     pub(crate) fn bootstrap_round(&mut self, member: MemberId, peers: &[MemberId], events: &mut Vec<Event>) {
-        let reply = |&peer: &MemberId| {
-            let reply = self.is_up(peer).then(|| self.raft(peer).bootstrap_response());
-            (peer, reply.unwrap_or(BootstrapResponse::Unreachable))
+        let response_of = |&peer: &MemberId| {
+            let response = self.is_up(peer).then(|| self.raft(peer).bootstrap_response());
+            (peer, response.unwrap_or(BootstrapResponse::Unreachable))
         };
-        let replies = peers.iter().map(reply).collect();
-        self.step(member, Input::BootstrapResponses(replies), events);
+        let responses = peers.iter().map(response_of).collect();
+        self.step(member, Input::BootstrapResponses(responses), events);
     }
 
     pub(crate) fn raft(&self, member: MemberId) -> &Raft {

@@ -164,7 +164,7 @@ impl Search {
                 panic!("after {path:#?}\n{}", cluster.status());
             }
             events.iter().for_each(|event| self.note_event(event));
-            if let Some(Step::BootstrapReply(member, _)) = path.last() {
+            if let Some(Step::BootstrapResponse(member, _)) = path.last() {
                 self.found.bootstraps += u64::from(!next.raft(*member).is_bootstrapping());
             }
             let fingerprints = self::fingerprints(&next, Some((cluster, fingerprints)));

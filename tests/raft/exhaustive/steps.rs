@@ -80,7 +80,7 @@ pub(crate) enum Step {
     Crash(MemberId, usize),
     LoseDisk(MemberId),
     /// The first member runs its bootstrap check, and the second member responds.
-    BootstrapReply(MemberId, MemberId),
+    BootstrapResponse(MemberId, MemberId),
     Start(MemberId),
     Snapshot(MemberId),
 }
@@ -125,7 +125,7 @@ pub(crate) fn possible_steps(cluster: &Cluster, budget: Budget, kinds: &[ChangeK
             steps.push((Step::LoseDisk(member), Budget { disks: budget.disks - 1, ..budget }));
         }
         let peers = cluster.bootstrap_peers(member).into_iter();
-        steps.extend(peers.map(|peer| (Step::BootstrapReply(member, peer), budget)));
+        steps.extend(peers.map(|peer| (Step::BootstrapResponse(member, peer), budget)));
         if raft.role() != Role::Leader {
             continue;
         }
@@ -204,7 +204,7 @@ pub(crate) fn apply_step(cluster: &mut Cluster, step: &Step, events: &mut Vec<Ev
             outlast_leases(cluster, member, events);
         }
         &Step::LoseDisk(member) => cluster.lose_disk(member),
-        &Step::BootstrapReply(member, peer) => {
+        &Step::BootstrapResponse(member, peer) => {
             cluster.bootstrap_round(member, &[peer], events);
             outlast_leases(cluster, member, events);
         }

@@ -199,7 +199,7 @@ impl Stream {
     }
 
     /// Whether the response has begun. The response to a lock request begins when the lock is acquired.
-    pub(crate) fn has_answered(&self) -> bool {
+    pub(crate) fn has_responded(&self) -> bool {
         self.response.is_finished()
     }
 

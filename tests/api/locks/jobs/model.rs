@@ -38,7 +38,7 @@ struct JobWorld {
     calmness: u64,
     now: u64,
     cluster: u128,
-    no_majority_until: u64,
+    no_quorum_until: u64,
     record: Option<Timestamp>,
     /// The lock's queue: the token and the deadline of each contender.
     queue: Vec<(u64, u64)>,
@@ -76,7 +76,7 @@ impl JobWorld {
             calmness: if seed.is_multiple_of(3) { 20 } else { 1 },
             now: 1_000 * PERIOD,
             cluster: 1,
-            no_majority_until: 0,
+            no_quorum_until: 0,
             record: None,
             queue: Vec::new(),
             last_token: 0,
@@ -130,15 +130,15 @@ impl JobWorld {
     fn disturb_store(&mut self) {
         match self.random.below(5_000 * self.calmness) {
             0 => {
-                self.no_majority_until = self.now + self.random.below(3 * PERIOD);
-                self.excuse(self.no_majority_until);
+                self.no_quorum_until = self.now + self.random.below(3 * PERIOD);
+                self.excuse(self.no_quorum_until);
             }
             // Somebody deletes or corrupts the record, or writes a time in the far future.
             1..4 => self.record = None,
             4 => self.record = Some(Timestamp::new(2 * self.now)),
             // Somebody breaks the lock.
             5..25 => self.queue.clear(),
-            // Somebody restores a backup, which also takes back the results of the later periods.
+            // Somebody restores a backup, which also reverts the results of the later periods.
             25 => {
                 let backed_up = Timestamp::new((self.now / PERIOD - 2) * PERIOD);
                 self.cluster += 1;
@@ -182,7 +182,7 @@ impl JobWorld {
         if self.now < replica.paused_until {
             return;
         }
-        let is_connected = self.now >= replica.partitioned_until.max(self.no_majority_until);
+        let is_connected = self.now >= replica.partitioned_until.max(self.no_quorum_until);
         if is_connected && let Some(place) = self.position_of(replica.token) {
             self.queue[place].1 = self.now + TTL;
         }

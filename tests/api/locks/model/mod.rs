@@ -93,7 +93,7 @@ struct World {
     /// Whether a clock fault stops the monotonic clock. Otherwise it sets the wall clock back.
     suspends: bool,
     /// Measure of how seldom callers put and release. Leases that are left alone depend on their renewals.
-    patience: u64,
+    idleness: u64,
     clocks: Time,
     cluster: ClusterId,
     transaction_bytes: usize,
@@ -138,7 +138,7 @@ impl World {
         Self {
             is_stormy: random.one_in(2),
             suspends: random.one_in(2),
-            patience: 1 + random.below(4),
+            idleness: 1 + random.below(4),
             is_disturbed: random.one_in(2),
             random,
             clocks: Time { monotonic: Duration::ZERO, wall: store.time() },
@@ -177,12 +177,12 @@ impl World {
             (65..71, _) if self.is_stormy => self.storm(),
             (65..71, _) => {}
             (_, None) => self.open(),
-            (71..86, Some(lease)) if self.random.one_in(self.patience.pow(3)) => self.put(lease),
+            (71..86, Some(lease)) if self.random.one_in(self.idleness.pow(3)) => self.put(lease),
             (86..89, _) => self.cancel(),
             (89..94, Some(lease)) => self.check_problem(lease),
             (94..97, Some(lease)) if self.is_disturbed => self.interfere(lease),
             (97, Some(lease)) => self.refuse(lease),
-            (98.., Some(lease)) if self.random.one_in(self.patience) => self.release(lease),
+            (98.., Some(lease)) if self.random.one_in(self.idleness) => self.release(lease),
             _ => {}
         }
     }

@@ -20,7 +20,7 @@ impl World {
         self.respond();
     }
 
-    fn look_at(&mut self, id: LeaseId) {
+    fn check_lease(&mut self, id: LeaseId) {
         self.store.catch_up_fully();
         self.step(Input::Check(id));
     }
@@ -32,13 +32,13 @@ fn a_put_is_retried_if_a_missing_key_has_come_and_gone() {
     world.start_put(id, Target::Key(key.clone()), "first".to_owned());
     world.pass_calmly(TTLS[0]);
     world.store.interfere(&key, Interference::Delete, TTLS[0]);
-    world.look_at(id);
+    world.check_lease(id);
 
     world.start_put(id, Target::Key(key.clone()), "second".to_owned());
     world.store.interfere(&key, Interference::Replace, TTLS[0]);
     world.apply();
     world.store.interfere(&key, Interference::Delete, TTLS[0]);
-    world.look_at(id);
+    world.check_lease(id);
 
     world.pass_calmly(TIME_STEP);
     assert_eq!(world.store.get(&key).unwrap().value(), b"second");
@@ -53,7 +53,7 @@ fn a_put_does_not_adopt_the_node_of_an_overdue_one_with_the_same_value() {
     }
     for _ in 0..2 {
         world.apply();
-        world.look_at(id);
+        world.check_lease(id);
     }
     assert_eq!(
         world.ledger.status(id, world.clocks).loss,

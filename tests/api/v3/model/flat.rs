@@ -37,10 +37,10 @@ pub(super) enum FlatResponse {
 }
 
 impl FlatResponse {
-    pub(super) fn of(action: &Action, reply: &CommandOutput) -> Self {
+    pub(super) fn of(action: &Action, output: &CommandOutput) -> Self {
         match action {
-            Action::Txn(_) => Self::Txn(reply.succeeded, reply.results.iter().map(Self::of_op).collect()),
-            _ => Self::Lease(reply.ttl_s),
+            Action::Txn(_) => Self::Txn(output.succeeded, output.results.iter().map(Self::of_op).collect()),
+            _ => Self::Lease(output.ttl_s),
         }
     }
 

@@ -172,20 +172,20 @@ impl World {
             file.or(directory).map(|node| Error::Obstructed { key: node.key().clone() })
         };
         let expected = self.flat.apply(self.now.get(), &action, &obstacle);
-        let reply = self.tree.apply_v3(self.now, action.clone().into(), &mut effects);
+        let output = self.tree.apply_v3(self.now, action.clone().into(), &mut effects);
         self.tree.update_derived(usize::MAX);
-        assert_eq!(reply.clone().map(|reply| FlatResponse::of(&action, &reply)), expected, "{action:?}");
-        match &reply {
-            Ok(reply) => assert_eq!(reply.revision, self.flat.revision),
+        assert_eq!(output.clone().map(|output| FlatResponse::of(&action, &output)), expected, "{action:?}");
+        match &output {
+            Ok(output) => assert_eq!(output.revision, self.flat.revision),
             Err(_) => {
                 assert!(effects.is_empty() && *self.tree.root() == before && self.tree.index() == index)
             }
         }
         if let Action::Txn(txn) = &action {
             let previewed = v3::preview(before.clone(), index, self.now, txn.clone(), drop);
-            assert_eq!(previewed, reply.clone().map(|reply| (self.tree.root().clone(), reply)));
+            assert_eq!(previewed, output.clone().map(|output| (self.tree.root().clone(), output)));
             if txn.writes().next().is_none() && !reads_at_a_revision(txn) {
-                assert_eq!(v3::evaluate(&before, txn), reply);
+                assert_eq!(v3::evaluate(&before, txn), output);
             }
             self.check_reach(txn, &before);
         }

@@ -13,7 +13,7 @@ use super::service::Schema::{
 };
 use super::writer::TYPO_REASON;
 use super::{
-    assert_deploy_stops, assert_failed, assert_started, assert_typo_is_taken_back, deploy, move_database,
+    assert_deploy_stops, assert_failed, assert_started, assert_typo_is_reverted, deploy, move_database,
     service,
 };
 use crate::processes::cluster::url;
@@ -141,7 +141,7 @@ on_members_and_mirrors!(a_field_is_removed);
 
 /// The writer forces a retype through by storing the new form first, although the old replicas refuse it.
 fn old_replicas_restart_in_the_middle_of_a_deploy(deployment: &mut Deployment) {
-    assert_typo_is_taken_back(deployment);
+    assert_typo_is_reverted(deployment);
     let kept = move_database(deployment);
     let writer = deployment.writer();
     writer.edit_with_warning(&["set", "/app/timeout", "45s"], &["refused by 3 of 3", "/app/timeout"]);

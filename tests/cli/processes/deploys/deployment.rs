@@ -8,7 +8,7 @@ use spinney::settings::Applied;
 use tempfile::TempDir;
 
 use super::replica::{Release, Replica};
-use super::service::{Options, ReplicaState, Reply, Role, Schema};
+use super::service::{Options, ReplicaState, Response, Role, Schema};
 use super::writer::Writer;
 use crate::processes::cluster::{Cluster, call, json, url};
 use crate::support::addresses::{free_addresses, initial_members};
@@ -138,17 +138,17 @@ impl Deployment {
     }
 
     /// Starts a replica that is not running, and returns its first state or its error.
-    pub(super) fn start(&mut self, number: usize, release: Release, schema: Schema) -> Reply {
+    pub(super) fn start(&mut self, number: usize, release: Release, schema: Schema) -> Response {
         let replica = self.spawn(number, release, schema);
-        let reply = replica.ask();
-        println!("replica {number} starts as {schema:?} of {release:?}: {reply:?}");
-        if reply.is_ok() {
+        let response = replica.request_state();
+        println!("replica {number} starts as {schema:?} of {release:?}: {response:?}");
+        if response.is_ok() {
             self.running.insert(number, replica);
         } else {
             replica.stop();
         }
         self.wait_for_reports();
-        reply
+        response
     }
 
     pub(super) fn stop(&mut self, number: usize) {
@@ -172,11 +172,11 @@ impl Deployment {
     }
 
     /// Starts a replica, stops it again, and returns the state that it had. This needs no server.
-    pub(super) fn run_once(&self, number: usize, release: Release, schema: Schema) -> Reply {
+    pub(super) fn run_once(&self, number: usize, release: Release, schema: Schema) -> Response {
         let replica = self.spawn(number, release, schema);
-        let reply = replica.ask();
+        let response = replica.request_state();
         replica.stop();
-        reply
+        response
     }
 
     /// Returns a writer that uses a running member without a guard.
@@ -224,8 +224,12 @@ impl Deployment {
     #[track_caller]
     pub(super) fn wait_for_all(&self, what: &str, holds: impl Fn(&ReplicaState) -> bool) {
         for (number, replica) in &self.running {
-            let has_come = becomes_true(|| holds(&replica.ask().unwrap()));
-            assert!(has_come, "waited in vain until {what}: replica {number} has {:?}", replica.ask());
+            let has_come = becomes_true(|| holds(&replica.request_state().unwrap()));
+            assert!(
+                has_come,
+                "waited in vain until {what}: replica {number} has {:?}",
+                replica.request_state()
+            );
         }
     }
 
@@ -234,9 +238,9 @@ impl Deployment {
         let address = self.writer().address;
         let mut listing = Value::Null;
         wait_until("a linearizable read", || {
-            let Ok(reply) = call(address, "GET", "/v2/keys/app?quorum=true", None) else { return false };
-            listing = json(&reply);
-            matches!(reply.head.status, 200 | 404)
+            let Ok(response) = call(address, "GET", "/v2/keys/app?quorum=true", None) else { return false };
+            listing = json(&response);
+            matches!(response.head.status, 200 | 404)
         });
         let keys = listing["node"]["nodes"].as_array().into_iter().flatten();
         keys.map(|key| key["modifiedIndex"].as_u64().unwrap()).max().unwrap_or(0)

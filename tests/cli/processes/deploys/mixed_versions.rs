@@ -9,7 +9,7 @@ use super::replica::earlier_service;
 use super::service::Schema::{DurationTimeout, OptionalRetries, OptionalTls, Original};
 use super::writer::{TYPO_REASON, assert_contains};
 use super::{
-    assert_deploy_stops, assert_failed, assert_started, assert_typo_is_taken_back, correct_typo, deploy,
+    assert_deploy_stops, assert_failed, assert_started, assert_typo_is_reverted, correct_typo, deploy,
     make_typo, move_database,
 };
 
@@ -71,7 +71,7 @@ fn mirrors_are_upgraded_before_their_server() {
         assert_eq!(writer.get("/app/workers"), "2O");
         correct_typo(deployment);
     } else {
-        assert_typo_is_taken_back(deployment);
+        assert_typo_is_reverted(deployment);
     }
 
     roll_back_to_earlier_release(deployment);
@@ -84,7 +84,7 @@ fn mirrors_are_upgraded_after_their_server() {
         return;
     }
     let deployment = &mut Deployment::of_mirrors(Earlier, &[Current]);
-    assert_typo_is_taken_back(deployment);
+    assert_typo_is_reverted(deployment);
     assert_deploy_stops(deployment, UNCACHED_MIRROR, DurationTimeout, "/app/timeout", Original);
     deploy(deployment, OptionalRetries);
     roll_back_to_earlier_release(deployment);
@@ -110,7 +110,7 @@ fn mirrors_are_upgraded_at_servers_of_both_versions() {
         assert_eq!(writer.get("/app/workers"), "2O");
         correct_typo(deployment);
     } else {
-        assert_typo_is_taken_back(deployment);
+        assert_typo_is_reverted(deployment);
     }
 
     roll_back_to_earlier_release(deployment);
@@ -125,7 +125,7 @@ fn members_are_upgraded_and_rolled_back() {
     let deployment = &mut Deployment::of_members(Earlier);
     assert_deploy_stops(deployment, 0, DurationTimeout, "/app/timeout", Original);
     // The writer's member is upgraded now, while the one with the guard still runs the earlier version.
-    assert_typo_is_taken_back(deployment);
+    assert_typo_is_reverted(deployment);
     deploy(deployment, OptionalRetries);
     roll_back_to_earlier_release(deployment);
 }

@@ -16,7 +16,7 @@ mod writer;
 
 use deployment::{Deployment, REPLICAS};
 use replica::Release::Current;
-use service::{Reply, Schema};
+use service::{Response, Schema};
 use writer::{TYPO_REASON, assert_contains};
 
 /// Replaces all replicas with `schema`, one after the other.
@@ -94,7 +94,7 @@ fn correct_typo(deployment: &Deployment) {
 }
 
 /// Checks that `--verify` reverts a typo. All replicas must be running.
-fn assert_typo_is_taken_back(deployment: &Deployment) {
+fn assert_typo_is_reverted(deployment: &Deployment) {
     let writer = deployment.writer();
     let expected = [TYPO_REASON, "taken back, because 3 of 3 replicas refused it"];
     writer.edit_with_error(&["set", "--verify", "/app/workers", "2O"], &expected);
@@ -103,17 +103,17 @@ fn assert_typo_is_taken_back(deployment: &Deployment) {
 }
 
 #[track_caller]
-fn assert_started(reply: Reply, database: &str, refused_key: Option<&str>) {
-    let state = reply.unwrap();
+fn assert_started(response: Response, database: &str, refused_key: Option<&str>) {
+    let state = response.unwrap();
     assert_eq!(state.values["database"], database);
     assert_eq!(state.refused_key.as_deref(), refused_key);
 }
 
 /// Checks that a start has failed with an error that names the key and the remedy.
 #[track_caller]
-fn assert_failed(reply: Reply, bad_key: &str) {
+fn assert_failed(response: Response, bad_key: &str) {
     assert_contains(
-        &reply.unwrap_err(),
+        &response.unwrap_err(),
         &[&format!("cannot read {bad_key}: "), &format!("correct {bad_key}")],
     );
 }

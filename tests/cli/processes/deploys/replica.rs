@@ -7,13 +7,13 @@ use std::sync::LazyLock;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
-use super::service::{self, OPTIONS_VARIABLE, Options, REPLY_PREFIX, Reply};
+use super::service::{self, OPTIONS_VARIABLE, Options, RESPONSE_PREFIX, Response};
 use crate::support::launcher::{Launch as _, Process, ignored_test};
 use crate::support::run::Run as _;
 use crate::support::wait_until;
 
-/// Maximum wait for a reply. It only keeps a replica that hangs from blocking the test forever.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
+/// Maximum wait for a response. It only keeps a replica that hangs from blocking the test forever.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The version of Spinney that a replica or a server is built with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,11 +44,11 @@ pub(super) fn earlier_service() -> Option<PathBuf> {
 pub(super) struct Replica {
     pub(super) release: Release,
     child: Process,
-    replies: Receiver<Reply>,
+    responses: Receiver<Response>,
 }
 
 impl Replica {
-    /// Starts the process. Its settings start with the first call of [`Replica::ask`].
+    /// Starts the process. Its settings start with the first call of [`Replica::request_state`].
     pub(super) fn spawn(release: Release, options: &Options) -> Self {
         let mut command = match release {
             Release::Earlier => Command::new(earlier_service().unwrap()),
@@ -57,22 +57,22 @@ impl Replica {
         command.env(OPTIONS_VARIABLE, serde_json::to_string(options).unwrap());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).launch();
 
-        // A pipe cannot be read with a timeout, so a thread passes the replies on.
+        // A pipe cannot be read with a timeout, so a thread passes the responses on.
         let output = BufReader::new(child.stdout.take().unwrap());
-        let (sender, replies) = mpsc::channel();
+        let (sender, responses) = mpsc::channel();
         std::thread::spawn(move || {
             for line in output.lines().map_while(Result::ok) {
-                if let Some((_, reply)) = line.split_once(REPLY_PREFIX) {
-                    let _ = sender.send(serde_json::from_str(reply).unwrap());
+                if let Some((_, response)) = line.split_once(RESPONSE_PREFIX) {
+                    let _ = sender.send(serde_json::from_str(response).unwrap());
                 }
             }
         });
-        Self { release, child, replies }
+        Self { release, child, responses }
     }
 
-    pub(super) fn ask(&self) -> Reply {
+    pub(super) fn request_state(&self) -> Response {
         writeln!(self.child.stdin.as_ref().unwrap()).expect("the replica has crashed");
-        self.replies.recv_timeout(REPLY_TIMEOUT).expect("the replica does not answer")
+        self.responses.recv_timeout(RESPONSE_TIMEOUT).expect("the replica does not answer")
     }
 
     /// Shuts the process down cleanly, and waits until it has exited.

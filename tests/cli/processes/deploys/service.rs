@@ -3,8 +3,8 @@
 //! `.ci/run` also compiles this file as a program of Spinney 0.3 and 0.4. It must therefore use only the
 //! API of 0.3, and nothing from the other test files.
 //!
-//! The program opens its store, and then answers each line of its input with a [`Reply`]. The first line starts the
-//! settings, so a test can fill a new cluster before that. The program shuts down cleanly when its input ends.
+//! The service opens its store, and responds to each line of its input with a [`Response`]. The first line starts the
+//! settings, so a test can fill a new cluster before that. The service shuts down cleanly when its input ends.
 
 use std::error::Error;
 use std::net::{SocketAddr, TcpListener};
@@ -20,8 +20,8 @@ use spinney::settings::{Applied, SettingsBuilder};
 /// Environment variable that contains the [`Options`] as JSON.
 pub(crate) const OPTIONS_VARIABLE: &str = "SPINNEY_TEST_SERVICE";
 
-/// Text before each reply, which tells it apart from the output of the test harness.
-pub(crate) const REPLY_PREFIX: &str = "reply: ";
+/// Text before each response, which tells it apart from the output of the test harness.
+pub(crate) const RESPONSE_PREFIX: &str = "reply: ";
 
 /// A version of the service. Each reads the settings as the struct of the same name.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -131,7 +131,7 @@ pub(crate) enum Role {
 }
 
 /// The state of a replica, or the error with which its settings have failed to start.
-pub(crate) type Reply = Result<ReplicaState, String>;
+pub(crate) type Response = Result<ReplicaState, String>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ReplicaState {
@@ -201,11 +201,11 @@ where
     }
     let settings = match builder.start().wait() {
         Ok(settings) => settings,
-        Err(error) => return print_reply(&Err(error.to_string())),
+        Err(error) => return print_response(&Err(error.to_string())),
     };
 
     for _ in requests {
-        print_reply(&Ok(ReplicaState {
+        print_response(&Ok(ReplicaState {
             values: serde_json::to_value(&*settings.load())?,
             refused_key: settings.problem().map(|problem| problem.key.to_string()),
             reports: settings.members().unwrap_or_default(),
@@ -214,7 +214,7 @@ where
     Ok(())
 }
 
-fn print_reply(reply: &Reply) -> Result<(), Box<dyn Error>> {
-    println!("{REPLY_PREFIX}{}", serde_json::to_string(reply)?);
+fn print_response(response: &Response) -> Result<(), Box<dyn Error>> {
+    println!("{RESPONSE_PREFIX}{}", serde_json::to_string(response)?);
     Ok(())
 }

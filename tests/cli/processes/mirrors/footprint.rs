@@ -36,7 +36,7 @@ impl Footprint {
         let data = cluster.data(member).canonicalize().unwrap();
         let descriptors = targets.filter(|target| !target.starts_with(&data)).count();
         let status = fs::read_to_string(format!("{process}/status")).unwrap();
-        let metrics = cluster.ask(member, "GET", "/metrics", None).unwrap().text();
+        let metrics = cluster.request(member, "GET", "/metrics", None).unwrap().text();
         Self {
             threads: number(&status, "Threads:"),
             descriptors,

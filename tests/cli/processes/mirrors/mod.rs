@@ -14,13 +14,13 @@ use super::cluster::{Cluster, json, url};
 use crate::support::{becomes_true, directory, wait_until};
 use footprint::Footprint;
 use journal::{Event, Journal};
-use replica::{App, Options, Replica, connector, patiently};
+use replica::{App, Options, Replica, connector, with_retries};
 
 /// Number of replicas that stay.
 const FEW: usize = 3;
 
 /// Interval between the iterations of all replicas together. So the load does not rise with their number.
-const TURN_INTERVAL_MS: u64 = 15;
+const ITERATION_INTERVAL_MS: u64 = 15;
 
 /// Minimum number of jobs while all replicas run.
 const JOBS_MIN: usize = 3;
@@ -44,7 +44,7 @@ impl Service {
     fn new(cluster: &Cluster) -> Self {
         let (urls, directory) = (cluster.addresses().into_iter().map(url).collect::<Vec<_>>(), directory());
         let operator = connector(&urls).connect().unwrap();
-        let settings = patiently(|| operator.settings("/app").start().wait());
+        let settings = with_retries(|| operator.settings("/app").start().wait());
         let journal = Journal::open(&directory.path().join("journal"));
         Self {
             urls,
@@ -65,10 +65,10 @@ impl Service {
     /// Edits the settings for a service of `replicas`, and waits until the running ones have applied them.
     fn edit(&mut self, replicas: usize, jobs_hang: bool) {
         self.edits += 1;
-        let (edit, pause_ms) = (self.edits, replicas as u64 * TURN_INTERVAL_MS);
+        let (edit, pause_ms) = (self.edits, replicas as u64 * ITERATION_INTERVAL_MS);
         let index =
-            patiently(|| self.settings.update(move |app| *app = App { edit, pause_ms, jobs_hang }).wait());
-        patiently(|| self.settings.applied(index).wait());
+            with_retries(|| self.settings.update(move |app| *app = App { edit, pause_ms, jobs_hang }).wait());
+        with_retries(|| self.settings.applied(index).wait());
     }
 
     /// Starts replicas until there are `count`, and waits until all have the newest settings.
@@ -95,7 +95,7 @@ impl Service {
     /// Waits until the members have summed up the reports of all mirrors, and of no others.
     fn wait_for_summaries(&mut self) {
         self.wait_until("the members count their mirrors", |service| {
-            let rows = patiently(|| service.settings.members());
+            let rows = with_retries(|| service.settings.members());
             rows.iter().map(|row| row.mirrors).sum::<u64>() == service.replicas.len() as u64 + 1
         });
     }
@@ -110,7 +110,7 @@ impl Service {
     fn shrink(&mut self, count: usize) {
         self.replicas[count..].iter_mut().for_each(Replica::end);
         self.wait_until("replicas end", |service| {
-            service.replicas[count..].iter_mut().all(Replica::has_ended)
+            service.replicas[count..].iter_mut().all(Replica::has_exited)
         });
         self.replicas.truncate(count);
     }
@@ -135,7 +135,7 @@ impl Service {
         let has_failed = |service: &mut Self| service.replicas.iter_mut().any(Replica::has_failed);
         let has_come = becomes_true(|| {
             // Most conditions cost a request or a system call for each replica.
-            std::thread::sleep(std::time::Duration::from_millis(TURN_INTERVAL_MS));
+            std::thread::sleep(std::time::Duration::from_millis(ITERATION_INTERVAL_MS));
             holds(self) || has_failed(self)
         });
         let said = std::fs::read_to_string(self.path("log")).unwrap();
@@ -147,8 +147,8 @@ impl Service {
 fn written(cluster: &Cluster, member: usize) -> Vec<String> {
     let mut nodes = None;
     wait_until("a linearizable read", || {
-        let reply = cluster.ask(member, "GET", "/v2/keys/written?quorum=true", None);
-        nodes = reply.ok().and_then(|reply| json(&reply)["node"]["nodes"].as_array().cloned());
+        let response = cluster.request(member, "GET", "/v2/keys/written?quorum=true", None);
+        nodes = response.ok().and_then(|response| json(&response)["node"]["nodes"].as_array().cloned());
         nodes.is_some()
     });
     nodes.unwrap().iter().map(|node| node["value"].as_str().unwrap().to_owned()).collect()
@@ -158,8 +158,9 @@ fn written(cluster: &Cluster, member: usize) -> Vec<String> {
 fn reset(cluster: &Cluster) {
     for directory in ["app", "jobs", "services", "written"] {
         wait_until("a directory is deleted", || {
-            let reply = cluster.ask(0, "DELETE", &format!("/v2/keys/{directory}?recursive=true"), None);
-            reply.is_ok_and(|reply| matches!(reply.head.status, 200 | 404))
+            let response =
+                cluster.request(0, "DELETE", &format!("/v2/keys/{directory}?recursive=true"), None);
+            response.is_ok_and(|response| matches!(response.head.status, 200 | 404))
         });
     }
     wait_until("the counter is set", || cluster.set(0, "/jobs/count", "0"));
@@ -180,7 +181,7 @@ fn mirrors_come_and_go_and_leave_nothing_behind() {
     const MANY: usize = 100;
     const ROUNDS: u32 = 10;
     let cluster = Cluster::of_three(&[]);
-    (0..3).for_each(|member| cluster.wait_until_whole(member));
+    (0..3).for_each(|member| cluster.wait_until_no_problems(member));
     reset(&cluster);
     let before = footprints(&cluster);
 
@@ -207,7 +208,7 @@ fn mirrors_come_and_go_and_leave_nothing_behind() {
         });
     }
     wait_until("the registrations and the lock are gone", || {
-        let keys = cluster.ask(0, "GET", "/v2/keys/?recursive=true&quorum=true", None);
+        let keys = cluster.request(0, "GET", "/v2/keys/?recursive=true&quorum=true", None);
         keys.is_ok_and(|keys| keys.head.status == 200 && !keys.text().contains("\"ttl\""))
     });
     reset(&cluster);

@@ -64,7 +64,7 @@ impl Replica {
     }
 
     /// Whether the process has exited.
-    pub(super) fn has_ended(&mut self) -> bool {
+    pub(super) fn has_exited(&mut self) -> bool {
         self.child.try_wait().unwrap().is_some()
     }
 
@@ -80,7 +80,7 @@ pub(super) fn connector(urls: &[String]) -> Connector {
 }
 
 /// Retries `call` while the cluster is unavailable, a few times.
-pub(super) fn patiently<T>(call: impl Fn() -> Result<T, Error>) -> T {
+pub(super) fn with_retries<T>(call: impl Fn() -> Result<T, Error>) -> T {
     (0..5).find_map(|_| unless_overloaded(call())).expect("the cluster stays unavailable")
 }
 
@@ -102,16 +102,16 @@ fn child() {
     let (replica, key) = (options.number, format!("/services/{}", options.number));
     let (journal, end) = (Journal::open(&options.journal), end_of_input());
     let store = connector(&options.urls).mirror("/jobs").mirror(&key).connect().unwrap();
-    let settings = patiently(|| store.settings::<App>("/app").guard().start().wait());
-    let _here = patiently(|| store.register(&key, "10.0.1.7:80", TTL).wait());
+    let settings = with_retries(|| store.settings::<App>("/app").guard().start().wait());
+    let _here = with_retries(|| store.register(&key, "10.0.1.7:80", TTL).wait());
 
     let mut followed = None;
-    for turn in 0_u64.. {
+    for iteration in 0_u64.. {
         let app = App::clone(&settings.load());
         if followed.replace(app.edit) != Some(app.edit) {
             journal.note(&Event::Follows { replica, edit: app.edit });
         }
-        write(&store, &journal, format!("{replica}-{turn}"));
+        write(&store, &journal, format!("{replica}-{iteration}"));
         if let Some(lock) =
             unless_overloaded(store.lock("/jobs/nightly").ttl(TTL).try_acquire().wait()).flatten()
         {

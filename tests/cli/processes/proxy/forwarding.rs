@@ -11,7 +11,7 @@ use crate::support::http_client::{Client, HANG_TIMEOUT, Head};
 use crate::support::wait_until;
 
 /// Sends a request without a body, and returns the head of the response. `headers` has whole lines, with `Host`.
-fn ask(server: SocketAddr, method: &str, target: &str, headers: &str) -> Head {
+fn response_head(server: SocketAddr, method: &str, target: &str, headers: &str) -> Head {
     let mut client = Client::new(server).unwrap();
     client.send_raw(format!("{method} {target} HTTP/1.1\r\n{headers}\r\n").as_bytes()).unwrap();
     client.head().unwrap()
@@ -19,8 +19,9 @@ fn ask(server: SocketAddr, method: &str, target: &str, headers: &str) -> Head {
 
 /// Writes `/w/KEY`, and returns the index.
 fn set(member: SocketAddr, key: &str, value: &str) -> u64 {
-    let reply = call(member, "PUT", &format!("/v2/keys/w/{key}"), Some(&format!("value={value}"))).unwrap();
-    json(&reply)["node"]["modifiedIndex"].as_u64().unwrap()
+    let response =
+        call(member, "PUT", &format!("/v2/keys/w/{key}"), Some(&format!("value={value}"))).unwrap();
+    json(&response)["node"]["modifiedIndex"].as_u64().unwrap()
 }
 
 /// Accepts a connection of the proxy, and reads the lines of a request's head.
@@ -53,7 +54,7 @@ fn web_pages_get_the_same_response_as_from_a_member() {
                 [("GET", watch.as_str()), ("GET", "/v2/keys/w/a"), ("OPTIONS", "/v2/keys/w/a")]
             {
                 let [direct, through] = [member, proxy.address].map(|server| {
-                    let head = ask(server, method, target, &format!("Host: db:1\r\n{line}"));
+                    let head = response_head(server, method, target, &format!("Host: db:1\r\n{line}"));
                     (head.status, head.header("Access-Control-Allow-Origin").map(str::to_owned))
                 });
                 if method == "OPTIONS" && origin.is_empty() {
@@ -72,7 +73,8 @@ fn the_host_whitelists_of_the_proxy_and_of_members_apply() {
     let member = address_of(&server);
     let proxy = Proxy::start(&[member], &["--host-whitelist", "both,proxy"]);
     let watch = format!("/v2/keys/w/a?wait=true&waitIndex={}", set(member, "a", "1"));
-    let status = |target, host| ask(proxy.address, "GET", target, &format!("Host: {host}:2379\r\n")).status;
+    let status =
+        |target, host| response_head(proxy.address, "GET", target, &format!("Host: {host}:2379\r\n")).status;
     for target in [watch.as_str(), "/v2/keys/w/a"] {
         assert_eq!(["both", "proxy", "member"].map(|host| status(target, host)), [200, 421, 421], "{target}");
     }
@@ -128,18 +130,18 @@ fn a_slow_request_suspends_no_member_that_responds_to_others() {
         ["--proxy-refresh-interval", "0", "--proxy-dial-timeout", "30000", "--proxy-failure-wait", "600000"];
     let proxy = Proxy::start(&[member.local_addr().unwrap()], &flags);
     let mut clients = [(); 2].map(|()| Client::new(proxy.address).unwrap());
-    let answer = |target: &str| {
+    let respond_to = |target: &str| {
         let (mut stream, lines) = accept(&member);
         assert_eq!(lines[0], format!("GET {target} HTTP/1.1"));
         stream.write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n").unwrap();
     };
     clients[0].send("GET", "/v2/keys/slow", &[], None).unwrap();
-    let _unanswered = accept(&member);
-    answer("/version");
+    let _pending = accept(&member);
+    respond_to("/version");
     assert_eq!(clients[0].head().unwrap().status, 502);
 
     clients[1].send("GET", "/v2/keys/quick", &[], None).unwrap();
-    answer("/v2/keys/quick");
+    respond_to("/v2/keys/quick");
     assert_eq!(clients[1].head().unwrap().status, 200);
 }
 

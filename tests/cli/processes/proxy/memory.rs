@@ -26,7 +26,7 @@ fn large_bodies_wait_for_each_other_and_small_ones_pass() {
     assert_eq!(buffer_bytes(&proxy), reserved, "the first body has the whole share of bodies");
     for client in &mut clients {
         client.send_raw(form.as_bytes()).unwrap();
-        assert!(matches!(client.reply("PUT").unwrap().head.status, 200 | 201));
+        assert!(matches!(client.read_response("PUT").unwrap().head.status, 200 | 201));
     }
     wait_until("the memory is free", || buffer_bytes(&proxy) == 0);
 }
@@ -48,7 +48,7 @@ fn events_that_exceed_the_memory_together_reach_all_clients() {
         call(member, "PUT", &format!("/v2/keys/{key}"), Some(&format!("value={value}"))).unwrap();
     }
     for (_, client) in &mut clients {
-        assert!(json(&client.reply("GET").unwrap())["node"]["value"] == value);
+        assert!(json(&client.read_response("GET").unwrap())["node"]["value"] == value);
     }
     wait_until("the memory is free", || buffer_bytes(&proxy) == 0);
 }

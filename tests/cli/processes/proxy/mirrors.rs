@@ -59,15 +59,15 @@ fn an_upgrade_goes_to_the_next_member_too_while_one_is_slow() {
     let proxy = Proxy::start(&members.each_ref().map(|member| member.local_addr().unwrap()), &FIXED);
     members.iter().for_each(|member| member.set_nonblocking(true).unwrap());
     let response = format!("HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: {UPGRADE}\r\n\r\n");
-    for answering in 0..2 {
+    for responding in 0..2 {
         let mut client = Client::new(proxy.address).unwrap();
         client.send("GET", PATH, &[("Connection", "upgrade"), ("Upgrade", UPGRADE)], None).unwrap();
-        let mut asked = Vec::new();
+        let mut connections = Vec::new();
         wait_until("both members are asked", || {
-            asked.extend(members.iter().filter_map(|member| Some(member.accept().ok()?.0)));
-            asked.len() == 2
+            connections.extend(members.iter().filter_map(|member| Some(member.accept().ok()?.0)));
+            connections.len() == 2
         });
-        let member = &mut asked[answering];
+        let member = &mut connections[responding];
         member.set_nonblocking(false).unwrap();
         assert!(member.read(&mut [0; 1_024]).unwrap() > 0);
         member.write_all(response.as_bytes()).unwrap();
@@ -97,7 +97,7 @@ fn a_read_only_proxy_refuses_mirrors() {
 }
 
 #[test]
-fn an_edit_that_a_mirror_refuses_is_taken_back_through_a_proxy() {
+fn an_edit_that_a_mirror_refuses_is_reverted_through_a_proxy() {
     let fleet = Fleet::new();
     let _replica = fleet.guarded::<App>();
     let proxy = Proxy::start(&[fleet.address], &FIXED);

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 const TTL_SECONDS: i64 = 60;
 
-/// Pause before a failed request is repeated, and the maximum number of attempts.
+/// Backoff before a failed request is retried, and the maximum number of attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 const ATTEMPTS_MAX: usize = 600;
 
@@ -69,7 +69,7 @@ async fn work(client: &Client, lease: i64, is_held: &Cell<bool>) -> i64 {
         assert!(!is_held.replace(true), "the lock has two holders");
         let counter = retry(client, async |client| client.get("counter", None).await).await;
         let count = counter.kvs().first().map_or(0, |counter| counter.version());
-        // The comparison makes it safe to repeat the write.
+        // The comparison makes the write idempotent.
         let raise = Txn::new().when([Compare::version("counter", CompareOp::Equal, count)]);
         let raise = raise.and_then([TxnOp::put("counter", (count + 1).to_string(), None)]);
         retry(client, async |client| client.txn(raise.clone()).await).await;

@@ -284,7 +284,7 @@ impl World {
             _ if !works && waited < attempt.hello.timeout_ms => return self.dials.push(dial),
             _ => {
                 let mut greeting = greeting(self.members[member].index, works);
-                // The first member that is asked for a fence may run out of time.
+                // The first member that gets a fence request may run out of time.
                 greeting.welcome.is_fenced = works
                     && attempt.hello.fence.is_some_and(|fence| fence.until.get() <= self.now + FENCE_TTL_MAX)
                     && (self.connections > 0 || self.random.one_in(2));

@@ -193,7 +193,7 @@ impl World {
         let key = Key::parse(if kind == Kind::Renewal { "/lease" } else { "/a" }).unwrap();
         let value = Value::new(self.calls.len().to_le_bytes());
         let put = Put { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
-        let ask = match kind {
+        let request = match kind {
             Kind::Read => MirrorCall::Latest,
             Kind::Renewal | Kind::Refresh => {
                 MirrorCall::Write(Command::Put(Put { ttl_ms: Some(1), refresh: true, ..put }))
@@ -201,7 +201,7 @@ impl World {
             Kind::Write => MirrorCall::Write(Command::Put(put)),
         };
         let deadline = self.now + TIMEOUT;
-        self.session.submit(time(self.now), ask, time(deadline), self.calls.len()).unwrap();
+        self.session.submit(time(self.now), request, time(deadline), self.calls.len()).unwrap();
         let needs = (kind == Kind::Read).then_some(self.index);
         self.calls.push(Call { deadline, kind, is_sent: false, needs, result: None });
     }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use super::{App, Fleet, patient};
+use super::{App, Fleet, with_long_timeouts};
 use crate::own::run;
 use crate::skipped;
 use crate::support::directory;
 use crate::support::http_client::Client;
 use crate::terminal::on_terminal;
 
-const TAKEN_BACK: &str = "the edit was taken back";
+const REVERTED: &str = "the edit was taken back";
 
 #[test]
 fn each_command_takes_its_refused_edit_back() {
@@ -33,7 +33,7 @@ fn each_command_takes_its_refused_edit_back() {
         &["rm", "--recursive", "/app"],
     ] {
         let (code, out, err) = fleet.run(&[&["--verify"], words].concat());
-        assert!(code == 4 && out.is_empty() && err.contains(TAKEN_BACK), "{words:?}: {out}{err}");
+        assert!(code == 4 && out.is_empty() && err.contains(REVERTED), "{words:?}: {out}{err}");
         assert_eq!(fleet.value("/app/pool"), "20", "{words:?}");
         assert_eq!(fleet.store.get("/app").unwrap().children().count(), 1, "{words:?}");
     }
@@ -59,7 +59,7 @@ fn the_variable_enables_verifying_unless_the_flag_disables_it() {
     let exit_code = |words: &[&str]| {
         let mut program = fleet.program();
         program.env("SPINNEY_VERIFY", "true");
-        run(program, &patient(words), "").0
+        run(program, &with_long_timeouts(words), "").0
     };
     assert_eq!(exit_code(&["set", "/app/pool", "30"]), 0);
     assert_eq!(exit_code(&["set", "/app/pool", "2O"]), 4);
@@ -85,12 +85,12 @@ fn an_edit_that_only_replicas_without_a_guard_refuse_stays() {
 }
 
 #[test]
-fn an_import_is_taken_back_only_if_it_is_one_transaction_in_one_directory() {
+fn an_import_is_reverted_only_if_it_is_one_transaction_in_one_directory() {
     let fleet = Fleet::new();
     let _replica = fleet.guarded::<App>();
     let json = r#"{"greeting": "Hi", "pool": "2O"}"#;
     let (code, out, err) = fleet.import("/app", json, &["--verify"]);
-    assert!(code == 4 && !out.contains("made") && err.contains(TAKEN_BACK), "{out}{err}");
+    assert!(code == 4 && !out.contains("made") && err.contains(REVERTED), "{out}{err}");
     assert!(fleet.store.get("/app/greeting").is_err());
 
     let with_other_key = r#"{"app": {"pool": "2O"}, "other": "1"}"#;
@@ -141,7 +141,7 @@ fn the_text_of_the_editor_is_kept_and_can_be_corrected() {
         program.env("VISUAL", format!("sh {}", editor.display())).env("TMPDIR", directory.path());
         program
     };
-    let words = patient(&["--verify", "edit", "/app/pool"]);
+    let words = with_long_timeouts(&["--verify", "edit", "/app/pool"]);
 
     let (code, _, err) = run(program(), &words, "");
     let (_, kept) = err.trim_end().split_once("The edited text is in ").expect(&err);
@@ -163,7 +163,8 @@ fn the_text_of_the_editor_is_kept_and_can_be_corrected() {
 
     fs::write(&editor, "if grep -q 4O \"$1\"; then n=40; else n=4O; fi; echo pool: $n > \"$1\"").unwrap();
     let (shown, _) =
-        on_terminal(&program(), &patient(&["--verify", "edit", "/app"]), ("[y/N] ", "y\n")).unwrap();
+        on_terminal(&program(), &with_long_timeouts(&["--verify", "edit", "/app"]), ("[y/N] ", "y\n"))
+            .unwrap();
     assert_eq!(fleet.value("/app/pool"), "40", "{shown}");
 }
 
@@ -178,8 +179,8 @@ fn with_user(read: &str, write: &str) -> Fleet {
         ("enable", ""),
     ] {
         let mut client = Client::new(fleet.address).unwrap();
-        let reply = client.call("PUT", &format!("/v2/auth/{path}"), Some(body)).unwrap();
-        assert!(reply.head.status < 300, "{path}: {}", reply.text());
+        let response = client.call("PUT", &format!("/v2/auth/{path}"), Some(body)).unwrap();
+        assert!(response.head.status < 300, "{path}: {}", response.text());
     }
     fleet
 }
@@ -187,7 +188,7 @@ fn with_user(read: &str, write: &str) -> Fleet {
 #[test]
 fn verifying_requires_permissions_for_the_whole_directory() {
     for (read, write, flag, expected_code, message) in [
-        ("/app/*", "/app/*", "--verify", 4, TAKEN_BACK),
+        ("/app/*", "/app/*", "--verify", 4, REVERTED),
         ("/app/*", "/app/pool", "--verify", 4, "the edit was not taken back: 110: "),
         ("/app/pool", "/app/*", "--verify", 0, "could not be verified: this user may not read"),
         ("/app/pool", "/app/*", "--verify=false", 0, ""),
