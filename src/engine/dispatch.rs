@@ -217,7 +217,8 @@ impl Engine {
 
     /// Checks whether the tree and the guards would accept `command` right now, without writing anything.
     pub(crate) fn check(&self, command: &Command) -> Result<(), Error> {
-        let guards = self.guards.affected_by(command, self.state());
+        let mut guards = self.guards.affected_by(command, self.state());
+        guards.retain(|directory| directory.check.is_some());
         let transaction = command.transaction().cloned().unwrap_or_default();
         self.check_all_mirrored(&transaction)?;
         guards::check(self, transaction, &guards).map(drop)

@@ -23,8 +23,8 @@
 //! of etcd's v3 API.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -76,7 +76,8 @@ pub(crate) struct KeyRefusal {
 
 /// A directory whose writes run one at a time, and are validated before they are stored.
 pub(crate) struct GuardedDirectory {
-    pub(crate) dir: Key,
+    /// Shared with the queued writes: see [`GuardedDirectories::draining`].
+    pub(crate) dir: Arc<Key>,
     /// The function that validates writes. If it is `None`, writes are not validated, but still run one at a
     /// time.
     pub(crate) check: Option<Box<GuardCheck>>,
@@ -87,8 +88,17 @@ pub(crate) struct GuardedDirectory {
 pub(super) struct Guards {
     /// True once a guard has been added. Until then, writes skip the lock on `directories`.
     is_used: AtomicBool,
-    directories: RwLock<Vec<Arc<GuardedDirectory>>>,
+    directories: RwLock<GuardedDirectories>,
     worker: Mutex<Option<GuardThread>>,
+}
+
+/// The directories whose writes do not go straight to the engine.
+#[derive(Default)]
+struct GuardedDirectories {
+    active: Vec<Arc<GuardedDirectory>>,
+    /// The directories of removed guards. Each stays alive while a submitted write to it is unfinished. Until
+    /// then, later writes are queued too, without validation, so that they cannot overtake that write.
+    draining: Vec<Weak<Key>>,
 }
 
 /// The thread that validates and stores the queued writes. It runs from the first guard until the store closes.
@@ -140,13 +150,16 @@ impl Guards {
         }
         drop(worker);
 
-        self.directories.write().push(directory);
+        self.directories.write().active.push(directory);
         self.is_used.store(true, Ordering::Release);
         Ok(())
     }
 
     pub(super) fn remove(&self, directory: &Arc<GuardedDirectory>) {
-        self.directories.write().retain(|other| !Arc::ptr_eq(other, directory));
+        let mut directories = self.directories.write();
+        directories.active.retain(|other| !Arc::ptr_eq(other, directory));
+        directories.draining.retain(|dir| dir.strong_count() > 0);
+        directories.draining.push(Arc::downgrade(&directory.dir));
     }
 
     /// Returns the directories that `command` could change and whose writes must be validated or run one at a
@@ -161,11 +174,21 @@ impl Guards {
         let has_renewal = command.operations().any(OperationRef::is_renewal);
         let root = if has_renewal { Some(state.tree().root().clone()) } else { None };
 
-        let is_affected = |directory: &&Arc<GuardedDirectory>| match command.v3_action() {
-            Some(Action::Txn(txn)) => txn.may_change(&directory.dir),
-            _ => command.operations().any(|operation| may_change(operation, &directory.dir, root.as_ref())),
+        let is_affected = |dir: &Key| match command.v3_action() {
+            Some(Action::Txn(txn)) => txn.may_change(dir),
+            _ => command.operations().any(|operation| may_change(operation, dir, root.as_ref())),
         };
-        self.directories.read().iter().filter(is_affected).cloned().collect()
+        let directories = self.directories.read();
+        let mut affected: Vec<_> =
+            directories.active.iter().filter(|directory| is_affected(&directory.dir)).cloned().collect();
+
+        // One entry for each directory is enough. More would keep the directories of all earlier guards alive.
+        for dir in directories.draining.iter().filter_map(Weak::upgrade) {
+            if is_affected(&dir) && affected.iter().all(|other| other.dir != dir) {
+                affected.push(Arc::new(GuardedDirectory { dir, check: None }));
+            }
+        }
+        affected
     }
 
     /// Returns true if a guard validates writes to `key`, to one of its ancestors, or to a directory below
@@ -174,6 +197,7 @@ impl Guards {
     pub(super) fn any_overlaps(&self, key: &Key) -> bool {
         self.directories
             .read()
+            .active
             .iter()
             .any(|directory| directory.check.is_some() && overlaps(key, &directory.dir))
     }
@@ -182,9 +206,12 @@ impl Guards {
     pub(super) fn write(
         &self,
         command: Command,
-        directories: Vec<Arc<GuardedDirectory>>,
+        mut directories: Vec<Arc<GuardedDirectory>>,
         deadline: Deadline,
     ) -> WriteResponse {
+        // A thread cannot overtake its own blocking write, so this write need not keep a directory draining.
+        directories.retain(|directory| directory.check.is_some());
+
         let writer = self.worker.lock().as_ref().map(|worker| Arc::clone(&worker.writer));
         let writer = writer.ok_or(Error::Closed)?;
 
@@ -394,7 +421,7 @@ impl ValidatedState {
     fn conditions(&self, directories: &[Arc<GuardedDirectory>]) -> impl Iterator<Item = Check> {
         directories.iter().zip(&self.contents).map(|(directory, content)| {
             let expect = Expect::Unchanged { since: self.index, nodes: content.nodes };
-            Check { key: directory.dir.clone(), expect }
+            Check { key: Key::clone(&directory.dir), expect }
         })
     }
 
@@ -410,7 +437,7 @@ impl ValidatedState {
         directories: &[Arc<GuardedDirectory>],
     ) -> bool {
         for (directory, before) in directories.iter().zip(&self.contents) {
-            if directory.dir != *key {
+            if *directory.dir != *key {
                 continue;
             }
             if DirectoryFingerprint::of(engine.tree().root(), key) != *before {

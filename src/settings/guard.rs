@@ -58,13 +58,13 @@ impl Guard {
                 }
             })
         };
-        Self::add(store, GuardedDirectory { dir: dir.clone(), check: Some(Box::new(check)) })
+        Self::add(store, GuardedDirectory { dir: Arc::new(dir.clone()), check: Some(Box::new(check)) })
     }
 
     /// Makes this process's writes to `dir` run one at a time until the returned guard is dropped, so that
     /// they cannot conflict with each other. Unlike other guards, it validates nothing.
     pub(super) fn serialize_writes(store: &Store, dir: Key) -> Result<Self, Error> {
-        Self::add(store, GuardedDirectory { dir, check: None })
+        Self::add(store, GuardedDirectory { dir: Arc::new(dir), check: None })
     }
 
     fn add(store: &Store, directory: GuardedDirectory) -> Result<Self, Error> {
@@ -105,7 +105,8 @@ impl Store {
     /// - If the directory already fails `check`, the guard accepts edits, so that it can be repaired step by
     ///   step.
     /// - Writes with a TTL are refused in the directory, because no guard can refuse an expiry.
-    /// - Guarded writes are ordered among themselves, but not relative to other submitted writes.
+    /// - Writes to the directory keep their order, also when the guard is dropped. A later write to another
+    ///   directory can overtake them.
     ///
     /// ```
     /// use spinney::{Error, Node};
@@ -142,7 +143,7 @@ impl Store {
                 Err(_) if check_content(before).is_err() => Ok(()),
                 result => result,
             };
-            Guard::add(&store, GuardedDirectory { dir, check: Some(Box::new(check_edit)) })
+            Guard::add(&store, GuardedDirectory { dir: Arc::new(dir), check: Some(Box::new(check_edit)) })
         })
     }
 }

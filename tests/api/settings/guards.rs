@@ -101,6 +101,32 @@ fn guarded_writes_of_a_thread_keep_their_order() {
 }
 
 #[test]
+fn writes_keep_their_order_when_the_guard_is_dropped() {
+    let store = any_store();
+    let (release, released) = crossbeam_channel::bounded::<()>(0);
+    let slow_check = move |dir: Option<&Node>| {
+        if dir.is_some() {
+            let _ = released.recv();
+        }
+        check(dir)
+    };
+    let guard = store.guard("/quota", slow_check).wait().unwrap();
+    let first = store.put("/quota/a").value(1).submit();
+    let refused = store.put("/quota/a").value(101).submit();
+    drop(guard);
+    let last = store.put("/quota/a").value(200).submit();
+
+    // A write that had bypassed the guard's queue would be done after this write.
+    store.set("/other", 1).unwrap();
+    drop(release);
+
+    first.wait().unwrap();
+    last.wait().unwrap();
+    assert_eq!(store.get("/quota/a").unwrap().parse(), Some(200));
+    assert_refused(refused.wait(), "the sum is 101");
+}
+
+#[test]
 fn edits_at_the_same_time_cannot_store_a_bad_combination() {
     let store = any_store();
     let _guard = store.guard("/quota", check).wait().unwrap();
