@@ -100,6 +100,7 @@ fn an_unfinished_join_keeps_its_term_and_boot_id_across_restarts() {
     assert_eq!((same_member, after.term), (member, before.term));
     assert!(after.boot > before.boot, "{before:?}, then {after:?}");
     assert_eq!(world.settle(), [0, 1, 2]);
+    assert!(world.machines[2].directory.shared_disk().open(".hard-state").is_err());
 }
 
 #[test]

@@ -6,12 +6,11 @@
 //! ```text
 //!   │ "SPINHST1" │ cluster id, member id and hard state, encoded by `codec` │ crc32 u32 │
 //! ```
-//! The file is replaced atomically. It is never deleted, because it applies only to a new log with the same ids.
+//! The file is replaced atomically. It is deleted once a later join has stored a hard state in its log.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use super::UNFINISHED_SUFFIX;
 use super::disk::{Disk, Files};
 use super::error::WalError;
 use super::segment::Identity;
@@ -21,6 +20,8 @@ use crate::base::model::entry::HardState;
 /// The file is hidden, because versions before 0.7 refuse a directory with an unknown visible file and no log.
 const FILE: &str = ".hard-state";
 
+const TEMPORARY_FILE: &str = ".hard-state.tmp";
+
 const MAGIC: [u8; 8] = *b"SPINHST1";
 
 /// Maximum number of bytes that are read. A valid file is shorter.
@@ -29,12 +30,11 @@ const FILE_BYTES_MAX: u64 = 256;
 /// Durably saves the hard state of the member `identity`, in place of any earlier member's.
 pub(crate) fn write(disk: &Arc<dyn Disk>, identity: Identity, state: HardState) -> Result<(), WalError> {
     let files = Files(Arc::clone(disk));
-    let temporary = format!("{FILE}{UNFINISHED_SUFFIX}");
-    let mut file = files.create(&temporary)?;
-    file.write_all(&encode(identity, state)).map_err(files.io_error("write", &temporary))?;
-    file.sync().map_err(files.io_error("sync", &temporary))?;
+    let mut file = files.create(TEMPORARY_FILE)?;
+    file.write_all(&encode(identity, state)).map_err(files.io_error("write", TEMPORARY_FILE))?;
+    file.sync().map_err(files.io_error("sync", TEMPORARY_FILE))?;
     drop(file);
-    files.rename(&temporary, FILE)
+    files.rename(TEMPORARY_FILE, FILE)
 }
 
 /// Returns the saved hard state, if it belongs to the member `identity`.
@@ -49,7 +49,20 @@ pub(crate) fn read(disk: &dyn Disk, identity: Identity) -> Result<Option<HardSta
     match decode(&content) {
         Some((owner, state)) if owner == identity => Ok(Some(state)),
         Some(_) => Ok(None),
-        None => Err(WalError::corrupt(disk.path(FILE), 0_u64, "the saved hard state cannot be decoded")),
+        None => Err(WalError::corrupt(
+            disk.path(FILE),
+            0_u64,
+            "it cannot be decoded, and holds no keys: delete it",
+        )),
+    }
+}
+
+/// Deletes the file, if it exists. Errors are ignored, because a leftover file does no harm.
+pub(crate) fn remove(disk: &dyn Disk) {
+    for name in disk.names().unwrap_or_default() {
+        if name == FILE || name == TEMPORARY_FILE {
+            let _ = disk.remove(&name);
+        }
     }
 }
 

@@ -34,7 +34,7 @@ use crate::base::model::entry::{LogPosition, MemberAddresses};
 use crate::base::model::ids::MemberId;
 use crate::base::options::DIR;
 use crate::consensus::raft::{BootstrapResponse, is_initial_member};
-use crate::consensus::wal::{Disk, Identity, Recovery};
+use crate::consensus::wal::{Disk, Identity, Recovery, saved_hard_state};
 use crate::engine::StoreConfig;
 use crate::engine::clock::Clock;
 use crate::engine::ids::random;
@@ -249,7 +249,11 @@ impl MemberOpener<'_> {
         if recovery.identity() != Some(identity) {
             recovery.discard_replaced()?;
         }
-        self.start_new(identity, StartMode::Join, net)
+        let started = self.start_new(identity, StartMode::Join, net)?;
+
+        // The start has made the hard state durable in the log.
+        saved_hard_state::remove(&*self.disk);
+        Ok(started)
     }
 
     fn start_new(
