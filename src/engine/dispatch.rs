@@ -205,8 +205,8 @@ impl Engine {
     }
 
     /// Queues a read-modify-write, whose command `prepare` builds from the current content. The directory
-    /// that `prepare` reads must be registered with [`Engine::add_guard`], which makes this member's writes
-    /// to it run one at a time. See [`Guards::submit_prepared`].
+    /// that `prepare` reads must be registered with [`Engine::add_guard`], which makes this member's later writes
+    /// to it wait. See [`Guards::submit_prepared`].
     pub(crate) fn submit_prepared<T: Outcome>(
         &self,
         prepare: impl Fn() -> Result<Option<Command>, Error> + Send + 'static,
@@ -258,7 +258,7 @@ impl Engine {
     /// Reserves the memory for a write. Returns the guarded directories that the write affects, and its
     /// reservations.
     ///
-    /// If the write affects a guarded directory, its space in the tree is reserved later, after the guards
+    /// If the write has to be validated, its space in the tree is reserved later, after the guards
     /// have approved it. `needs_queue_memory` is false for a blocking write.
     fn admit(
         &self,
@@ -270,8 +270,11 @@ impl Engine {
         let queued =
             if needs_queue_memory { admission.reserve_queue(command)? } else { Reservation::default() };
         let guards = self.guards.affected_by(command, state);
-        let growth =
-            if guards.is_empty() { admission.reserve_growth(command)? } else { Reservation::default() };
+        let growth = if guards::any_validates(&guards) {
+            Reservation::default()
+        } else {
+            admission.reserve_growth(command)?
+        };
 
         if command.needs_grace() {
             self.enable_grace();
@@ -338,7 +341,17 @@ impl Engine {
             let queued = self.guards.submit(command, guards, reservations, deadline);
             return Pending::new(queued, &self.shared.callbacks);
         }
+        self.submit_admitted(command, reservations, deadline, mode)
+    }
 
+    /// Queues a write whose memory is reserved, and that needs no validation.
+    pub(super) fn submit_admitted<T: Outcome>(
+        &self,
+        command: Command,
+        reservations: WriteReservations,
+        deadline: Deadline,
+        mode: SubmitMode,
+    ) -> Pending<T> {
         let queued = match (&self.kind, mode) {
             #[cfg(feature = "http")]
             (EngineKind::Standalone(engine), SubmitMode::Inline) => {

@@ -17,6 +17,9 @@
 //! queued for the guard thread. That includes read-modify-writes that have lost a race: see
 //! [`Guards::submit_prepared`].
 //!
+//! A write that needs no validation may still have to wait behind queued writes. The guard thread only passes
+//! such a write on to the engine, so that it shares an fsync with its successors, and the queue empties quickly.
+//!
 //! In a cluster, a write has a single deadline, which covers its time in the queue and all retries.
 //!
 //! Guards do not check TTL renewals, because renewals change no content. Nor do they check the end of a lease
@@ -34,9 +37,9 @@ use parking_lot::{Mutex, ReentrantMutex, RwLock};
 use super::Engine;
 use super::admission::WriteReservations;
 use super::dispatch::Preview;
-use super::result::pending::{self, Queued, WriteResponse};
+use super::result::pending::{self, Pending, Queued, WriteResponse};
 use super::result::responder::Responder;
-use super::shared::Deadline;
+use super::shared::{Deadline, SubmitMode};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
@@ -74,12 +77,12 @@ pub(crate) struct KeyRefusal {
     pub(crate) reason: String,
 }
 
-/// A directory whose writes run one at a time, and are validated before they are stored.
+/// A directory whose writes pass through the guard thread.
 pub(crate) struct GuardedDirectory {
     /// Shared with the queued writes: see [`GuardedDirectories::draining`].
     pub(crate) dir: Arc<Key>,
-    /// The function that validates writes. If it is `None`, writes are not validated, but still run one at a
-    /// time.
+    /// The function that validates writes. If it is `None`, writes are not validated, but still wait
+    /// behind queued writes.
     pub(crate) check: Option<Box<GuardCheck>>,
 }
 
@@ -96,7 +99,7 @@ pub(super) struct Guards {
 #[derive(Default)]
 struct GuardedDirectories {
     active: Vec<Arc<GuardedDirectory>>,
-    /// The directories of removed guards. Each stays alive while a submitted write to it is unfinished. Until
+    /// The directories of removed guards. Each stays alive while a write to it is in the queue. Until
     /// then, later writes are queued too, without validation, so that they cannot overtake that write.
     draining: Vec<Weak<Key>>,
 }
@@ -120,14 +123,20 @@ struct GuardedWriter {
     /// Held while a write is validated and stored, so that such writes run one at a time. The mutex knows its
     /// owner, so a guard that itself tries to write can be refused instead of deadlocking.
     write_lock: ReentrantMutex<()>,
-    /// Number of queued writes that are not done yet.
+    /// Number of queued writes that the guard thread has not finished or passed on yet.
     queued: AtomicUsize,
 }
 
 /// A write that is queued for the guard thread, and the sender of its result.
 struct GuardedJob {
-    write: Box<dyn FnOnce(&Engine) -> WriteResponse + Send>,
+    write: Box<dyn FnOnce(&Engine) -> JobOutcome + Send>,
     responder: Responder<WriteResponse>,
+}
+
+enum JobOutcome {
+    Done(WriteResponse),
+    /// The write needed no validation, and the engine has yet to store it.
+    Submitted(Pending<()>),
 }
 
 impl Guards {
@@ -206,26 +215,23 @@ impl Guards {
     pub(super) fn write(
         &self,
         command: Command,
-        mut directories: Vec<Arc<GuardedDirectory>>,
+        directories: Vec<Arc<GuardedDirectory>>,
         deadline: Deadline,
     ) -> WriteResponse {
-        // A thread cannot overtake its own blocking write, so this write need not keep a directory draining.
-        directories.retain(|directory| directory.check.is_some());
-
         let writer = self.worker.lock().as_ref().map(|worker| Arc::clone(&worker.writer));
         let writer = writer.ok_or(Error::Closed)?;
 
         // Write on this thread only if the queue is empty. Otherwise the write could overtake a write that
         // the same thread has submitted earlier.
-        if writer.queued.load(Ordering::Acquire) == 0
+        if any_validates(&directories)
+            && writer.queued.load(Ordering::Acquire) == 0
             && !writer.write_lock.is_owned_by_current_thread()
             && let Some(_write_lock) = writer.write_lock.try_lock()
         {
             return write(&writer.engine, command, &directories, deadline);
         }
 
-        let write = move |engine: &Engine| write(engine, command, &directories, deadline);
-        pending::wait(&*self.queue(write, WriteReservations::default())?)
+        pending::wait(&*self.submit(command, directories, WriteReservations::default(), deadline)?)
     }
 
     /// Queues `command` for the guard thread, which stores it if the guards of `directories` approve it.
@@ -236,15 +242,28 @@ impl Guards {
         reservations: WriteReservations,
         deadline: Deadline,
     ) -> Queued {
-        let write = move |engine: &Engine| write(engine, command, &directories, deadline);
+        let write = move |engine: &Engine| {
+            if any_validates(&directories) || engine.has_passed(deadline) {
+                return JobOutcome::Done(write(engine, command, &directories, deadline));
+            }
+            // The job's responder holds the reservations.
+            let no_reservations = WriteReservations::default();
+            JobOutcome::Submitted(engine.submit_admitted(
+                command,
+                no_reservations,
+                deadline,
+                SubmitMode::Background,
+            ))
+        };
         self.queue(write, reservations)
     }
 
     /// Queues a read-modify-write. `prepare` builds the command from the current content, or returns `None`
     /// if there is nothing to write. If it panics, the write fails.
     ///
-    /// No other write to a guarded directory runs at this member in the meantime. If another member changes
-    /// the content first, so that a condition of the command fails, `prepare` is called again.
+    /// No other write to a guarded directory starts at this member in the meantime. If an earlier write or
+    /// another member changes the content first, so that a condition of the command fails, `prepare` is called
+    /// again.
     pub(super) fn submit_prepared(
         self: &Arc<Self>,
         prepare: impl Fn() -> Result<Option<Command>, Error> + Send + 'static,
@@ -265,12 +284,12 @@ impl Guards {
             }
             Err(Error::Busy)
         };
-        self.queue(write, WriteReservations::default())
+        self.queue(move |engine| JobOutcome::Done(write(engine)), WriteReservations::default())
     }
 
     fn queue(
         &self,
-        write: impl FnOnce(&Engine) -> WriteResponse + Send + 'static,
+        write: impl FnOnce(&Engine) -> JobOutcome + Send + 'static,
         reservations: WriteReservations,
     ) -> Queued {
         let worker = self.worker.lock();
@@ -324,19 +343,27 @@ impl GuardedWriter {
             let write_lock = self.write_lock.lock();
             // Dropping the write's closure and waking the caller's task both run application code. Catch
             // panics there, so that they affect only this write.
-            let result = catch_unwind(AssertUnwindSafe(|| write(&self.engine)));
+            let outcome = catch_unwind(AssertUnwindSafe(|| write(&self.engine)));
             drop(write_lock);
             self.queued.fetch_sub(1, Ordering::Release);
 
             // While the store closes, it waits for the queued writes only as long as they keep completing.
             // Signal such progress on `done`, unless the write failed because the cluster is unavailable.
-            let result = result.unwrap_or_else(|_| interrupted_by_panic());
-            if !matches!(result, Err(Error::Unavailable { .. })) {
+            let outcome = outcome.unwrap_or_else(|_| JobOutcome::Done(interrupted_by_panic()));
+            if !matches!(outcome, JobOutcome::Done(Err(Error::Unavailable { .. }))) {
                 let _ = done.try_send(());
             }
-            let _ = catch_unwind(AssertUnwindSafe(|| responder.send(result)));
+            let _ = catch_unwind(AssertUnwindSafe(|| match outcome {
+                JobOutcome::Done(result) => responder.send(result),
+                JobOutcome::Submitted(pending) => pending.forward(|result| responder.send(result)),
+            }));
         }
     }
+}
+
+/// Whether a write to `directories` has to be validated.
+pub(super) fn any_validates(directories: &[Arc<GuardedDirectory>]) -> bool {
+    directories.iter().any(|directory| directory.check.is_some())
 }
 
 /// Result of a write that a panic has interrupted.

@@ -61,8 +61,8 @@ impl Guard {
         Self::add(store, GuardedDirectory { dir: Arc::new(dir.clone()), check: Some(Box::new(check)) })
     }
 
-    /// Makes this process's writes to `dir` run one at a time until the returned guard is dropped, so that
-    /// they cannot conflict with each other. Unlike other guards, it validates nothing.
+    /// Makes this process's writes to `dir` pass through the guard thread until the returned guard is dropped, so
+    /// that they wait for a read-modify-write there. Unlike other guards, it validates nothing.
     pub(super) fn serialize_writes(store: &Store, dir: Key) -> Result<Self, Error> {
         Self::add(store, GuardedDirectory { dir: Arc::new(dir), check: None })
     }
@@ -105,8 +105,8 @@ impl Store {
     /// - If the directory already fails `check`, the guard accepts edits, so that it can be repaired step by
     ///   step.
     /// - Writes with a TTL are refused in the directory, because no guard can refuse an expiry.
-    /// - Writes to the directory keep their order, also when the guard is dropped. A later write to another
-    ///   directory can overtake them.
+    /// - Writes to the directory keep their order, also when the guard is dropped. A later write to keys
+    ///   outside the directory can overtake them, even a transaction that changes those keys too.
     ///
     /// ```
     /// use spinney::{Error, Node};

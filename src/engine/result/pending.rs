@@ -112,6 +112,11 @@ impl<T: Outcome> Pending<T> {
         Self { result: Oneshot::ready(result), callbacks: None, outcome: PhantomData }
     }
 
+    /// Calls `receiver` with the result, on the thread that completes the write.
+    pub(in crate::engine) fn forward(self, receiver: impl FnOnce(WriteResponse) + Send + 'static) {
+        self.result.on_ready(Box::new(receiver));
+    }
+
     /// Waits until the write is durable and applied, or has failed.
     ///
     /// # Errors

@@ -3,7 +3,9 @@
 use std::thread;
 use std::time::Duration;
 
-use spinney::{Error, Node};
+use crossbeam_channel::{Sender, bounded};
+use spinney::settings::Guard;
+use spinney::{Error, Node, Store};
 
 use crate::any_store;
 use crate::support::Random;
@@ -100,17 +102,22 @@ fn guarded_writes_of_a_thread_keep_their_order() {
     }
 }
 
-#[test]
-fn writes_keep_their_order_when_the_guard_is_dropped() {
-    let store = any_store();
-    let (release, released) = crossbeam_channel::bounded::<()>(0);
-    let slow_check = move |dir: Option<&Node>| {
+/// Guards `/quota` with a [`check`] that blocks until the sender is dropped.
+fn blocked_guard(store: &Store) -> (Guard, Sender<()>) {
+    let (release, released) = bounded(0);
+    let blocked_check = move |dir: Option<&Node>| {
         if dir.is_some() {
             let _ = released.recv();
         }
         check(dir)
     };
-    let guard = store.guard("/quota", slow_check).wait().unwrap();
+    (store.guard("/quota", blocked_check).wait().unwrap(), release)
+}
+
+#[test]
+fn writes_keep_their_order_when_the_guard_is_dropped() {
+    let store = any_store();
+    let (guard, release) = blocked_guard(&store);
     let first = store.put("/quota/a").value(1).submit();
     let refused = store.put("/quota/a").value(101).submit();
     drop(guard);
@@ -124,6 +131,32 @@ fn writes_keep_their_order_when_the_guard_is_dropped() {
     last.wait().unwrap();
     assert_eq!(store.get("/quota/a").unwrap().parse(), Some(200));
     assert_refused(refused.wait(), "the sum is 101");
+}
+
+/// Otherwise the queue would never empty under load, and the directory would stay at one write per fsync.
+#[test]
+#[cfg(feature = "testing")]
+fn a_write_after_a_dropped_guard_leaves_the_queue_before_its_fsync() {
+    use spinney::testing::internals::{FaultyDisk, Syncs};
+
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::open(directory.path()).unwrap();
+    let store = spinney::internals::open_on(std::sync::Arc::new(disk.clone()), Store::builder()).unwrap();
+    let _other_guard = store.guard("/other", check).wait().unwrap();
+    let (guard, release) = blocked_guard(&store);
+    disk.set_syncs(Syncs::Blocked);
+
+    let _refused = store.put("/quota/a").value(101).submit();
+    drop(guard);
+    let unguarded = store.put("/quota/a").value(200).submit();
+    drop(release);
+    let next_in_queue = store.put("/other/a").value(101).submit().wait_timeout(Duration::from_secs(30));
+    let was_acknowledged = unguarded.is_done();
+    disk.set_syncs(Syncs::Normal);
+
+    assert!(matches!(next_in_queue, Ok(Err(Error::Refused { .. }))), "{next_in_queue:?}");
+    assert!(!was_acknowledged);
+    unguarded.wait().unwrap();
 }
 
 #[test]
