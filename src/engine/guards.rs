@@ -93,6 +93,9 @@ pub(super) struct Guards {
     is_used: AtomicBool,
     directories: RwLock<GuardedDirectories>,
     worker: Mutex<Option<GuardThread>>,
+    /// True once the store has begun to close. No second guard thread may start then, because its writes would
+    /// overtake the writes that the first thread still has to store.
+    is_closed: AtomicBool,
 }
 
 /// The directories whose writes do not go straight to the engine.
@@ -144,7 +147,7 @@ impl Guards {
     /// are stored through `engine`, which must be a handle that does not validate them again.
     pub(super) fn add(&self, engine: Engine, directory: Arc<GuardedDirectory>) -> Result<(), Error> {
         let mut worker = self.worker.lock();
-        if worker.is_none() {
+        if worker.is_none() && !self.is_closed.load(Ordering::Acquire) {
             let (jobs, received) = unbounded();
             let (done, progress) = bounded(1);
             let writer = Arc::new(GuardedWriter {
@@ -313,6 +316,8 @@ impl Guards {
     /// If no write gets a definite result within `progress_timeout`, stops waiting and closes the engine,
     /// which fails the remaining writes.
     pub(super) fn close(&self, progress_timeout: Duration, close_engine: impl FnOnce()) {
+        self.is_closed.store(true, Ordering::Release);
+
         // Release the lock before waiting, because a guard that is still running may need it when it tries to
         // write.
         let worker = self.worker.lock().take();

@@ -105,6 +105,7 @@ impl Store {
     /// - If the directory already fails `check`, the guard accepts edits, so that it can be repaired step by
     ///   step.
     /// - Writes with a TTL are refused in the directory, because no guard can refuse an expiry.
+    /// - Guarded writes run one at a time, so each needs an fsync of its own.
     /// - Writes to the directory keep their order, also when the guard is dropped. A later write to keys
     ///   outside the directory can overtake them, even a transaction that changes those keys too.
     ///

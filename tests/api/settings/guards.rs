@@ -8,7 +8,7 @@ use spinney::settings::Guard;
 use spinney::{Error, Node, Store};
 
 use crate::any_store;
-use crate::support::Random;
+use crate::support::{Random, wait_until};
 
 /// Refuses a directory whose values have a sum over 100.
 fn check(dir: Option<&Node>) -> Result<(), String> {
@@ -131,6 +131,22 @@ fn writes_keep_their_order_when_the_guard_is_dropped() {
     last.wait().unwrap();
     assert_eq!(store.get("/quota/a").unwrap().parse(), Some(200));
     assert_refused(refused.wait(), "the sum is 101");
+}
+
+#[test]
+fn a_new_guard_lets_no_write_overtake_the_queue_of_a_closing_store() {
+    let store = Store::in_memory();
+    thread::scope(|scope| {
+        let (guard, _release) = blocked_guard(&store);
+        let _queued = store.put("/quota/a").value(1).submit();
+        scope.spawn(|| store.close());
+        wait_until("the store refuses writes", || store.put("/quota/a").value(1).submit().is_done());
+
+        drop(guard);
+        let _new_guard = store.guard("/quota", check).wait();
+        let result = store.set("/quota/a", 2);
+        assert!(matches!(result, Err(Error::Closed)), "{result:?}");
+    });
 }
 
 /// Otherwise the queue would never empty under load, and the directory would stay at one write per fsync.
