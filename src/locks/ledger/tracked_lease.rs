@@ -674,7 +674,7 @@ impl TrackedLease {
             unknown_puts.clear();
         }
 
-        let count = unknown_puts.len();
+        let mut has_adopted = false;
         unknown_puts.retain(|write| {
             let Some(node) = write.find(&now.root) else { return true };
             let is_new = self.keys.get(node.key()).is_none_or(|old| old.created() < node.created());
@@ -682,16 +682,20 @@ impl TrackedLease {
                 return true;
             }
 
-            // The put was applied. Take over its key, and renew it immediately.
+            // Take over the key, and renew it immediately.
             if self.keys.is_empty() {
                 self.renewed = write.start;
             }
             self.next_renewal = Timer::default();
             self.insert(node.clone());
-            false
+            has_adopted = true;
+
+            // The node may come from a forgotten put with the same key and value, and this put may still replace
+            // that node. Only the value of a sequential key identifies its put.
+            write.put.as_ref().is_some_and(|put| put.key().is_some())
         });
         self.unknown_puts = unknown_puts;
-        self.unknown_puts.len() < count
+        has_adopted
     }
 
     /// Handles a `key` whose state in the store differs from the lease's record. `found` is its node as of

@@ -63,6 +63,26 @@ fn a_put_does_not_adopt_the_node_of_an_overdue_one_with_the_same_value() {
 }
 
 #[test]
+fn a_put_recognizes_its_node_after_it_has_adopted_the_node_of_a_forgotten_put() {
+    for kind in [LeaseKind::Registration, LeaseKind::Keys] {
+        let (mut world, id, key) = world_with(kind);
+        world.put_with_unknown_outcome(id, &key);
+        world.pass(TTLS[0], false);
+        world.check_lease(id);
+        world.put_with_unknown_outcome(id, &key);
+        for _ in 0..2 {
+            world.apply();
+            world.check_lease(id);
+        }
+        assert_eq!(world.ledger.status(id, world.clocks).loss, None, "nobody has replaced the key");
+
+        let created = world.store.get(&key).unwrap().created();
+        world.pass_calmly(2 * TTLS[0]);
+        assert_eq!(world.store.get(&key).unwrap().created(), created);
+    }
+}
+
+#[test]
 fn the_release_of_a_failed_registration_spares_the_next_attempt() {
     let (mut world, failed, key) = world_with(LeaseKind::Registration);
     world.put_with_unknown_outcome(failed, &key);
