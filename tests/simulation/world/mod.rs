@@ -364,7 +364,12 @@ impl World {
     }
 
     fn poll_application(&mut self, at: usize) {
-        for outcome in self.step(at, Process::poll).unwrap_or_default() {
+        // If the process dies in this step, its outcomes die with it. Dropping an opened store here would close it.
+        if self.step(at, Process::poll).is_none() {
+            return;
+        }
+        let Some(process) = &mut self.machines[at].process else { return };
+        for outcome in process.take_outcomes() {
             let Some(process) = &mut self.machines[at].process else { return };
             match outcome {
                 Outcome::Opened(Ok(store)) => {

@@ -49,7 +49,7 @@ pub(crate) struct Process {
     pub(crate) last_sync_ticks: u64,
     tasks: Vec<Task<'static, ()>>,
     requests: Vec<Pin<Box<dyn Future<Output = Outcome>>>>,
-    /// The outcomes of the calls that have ended since the last poll.
+    /// The outcomes of the calls that have ended, until the world handles them.
     outcomes: Vec<Outcome>,
     /// `None` while the store is being opened.
     pub(crate) store: Option<Store>,
@@ -134,18 +134,20 @@ impl Process {
         self.has_requests() || !self.tasks.is_empty() || !self.sockets.0.lock().new_tasks.is_empty()
     }
 
-    /// Lets the tasks and the calls continue. Returns the outcomes of the calls that have ended.
-    pub(crate) fn poll(&mut self) -> Vec<Outcome> {
+    /// Lets the tasks and the calls continue.
+    pub(crate) fn poll(&mut self) {
         self.poll_tasks();
 
         let context = &mut Context::from_waker(Waker::noop());
-        let mut outcomes = std::mem::take(&mut self.outcomes);
         self.requests.retain_mut(|request| {
             let Poll::Ready(outcome) = request.as_mut().poll(context) else { return true };
-            outcomes.push(outcome);
+            self.outcomes.push(outcome);
             false
         });
-        outcomes
+    }
+
+    pub(super) fn take_outcomes(&mut self) -> Vec<Outcome> {
+        std::mem::take(&mut self.outcomes)
     }
 
     pub(super) fn poll_tasks(&mut self) {
