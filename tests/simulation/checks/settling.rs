@@ -119,7 +119,7 @@ impl World {
                     continue;
                 }
                 let is_settled = if earlier.has_leader {
-                    [reader, other].iter().all(|at| self.awake(*at).unwrap().reports_split_brain())
+                    [reader, other].iter().all(|at| self.side_reports_split_brain(*at))
                 } else {
                     earlier.supersedes(&read) || readers.iter().any(|at| self.facts(*at).agrees_with(earlier))
                 };
@@ -135,6 +135,14 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    /// Whether a member or its leader reports a split brain. A follower compares logs when it connects, which may be
+    /// before it has received the entries that diverge.
+    fn side_reports_split_brain(&self, at: usize) -> bool {
+        let is_own_leader = |other: usize| self.cluster_led_by(other, &[at]).contains(&at);
+        let mut side = (0..MACHINES).filter(|other| *other == at || is_own_leader(*other));
+        side.any(|member| self.process(member).reports_split_brain())
     }
 
     /// Checks that the healthy majority serves, and that each member which does not serve says why.
