@@ -51,11 +51,12 @@ pub(super) fn play(world: &mut World) {
         }
     }
     world.settle();
-    world.pass_until(
-        Invariant::split_brain_ends_or_is_reported,
-        "one of two clusters stops",
-        World::has_one_cluster,
-    );
+
+    // Two stores that have run alone can each gain a member before they meet. Neither is standalone then.
+    let can_both_grow = singles == 2 && is_partitioned;
+    world.pass_until(Invariant::split_brain_ends_or_is_reported, "one of two clusters stops", |world| {
+        world.has_one_cluster() || can_both_grow && world.grown_clusters_report_each_other()
+    });
     world.pass_until(Invariant::split_brain_ends_or_is_reported, "the other cluster has a leader", |world| {
         world.leader().is_some()
     });
@@ -89,6 +90,11 @@ impl World {
         let leaders = (0..MACHINES).filter(|at| self.is_leader(*at) && self.store(*at).is_some());
         let clusters: Vec<_> = leaders.map(|at| self.facts(at).identity.unwrap().cluster).collect();
         clusters.iter().all(|cluster| *cluster == clusters[0])
+    }
+
+    fn grown_clusters_report_each_other(&self) -> bool {
+        let mut leaders = (0..MACHINES).filter(|at| self.is_leader(*at));
+        leaders.all(|at| self.membership(at).contacts.len() > 1 && self.process(at).reports_split_brain())
     }
 
     fn check_all_vote(&mut self, servers: &[usize]) {
