@@ -85,6 +85,8 @@ pub(super) struct TrackedLease {
     has_unknown_outcome: bool,
     /// The puts whose outcome is unknown, oldest first. Their keys may still appear in the store.
     unknown_puts: VecDeque<SentWrite>,
+    /// True if an overdue put was dropped from `unknown_puts`, and no write has succeeded since.
+    has_forgotten_put: bool,
     /// Why the lease or one of its keys was first lost.
     loss: Option<Loss>,
     /// True once the lease has stopped renewing and writing keys for good. `loss` is always set then.
@@ -117,6 +119,7 @@ impl TrackedLease {
             queued_puts: VecDeque::new(),
             has_unknown_outcome: false,
             unknown_puts: VecDeque::new(),
+            has_forgotten_put: false,
             loss: None,
             has_ended: false,
             has_unreported_change: false,
@@ -439,6 +442,7 @@ impl TrackedLease {
             // unknown outcome: either the local tree shows them now, or they will never be applied.
             self.observe(now);
             self.unknown_puts.clear();
+            self.has_forgotten_put = false;
         }
 
         let SentWrite { put, start, renews_all, .. } = self.write.take().expect("a response follows a write");
@@ -671,6 +675,7 @@ impl TrackedLease {
         // dropped alone, a newer one could mistake the older put's node for its own.
         let is_overdue = |write: &SentWrite| validity(write.start, self.ttl).left(now.time).is_zero();
         if self.keys.is_empty() && self.write.is_none() && unknown_puts.iter().all(is_overdue) {
+            self.has_forgotten_put |= !unknown_puts.is_empty();
             unknown_puts.clear();
         }
 
@@ -692,7 +697,7 @@ impl TrackedLease {
 
             // The node may come from a forgotten put with the same key and value, and this put may still replace
             // that node. Only the value of a sequential key identifies its put.
-            write.put.as_ref().is_some_and(|put| put.key().is_some())
+            self.has_forgotten_put && write.put.as_ref().is_some_and(|put| put.key().is_some())
         });
         self.unknown_puts = unknown_puts;
         has_adopted

@@ -83,6 +83,18 @@ fn a_put_recognizes_its_node_after_it_has_adopted_the_node_of_a_forgotten_put() 
 }
 
 #[test]
+fn a_put_that_has_found_its_node_adopts_no_copy_of_another_client() {
+    let (mut world, id, key) = world_with(LeaseKind::Registration);
+    world.put_with_unknown_outcome(id, &key);
+    world.apply();
+    world.check_lease(id);
+
+    world.store.interfere(&key, Interference::Copy, TTLS[0]);
+    world.check_lease(id);
+    assert!(matches!(world.ledger.status(id, world.clocks).loss, Some(Loss::Deleted { .. })));
+}
+
+#[test]
 fn the_release_of_a_failed_registration_spares_the_next_attempt() {
     let (mut world, failed, key) = world_with(LeaseKind::Registration);
     world.put_with_unknown_outcome(failed, &key);
