@@ -111,8 +111,8 @@ struct GuardedDirectories {
 struct GuardThread {
     jobs: Sender<GuardedJob>,
     thread: JoinHandle<()>,
-    /// Lets `close` see whether the thread is making progress. It receives a message when a write succeeds or
-    /// is definitely refused, and disconnects when the thread exits.
+    /// Lets `close` see whether the thread is making progress. It receives a message when a write succeeds,
+    /// is definitely refused or is passed on, and disconnects when the thread exits.
     progress: Receiver<()>,
     writer: Arc<GuardedWriter>,
 }
