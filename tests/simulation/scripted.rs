@@ -115,6 +115,25 @@ fn an_unfinished_join_does_not_keep_a_wiped_cluster_from_forming() {
     assert!(is_initial_member(world.member_at(2)));
 }
 
+#[test]
+fn two_stores_that_have_each_grown_keep_serving_and_report_each_other() {
+    let mut world = World::new(1, &[]);
+    world.oracle.has_tampered = true;
+    world.options.initial_members = 4;
+    world.options.waits_for_peers = true;
+    (0..4).for_each(|at| world.uninstall(at));
+    (0..2).for_each(|at| world.run_alone(at));
+
+    world.perform(Action::Partition, &[0, 3]);
+    (0..4).for_each(|at| world.restart_with_peers(at));
+    world.pass_until(Invariant::membership_converges, "each store gains a member", |world| {
+        (0..4).all(|at| world.store(at).is_some())
+    });
+
+    assert_eq!(world.settle(), [0, 1, 2, 3]);
+    assert!(world.grown_clusters_report_each_other());
+}
+
 /// Health knows only of the late writes that have reached Raft.
 #[test]
 fn a_write_does_not_wait_in_the_queue_for_a_very_slow_sync() {

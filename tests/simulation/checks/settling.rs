@@ -119,7 +119,7 @@ impl World {
                     continue;
                 }
                 let is_settled = if earlier.has_leader {
-                    [reader, other].iter().all(|at| self.side_reports_split_brain(*at))
+                    self.is_split_brain_reported(reader, other) && self.is_split_brain_reported(other, reader)
                 } else {
                     earlier.supersedes(&read) || readers.iter().any(|at| self.facts(*at).agrees_with(earlier))
                 };
@@ -137,12 +137,18 @@ impl World {
         Ok(())
     }
 
-    /// Whether a member or its leader reports a split brain. A follower compares logs when it connects, which may be
-    /// before it has received the entries that diverge.
-    fn side_reports_split_brain(&self, at: usize) -> bool {
-        let is_own_leader = |other: usize| self.cluster_led_by(other, &[at]).contains(&at);
-        let mut side = (0..MACHINES).filter(|other| *other == at || is_own_leader(*other));
-        side.any(|member| self.process(member).reports_split_brain())
+    /// Whether the side of the machine `at` reports its split brain with the machine `other`.
+    fn is_split_brain_reported(&self, at: usize, other: usize) -> bool {
+        if self.process(at).reports_split_brain() {
+            return true;
+        }
+
+        // A follower may have compared logs before it received the entries that diverge. It then still counts the
+        // other member as reachable, and its leader has to report.
+        let members = self.store(at).map(|store| store.cluster().unwrap().members()).unwrap_or_default();
+        let has_admitted = members.iter().any(|it| it.id == self.member_at(other) && it.is_reachable);
+        let mut leaders = (0..MACHINES).filter(|leader| self.cluster_led_by(*leader, &[at]).contains(&at));
+        has_admitted && leaders.any(|leader| self.process(leader).reports_split_brain())
     }
 
     /// Checks that the healthy majority serves, and that each member which does not serve says why.

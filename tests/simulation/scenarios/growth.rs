@@ -69,7 +69,7 @@ pub(super) fn play(world: &mut World) {
 }
 
 impl World {
-    fn run_alone(&mut self, at: usize) {
+    pub(crate) fn run_alone(&mut self, at: usize) {
         self.machines[at].options.is_alone = true;
         self.machines[at].directory.has_run_alone = true;
         self.machines[at].is_installed = true;
@@ -80,7 +80,7 @@ impl World {
         self.kill(at);
     }
 
-    fn restart_with_peers(&mut self, at: usize) {
+    pub(crate) fn restart_with_peers(&mut self, at: usize) {
         self.perform(Action::Crash, &[at]);
         self.machines[at].options = Options::joining_at(at, Vec::new());
         self.machines[at].is_installed = true;
@@ -92,7 +92,7 @@ impl World {
         clusters.iter().all(|cluster| *cluster == clusters[0])
     }
 
-    fn grown_clusters_report_each_other(&self) -> bool {
+    pub(crate) fn grown_clusters_report_each_other(&self) -> bool {
         let mut leaders = (0..MACHINES).filter(|at| self.is_leader(*at));
         leaders.all(|at| self.membership(at).contacts.len() > 1 && self.process(at).reports_split_brain())
     }
