@@ -345,6 +345,10 @@ impl Engine {
     }
 
     /// Queues a write whose memory is reserved, and that needs no validation.
+    #[cfg_attr(
+        not(any(feature = "cluster", feature = "connect")),
+        allow(unused_variables, reason = "a standalone store has no deadlines")
+    )]
     pub(super) fn submit_admitted<T: Outcome>(
         &self,
         command: Command,
