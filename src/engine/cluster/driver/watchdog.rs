@@ -10,6 +10,7 @@
 //! write, and the member then reads no messages. The keepalive thread takes over in that case, and polls the
 //! voters for their commit index over separate connections.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -168,6 +169,9 @@ struct SheddingRule {
     target: LogIndex,
     /// Time for which `applied` has been below `target`.
     lag: Duration,
+    /// The value of `committed` a stall timeout and `LAG_MIN` ago. A slow disk has to have applied that entry.
+    /// `lag` cannot tell, because it starts over at each `target`, however old the next entry is by then.
+    overdue: DelayedIndex,
 
     log: LogCondition,
     /// Time for which the driver has been blocked. Each tick subtracts only one `TICK`, so that a series of
@@ -210,17 +214,12 @@ impl SheddingRule {
     }
 
     fn advance(&mut self, elapsed: Duration) {
-        let is_log_faulty = match self.log {
-            LogCondition::Working => false,
-            // Catching up can take a segment, a snapshot and several fsyncs, of which none stalls by itself.
-            // Slow fsyncs can start the shedding but do not prolong it, because such a member may never reach
-            // the newest entry.
-            LogCondition::Slow => {
-                !self.is_left_behind && self.is_leader_healthy && self.lag > self.stall_timeout + LAG_MIN
-            }
-            LogCondition::Faulty => true,
-        };
-        let is_disk_faulty = is_log_faulty || self.blocked >= self.stall_timeout;
+        // Catching up can take a segment, a snapshot and several fsyncs, of which none stalls by itself.
+        let overdue = self.overdue.advance(elapsed, self.committed, self.stall_timeout + LAG_MIN);
+        let is_too_slow = self.log == LogCondition::Slow && self.is_leader_healthy && self.applied < overdue;
+
+        let is_disk_faulty =
+            is_too_slow || self.log == LogCondition::Faulty || self.blocked >= self.stall_timeout;
         let is_behind = self.applied < self.target;
         self.lag = if is_behind { self.lag + elapsed } else { Duration::ZERO };
         if is_disk_faulty || !is_behind {
@@ -232,9 +231,37 @@ impl SheddingRule {
             let is_leader_gone = self.leader_silence > self.stall_timeout + ELECTION_MARGIN;
             !is_leader_gone && (is_behind || is_leader_healthier)
         } else {
-            is_leader_healthier && self.lag > LAG_MIN && self.leader_silence <= LAG_MIN
+            is_leader_healthier && (is_too_slow || self.lag > LAG_MIN) && self.leader_silence <= LAG_MIN
         };
         self.leader_silence += elapsed;
+    }
+}
+
+/// Follows a rising log index with a delay.
+#[derive(Default)]
+struct DelayedIndex {
+    now: Duration,
+    delayed: LogIndex,
+    /// The newer values, each with the time at which it first appeared. At most one per tick of the delay.
+    recent: VecDeque<(Duration, LogIndex)>,
+}
+
+impl DelayedIndex {
+    /// Records the `current` value, and returns the value from `delay` ago.
+    fn advance(&mut self, elapsed: Duration, current: LogIndex, delay: Duration) -> LogIndex {
+        self.now += elapsed;
+        let newest = self.recent.back().map_or(self.delayed, |(_, index)| *index);
+        if current > newest {
+            self.recent.push_back((self.now, current));
+        }
+
+        while let Some(&(appeared_at, index)) = self.recent.front()
+            && self.now - appeared_at > delay
+        {
+            self.delayed = index;
+            self.recent.pop_front();
+        }
+        self.delayed
     }
 }
 
@@ -244,6 +271,7 @@ mod tests {
 
     const STALL_TIMEOUT: Duration = Duration::from_millis(3500);
     const FAULTY: LogCondition = LogCondition::Faulty;
+    const SLOW: LogCondition = LogCondition::Slow;
     const WORKING: LogCondition = LogCondition::Working;
 
     fn leader(committed: u64, is_healthy: bool) -> Option<LeaderReport> {
@@ -314,6 +342,28 @@ mod tests {
         let mut rule = left_behind();
         assert!(run(&mut rule, 1000, leader(9, true), 9, FAULTY));
         assert!(!run(&mut rule, 1, leader(9, false), 9, FAULTY));
+    }
+
+    #[test]
+    fn the_lag_of_a_slow_disk_counts_from_the_commit_of_its_oldest_missing_entry() {
+        let mut rule = SheddingRule::new(STALL_TIMEOUT);
+        run(&mut rule, 10, leader(6, true), 5, SLOW);
+        assert!(!run(&mut rule, 400, leader(9, true), 5, SLOW));
+        assert!(!run(&mut rule, 50, leader(9, true), 6, SLOW));
+        assert!(run(&mut rule, 2, leader(9, true), 6, SLOW), "entry 7 was committed 4.5 s ago");
+    }
+
+    #[test]
+    fn a_slow_disk_serves_again_without_reaching_the_newest_entry() {
+        let mut rule = SheddingRule::new(STALL_TIMEOUT);
+        let mut committed = 10;
+        // One entry is committed per second.
+        let mut sheds_at_lag = |seconds| {
+            committed += 1;
+            run(&mut rule, 100, leader(committed, true), committed - seconds, SLOW)
+        };
+        let sheds: Vec<_> = [6; 20].into_iter().chain([3; 20]).map(&mut sheds_at_lag).collect();
+        assert!(!sheds[5..20].contains(&false) && !sheds[25..].contains(&true), "{sheds:?}");
     }
 
     #[test]
