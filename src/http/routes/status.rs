@@ -96,19 +96,26 @@ pub(crate) fn unhealthy(reason: &str) -> ApiResponse {
 /// Returns why a write through this member would fail, or `None` if the member is healthy. In a cluster, a
 /// linearizable read must succeed, and the leader must accept and commit new data.
 async fn why_unhealthy(context: &ApiContext, uri: &Uri) -> Option<String> {
-    let excludes_space = query_values(uri, "exclude").iter().any(|alarm| alarm == "NOSPACE");
-    let reason = context.read_state(if excludes_space { log_failure } else { Store::why_read_only }).await;
-    if reason.is_some() {
+    let reason = known_write_failure(context, uri).await;
+    if reason.is_some() || is_serializable(uri) {
         return reason;
     }
-
-    if is_serializable(uri) {
-        return None;
-    }
-    if let Some(why) = context.store().engine().why_stalled() {
+    if let Some(why) = why_no_linearizable_read(context).await {
         return Some(why);
     }
-    why_no_linearizable_read(context).await
+
+    // The member may have found its leader only during the read, and that leader may refuse writes.
+    known_write_failure(context, uri).await
+}
+
+/// Returns why writes fail, as far as this member knows without contacting the leader.
+async fn known_write_failure(context: &ApiContext, uri: &Uri) -> Option<String> {
+    let excludes_space = query_values(uri, "exclude").iter().any(|alarm| alarm == "NOSPACE");
+    let reason = context.read_state(if excludes_space { log_failure } else { Store::why_read_only }).await;
+    if reason.is_some() || is_serializable(uri) {
+        return reason;
+    }
+    context.store().engine().why_stalled()
 }
 
 /// Returns why the data on disk can no longer be trusted, if writing the log has failed.

@@ -96,3 +96,25 @@ fn if_too_few_members_have_space_only_deletes_are_accepted() {
     (0..3).for_each(|member| write_batch(&cluster, member, 2).unwrap());
     assert!(leads(&cluster, leader));
 }
+
+#[test]
+#[ignore = "long"]
+#[cfg(feature = "http")]
+fn health_fails_if_the_check_finds_a_leader_that_refuses_writes() {
+    use crate::support::http_client::Client;
+
+    let cluster = start_healthy(with_small_logs);
+    (0..3).for_each(|n| cluster.disk(n).set_full(true));
+    (0..3).for_each(|member| drop(fill(&cluster, member)));
+    (0..3).for_each(|member| wait_for_problem(&cluster, member, "the log is full: "));
+    let follower = (wait_for_leader(&cluster) + 1) % 3;
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let server = spinney::http::Server::new(cluster.store(follower)).listen(listener).start().unwrap();
+
+    cluster.isolate(&[follower]);
+    wait_for_problem(&cluster, follower, "no leader is known");
+    let mut client = Client::new(server.addresses()[0]).unwrap();
+    client.send("GET", "/health", &[], None).unwrap();
+    cluster.heal();
+    assert_eq!(client.read_response("GET").unwrap().head.status, 503);
+}

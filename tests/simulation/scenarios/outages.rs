@@ -131,9 +131,12 @@ impl World {
                 );
             }
         }
-        let healthy = self.probe_health(members);
+        let leaderless: Vec<_> = members.iter().copied().filter(|at| self.is_leaderless(*at)).collect();
+        let mut healthy = self.probe_health(members);
         // A member is right to call itself healthy if the next write succeeds.
         self.keep_writing(&healthy, HEALTH_READ_TICKS);
+        // A member cannot foresee that a leader which has just returned will vanish again.
+        healthy.retain(|at| !(leaderless.contains(at) && self.is_leaderless(*at)));
         if !healthy.iter().all(|at| self.has_written_since(*at, began)) {
             // On slow disks, those writes are still in flight.
             self.pass(HEALTH_TICKS);
@@ -157,6 +160,10 @@ impl World {
         writers
     }
 
+    fn is_leaderless(&self, at: usize) -> bool {
+        self.awake(at).is_some_and(|process| process.replica(|it| it.raft().leader()) == Some(None))
+    }
+
     fn keep_writing(&mut self, members: &[usize], ticks: u64) {
         for _ in 0..ticks / 25 {
             members.iter().for_each(|at| self.write(*at));
@@ -173,7 +180,11 @@ impl World {
             }
         }
         self.pass(HEALTH_READ_TICKS);
-        members.iter().copied().filter(|at| self.has_read_since(*at, began)).collect()
+        members
+            .iter()
+            .copied()
+            .filter(|at| self.has_read_since(*at, began) && self.why_writes_fail(*at).is_none())
+            .collect()
     }
 
     fn why_writes_fail(&self, at: usize) -> Option<String> {
