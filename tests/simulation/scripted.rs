@@ -136,15 +136,15 @@ fn two_stores_that_have_each_grown_keep_serving_and_report_each_other() {
 
 /// Health knows only of the late writes that have reached Raft.
 #[test]
-fn a_write_does_not_wait_in_the_queue_for_a_very_slow_sync() {
+fn a_write_does_not_wait_in_the_queue_for_a_slow_sync() {
     let mut world = World::new(1, &[]);
     world.options.has_default_timeouts = true;
     world.settle();
     let leader = world.leader().unwrap();
     let follower = (leader + 1) % 3;
-    world.machines[follower].sync_ticks = 300;
+    world.machines[follower].sync_ticks = 140;
     world.write(leader);
-    world.pass(200);
+    world.pass(70);
 
     let write = world.next_write(follower);
     world.write(follower);
@@ -195,7 +195,7 @@ fn a_slow_leader_is_replaced_if_a_large_write_holds_up_all_others() {
     world.settle();
     let leader = world.leader().unwrap();
     let follower = (leader + 1) % 3;
-    world.machines[leader].sync_ticks = 200;
+    world.machines[leader].sync_ticks = 140;
 
     // Three values leave space for small writes in the segment, but not for the fourth.
     for _ in 0..4 {

@@ -61,10 +61,11 @@ impl Raft {
         self.is_disk_stalled() || self.writes.has_queued_too_long(self.config.stall_ticks)
     }
 
-    /// Whether this member's fsyncs take more than half of the time at which the disk counts as stalled.
+    /// Whether this member's fsyncs are so slow that a write may time out: above 0.5 s by default. A write that
+    /// waits for its batch and for a new log segment needs about seven fsyncs.
     #[must_use]
     pub fn is_disk_slow(&self) -> bool {
-        self.writes.sync_ticks() > self.config.stall_ticks / 2
+        self.writes.sync_ticks() > self.config.stall_ticks / 7
     }
 
     /// Whether a write through this member has just missed its deadline, and none has succeeded since.

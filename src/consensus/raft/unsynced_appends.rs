@@ -144,10 +144,10 @@ impl UnsyncedAppends {
     }
 
     /// Like [`Self::has_stalled_recently`], but for two consecutive fsyncs. Together they may take a little
-    /// longer than `limit`: 5 s instead of 3.5 s by default, which is when a write times out that has to wait
-    /// for both.
+    /// longer than `limit`: 4.7 s instead of 3.5 s by default, which is just before a write times out that has
+    /// to wait for both.
     pub(super) fn has_queued_too_long(&self, limit: u32) -> bool {
-        let wait_limit = limit.saturating_add(limit / 7 * 3);
+        let wait_limit = limit.saturating_add(limit / 3);
         self.times.wait() > wait_limit || (self.times.last_wait > wait_limit && self.times.idle < limit)
     }
 
@@ -196,6 +196,7 @@ mod tests {
             writes.has_queued_too_long(350)
         };
         assert!(stalls(300, 300, true));
+        assert!(stalls(250, 250, true));
         assert!(!stalls(300, 300, false));
         assert!(!stalls(300, 150, true));
     }

@@ -93,6 +93,8 @@ impl World {
             Paused(pause) => machine.pause = Some(pause),
             Suspended => machine.clock.stops_for_ticks = u64::MAX,
             StalledDisk => machine.sync_ticks = u64::MAX,
+            // The rules for slow disks have thresholds, and fixed values would miss the gaps between them.
+            SlowDisk if self.random.one_in(2) => machine.sync_ticks = 20 + self.random.below(280),
             SlowDisk => machine.sync_ticks = *self.random.pick(&[140, 200, 250, 300, 340, 400, 1_000]),
             FullDisk => machine.fill_disk(0),
             // The other faults are injected with a message or a tick.

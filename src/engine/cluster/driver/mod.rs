@@ -494,9 +494,9 @@ impl Driver {
         let has_round = self.local.requests.reads() > 0;
         // During an fsync of the log, keep new writes queued, so that they go out as one batch. Sending each
         // at once would cost more, because every message makes several threads work on every member. Under
-        // load, one fsync follows another without a gap, so a write waits for only one of them. On a very
-        // slow disk a write could time out here, unseen by Raft, and the member would still report itself as
-        // healthy.
+        // load, one fsync follows another without a gap, so a write waits for only one of them. On a slow
+        // disk that wait could make a write time out, unseen by Raft, and the member would neither report a
+        // problem nor shed its clients.
         let has_sync_ended = std::mem::take(&mut self.has_sync_ended);
         let is_syncing =
             self.local.replica.is_syncing() && !has_sync_ended && !self.local.replica.raft().is_disk_slow();
