@@ -233,7 +233,7 @@ impl Replica {
         // Space for a small write is of no use while all writes queue behind a large one. A slow disk needs
         // seconds for the next segment, so another member should lead.
         let space = match space {
-            SpaceAvailability::Ready if self.is_blocked() && self.raft.is_disk_slow() => {
+            SpaceAvailability::Ready if self.is_blocked() && self.raft.is_election_faster_than_segment() => {
                 SpaceAvailability::NotYet
             }
             space => space,
