@@ -69,10 +69,12 @@ impl Raft {
     }
 
     /// Whether an election is likely to end sooner than this member's wait for a new log segment. That holds if
-    /// its disk is very slow, or if it is slow and a quorum has committed entries that it has not stored yet.
+    /// its disk is very slow, or if it is a slow leader whose followers have committed entries without it.
     pub(crate) fn is_election_faster_than_segment(&self) -> bool {
         let is_very_slow = self.writes.sync_ticks() > self.config.stall_ticks / 2;
-        is_very_slow || (self.is_disk_slow() && self.committed > self.writes.durable())
+        let is_outpaced =
+            matches!(self.state, RoleState::Leader(_)) && self.committed > self.writes.durable();
+        is_very_slow || (self.is_disk_slow() && is_outpaced)
     }
 
     /// Whether a write through this member has just missed its deadline, and none has succeeded since.
