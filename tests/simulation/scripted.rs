@@ -153,6 +153,26 @@ fn a_write_does_not_wait_in_the_queue_for_a_slow_sync() {
 }
 
 #[test]
+fn reconnects_do_not_hide_that_writes_are_late() {
+    let mut world = World::new(1, &[]);
+    world.options.has_default_timeouts = true;
+    let serving = world.settle();
+    let leader = world.leader().unwrap();
+    let follower = (leader + 1) % 3;
+    for at in serving {
+        world.inject_permanently(at, PermanentFault::StalledDisk);
+    }
+
+    for _ in 0..7 {
+        world.write(follower);
+        world.pass(50);
+        world.reset_connection(follower, leader);
+        world.pass(50);
+    }
+    assert_eq!(world.process(follower).replica(|it| it.raft().are_writes_late()), Some(true));
+}
+
+#[test]
 fn a_leader_that_applies_an_endless_entry_is_replaced_after_five_seconds() {
     let mut world = World::new(1, &[]);
     world.options.has_default_timeouts = true;

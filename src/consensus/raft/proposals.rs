@@ -48,12 +48,12 @@ pub(super) struct Proposals {
     /// The latest reading of the clock that measures deadlines. If it was never set, log time is used
     /// instead.
     clock: Option<DeadlineClock>,
-    /// Consecutive ticks for which at least one proposal has been outstanding at the current leader.
+    /// Ticks for which a proposal has been outstanding at the leader of this term, since none was waiting.
     busy_ticks: u32,
     /// The latest deadline that a waiting proposal has missed.
     missed_deadline: Option<Timestamp>,
     /// Ticks until a missed deadline stops counting in [`Raft::are_writes_late`]. A successful write or a
-    /// leader change resets this to 0.
+    /// new term resets this to 0.
     pub(super) late_ticks: u32,
 }
 
@@ -102,6 +102,11 @@ impl Proposals {
         self.sent = 0;
         self.backoff = 0;
         self.idle = 0;
+    }
+
+    /// Forgets that writes were late, because a new term begins. A new connection to the same leader is no
+    /// reason to, or a member with a flapping link would never report late writes.
+    pub(super) fn reset_lateness(&mut self) {
         self.busy_ticks = 0;
         self.late_ticks = 0;
     }
@@ -138,7 +143,11 @@ impl Proposals {
     /// Records whether a proposal that was sent to the leader has missed its deadline since the last tick.
     /// Writes then count as late for long enough that the caller's retry can fail, too.
     fn note_missed_deadline(&mut self, config: &RaftConfig) {
-        self.busy_ticks = if self.sent == 0 { 0 } else { self.busy_ticks.saturating_add(1) };
+        if self.waiting.is_empty() {
+            self.busy_ticks = 0;
+        } else if self.sent > 0 {
+            self.busy_ticks = self.busy_ticks.saturating_add(1);
+        }
         self.late_ticks = self.late_ticks.saturating_sub(1);
         let Some(DeadlineClock { now, .. }) = self.clock else { return };
         let deadlines = self.waiting.range(..self.sent).filter_map(|proposal| proposal.deadline);
