@@ -18,6 +18,9 @@ const RETURN_TICKS_MAX: u64 = 700;
 const SLOW_SYNC_TICKS: u64 = 10;
 const SLOW_LAG_TICKS: u64 = 400;
 
+/// A shorter lag is enough if the slow disk has let the log run out of space, so that the member refuses writes.
+const FULL_LAG_TICKS: u64 = 100;
+
 /// Whether a process sheds its clients, and the last ticks at which it had a reason to.
 #[derive(Default)]
 pub(crate) struct SheddingChecker {
@@ -33,6 +36,7 @@ pub(crate) struct SheddingChecker {
 struct Observation {
     is_on: bool,
     has_faulty_disk: bool,
+    is_paused: bool,
     is_hindered: bool,
     may_have_leader: bool,
 }
@@ -50,11 +54,14 @@ impl SheddingChecker {
     }
 
     fn check(&mut self, at: usize, observed: Observation, oracle: &mut Oracle) {
-        let Observation { is_on, has_faulty_disk, is_hindered, may_have_leader } = observed;
+        let Observation { is_on, has_faulty_disk, is_paused, is_hindered, may_have_leader } = observed;
         let now = oracle.now;
         let was_on = std::mem::replace(&mut self.is_on, is_on);
         if has_faulty_disk {
             self.faulty_disk_at = Some(now);
+        } else if is_paused && let Some(tick) = &mut self.faulty_disk_at {
+            // A paused process cannot notice that its disk works again.
+            *tick += 1;
         }
         if is_hindered {
             self.hindered_at = now;
@@ -102,7 +109,7 @@ impl World {
         let may_have_leader =
             !is_on || is_paused || (0..MACHINES).any(|other| other != at && self.is_leader(other));
 
-        let observed = Observation { is_on, has_faulty_disk, is_hindered, may_have_leader };
+        let observed = Observation { is_on, has_faulty_disk, is_paused, is_hindered, may_have_leader };
         let shedding = &mut self.machines[at].process.as_mut().unwrap().shedding;
         shedding.check(at, observed, &mut self.oracle);
     }
@@ -120,7 +127,9 @@ impl World {
     fn lags_on_slow_disk(&self, at: usize) -> bool {
         let process = self.process(at);
         let missing = self.reference.slot(process.raft.applied.next());
+        let refuses_writes = process.replica(|it| it.why_read_only().is_some()) == Some(true);
+        let lag_ticks_min = if refuses_writes { FULL_LAG_TICKS } else { SLOW_LAG_TICKS };
         process.last_sync_ticks >= SLOW_SYNC_TICKS
-            && missing.is_some_and(|slot| self.oracle.now - slot.applied_at >= SLOW_LAG_TICKS)
+            && missing.is_some_and(|slot| self.oracle.now - slot.applied_at >= lag_ticks_min)
     }
 }
