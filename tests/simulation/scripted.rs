@@ -173,6 +173,27 @@ fn reconnects_do_not_hide_that_writes_are_late() {
 }
 
 #[test]
+fn writes_that_time_out_in_a_partition_do_not_count_as_late_afterwards() {
+    let mut world = World::new(1, &[]);
+    world.options.has_default_timeouts = true;
+    world.are_clients_idle = true;
+    world.settle();
+    let follower = (world.leader().unwrap() + 1) % 3;
+    for _ in 0..300 {
+        world.write(follower);
+        world.pass(1);
+    }
+    world.perform(Action::Partition, &[follower]);
+    world.pass(700);
+
+    world.heal(follower);
+    for _ in 0..100 {
+        world.pass(1);
+        assert_eq!(world.process(follower).replica(|it| it.raft().are_writes_late()), Some(false));
+    }
+}
+
+#[test]
 fn a_leader_that_applies_an_endless_entry_is_replaced_after_five_seconds() {
     let mut world = World::new(1, &[]);
     world.options.has_default_timeouts = true;

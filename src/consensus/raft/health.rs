@@ -68,13 +68,17 @@ impl Raft {
         self.writes.sync_ticks() > self.config.stall_ticks / 7
     }
 
+    /// Whether this member's fsyncs take more than half of the time at which the disk counts as stalled.
+    pub(crate) fn is_disk_very_slow(&self) -> bool {
+        self.writes.sync_ticks() > self.config.stall_ticks / 2
+    }
+
     /// Whether an election is likely to end sooner than this member's wait for a new log segment. That holds if
     /// its disk is very slow, or if it is a slow leader whose followers have committed entries without it.
     pub(crate) fn is_election_faster_than_segment(&self) -> bool {
-        let is_very_slow = self.writes.sync_ticks() > self.config.stall_ticks / 2;
         let is_outpaced =
             matches!(self.state, RoleState::Leader(_)) && self.committed > self.writes.durable();
-        is_very_slow || (self.is_disk_slow() && is_outpaced)
+        self.is_disk_very_slow() || (self.is_disk_slow() && is_outpaced)
     }
 
     /// Whether a write through this member has just missed its deadline, and none has succeeded since.

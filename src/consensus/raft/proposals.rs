@@ -48,7 +48,8 @@ pub(super) struct Proposals {
     /// The latest reading of the clock that measures deadlines. If it was never set, log time is used
     /// instead.
     clock: Option<DeadlineClock>,
-    /// Ticks for which a proposal has been outstanding at the leader of this term, since none was waiting.
+    /// Ticks for which a proposal has been outstanding at the leader of this term, since the queue was last
+    /// empty.
     busy_ticks: u32,
     /// The latest deadline that a waiting proposal has missed.
     missed_deadline: Option<Timestamp>,
@@ -150,12 +151,16 @@ impl Proposals {
         }
         self.late_ticks = self.late_ticks.saturating_sub(1);
         let Some(DeadlineClock { now, .. }) = self.clock else { return };
-        let deadlines = self.waiting.range(..self.sent).filter_map(|proposal| proposal.deadline);
+
+        // Skip the deadlines that pass without a leader, so that the leader is not blamed when it returns.
+        let is_sent = self.sent > 0;
+        let count = if is_sent { self.sent } else { self.waiting.len() };
+        let deadlines = self.waiting.range(..count).filter_map(|proposal| proposal.deadline);
         let missed = deadlines.take_while(|deadline| *deadline < now).last();
         if missed > self.missed_deadline {
             self.missed_deadline = missed;
             // A write that was sent with hardly any time left says nothing about the cluster.
-            if self.busy_ticks > config.stall_ticks / 2 {
+            if is_sent && self.busy_ticks > config.stall_ticks / 2 {
                 self.late_ticks = config.commit_ticks;
             }
         }

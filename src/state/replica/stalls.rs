@@ -35,7 +35,7 @@ impl Replica {
         }
         Some(if self.lacks_leaders_data() && self.lacks_space() {
             format!("the log of member {} is full", self.name_of(self.identity.member))
-        } else if self.raft.is_disk_slow() {
+        } else if self.raft.is_disk_very_slow() {
             format!("the disk of member {} is too slow", self.name_of(self.identity.member))
         } else {
             format!("the leader {} commits too slowly, because of slow disks or links", self.name_of(leader))
