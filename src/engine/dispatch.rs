@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   read  ──► Shared: tree, watchers
-//!   write ──► admit: process, queue, guards, space ──► EngineKind
+//!   write ──► admit: process, queue, guards, space ──► barrier ──► EngineKind
 //! ```
 
 use std::collections::BTreeSet;
@@ -20,15 +20,12 @@ use super::MirrorEngine;
 use super::admission::{Admission, Reservation, WriteReservations};
 use super::clock::Moment;
 use super::guards::{self, GuardedDirectory, Guards};
-#[cfg(feature = "connect")]
-use super::result::pending;
-use super::result::pending::{Outcome, Pending, WriteResponse};
+use super::result::pending::{self, Outcome, Pending, WriteResponse};
 use super::shared::{Deadline, Shared, SubmitMode};
 use super::timers::TimerThread;
 use super::{BackupSummary, LogStats, StandaloneEngine, StoreConfig};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::ids::{LogIndex, Term};
-#[cfg(feature = "connect")]
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::os::calls::Process;
@@ -184,13 +181,19 @@ impl Engine {
 
     /// Adds a guard, which validates writes to a directory before they are stored. See [`guards`].
     pub(crate) fn add_guard(&self, directory: &Arc<GuardedDirectory>) -> Result<(), Error> {
-        self.check_process()?;
         self.check_mirrored(&directory.dir)?;
+        self.start_guard_thread()?;
+        self.guards.add(Arc::clone(directory));
+        Ok(())
+    }
+
+    fn start_guard_thread(&self) -> Result<(), Error> {
+        self.check_process()?;
 
         // After a guard has validated a write, it stores the write through this copy of the engine handle.
         // The copy has no guards, so that the write is not validated again.
         let unguarded = Self { guards: Arc::default(), ..self.clone() };
-        self.guards.add(unguarded, Arc::clone(directory))
+        self.guards.start(unguarded)
     }
 
     pub(crate) fn remove_guard(&self, directory: &Arc<GuardedDirectory>) {
@@ -204,15 +207,17 @@ impl Engine {
         self.guards.any_overlaps(key)
     }
 
-    /// Queues a read-modify-write, whose command `prepare` builds from the current content. The directory
-    /// that `prepare` reads must be registered with [`Engine::add_guard`], which makes this member's later writes
-    /// to it wait. See [`Guards::submit_prepared`].
+    /// Queues a read-modify-write, whose command `prepare` builds from the current content of `dir`. This member's
+    /// other writes to `dir` wait for it. See [`Guards::submit_prepared`].
     pub(crate) fn submit_prepared<T: Outcome>(
         &self,
+        dir: Key,
         prepare: impl Fn() -> Result<Option<Command>, Error> + Send + 'static,
         deadline: Deadline,
     ) -> Pending<T> {
-        Pending::new(self.guards.submit_prepared(prepare, deadline), &self.shared.callbacks)
+        let queued =
+            self.start_guard_thread().and_then(|()| self.guards.submit_prepared(dir, prepare, deadline));
+        Pending::new(queued, &self.shared.callbacks)
     }
 
     /// Checks whether the tree and the guards would accept `command` right now, without writing anything.
@@ -309,6 +314,9 @@ impl Engine {
         if !guards.is_empty() {
             return self.guards.write(command, guards, deadline);
         }
+        if let Some(slot) = self.guards.barrier().slot_for(&command, SubmitMode::Normal) {
+            return pending::wait(&*slot.fill(command, WriteReservations::default(), deadline)?);
+        }
 
         match &self.kind {
             EngineKind::Standalone(engine) => engine.write(command),
@@ -340,6 +348,9 @@ impl Engine {
         if !guards.is_empty() {
             let queued = self.guards.submit(command, guards, reservations, deadline);
             return Pending::new(queued, &self.shared.callbacks);
+        }
+        if let Some(slot) = self.guards.barrier().slot_for(&command, mode) {
+            return Pending::new(slot.fill(command, reservations, deadline), &self.shared.callbacks);
         }
         self.submit_admitted(command, reservations, deadline, mode)
     }

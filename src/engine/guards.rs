@@ -40,6 +40,7 @@ use super::dispatch::Preview;
 use super::result::pending::{self, Pending, Queued, WriteResponse};
 use super::result::responder::Responder;
 use super::shared::{Deadline, SubmitMode};
+use super::write_barrier::WriteBarrier;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
@@ -59,6 +60,10 @@ const ATTEMPTS_MAX: usize = 100;
 /// A read-modify-write builds its command again if another member changes the data that it has read. After
 /// this many attempts, it fails with [`Error::Busy`].
 const PREPARE_ATTEMPTS_MAX: usize = 1_000;
+
+/// A read-modify-write lets the delayed writes pass after this many attempts, so that conflicts with other
+/// members do not block this member's writers. The first attempt may lose to writes that are already in flight.
+const ATTEMPTS_PER_BARRIER: usize = 4;
 
 /// The first version of the member-to-member protocol that supports the condition [`Expect::Unchanged`].
 pub(crate) const VERSION_WITH_UNCHANGED: u16 = 3;
@@ -81,8 +86,8 @@ pub(crate) struct KeyRefusal {
 pub(crate) struct GuardedDirectory {
     /// Shared with the queued writes: see [`GuardedDirectories::draining`].
     pub(crate) dir: Arc<Key>,
-    /// The function that validates writes. If it is `None`, writes are not validated, but still wait
-    /// behind queued writes.
+    /// The function that validates writes. It is `None` for a draining directory, whose writes only wait behind
+    /// queued writes.
     pub(crate) check: Option<Box<GuardCheck>>,
 }
 
@@ -96,6 +101,7 @@ pub(super) struct Guards {
     /// True once the store has begun to close. No second guard thread may start then, because its writes would
     /// overtake the writes that the first thread still has to store.
     is_closed: AtomicBool,
+    barrier: WriteBarrier,
 }
 
 /// The directories whose writes do not go straight to the engine.
@@ -107,7 +113,7 @@ struct GuardedDirectories {
     draining: Vec<Weak<Key>>,
 }
 
-/// The thread that validates and stores the queued writes. It runs from the first guard until the store closes.
+/// The thread that validates and stores the queued writes. Once started, it runs until the store closes.
 struct GuardThread {
     jobs: Sender<GuardedJob>,
     thread: JoinHandle<()>,
@@ -143,9 +149,9 @@ enum JobOutcome {
 }
 
 impl Guards {
-    /// Starts validating the writes to `directory`, and starts the guard thread if necessary. Valid writes
-    /// are stored through `engine`, which must be a handle that does not validate them again.
-    pub(super) fn add(&self, engine: Engine, directory: Arc<GuardedDirectory>) -> Result<(), Error> {
+    /// Starts the guard thread, unless it runs already. It stores writes through `engine`, which must be a handle
+    /// that neither validates nor delays them again.
+    pub(super) fn start(&self, engine: Engine) -> Result<(), Error> {
         let mut worker = self.worker.lock();
         if worker.is_none() && !self.is_closed.load(Ordering::Acquire) {
             let (jobs, received) = unbounded();
@@ -160,11 +166,18 @@ impl Guards {
             let thread = thread.map_err(|source| Error::NoThread { source })?;
             *worker = Some(GuardThread { jobs, thread, progress, writer });
         }
-        drop(worker);
+        Ok(())
+    }
 
+    /// The barrier for the writes that affect no guarded directory.
+    pub(super) fn barrier(&self) -> &WriteBarrier {
+        &self.barrier
+    }
+
+    /// Starts validating the writes to `directory`. Call [`Guards::start`] first.
+    pub(super) fn add(&self, directory: Arc<GuardedDirectory>) {
         self.directories.write().active.push(directory);
         self.is_used.store(true, Ordering::Release);
-        Ok(())
     }
 
     pub(super) fn remove(&self, directory: &Arc<GuardedDirectory>) {
@@ -207,11 +220,7 @@ impl Guards {
     /// it.
     #[cfg(feature = "connect")]
     pub(super) fn any_overlaps(&self, key: &Key) -> bool {
-        self.directories
-            .read()
-            .active
-            .iter()
-            .any(|directory| directory.check.is_some() && overlaps(key, &directory.dir))
+        self.directories.read().active.iter().any(|directory| overlaps(key, &directory.dir))
     }
 
     /// Writes `command` if the guards of `directories` approve it, and waits for the result.
@@ -249,45 +258,64 @@ impl Guards {
             if any_validates(&directories) || engine.has_passed(deadline) {
                 return JobOutcome::Done(write(engine, command, &directories, deadline));
             }
-            // The job's responder holds the reservations.
-            let no_reservations = WriteReservations::default();
-            JobOutcome::Submitted(engine.submit_admitted(
-                command,
-                no_reservations,
-                deadline,
-                SubmitMode::Background,
-            ))
+            JobOutcome::Submitted(pass_on(engine, command, deadline))
         };
         self.queue(write, reservations)
     }
 
-    /// Queues a read-modify-write. `prepare` builds the command from the current content, or returns `None`
-    /// if there is nothing to write. If it panics, the write fails.
+    /// Queues a read-modify-write of `dir`. `prepare` builds the command from the current content, or returns
+    /// `None` if there is nothing to write. Call [`Guards::start`] first.
     ///
-    /// No other write to a guarded directory starts at this member in the meantime. If an earlier write or
-    /// another member changes the content first, so that a condition of the command fails, `prepare` is called
-    /// again.
+    /// This member's other writes to `dir` wait in the meantime: guarded writes in the queue, and the others at the
+    /// barrier. If an earlier write or another member changes the content first, so that a condition of the
+    /// command fails, `prepare` is called again.
     pub(super) fn submit_prepared(
         self: &Arc<Self>,
+        dir: Key,
         prepare: impl Fn() -> Result<Option<Command>, Error> + Send + 'static,
         deadline: Deadline,
     ) -> Queued {
         let guards = Arc::clone(self);
-        let panicked = |_| Error::InvalidRequest { reason: "the edit panicked: nothing was written" };
         let write = move |engine: &Engine| {
-            for _ in 0..PREPARE_ATTEMPTS_MAX {
-                let Some(command) = catch_unwind(AssertUnwindSafe(&prepare)).map_err(panicked)?? else {
-                    return Ok(WriteResult::Many(Vec::new()));
-                };
-                let directories = guards.affected_by(&command, engine.state());
-                match write(engine, command, &directories, deadline) {
-                    Err(Error::CompareFailed { .. }) => {}
-                    result => return result,
+            for _ in 0..PREPARE_ATTEMPTS_MAX / ATTEMPTS_PER_BARRIER {
+                let dir = dir.clone();
+                guards.barrier.raise(move |command| may_change_content(command, &dir));
+                let result =
+                    catch_unwind(AssertUnwindSafe(|| guards.try_prepared(engine, &prepare, deadline)));
+                guards.barrier.lower(|command, deadline| pass_on(engine, command, deadline));
+
+                match result {
+                    Ok(Some(response)) => return response,
+                    Ok(None) => {}
+                    Err(_) => return interrupted_by_panic(),
                 }
             }
             Err(Error::Busy)
         };
         self.queue(move |engine| JobOutcome::Done(write(engine)), WriteReservations::default())
+    }
+
+    /// Makes up to [`ATTEMPTS_PER_BARRIER`] attempts at a read-modify-write. Returns `None` if each attempt has
+    /// conflicted with another write.
+    fn try_prepared(
+        &self,
+        engine: &Engine,
+        prepare: &dyn Fn() -> Result<Option<Command>, Error>,
+        deadline: Deadline,
+    ) -> Option<WriteResponse> {
+        for _ in 0..ATTEMPTS_PER_BARRIER {
+            let command = match prepare() {
+                Ok(Some(command)) => command,
+                Ok(None) => return Some(Ok(WriteResult::Many(Vec::new()))),
+                Err(error) => return Some(Err(error)),
+            };
+            let directories = self.affected_by(&command, engine.state());
+            match write(engine, command, &directories, deadline) {
+                Err(Error::CompareFailed { .. }) => {}
+                response => return Some(response),
+            }
+        }
+        None
     }
 
     fn queue(
@@ -378,6 +406,19 @@ fn interrupted_by_panic() -> WriteResponse {
     Err(Error::Unavailable { may_have_applied: true, cause })
 }
 
+/// Result of a write whose deadline has passed before it reached the engine.
+fn timed_out_in_queue() -> WriteResponse {
+    Err(Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::TimedOut) })
+}
+
+/// Submits a write that has waited, and that needs no validation. Its responder holds its reservations.
+fn pass_on(engine: &Engine, command: Command, deadline: Deadline) -> Pending<()> {
+    if engine.has_passed(deadline) {
+        return Pending::ready(timed_out_in_queue());
+    }
+    engine.submit_admitted(command, WriteReservations::default(), deadline, SubmitMode::Background)
+}
+
 /// Writes `command` if the guards of `directories` approve it. Retries if one of the directories changes
 /// between the check and the write.
 fn write(
@@ -387,7 +428,7 @@ fn write(
     deadline: Deadline,
 ) -> WriteResponse {
     if engine.has_passed(deadline) {
-        return Err(Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::TimedOut) });
+        return timed_out_in_queue();
     }
 
     let directories: Vec<_> =
@@ -653,6 +694,16 @@ fn first_expiring_key<'a>(
         }
     }
     None
+}
+
+/// Returns true if `command` can change more than TTLs in the directory `dir`.
+fn may_change_content(command: &Command, dir: &Key) -> bool {
+    match command.v3_action() {
+        Some(Action::Txn(txn)) => txn.may_change(dir),
+        _ => {
+            command.operations().any(|operation| !operation.is_renewal() && may_change(operation, dir, None))
+        }
+    }
 }
 
 /// Returns true if `operation` can change the directory `dir`. Renewing a key that already has a TTL in the

@@ -41,6 +41,7 @@ mod standalone;
 mod stats;
 mod sync_primitives;
 mod timers;
+mod write_barrier;
 
 #[cfg(feature = "testing")]
 pub use clock::simulated::{SimulatedEnvironment, simulate};

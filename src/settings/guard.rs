@@ -61,12 +61,6 @@ impl Guard {
         Self::add(store, GuardedDirectory { dir: Arc::new(dir.clone()), check: Some(Box::new(check)) })
     }
 
-    /// Makes this process's writes to `dir` pass through the guard thread until the returned guard is dropped, so
-    /// that they wait for a read-modify-write there. Unlike other guards, it validates nothing.
-    pub(super) fn serialize_writes(store: &Store, dir: Key) -> Result<Self, Error> {
-        Self::add(store, GuardedDirectory { dir: Arc::new(dir), check: None })
-    }
-
     fn add(store: &Store, directory: GuardedDirectory) -> Result<Self, Error> {
         store.check_countable(&directory.dir)?;
         let directory = Arc::new(directory);

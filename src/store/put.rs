@@ -138,8 +138,7 @@ impl<'a> Put<'a> {
 
     /// Submits the write and returns at once, so that one thread can keep hundreds of durable writes in
     /// flight. The writes of one thread are applied in the order in which they were submitted. But a write
-    /// that waits for [a guard](crate::Store::guard), or for [an update of settings](crate::settings::Live::update),
-    /// does not hold up writes to keys outside that directory.
+    /// that waits for [a guard](crate::Store::guard) does not hold up writes to keys outside that directory.
     ///
     /// [`Pending::wait`] returns all errors, including [`Error::Busy`] if too many writes are waiting.
     pub fn submit(self) -> Pending<Arc<Change>> {

@@ -19,6 +19,7 @@ pub(crate) mod addresses;
 pub(crate) mod certificates;
 #[cfg(feature = "testing")]
 pub(crate) mod cluster;
+pub(crate) mod contended_update;
 pub(crate) mod directories;
 pub(crate) mod http_client;
 pub(crate) mod jobs;

@@ -14,7 +14,6 @@ use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::convert::content::Content;
 use crate::settings::convert::ser::{self, WriteError};
-use crate::settings::guard::Guard;
 use crate::settings::live::directory;
 use crate::settings::live::handle::Live;
 use crate::settings::live::shared::SharedSettings;
@@ -125,15 +124,14 @@ impl SharedSettings {
     }
 
     /// The fallback for an update that keeps conflicting with other writers. Runs the edit and writes the
-    /// result on the thread that validates this process's writes to the settings directory, so that those
-    /// writes have to wait. A panic in the edit is passed back to the caller.
+    /// result on the guard thread, while this process's other writes to the settings directory wait. A
+    /// panic in the edit is passed back to the caller.
     async fn update_exclusively(
         self: &Arc<Self>,
         store: &Store,
         editor: Editor,
         deadline: Deadline,
     ) -> Result<(), Error> {
-        let _serialized = Guard::serialize_writes(store, self.dir.clone())?;
         let panic = Arc::new(Mutex::new(None));
         let caller = Arc::downgrade(&panic);
         let shared = Arc::clone(self);
@@ -149,7 +147,7 @@ impl SharedSettings {
             })
         };
 
-        store.engine().submit_prepared::<()>(prepare, deadline).await?;
+        store.engine().submit_prepared::<()>(self.dir.clone(), prepare, deadline).await?;
         let payload = panic.lock().take();
         if let Some(payload) = payload {
             resume_unwind(payload);

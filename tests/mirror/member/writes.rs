@@ -7,6 +7,7 @@ use spinney::{Error, Store};
 
 use super::wire::{Wire, hello, put, set};
 use super::{Member, key};
+use crate::support::contended_update::BlockedUpdate;
 use crate::support::http_client::HANG_TIMEOUT;
 
 fn is_timed_out_and_not_applied(error: &Error) -> bool {
@@ -26,6 +27,25 @@ fn writes_keep_their_order_and_each_response_follows_its_changes() {
         assert!(wire.position().index >= changes[0].index());
     }
     assert!(wire.changes.iter().map(|change| change.node.parse::<usize>().unwrap()).eq(0..WRITES));
+}
+
+#[test]
+fn writes_keep_their_order_during_a_contended_update_at_the_member() {
+    let member = Member::of(Store::in_memory(), Limits::default());
+    let mut wire = Wire::mirror(member.address, &["/app"]);
+    let update = BlockedUpdate::start(&member.store);
+    wire.submit(set("/app/a", "1"));
+    wire.submit(set("/other", "1"));
+
+    // The member starts requests in order, so it has submitted both writes before it responds.
+    wire.submit(MirrorCall::Latest);
+    wire.next_response().unwrap();
+    update.finish();
+
+    wire.next_response().unwrap();
+    wire.next_response().unwrap();
+    let index_of = |key| member.store.get(key).unwrap().modified();
+    assert!(index_of("/app/a") < index_of("/other"));
 }
 
 #[test]

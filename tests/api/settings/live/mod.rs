@@ -1,5 +1,6 @@
 //! Settings that follow the store: bad edits, records of the members, and a new start.
 
+mod contention;
 mod edits;
 mod read_back;
 mod restarts;
