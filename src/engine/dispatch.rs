@@ -163,6 +163,14 @@ impl Engine {
         deadline.is_some_and(|deadline| self.shared.until(deadline).is_zero())
     }
 
+    /// Fails a write whose deadline has passed before it has started.
+    pub(super) fn check_deadline(&self, deadline: Deadline) -> Result<(), Error> {
+        if self.has_passed(deadline) {
+            return Err(Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::TimedOut) });
+        }
+        Ok(())
+    }
+
     /// Fails in a forked child of the process that opened the store.
     pub(crate) fn check_process(&self) -> Result<(), Error> {
         if self.process.is_current() { Ok(()) } else { Err(Error::Forked) }
@@ -314,7 +322,7 @@ impl Engine {
         if !guards.is_empty() {
             return self.guards.write(command, guards, deadline);
         }
-        if let Some(slot) = self.guards.barrier().slot_for(&command, SubmitMode::Normal) {
+        if let Some(slot) = self.guards.barrier().slot_for(&command) {
             return pending::wait(&*slot.fill(command, WriteReservations::default(), deadline)?);
         }
 
@@ -349,10 +357,21 @@ impl Engine {
             let queued = self.guards.submit(command, guards, reservations, deadline);
             return Pending::new(queued, &self.shared.callbacks);
         }
-        if let Some(slot) = self.guards.barrier().slot_for(&command, mode) {
+        if let Some(slot) = self.guards.barrier().slot_for(&command) {
             return Pending::new(slot.fill(command, reservations, deadline), &self.shared.callbacks);
         }
         self.submit_admitted(command, reservations, deadline, mode)
+    }
+
+    /// Queues a write that has waited behind other writes, and whose responder holds its reservations. Runs no
+    /// application code.
+    pub(super) fn submit_delayed(&self, command: Command, deadline: Deadline) -> Pending<()> {
+        match self.check_deadline(deadline) {
+            Ok(()) => {
+                self.submit_admitted(command, WriteReservations::default(), deadline, SubmitMode::Background)
+            }
+            Err(error) => Pending::ready(Err(error)),
+        }
     }
 
     /// Queues a write whose memory is reserved, and that needs no validation.
@@ -360,7 +379,7 @@ impl Engine {
         not(any(feature = "cluster", feature = "connect")),
         allow(unused_variables, reason = "a standalone store has no deadlines")
     )]
-    pub(super) fn submit_admitted<T: Outcome>(
+    fn submit_admitted<T: Outcome>(
         &self,
         command: Command,
         reservations: WriteReservations,
@@ -581,7 +600,13 @@ impl Engine {
     pub(crate) fn why_stalled(&self) -> Option<String> {
         #[cfg(feature = "cluster")]
         if let EngineKind::Cluster(engine) = &self.kind {
-            return engine.status().get().why_stalled;
+            let status = engine.status().get();
+            // A health check waits out an ordinary election. But a leader that keeps vanishing can return for
+            // long enough to confirm a read, although it commits no write.
+            if status.why_stalled.is_none() && status.leader.is_none() && status.has_recent_write_timeout {
+                return Some("no leader is known, and writes have timed out".to_owned());
+            }
+            return status.why_stalled;
         }
         None
     }

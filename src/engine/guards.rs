@@ -39,7 +39,7 @@ use super::admission::WriteReservations;
 use super::dispatch::Preview;
 use super::result::pending::{self, Pending, Queued, WriteResponse};
 use super::result::responder::Responder;
-use super::shared::{Deadline, SubmitMode};
+use super::shared::Deadline;
 use super::write_barrier::WriteBarrier;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -61,9 +61,10 @@ const ATTEMPTS_MAX: usize = 100;
 /// this many attempts, it fails with [`Error::Busy`].
 const PREPARE_ATTEMPTS_MAX: usize = 1_000;
 
-/// A read-modify-write lets the delayed writes pass after this many attempts, so that conflicts with other
-/// members do not block this member's writers. The first attempt may lose to writes that are already in flight.
-const ATTEMPTS_PER_BARRIER: usize = 4;
+/// How long a read-modify-write may delay writes to other directories. If it needs more time, it tries again with
+/// the next timeout, and finally fails with [`Error::Busy`]. A lock with the default TTL outlasts each delay.
+const BARRIER_TIMEOUTS: [Duration; 3] =
+    [Duration::from_millis(500), Duration::from_secs(1), Duration::from_secs(2)];
 
 /// The first version of the member-to-member protocol that supports the condition [`Expect::Unchanged`].
 pub(crate) const VERSION_WITH_UNCHANGED: u16 = 3;
@@ -101,7 +102,7 @@ pub(super) struct Guards {
     /// True once the store has begun to close. No second guard thread may start then, because its writes would
     /// overtake the writes that the first thread still has to store.
     is_closed: AtomicBool,
-    barrier: WriteBarrier,
+    barrier: Arc<WriteBarrier>,
 }
 
 /// The directories whose writes do not go straight to the engine.
@@ -170,7 +171,7 @@ impl Guards {
     }
 
     /// The barrier for the writes that affect no guarded directory.
-    pub(super) fn barrier(&self) -> &WriteBarrier {
+    pub(super) fn barrier(&self) -> &Arc<WriteBarrier> {
         &self.barrier
     }
 
@@ -255,10 +256,11 @@ impl Guards {
         deadline: Deadline,
     ) -> Queued {
         let write = move |engine: &Engine| {
+            // A late write is not passed on, because `close` would count that as progress.
             if any_validates(&directories) || engine.has_passed(deadline) {
                 return JobOutcome::Done(write(engine, command, &directories, deadline));
             }
-            JobOutcome::Submitted(pass_on(engine, command, deadline))
+            JobOutcome::Submitted(engine.submit_delayed(command, deadline))
         };
         self.queue(write, reservations)
     }
@@ -277,45 +279,38 @@ impl Guards {
     ) -> Queued {
         let guards = Arc::clone(self);
         let write = move |engine: &Engine| {
-            for _ in 0..PREPARE_ATTEMPTS_MAX / ATTEMPTS_PER_BARRIER {
-                let dir = dir.clone();
-                guards.barrier.raise(move |command| may_change_content(command, &dir));
-                let result =
-                    catch_unwind(AssertUnwindSafe(|| guards.try_prepared(engine, &prepare, deadline)));
-                guards.barrier.lower(|command, deadline| pass_on(engine, command, deadline));
-
-                match result {
-                    Ok(Some(response)) => return response,
-                    Ok(None) => {}
-                    Err(_) => return interrupted_by_panic(),
-                }
-            }
-            Err(Error::Busy)
+            let result =
+                catch_unwind(AssertUnwindSafe(|| guards.write_prepared(engine, &dir, &prepare, deadline)));
+            guards.barrier.lower();
+            JobOutcome::Done(result.unwrap_or_else(|_| interrupted_by_panic()))
         };
-        self.queue(move |engine| JobOutcome::Done(write(engine)), WriteReservations::default())
+        self.queue(write, WriteReservations::default())
     }
 
-    /// Makes up to [`ATTEMPTS_PER_BARRIER`] attempts at a read-modify-write. Returns `None` if each attempt has
-    /// conflicted with another write.
-    fn try_prepared(
+    /// Runs a read-modify-write. The caller has to lower the barrier afterwards.
+    fn write_prepared(
         &self,
         engine: &Engine,
+        dir: &Key,
         prepare: &dyn Fn() -> Result<Option<Command>, Error>,
         deadline: Deadline,
-    ) -> Option<WriteResponse> {
-        for _ in 0..ATTEMPTS_PER_BARRIER {
-            let command = match prepare() {
-                Ok(Some(command)) => command,
-                Ok(None) => return Some(Ok(WriteResult::Many(Vec::new()))),
-                Err(error) => return Some(Err(error)),
-            };
+    ) -> WriteResponse {
+        let mut timeouts = BARRIER_TIMEOUTS.into_iter();
+        for _ in 0..PREPARE_ATTEMPTS_MAX {
+            if !self.barrier.is_raised() {
+                let timeout = timeouts.next().ok_or(Error::Busy)?;
+                let dir = dir.clone();
+                self.barrier.raise(engine, timeout, move |command| may_change_content(command, &dir));
+            }
+
+            let Some(command) = prepare()? else { return Ok(WriteResult::Many(Vec::new())) };
             let directories = self.affected_by(&command, engine.state());
             match write(engine, command, &directories, deadline) {
                 Err(Error::CompareFailed { .. }) => {}
-                response => return Some(response),
+                result => return result,
             }
         }
-        None
+        Err(Error::Busy)
     }
 
     fn queue(
@@ -362,6 +357,8 @@ impl Guards {
             }
         }
 
+        // A read-modify-write may still be running, for example if it has dropped the last handle of the store.
+        self.barrier.lower();
         close_engine();
         if let Some(thread) = running {
             let _ = thread.join();
@@ -406,19 +403,6 @@ fn interrupted_by_panic() -> WriteResponse {
     Err(Error::Unavailable { may_have_applied: true, cause })
 }
 
-/// Result of a write whose deadline has passed before it reached the engine.
-fn timed_out_in_queue() -> WriteResponse {
-    Err(Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::TimedOut) })
-}
-
-/// Submits a write that has waited, and that needs no validation. Its responder holds its reservations.
-fn pass_on(engine: &Engine, command: Command, deadline: Deadline) -> Pending<()> {
-    if engine.has_passed(deadline) {
-        return Pending::ready(timed_out_in_queue());
-    }
-    engine.submit_admitted(command, WriteReservations::default(), deadline, SubmitMode::Background)
-}
-
 /// Writes `command` if the guards of `directories` approve it. Retries if one of the directories changes
 /// between the check and the write.
 fn write(
@@ -427,9 +411,7 @@ fn write(
     directories: &[Arc<GuardedDirectory>],
     deadline: Deadline,
 ) -> WriteResponse {
-    if engine.has_passed(deadline) {
-        return timed_out_in_queue();
-    }
+    engine.check_deadline(deadline)?;
 
     let directories: Vec<_> =
         directories.iter().filter(|directory| directory.check.is_some()).cloned().collect();

@@ -22,7 +22,7 @@
 //!
 //! All kinds of engine can have three more threads, which start when they are first needed. `spinney-callback`
 //! runs the callbacks of [`Pending::on_done`], `spinney-guard` runs the queued writes that [`guards`] have to
-//! validate, and `spinney-timer` runs the [`timers`].
+//! validate and the read-modify-writes that need the [`write_barrier`], and `spinney-timer` runs the [`timers`].
 
 mod admission;
 mod clock;

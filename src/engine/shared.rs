@@ -32,14 +32,13 @@ pub(crate) enum SubmitMode {
     /// The thread only queues the write. Use this mode while holding a lock, because a member's event loop wakes other
     /// callers, and so runs application code.
     Background,
-    /// The thread queues one of a mirror's writes, which should share an fsync, and wakes no member. Call
+    /// The thread queues one of several writes that should share an fsync, and wakes no member. Call
     /// [`start_deferred`](super::Engine::start_deferred) after the last write, or the batch waits for the next tick.
     #[cfg(feature = "http")]
     Deferred,
     /// The thread may run a member's event loop, but never waits for an fsync.
     Normal,
-    /// For HTTP requests. As `Normal`, but in a standalone store the thread also appends and fsyncs, if the last
-    /// fsync was quick.
+    /// As `Normal`, but in a standalone store the thread also appends and fsyncs, if the last fsync was quick.
     #[cfg(feature = "http")]
     Inline,
 }

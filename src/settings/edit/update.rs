@@ -45,6 +45,10 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// concurrently, `edit` runs again on the new value. A panic in `edit` propagates to the caller, and
     /// nothing is written.
     ///
+    /// Keep `edit` quick, and do not write to the directory in it. After ten conflicts, `edit` runs on one of the
+    /// store's threads, while this store's other writes to the directory wait. Writes keep their order, so later
+    /// writes to other keys then wait too, for at most 2 s.
+    ///
     /// The call needs a leader even if `edit` changes nothing. It finishes within one
     /// [`request_timeout`](crate::Builder::request_timeout), including its retries.
     ///
@@ -63,7 +67,8 @@ impl<T: Send + Sync + 'static> Live<T> {
     ///   - copy a list and lose a part of the list, such as an unknown key or a field with
     ///     `skip_serializing`;
     ///   - delete the key of a lock, lease or registration.
-    /// - [`Error::Busy`] if the update conflicts with writers on other members a thousand times.
+    /// - [`Error::Busy`] if the update conflicts a thousand times, for example with writers on other members,
+    ///   or if it would delay other keys for too long.
     /// - Any error of [`Store::latest`] or [`Transaction::commit`](crate::Transaction::commit).
     ///
     /// ```

@@ -10,7 +10,7 @@
 //! ```
 //! The file is separate from the log, so that versions before 0.6 ignore it. It is overwritten in place,
 //! which needs no free space, and fsynced before the entries whose log time reflects the new lag. A recorded
-//! lag may be too large, which makes keys expire late, but never too small.
+//! lag may be too large, which makes keys expire late, but never too small for an fsynced entry.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;

@@ -104,6 +104,7 @@ impl Publisher {
         let why_full = local.replica.space_report().full.clone();
         let refusal = local.replica.why_read_only();
         let why_stalled = if local.has_stopped() { None } else { local.replica.why_stalled() };
+        let has_recent_write_timeout = local.requests.has_recent_write_timeout(local.clock.monotonic_at(now));
         let traffic = local.stats.traffic(now.running);
 
         local.status.update(|status| {
@@ -126,6 +127,7 @@ impl Publisher {
             status.why_full = why_full;
             status.refusal = refusal;
             status.why_stalled = why_stalled;
+            status.has_recent_write_timeout = has_recent_write_timeout;
             status.sync_time = local.health.sync_time(now.running);
             status.snapshot_error = local.replica.snapshot_error().map(str::to_owned);
             status.leader_changes += u64::from(has_new_leader);

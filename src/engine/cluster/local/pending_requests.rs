@@ -146,6 +146,8 @@ pub(crate) struct PendingRequests {
     /// instant has passed. In a healthy cluster that happens once per request timeout, so the search costs
     /// very little.
     earliest: Option<Instant>,
+    /// The deadline of the last write that has timed out.
+    missed_write_deadline: Option<Instant>,
 }
 
 struct RequestSlot {
@@ -170,6 +172,7 @@ impl PendingRequests {
             queues: Default::default(),
             reads: 0,
             earliest: None,
+            missed_write_deadline: None,
         }
     }
 
@@ -289,6 +292,12 @@ impl PendingRequests {
         }
     }
 
+    /// Whether a write has timed out so recently that its caller's retry may still be waiting.
+    pub(crate) fn has_recent_write_timeout(&self, now: Instant) -> bool {
+        self.missed_write_deadline
+            .is_some_and(|deadline| now.saturating_duration_since(deadline) <= 2 * self.timeout)
+    }
+
     /// Fails all requests.
     pub(crate) fn close(&mut self) {
         self.fail_where(|_| true, |_| Error::Closed);
@@ -298,7 +307,7 @@ impl PendingRequests {
         let mut failed: Vec<_> = self.by_token.extract_if(|_, slot| fails(slot.deadline)).collect();
         // Fail the requests in their order of arrival, because their callbacks run in the same order.
         sort::by_key(&mut failed, |(token, _)| *token);
-        for (_, RequestSlot { request, is_in_progress, .. }) in failed {
+        for (_, RequestSlot { request, deadline, is_in_progress }) in failed {
             let stage = match (is_in_progress, self.queues[request.kind() as usize].is_parked) {
                 (true, _) => RequestStage::InProgress,
                 (false, true) => RequestStage::Parked,
@@ -306,6 +315,9 @@ impl PendingRequests {
             };
             if is_in_progress && request.kind() == RequestKind::Read {
                 self.reads -= 1;
+            }
+            if request.kind() == RequestKind::Write {
+                self.missed_write_deadline = Some(deadline);
             }
             request.fail(is_in_progress, cause(stage));
         }

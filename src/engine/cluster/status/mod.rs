@@ -89,8 +89,9 @@ pub(crate) struct ClusterStatus {
     pub(crate) why_full: Option<String>,
     /// If writes through this member are refused for lack of space, the reason. Deletes are still accepted.
     pub(crate) refusal: Option<String>,
-    /// If writes through this member would time out, the reason.
+    /// If writes through this member would time out because of a disk or a slow leader, the reason.
     pub(crate) why_stalled: Option<String>,
+    pub(crate) has_recent_write_timeout: bool,
     /// How long an fsync of this member takes at present.
     pub(crate) sync_time: Duration,
     pub(crate) snapshot_error: Option<String>,
@@ -131,6 +132,7 @@ impl ClusterStatus {
             why_full: None,
             refusal: None,
             why_stalled: None,
+            has_recent_write_timeout: false,
             sync_time: Duration::ZERO,
             snapshot_error: None,
         }

@@ -10,19 +10,17 @@ use crate::support::contended_update::{BlockedUpdate, contended_update};
 use crate::support::wait_until;
 
 #[test]
-fn a_later_write_of_the_same_thread_does_not_overtake_a_delayed_write() {
+fn a_write_to_other_keys_follows_a_delayed_write_without_waiting_for_the_edit() {
     let store = Store::in_memory();
     let update = BlockedUpdate::start(&store);
     let first = store.txn().set("/app/a", 1).set("/other", 1).submit();
-    let second = store.put("/other").value(2).submit();
 
-    // Other threads are not delayed. A write that had passed would be done after this write.
-    thread::scope(|scope| scope.spawn(|| store.set("/unrelated", 1)).join().unwrap().unwrap());
-    assert!(!first.is_done() && !second.is_done());
+    // An async task can move to another thread between two writes.
+    let second = thread::scope(|scope| scope.spawn(|| store.put("/other").value(2).submit()).join().unwrap());
+    second.wait_timeout(Duration::from_secs(60)).unwrap().unwrap();
 
     update.finish();
     first.wait().unwrap();
-    second.wait().unwrap();
     assert_eq!(store.get("/other").unwrap().parse(), Some(2));
 }
 
@@ -30,14 +28,34 @@ fn a_later_write_of_the_same_thread_does_not_overtake_a_delayed_write() {
 fn blocking_and_guarded_writes_follow_a_delayed_write() {
     let store = Store::in_memory();
     let _guard = store.guard("/guarded", |_| Ok(())).wait().unwrap();
-    for key in ["/other", "/guarded/a"] {
-        let update = BlockedUpdate::start(&store);
-        let first = store.put("/app/a").value(1).submit();
-        let finishing = thread::spawn(|| update.finish());
-        let second = store.set(key, 1).unwrap();
-        assert!(first.wait().unwrap().index() < second.index(), "{key}");
-        finishing.join().unwrap();
-    }
+    let update = BlockedUpdate::start(&store);
+    let first = store.put("/app/a").value(1).submit();
+    let guarded = store.put("/guarded/a").value(1).submit();
+    let blocking = store.set("/other", 1).unwrap();
+    update.finish();
+
+    let first = first.wait().unwrap().index();
+    assert!(first < blocking.index() && first < guarded.wait().unwrap().index());
+}
+
+#[test]
+#[cfg(feature = "testing")]
+#[ignore = "long"]
+fn a_delayed_write_is_not_applied_after_its_timeout() {
+    let cluster = spinney::testing::Cluster::start(1).unwrap();
+    let store = cluster.store(0);
+    let writer = store.clone();
+    let (sender, delayed) = crossbeam_channel::unbounded();
+    let update = contended_update(&store, move || {
+        thread::scope(|scope| drop(scope.spawn(|| sender.send(writer.put("/app/a").value(1).submit()))));
+        // The default `request_timeout`.
+        thread::sleep(Duration::from_secs(5));
+    });
+    assert!(update.join().unwrap().is_err());
+
+    let result = delayed.recv().unwrap().wait();
+    assert!(matches!(result, Err(Error::Unavailable { may_have_applied: false, .. })), "{result:?}");
+    assert!(store.get_latest("/app/a").is_err());
 }
 
 #[test]
@@ -87,6 +105,31 @@ fn a_closing_store_applies_the_delayed_writes() {
         update.finish();
         delayed.wait().unwrap();
     });
+}
+
+#[test]
+fn a_store_that_closes_inside_the_edit_applies_the_delayed_writes() {
+    let store = Store::in_memory();
+    let writer = store.clone();
+    let (sender, delayed) = crossbeam_channel::unbounded();
+    let update = contended_update(&store, move || {
+        thread::scope(|scope| drop(scope.spawn(|| sender.send(writer.put("/app/a").value(1).submit()))));
+        writer.close();
+    });
+    assert!(update.join().unwrap().is_err());
+    delayed.recv().unwrap().wait().unwrap();
+}
+
+#[test]
+#[ignore = "long"]
+fn an_update_whose_edit_keeps_waiting_for_a_delayed_write_gives_up() {
+    let store = Store::in_memory();
+    let writer = store.clone();
+    let update = contended_update(&store, move || {
+        let write = || (writer.put("/app/a").value(1).submit(), writer.set("/other", 1).unwrap());
+        thread::scope(|scope| drop(scope.spawn(write)));
+    });
+    assert!(matches!(update.join().unwrap(), Err(Error::Busy)));
 }
 
 #[test]
