@@ -48,6 +48,12 @@ impl Raft {
         self.stalled_peers.contains(&member)
     }
 
+    /// Notes that the owner has missed `ticks` because it was blocked in a write. They count towards the fsync in
+    /// progress, so that a disk that also blocks writes is found stalled no later than any other.
+    pub(crate) fn note_blocked(&mut self, ticks: u32) {
+        self.writes.add_missed_ticks(ticks);
+    }
+
     /// Whether the fsync in progress, or one that has just finished, has taken longer than
     /// [`stall_ticks`](super::RaftConfig::stall_ticks).
     #[must_use]

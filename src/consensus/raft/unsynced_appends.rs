@@ -131,6 +131,13 @@ impl UnsyncedAppends {
         *ticks = ticks.saturating_add(1);
     }
 
+    /// Adds `ticks` that were missed since the last tick, if the same fsync was in progress all that time.
+    pub(super) fn add_missed_ticks(&mut self, ticks: u32) {
+        if self.times.running > 0 {
+            self.times.running = self.times.running.saturating_add(ticks);
+        }
+    }
+
     /// Whether the fsync in progress has taken more than `limit` ticks.
     pub(super) fn is_stalled(&self, limit: u32) -> bool {
         self.times.running > limit

@@ -22,6 +22,11 @@ impl Replica {
         why_no_commit.or_else(|| self.why_late(leader))
     }
 
+    /// Notes that the owner has missed `ticks` because it was blocked in a write. Call this before the next tick.
+    pub(crate) fn note_blocked(&mut self, ticks: u32) {
+        self.raft.note_blocked(ticks);
+    }
+
     /// Whether this member cannot store the leader's entries in time, because its log is full, stalled or failed.
     pub(crate) fn is_log_faulty(&self) -> bool {
         let is_full = self.lacks_leaders_data() && self.lacks_space() && !self.expects_space_soon();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Driver;
 use super::threads::{StartedMember, run_job, run_sync};
 use crate::base::model::entry::Entry;
-use crate::base::model::ids::Timestamp;
+use crate::base::model::ids::{MemberId, Timestamp};
 use crate::lineage::{StopReason, WaitReason};
 use crate::state::replica::{BackgroundJob, Replica, SyncJob};
 
@@ -73,6 +73,12 @@ impl SteppedMember {
     #[must_use]
     pub fn is_left_behind(&self) -> bool {
         self.driver(|driver| driver.local.status.is_left_behind())
+    }
+
+    /// Whether `peer` is connected, and its messages reach Raft.
+    #[must_use]
+    pub fn is_connected(&self, peer: MemberId) -> bool {
+        self.driver(|driver| driver.local.is_connected(peer))
     }
 
     /// Calls `inspect` with the replica.

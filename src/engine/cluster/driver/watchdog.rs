@@ -44,6 +44,8 @@ pub(super) struct Watchdog {
 struct WatchdogState {
     rule: SheddingRule,
     until_poll: Duration,
+    /// Time for which the driver has been blocked since its last tick.
+    blocked_since_tick: Duration,
 }
 
 impl Watchdog {
@@ -53,7 +55,11 @@ impl Watchdog {
         rpc: RpcClient,
         status: Arc<SharedStatus>,
     ) -> Arc<Self> {
-        let state = WatchdogState { rule: SheddingRule::new(stall_timeout), until_poll: Duration::ZERO };
+        let state = WatchdogState {
+            rule: SheddingRule::new(stall_timeout),
+            until_poll: Duration::ZERO,
+            blocked_since_tick: Duration::ZERO,
+        };
         Arc::new(Self { state: Mutex::new(state), cluster, rpc, status })
     }
 
@@ -96,6 +102,7 @@ impl Watchdog {
     /// Replaces [`Self::tick`] while the driver is blocked. `elapsed` is the time to account for.
     pub(super) fn driver_blocked(self: &Arc<Self>, elapsed: Duration) {
         let mut state = self.state.lock();
+        state.blocked_since_tick += elapsed;
         state.rule.driver_blocked(elapsed);
         self.status.set_left_behind(state.rule.is_left_behind());
 
@@ -108,6 +115,12 @@ impl Watchdog {
                 let _ = self.rpc.spawn(Arc::clone(self).poll_blocking(address));
             }
         }
+    }
+
+    /// Returns the number of ticks for which the driver was blocked since the last call.
+    pub(super) fn take_blocked_ticks(&self) -> u32 {
+        let blocked = std::mem::take(&mut self.state.lock().blocked_since_tick);
+        u32::try_from(blocked.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX)
     }
 
     fn voter_addresses(&self) -> Vec<String> {
