@@ -77,6 +77,19 @@ impl GatePeer {
         let Some(greeting) = &self.greeting else { return };
         self.is_admitted = greeting.profile.conflict_for(&DataSummary::of(replica)).is_none();
     }
+
+    /// Whether the peer's log, which now ends with `last`, certainly lacks `entry`.
+    fn lacks_entry(&self, last: EntryId, entry: EntryId) -> bool {
+        if last.index < entry.index {
+            return true;
+        }
+
+        // The peer's log may have changed since its greeting. But if the greeting knows the term of `last`, it
+        // is right about all earlier entries, by the Log Matching Property.
+        let Some(Greeting { profile, .. }) = &self.greeting else { return false };
+        let term_at = |index| profile.data.terms.term_start_at(index).map(|first| first.id.term);
+        term_at(last.index) == Some(last.term) && term_at(entry.index).is_some_and(|term| term != entry.term)
+    }
 }
 
 impl Gate {
@@ -216,10 +229,11 @@ impl Gate {
                 // Let the request of a removed member through even if its log is behind, because Raft's
                 // response tells it of its removal.
                 let is_removed = replica.raft().is_removed(*from);
-                // Raft would vote for this candidate, although its log ends before entries that this member
+                // Raft would vote for this candidate, although its log lacks entries that this member
                 // has applied. The candidate can win only if voters run on stale disk copies. The gate would
                 // then block it as leader, and it would be re-elected endlessly.
-                let would_be_refused = *last > replica.raft().last() && last.index < replica.applied().index;
+                let would_be_refused =
+                    *last > replica.raft().last() && peer.lacks_entry(*last, replica.applied());
                 peer.is_admitted
                     && (is_removed || !would_be_refused && !self.would_lose_entries(replica.raft(), *last))
             }
