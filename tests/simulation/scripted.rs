@@ -3,12 +3,14 @@
 
 use spinney::internals::entry::HardState;
 use spinney::internals::raft::is_initial_member;
+use spinney::internals::tree::{Command, Put};
 use spinney::{MemberId, Term};
 
 use super::world::actions::Action;
 use super::world::oracle::CoveragePoint;
 use super::world::permanent_faults::PermanentFault;
-use super::world::{Options, Pause, World};
+use super::world::workload::{filler, put};
+use super::world::{Options, Pause, SPARE, World};
 use crate::invariants::Invariant;
 
 #[test]
@@ -179,6 +181,8 @@ fn writes_that_time_out_in_a_partition_do_not_count_as_late_afterwards() {
     world.are_clients_idle = true;
     world.settle();
     let follower = (world.leader().unwrap() + 1) % 3;
+    // With this delay, a write is in flight all the time.
+    world.machines[follower].delay_ticks = 3;
     for _ in 0..300 {
         world.write(follower);
         world.pass(1);
@@ -243,4 +247,225 @@ fn a_slow_leader_is_replaced_if_a_large_write_holds_up_all_others() {
         assert!(world.fill(follower, 20 << 10));
     }
     assert!(!world.is_leader(leader));
+}
+
+/// An election on such disks would take longer than the next segment.
+#[test]
+fn a_leader_among_equally_slow_disks_stays_while_it_waits_for_a_segment() {
+    let mut world = World::new(1, &[]);
+    world.options.has_default_timeouts = true;
+    world.are_clients_idle = true;
+    let serving = world.settle();
+    let leader = world.leader().unwrap();
+    let elections = world.elections.count();
+    for at in serving {
+        world.machines[at].sync_ticks = 140;
+    }
+
+    for _ in 0..4 {
+        world.fill(leader, 20 << 10);
+    }
+    world.pass(1_000);
+    assert!(world.is_leader(leader));
+    assert_eq!(world.elections.count(), elections);
+}
+
+/// No election would help the follower's writes, so a full log would only make it refuse them.
+#[test]
+fn a_slow_follower_accepts_writes_while_it_waits_for_a_segment() {
+    let mut world = World::new(1, &[]);
+    world.options.has_default_timeouts = true;
+    world.are_clients_idle = true;
+    world.settle();
+    let leader = world.leader().unwrap();
+    let follower = (leader + 1) % 3;
+    world.machines[follower].sync_ticks = 70;
+    for _ in 0..3 {
+        assert!(world.fill(leader, 20 << 10));
+    }
+
+    let write = world.submit(follower, filler(3, 20 << 10)).unwrap();
+    while world.process(follower).has_requests() {
+        world.write(leader);
+        world.pass(10);
+        assert_eq!(world.process(follower).replica(|it| it.why_read_only()), Some(None));
+    }
+    assert!(world.writes.is_acknowledged(write));
+}
+
+/// Returns a cluster of three members with the default timeouts, its leader and a follower.
+fn three_members() -> (World, usize, usize) {
+    let mut world = World::new(1, &[]);
+    world.options.has_default_timeouts = true;
+    world.uninstall(3);
+    world.settle();
+    let leader = world.leader().unwrap();
+    (world, leader, (leader + 1) % 3)
+}
+
+#[test]
+fn a_leader_that_returns_only_for_a_read_does_not_make_a_member_healthy() {
+    let (mut world, leader, follower) = three_members();
+    world.finish_requests();
+    world.are_clients_idle = true;
+    world.pass(20);
+    world.perform(Action::SwitchOff, &[(leader + 2) % 3]);
+    world.inject_permanently(leader, PermanentFault::StalledDisk);
+    world.perform(Action::Freeze, &[leader]);
+    let began = world.oracle.now;
+    world.keep_writing(&[follower], 700);
+
+    world.machines[leader].pause = None;
+    let healthy = world.probe_health(&[follower]);
+    assert!(world.machines[follower].acknowledged_at <= began);
+    assert!(healthy.is_empty());
+}
+
+#[test]
+fn a_member_that_was_paused_while_its_disk_recovered_sheds_only_briefly() {
+    let with_full_follower = || {
+        let (mut world, leader, follower) = three_members();
+        world.machines[follower].fill_disk(0);
+        world.perform(Action::Compact, &[leader; 2]);
+        (world, follower)
+    };
+    // The first run finds the tick at which the shedding begins.
+    let (mut first_run, follower) = with_full_follower();
+    let sheds = |world: &World| world.process(follower).shedding.is_on();
+    first_run.pass_until(Invariant::shedding_is_justified, "the member sheds its clients", sheds);
+    let sheds_at = first_run.oracle.now;
+    drop(first_run);
+
+    let (mut world, _) = with_full_follower();
+    world.pass(sheds_at - 1 - world.oracle.now);
+    world.heal(follower);
+    world.perform(Action::Freeze, &[follower]);
+    world.pass(250);
+    world.heal(follower);
+    world.pass(1);
+    assert!(sheds(&world));
+    world.pass(300);
+    assert!(!sheds(&world));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_slow_disk_sheds_early_if_its_log_stays_full() {
+    let (mut world, leader, follower) = three_members();
+    // With this much data in its log, the follower runs out of space for longer than a segment takes.
+    for _ in 0..26 {
+        assert!(world.fill(leader, 6 << 10));
+    }
+    (0..3).for_each(|at| world.machines[at].sync_ticks = 70);
+    world.machines[follower].sync_ticks = 143;
+    world.perform(Action::Compact, &[leader]);
+
+    world.keep_writing(&[0, 1, 2], 1_100);
+    assert!(world.process(follower).shedding.is_on());
+    assert!(world.lag_ticks(follower) < 400);
+}
+
+/// Each block is shorter than an election timeout, so the followers keep hearing from the leader.
+#[test]
+fn a_leader_with_a_stalled_fsync_is_replaced_in_time_although_its_writes_block() {
+    let (mut world, leader, follower) = three_members();
+    world.inject_permanently(leader, PermanentFault::StalledDisk);
+    for _ in 0..24 {
+        world.write(follower);
+        world.machines[leader].pause = Some(Pause::BlockedWrite);
+        world.pass(20);
+        world.machines[leader].pause = None;
+        world.pass(5);
+    }
+    assert!(world.leader().is_some_and(|successor| successor != leader));
+}
+
+#[test]
+fn a_follower_takes_no_entries_from_a_copy_of_its_leader_that_leads_the_same_term() {
+    let reaches_case = |seed| {
+        let mut world = World::new(seed, &[]);
+        world.uninstall(3);
+        world.settle();
+        world.pass(50);
+        world.oracle.has_tampered = true;
+        world.perform(Action::Partition, &[1, 2]);
+        world.perform(Action::CopyToSpare, &[1]);
+        world.perform(Action::Crash, &[0, 1, 2]);
+        world.pass(200);
+        let term_of = |at| world.process(at).replica(|it| it.raft().hard_state().term);
+        if !world.is_leader(1) || !world.is_leader(SPARE) || term_of(1) != term_of(SPARE) {
+            return false;
+        }
+
+        world.heal(2);
+        let write = world.next_write(SPARE);
+        world.write(SPARE);
+        world.pass(200);
+        assert!(world.facts(SPARE).writes.contains(&write));
+        assert!(!world.stored_facts(2).writes.contains(&write));
+        true
+    };
+    assert!((0..100).any(reaches_case));
+}
+
+/// Returns a cluster of one member whose log time lags by a second. It has just stored `/lock` with a TTL of 5 s.
+fn lagging_member(seed: u64) -> World {
+    let mut world = World::new(seed, &[]);
+    world.options.initial_members = 1;
+    world.are_clients_idle = true;
+    (1..4).for_each(|at| world.uninstall(at));
+    world.settle();
+    world.machines[0].clock.stops_for_ticks = 100;
+    world.pass(110);
+    assert!(world.submit_and_wait(0, Command::Put(Put { ttl_ms: Some(5_000), ..put("/lock", 0) })));
+    world
+}
+
+fn has_key(world: &World, key: &str) -> bool {
+    world.store(0).is_some_and(|store| store.get(key).is_ok())
+}
+
+#[test]
+fn an_acknowledged_key_keeps_its_ttl_if_a_later_entry_survives_a_power_loss_without_its_lag() {
+    let reaches_case = |seed| {
+        let mut world = lagging_member(seed);
+        let written_at = world.oracle.now;
+        let old_lag = world.machines[0].directory.recorded_lag();
+        world.machines[0].clock.stops_for_ticks = 100;
+        world.pass(110);
+
+        world.inject_permanently(0, PermanentFault::StalledDisk);
+        world.submit(0, Command::Put(put("/unacknowledged", 1)));
+        world.pass(2);
+        world.perform(Action::LosePower, &[0]);
+        let is_lag_lost = world.machines[0].directory.recorded_lag() == old_lag;
+
+        world.heal(0);
+        world.pass(written_at + 485 - world.oracle.now);
+        assert!(has_key(&world, "/lock"));
+        is_lag_lost && has_key(&world, "/unacknowledged")
+    };
+    assert!((0..100).any(reaches_case));
+}
+
+#[test]
+fn a_key_outlasts_a_failed_start_with_a_clock_that_was_set_back() {
+    let reaches_case = |syncs| {
+        let mut world = lagging_member(1);
+        let old_lag = world.machines[0].directory.recorded_lag();
+        world.kill(0);
+        world.machines[0].clock.wall_error_ms -= 60_000;
+        world.machines[0].fail_sync(syncs);
+        world.pass_until(Invariant::membership_converges, "the start fails", |world| {
+            world.machines[0].exit.is_some()
+        });
+        let is_lag_lowered = world.machines[0].directory.recorded_lag() < old_lag;
+
+        world.machines[0].clock.wall_error_ms += 60_000;
+        world.log_times.note_wall_step(60_000);
+        world.pass(150);
+        assert!(has_key(&world, "/lock"));
+        is_lag_lowered
+    };
+    assert!((0..10).any(reaches_case));
 }

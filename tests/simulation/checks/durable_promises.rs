@@ -35,9 +35,10 @@ pub(crate) struct DurablePromises {
 /// that explains its time.
 #[derive(Clone, Default)]
 struct PromisedLag {
-    /// The lag and the last entry after the previous step.
+    /// The lag, the last entry and that entry's time after the previous step.
     previous: u64,
     last: EntryId,
+    last_time: Timestamp,
     /// An entry that is not durable yet, and the least lag since just before it was appended.
     unsynced: Option<(EntryId, u64)>,
     /// The least lag since just before a durable entry was appended.
@@ -72,6 +73,13 @@ impl DurablePromises {
             }
             self.lag.note_step(replica.raft(), wall.get().saturating_sub(log_time.get()), disk);
         });
+    }
+
+    /// Call this after a step of a process that has no member. A start that fails within that step may already
+    /// have recorded that the wall clock was set back.
+    pub(super) fn note_step_without_member(&mut self, wall: Timestamp) {
+        let lag = &mut self.lag;
+        lag.durable = lag.durable.min(wall.get().saturating_sub(lag.last_time.get()));
     }
 
     /// Records what a message promises. The log was `committed` up to that index in the term of the message.
@@ -146,6 +154,7 @@ impl PromisedLag {
         }
         self.previous = lag;
         self.last = raft.last();
+        self.last_time = raft.log_time(Timestamp::default());
         self.durable = self.durable.min(lag);
 
         let Some((entry, least)) = self.unsynced.take() else { return };

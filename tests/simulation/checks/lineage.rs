@@ -168,6 +168,9 @@ impl World {
         if let Some(Some((at, session))) = connected
             && self.endpoint(at, |it| it.connections.values().any(|end| end.session == session)) == Some(true)
             && state(at) == Some((Some(leader), term))
+            // A member and its copy can lead the same term. Raft then names the id of both as the leader, but
+            // follows only a process whose messages pass the gate.
+            && self.process(own.machine).member(|it| it.is_connected(leader)) == Some(true)
         {
             let theirs = self.facts(at);
             check!(follower_agrees_with_leader, own.agrees_with(&theirs), "{own:?} follows {theirs:?}");

@@ -31,11 +31,17 @@ pub(crate) struct LogTimeChecker {
     set_ahead_ms: u64,
     /// Log time and tick of the committed entry that was least ahead, since log time was last allowed to jump.
     least: Option<(u64, u64)>,
+    /// Tick of the last power loss that has lowered the value in the file `clock-lag`.
+    lag_lost_at: Option<u64>,
 }
 
 impl LogTimeChecker {
     pub(crate) fn note_wall_step(&mut self, step_ms: i64) {
         self.set_ahead_ms += step_ms.max(0).unsigned_abs();
+    }
+
+    pub(crate) fn note_lost_lag(&mut self, now: u64) {
+        self.lag_lost_at = Some(now);
     }
 
     /// Notes when a leader appends entries, and checks that log time does not jump ahead with a new leader.
@@ -102,7 +108,11 @@ impl LogTimeChecker {
             "{:?} is {passed_ms} ms after the entry of tick {least_tick}",
             entry.id
         );
-        if passed_ms < allowed_ms || follows_restart {
+
+        // An entry that is in flight at a power loss can survive without its lag. The guarantees exclude its
+        // TTLs, but not those of the entries that were committed before.
+        let may_lack_lag = Some(tick) <= self.lag_lost_at;
+        if (passed_ms < allowed_ms && !may_lack_lag) || follows_restart {
             self.least = Some((entry.time.get(), tick));
         }
     }

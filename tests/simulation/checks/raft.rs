@@ -115,7 +115,10 @@ impl World {
         let wall = self.wall(at);
         let Machine { process, directory, .. } = &mut self.machines[at];
         let process = process.as_mut().unwrap();
-        let Some(now) = process.replica(RaftState::of) else { return false };
+        let Some(now) = process.replica(RaftState::of) else {
+            directory.promises.note_step_without_member(wall);
+            return false;
+        };
         let applied = process.member(SteppedMember::take_applied).unwrap();
         let before = std::mem::replace(&mut process.raft, now);
         let is_new = now.id != before.id;

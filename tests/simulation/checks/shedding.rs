@@ -4,7 +4,7 @@ use spinney::internals::member::SteppedMember;
 use spinney::internals::raft::Message;
 
 use crate::world::oracle::{CoveragePoint, Oracle};
-use crate::world::{MACHINES, Pause, World};
+use crate::world::{MACHINES, Pause, SYNC_TICKS_MAX, World};
 
 /// A member may learn this late that its disk works again, because it retries a full disk only once per second.
 const NOTICE_TICKS_MAX: u64 = 200;
@@ -18,8 +18,9 @@ const RETURN_TICKS_MAX: u64 = 700;
 const SLOW_SYNC_TICKS: u64 = 10;
 const SLOW_LAG_TICKS: u64 = 400;
 
-/// A shorter lag is enough if the slow disk has let the log run out of space, so that the member refuses writes.
+/// A shorter lag is enough if the log has waited for space for longer than a healthy disk needs for a segment.
 const FULL_LAG_TICKS: u64 = 100;
+const SPACE_WAIT_TICKS_MAX: u64 = 3 * SYNC_TICKS_MAX;
 
 /// Whether a process sheds its clients, and the last ticks at which it had a reason to.
 #[derive(Default)]
@@ -30,6 +31,8 @@ pub(crate) struct SheddingChecker {
     hindered_at: u64,
     /// When a peer last led, or the member could not know that none did.
     leader_at: u64,
+    /// For how long the log has been waiting for space.
+    space_wait_ticks: u64,
 }
 
 /// The situation of a process in one tick.
@@ -102,15 +105,20 @@ impl World {
         let machine = &self.machines[at];
         let Some(process) = &machine.process else { return };
         let is_on = process.member(SteppedMember::is_left_behind) == Some(true);
+        let waits_for_space = process.replica(|it| it.space_report().is_waiting) == Some(true);
         let has_faulty_disk = self.has_faulty_disk(at);
         let is_paused = self.awake(at).is_none() && machine.pause != Some(Pause::BlockedWrite);
         let is_hindered =
             has_faulty_disk || is_paused || self.is_chaotic || !machine.permanent_faults.is_empty();
-        let may_have_leader =
-            !is_on || is_paused || (0..MACHINES).any(|other| other != at && self.is_leader(other));
+        let leads_faster_followers = is_on && process.raft.is_leader && self.lag_ticks(at) > 0;
+        let may_have_leader = !is_on
+            || is_paused
+            || leads_faster_followers
+            || (0..MACHINES).any(|other| other != at && self.is_leader(other));
 
         let observed = Observation { is_on, has_faulty_disk, is_paused, is_hindered, may_have_leader };
         let shedding = &mut self.machines[at].process.as_mut().unwrap().shedding;
+        shedding.space_wait_ticks = if waits_for_space { shedding.space_wait_ticks + 1 } else { 0 };
         shedding.check(at, observed, &mut self.oracle);
     }
 
@@ -126,10 +134,15 @@ impl World {
 
     fn lags_on_slow_disk(&self, at: usize) -> bool {
         let process = self.process(at);
-        let missing = self.reference.slot(process.raft.applied.next());
-        let refuses_writes = process.replica(|it| it.why_read_only().is_some()) == Some(true);
-        let lag_ticks_min = if refuses_writes { FULL_LAG_TICKS } else { SLOW_LAG_TICKS };
-        process.last_sync_ticks >= SLOW_SYNC_TICKS
-            && missing.is_some_and(|slot| self.oracle.now - slot.applied_at >= lag_ticks_min)
+        let is_full = process.shedding.space_wait_ticks > SPACE_WAIT_TICKS_MAX;
+        let lag_ticks_min = if is_full { FULL_LAG_TICKS } else { SLOW_LAG_TICKS };
+        process.last_sync_ticks >= SLOW_SYNC_TICKS && self.lag_ticks(at) >= lag_ticks_min
+    }
+
+    /// Returns for how long a member has lacked its next committed entry.
+    pub(crate) fn lag_ticks(&self, at: usize) -> u64 {
+        // After tampering, the reference log may begin later than that entry.
+        let missing = self.reference.slot(self.process(at).raft.applied.next().max(self.reference.base()));
+        missing.map_or(0, |slot| self.oracle.now - slot.applied_at)
     }
 }

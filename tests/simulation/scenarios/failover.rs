@@ -56,6 +56,12 @@ pub(super) fn play(world: &mut World) {
 
     let fault = *world.random.pick(DISK_FAULTS);
     world.inject_permanently(faulty, fault);
+    if matches!(fault, PermanentFault::StalledDisk | PermanentFault::SlowDisk | PermanentFault::FullDisk)
+        && world.random.one_in(3)
+    {
+        // The kernel throttles the writers of a disk that cannot keep up.
+        world.inject_permanently(faulty, PermanentFault::RepeatedPauses(Pause::BlockedWrite));
+    }
     if fault == PermanentFault::FullDisk || world.random.one_in(2) {
         // A full disk matters only once the log has used up its segments, and a slow one matters most then.
         world.perform(Action::Compact, &clients.fault_free[..1]);

@@ -131,12 +131,9 @@ impl World {
                 );
             }
         }
-        let leaderless: Vec<_> = members.iter().copied().filter(|at| self.is_leaderless(*at)).collect();
-        let mut healthy = self.probe_health(members);
+        let healthy = self.probe_health(members);
         // A member is right to call itself healthy if the next write succeeds.
         self.keep_writing(&healthy, HEALTH_READ_TICKS);
-        // A member cannot foresee that a leader which has just returned will vanish again.
-        healthy.retain(|at| !(leaderless.contains(at) && self.is_leaderless(*at)));
         if !healthy.iter().all(|at| self.has_written_since(*at, began)) {
             // On slow disks, those writes are still in flight.
             self.pass(HEALTH_TICKS);
@@ -160,11 +157,7 @@ impl World {
         writers
     }
 
-    fn is_leaderless(&self, at: usize) -> bool {
-        self.awake(at).is_some_and(|process| process.replica(|it| it.raft().leader()) == Some(None))
-    }
-
-    fn keep_writing(&mut self, members: &[usize], ticks: u64) {
+    pub(crate) fn keep_writing(&mut self, members: &[usize], ticks: u64) {
         for _ in 0..ticks / 25 {
             members.iter().for_each(|at| self.write(*at));
             self.pass(25);
@@ -172,19 +165,19 @@ impl World {
     }
 
     /// Returns the members that are healthy, as `/health` decides it.
-    fn probe_health(&mut self, members: &[usize]) -> Vec<usize> {
+    pub(crate) fn probe_health(&mut self, members: &[usize]) -> Vec<usize> {
         let began = self.oracle.now;
-        for &at in members {
-            if self.why_writes_fail(at).is_none() {
-                self.read(at);
-            }
+        let mut reading = members.to_vec();
+        reading.retain(|at| self.why_writes_fail(*at).is_none());
+        reading.iter().for_each(|at| self.read(*at));
+
+        let mut healthy = Vec::new();
+        for _ in 0..HEALTH_READ_TICKS {
+            self.pass(1);
+            let finished = reading.extract_if(.., |at| self.has_read_since(*at, began));
+            healthy.extend(finished.filter(|at| self.why_writes_fail(*at).is_none()));
         }
-        self.pass(HEALTH_READ_TICKS);
-        members
-            .iter()
-            .copied()
-            .filter(|at| self.has_read_since(*at, began) && self.why_writes_fail(*at).is_none())
-            .collect()
+        members.iter().copied().filter(|at| healthy.contains(at)).collect()
     }
 
     fn why_writes_fail(&self, at: usize) -> Option<String> {

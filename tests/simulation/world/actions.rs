@@ -147,7 +147,11 @@ impl World {
 
     pub(crate) fn lose_power(&mut self, at: usize) {
         let disk = self.machines[at].directory.disk.power_loss(self.random.next_u64());
+        let lag_before = self.machines[at].directory.recorded_lag();
         self.machines[at].directory.disk = disk;
+        if self.machines[at].directory.recorded_lag() < lag_before {
+            self.log_times.note_lost_lag(self.oracle.now);
+        }
         self.kill(at);
     }
 

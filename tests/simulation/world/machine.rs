@@ -31,6 +31,13 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
+    /// Returns the milliseconds in the file `clock-lag`, if it exists.
+    pub(crate) fn recorded_lag(&self) -> Option<u64> {
+        self.disk.open("clock-lag").ok()?;
+        let content = self.disk.content("clock-lag");
+        Some(u64::from_le_bytes(*content.strip_prefix(b"SPINLAG1")?.first_chunk()?))
+    }
+
     /// Returns an independent copy. A clone shares the disk.
     pub(crate) fn copy(&self) -> Self {
         Self { disk: self.disk.copy(), ..self.clone() }
