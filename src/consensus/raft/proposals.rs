@@ -151,16 +151,12 @@ impl Proposals {
         }
         self.late_ticks = self.late_ticks.saturating_sub(1);
         let Some(DeadlineClock { now, .. }) = self.clock else { return };
-
-        // Skip the deadlines that pass without a leader, so that the leader is not blamed when it returns.
-        let is_sent = self.sent > 0;
-        let count = if is_sent { self.sent } else { self.waiting.len() };
-        let deadlines = self.waiting.range(..count).filter_map(|proposal| proposal.deadline);
+        let deadlines = self.waiting.range(..self.sent).filter_map(|proposal| proposal.deadline);
         let missed = deadlines.take_while(|deadline| *deadline < now).last();
         if missed > self.missed_deadline {
             self.missed_deadline = missed;
             // A write that was sent with hardly any time left says nothing about the cluster.
-            if is_sent && self.busy_ticks > config.stall_ticks / 2 {
+            if self.busy_ticks > config.stall_ticks / 2 {
                 self.late_ticks = config.commit_ticks;
             }
         }
