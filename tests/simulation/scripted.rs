@@ -13,6 +13,16 @@ use super::world::workload::{filler, put};
 use super::world::{Options, Pause, SPARE, World};
 use crate::invariants::Invariant;
 
+/// Returns a cluster of three members with the default timeouts, its leader and a follower.
+fn three_members() -> (World, usize, usize) {
+    let mut world = World::new(1, &[]);
+    world.options.has_default_timeouts = true;
+    world.uninstall(3);
+    world.settle();
+    let leader = world.leader().unwrap();
+    (world, leader, (leader + 1) % 3)
+}
+
 #[test]
 fn a_member_that_knows_no_peer_address_says_what_it_waits_for() {
     let mut world = World::new(1, &[]);
@@ -270,9 +280,9 @@ fn a_leader_among_equally_slow_disks_stays_while_it_waits_for_a_segment() {
     assert_eq!(world.elections.count(), elections);
 }
 
-/// No election would help the follower's writes, so a full log would only make it refuse them.
+/// No election would help the follower's write, and it can still store the leader's entries.
 #[test]
-fn a_slow_follower_accepts_writes_while_it_waits_for_a_segment() {
+fn a_slow_follower_is_not_reported_full_while_its_write_waits_for_a_segment() {
     let mut world = World::new(1, &[]);
     world.options.has_default_timeouts = true;
     world.are_clients_idle = true;
@@ -288,19 +298,9 @@ fn a_slow_follower_accepts_writes_while_it_waits_for_a_segment() {
     while world.process(follower).has_requests() {
         world.write(leader);
         world.pass(10);
-        assert_eq!(world.process(follower).replica(|it| it.why_read_only()), Some(None));
+        assert_eq!(world.process(follower).replica(|it| it.space_report().full.clone()), Some(None));
     }
     assert!(world.writes.is_acknowledged(write));
-}
-
-/// Returns a cluster of three members with the default timeouts, its leader and a follower.
-fn three_members() -> (World, usize, usize) {
-    let mut world = World::new(1, &[]);
-    world.options.has_default_timeouts = true;
-    world.uninstall(3);
-    world.settle();
-    let leader = world.leader().unwrap();
-    (world, leader, (leader + 1) % 3)
 }
 
 #[test]
