@@ -49,7 +49,7 @@ impl Raft {
     }
 
     /// Notes that the owner has missed `ticks` because it was blocked in a write. They count towards the fsync in
-    /// progress, so that a disk that also blocks writes is found stalled no later than any other.
+    /// progress, or a disk that also blocks writes would be found stalled much too late.
     pub(crate) fn note_blocked(&mut self, ticks: u32) {
         self.writes.add_missed_ticks(ticks);
     }

@@ -45,9 +45,10 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// concurrently, `edit` runs again on the new value. A panic in `edit` propagates to the caller, and
     /// nothing is written.
     ///
-    /// Keep `edit` quick, and do not write to the directory in it. After ten conflicts, `edit` runs on one of the
-    /// store's threads, while this store's other writes to the directory wait. Writes keep their order, so later
-    /// writes to other keys then wait too, for at most 2 s.
+    /// Keep `edit` quick. It must neither write to the directory, nor wait for a thread that does. After ten
+    /// conflicts, `edit` runs on one of the store's threads, while this store's writes to the directory and to
+    /// guarded directories wait. Writes keep their order, so later writes to other keys then wait too, for at
+    /// most 2 s.
     ///
     /// The call needs a leader even if `edit` changes nothing. It finishes within one
     /// [`request_timeout`](crate::Builder::request_timeout), including its retries.
