@@ -110,7 +110,12 @@ impl World {
         let is_paused = self.awake(at).is_none() && machine.pause != Some(Pause::BlockedWrite);
         let is_hindered =
             has_faulty_disk || is_paused || self.is_chaotic || !machine.permanent_faults.is_empty();
-        let leads_faster_followers = is_on && process.raft.is_leader && self.lag_ticks(at) > 0;
+        let is_faster_follower = |other| {
+            self.awake(other).is_some_and(|it| {
+                it.raft.leader == Some(process.raft.id) && it.raft.applied > process.raft.applied
+            })
+        };
+        let leads_faster_followers = is_on && process.raft.is_leader && (0..MACHINES).any(is_faster_follower);
         let may_have_leader = !is_on
             || is_paused
             || leads_faster_followers

@@ -83,8 +83,7 @@ impl Watchdog {
     pub(super) fn tick(&self, replica: &Replica, is_disk_slow: bool) {
         let raft = replica.raft();
         if raft.role() == Role::Leader {
-            // A leader has no healthier leader to send its clients to.
-            self.hear_leader(raft.committed(), false);
+            self.state.lock().rule.lead(raft.committed());
         }
 
         let log = if replica.is_log_faulty() {
@@ -210,6 +209,13 @@ impl SheddingRule {
         self.committed = self.committed.max(report.committed);
         self.is_leader_healthy = report.is_healthy;
         self.leader_silence = Duration::ZERO;
+    }
+
+    /// Notes that this member leads, and so has no healthier leader to send its clients to. Its own role is no
+    /// sign of a quorum, because a driver that is often blocked notices the loss of its followers late.
+    fn lead(&mut self, committed: LogIndex) {
+        self.committed = self.committed.max(committed);
+        self.is_leader_healthy = false;
     }
 
     /// Advances by one tick of a running driver.
@@ -377,6 +383,17 @@ mod tests {
         };
         let sheds: Vec<_> = [6; 20].into_iter().chain([3; 20]).map(&mut sheds_at_lag).collect();
         assert!(!sheds[5..20].contains(&false) && !sheds[25..].contains(&true), "{sheds:?}");
+    }
+
+    #[test]
+    fn a_leader_stops_shedding_when_no_voter_responds() {
+        let mut rule = SheddingRule::new(STALL_TIMEOUT);
+        assert!(run(&mut rule, 200, leader(9, true), 5, FAULTY));
+        for _ in 0..510 {
+            rule.lead(LogIndex::new(9));
+            rule.tick(LogIndex::new(5), FAULTY);
+        }
+        assert!(!rule.is_left_behind());
     }
 
     #[test]
