@@ -297,6 +297,7 @@ impl Guards {
     ) -> WriteResponse {
         let mut timeouts = BARRIER_TIMEOUTS.into_iter();
         for _ in 0..PREPARE_ATTEMPTS_MAX {
+            engine.check_deadline(deadline)?;
             if !self.barrier.is_raised() {
                 let timeout = timeouts.next().ok_or(Error::Busy)?;
                 let dir = dir.clone();

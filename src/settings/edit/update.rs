@@ -2,6 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -9,7 +10,7 @@ use serde::Serialize;
 use super::plan::SettingsEdit;
 use super::write::{ConflictScope, DirectoryDiff};
 use crate::base::model::ids::Index;
-use crate::engine::{Deadline, KeyRefusal, SubmitMode};
+use crate::engine::{Clock, Deadline, KeyRefusal, SubmitMode};
 use crate::error::Error;
 use crate::settings::Problem;
 use crate::settings::convert::content::Content;
@@ -23,6 +24,9 @@ use crate::store::{Store, Transaction, View, Waiter};
 /// Maximum number of optimistic attempts at an update. If each attempt conflicts with another write, the
 /// update blocks the other writers on this member until it is done.
 const OPTIMISTIC_ATTEMPTS_MAX: usize = 10;
+
+/// Slow attempts stop being optimistic after this time, so that most of the request timeout is left.
+const OPTIMISTIC_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The parts of an update that need the type of the settings.
 struct Editor {
@@ -45,13 +49,13 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// concurrently, `edit` runs again on the new value. A panic in `edit` propagates to the caller, and
     /// nothing is written.
     ///
-    /// Keep `edit` quick. It must neither write to the directory, nor wait for a thread that does. After ten
+    /// Keep `edit` quick. It must neither write to the directory, nor wait for a thread that does. After repeated
     /// conflicts, `edit` runs on one of the store's threads, while this store's writes to the directory and to
     /// guarded directories wait. Writes keep their order, so later writes to other keys then wait too, for at
     /// most 2 s.
     ///
-    /// The call needs a leader even if `edit` changes nothing. It finishes within one
-    /// [`request_timeout`](crate::Builder::request_timeout), including its retries.
+    /// In a cluster, the call needs a leader even if `edit` changes nothing. All its retries share one
+    /// [`request_timeout`](crate::Builder::request_timeout), but a running edit is not interrupted.
     ///
     /// A key that is written loses its TTL. serde's defaults are written only into a directory that the edit
     /// creates. If you edit a list that comes from a lower layer, the whole list is copied to the store.
@@ -105,8 +109,9 @@ impl SharedSettings {
             // stale value and wrongly find nothing to change.
             store.latest().await?;
 
+            let began = Clock::instant();
             for _ in 0..OPTIMISTIC_ATTEMPTS_MAX {
-                if store.engine().has_passed(deadline) {
+                if store.engine().has_passed(deadline) || Clock::since(began) > OPTIMISTIC_TIME_MAX {
                     break;
                 }
                 let view = store.view();

@@ -9,6 +9,10 @@ use spinney::{Error, Store};
 use crate::support::contended_update::{BlockedUpdate, contended_update};
 use crate::support::wait_until;
 
+/// The default of the option `request_timeout`.
+#[cfg(feature = "testing")]
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
 #[test]
 fn a_write_to_other_keys_follows_a_delayed_write_without_waiting_for_the_edit() {
     let store = Store::in_memory();
@@ -48,14 +52,53 @@ fn a_delayed_write_is_not_applied_after_its_timeout() {
     let (sender, delayed) = crossbeam_channel::unbounded();
     let update = contended_update(&store, move || {
         thread::scope(|scope| drop(scope.spawn(|| sender.send(writer.put("/app/a").value(1).submit()))));
-        // The default `request_timeout`.
-        thread::sleep(Duration::from_secs(5));
+        thread::sleep(REQUEST_TIMEOUT);
     });
     assert!(update.join().unwrap().is_err());
 
     let result = delayed.recv().unwrap().wait();
     assert!(matches!(result, Err(Error::Unavailable { may_have_applied: false, .. })), "{result:?}");
     assert!(store.get_latest("/app/a").is_err());
+}
+
+#[test]
+#[cfg(feature = "testing")]
+#[ignore = "long"]
+fn an_edit_does_not_run_again_after_its_timeout() {
+    let cluster = spinney::testing::Cluster::start(1).unwrap();
+    let store = cluster.store(0);
+    let app = store.settings::<BTreeMap<String, u32>>("/app").start().wait().unwrap();
+    let (release, released) = crossbeam_channel::bounded::<()>(0);
+    let _guard = store
+        .guard("/guarded", move |_| {
+            let _ = released.recv();
+            Ok(())
+        })
+        .wait()
+        .unwrap();
+    let _blocking_the_queue = store.put("/guarded/a").value(1).submit();
+
+    let update = contended_update(&store, || panic!("the edit runs after its timeout"));
+    wait_until("the update has begun", || app.load().contains_key("rival"));
+    thread::sleep(REQUEST_TIMEOUT);
+    drop(release);
+    assert!(matches!(update.join().unwrap(), Err(Error::Unavailable { .. })));
+}
+
+#[test]
+fn a_slow_edit_loses_only_one_race() {
+    let store = Store::in_memory();
+    let app = store.settings::<BTreeMap<String, u32>>("/app").start().wait().unwrap();
+    let rival = store.clone();
+    let edit = move |app: &mut BTreeMap<String, u32>| {
+        // The rival's write is refused once the update has the directory to itself.
+        if rival.set("/app/races", app.get("races").unwrap_or(&0) + 1).is_ok() {
+            thread::sleep(Duration::from_millis(1_100));
+        }
+        app.insert("edited".to_owned(), 1);
+    };
+    app.update(edit).wait().unwrap();
+    assert!(app.load().get("races") <= Some(&1));
 }
 
 #[test]
