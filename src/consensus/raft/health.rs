@@ -49,9 +49,10 @@ impl Raft {
     }
 
     /// Notes that the owner has missed `ticks` because it was blocked in a write. They count towards the fsync in
-    /// progress, or a disk that also blocks writes would be found stalled much too late.
+    /// progress and the proposals in flight, or a stall would be noticed much too late.
     pub(crate) fn note_blocked(&mut self, ticks: u32) {
         self.writes.add_missed_ticks(ticks);
+        self.proposals.add_missed_ticks(ticks);
     }
 
     /// Whether the fsync in progress, or one that has just finished, has taken longer than

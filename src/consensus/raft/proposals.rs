@@ -141,6 +141,13 @@ impl Proposals {
         self.idle = if self.waiting.is_empty() { 0 } else { self.idle.saturating_add(1) };
     }
 
+    /// Adds `ticks` that were missed since the last tick, if proposals were outstanding all that time.
+    pub(super) fn add_missed_ticks(&mut self, ticks: u32) {
+        if self.sent > 0 && self.busy_ticks > 0 {
+            self.busy_ticks = self.busy_ticks.saturating_add(ticks);
+        }
+    }
+
     /// Records whether a proposal that was sent to the leader has missed its deadline since the last tick.
     /// Writes then count as late for long enough that the caller's retry can fail, too.
     fn note_missed_deadline(&mut self, config: &RaftConfig) {
