@@ -381,6 +381,38 @@ fn a_leader_with_a_stalled_fsync_is_replaced_in_time_although_its_writes_block()
 }
 
 #[test]
+fn a_leader_whose_writes_block_reports_in_time_that_it_cannot_commit() {
+    let (mut world, leader, _) = three_members();
+    for follower in (0..3).filter(|at| *at != leader) {
+        world.inject_permanently(follower, PermanentFault::StalledDisk);
+    }
+    for _ in 0..24 {
+        world.write(leader);
+        world.machines[leader].pause = Some(Pause::BlockedWrite);
+        world.pass(22);
+        world.machines[leader].pause = None;
+        world.pass(3);
+    }
+    assert_eq!(world.process(leader).replica(|it| it.why_stalled().is_some()), Some(true));
+}
+
+#[test]
+fn health_returns_with_a_new_leader_and_ends_with_its_quorum() {
+    let (mut world, leader, survivor) = three_members();
+    let others = [leader, (leader + 2) % 3];
+    world.perform(Action::SwitchOff, &others);
+    world.keep_writing(&[survivor], 600);
+    assert!(world.probe_health(&[survivor]).is_empty());
+
+    world.perform(Action::Heal, &others);
+    world.pass(300);
+    assert_eq!(world.probe_health(&[survivor]), [survivor]);
+
+    world.perform(Action::SwitchOff, &others);
+    assert!(world.probe_health(&[survivor]).is_empty());
+}
+
+#[test]
 fn a_follower_takes_no_entries_from_a_copy_of_its_leader_that_leads_the_same_term() {
     let reaches_case = |seed| {
         let mut world = World::new(seed, &[]);

@@ -114,6 +114,7 @@ impl World {
     /// Returns the other members.
     fn write_and_check_health(&mut self, members: &[usize], fault_free: &[usize]) -> Vec<usize> {
         let began = self.oracle.now;
+        let elections_before = self.elections.count();
         self.keep_writing(members, HEALTH_TICKS);
         for &at in fault_free {
             let machine = &self.machines[at];
@@ -132,12 +133,20 @@ impl World {
             }
         }
         let healthy = self.probe_health(members);
+        let elections_at_probe = self.elections.count();
         // A member is right to call itself healthy if the next write succeeds.
         self.keep_writing(&healthy, HEALTH_READ_TICKS);
         if !healthy.iter().all(|at| self.has_written_since(*at, began)) {
             // On slow disks, those writes are still in flight.
             self.pass(HEALTH_TICKS);
         }
+
+        // A new leader confirms a read only after it has committed an entry, so writes work again at that moment.
+        // If its quorum then crashes, that is a new outage.
+        let has_lost_new_leader = self.availability.is_none()
+            && self.machines.iter().any(|it| it.permanent_faults.contains(&PermanentFault::CrashLoop))
+            && elections_at_probe > elections_before
+            && (self.elections.count() > elections_at_probe || self.leader().is_none());
 
         let (writers, failing): (Vec<usize>, Vec<usize>) =
             members.iter().partition(|at| self.has_written_since(**at, began));
@@ -148,7 +157,7 @@ impl World {
             }
             check!(
                 health_is_accurate,
-                !healthy.contains(&at),
+                !healthy.contains(&at) || has_lost_new_leader,
                 "m{at} is healthy, but accepts no write\n{}",
                 self.describe_all()
             );
