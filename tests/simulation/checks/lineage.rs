@@ -11,6 +11,7 @@ use spinney::{Error, MemberId};
 
 use crate::invariants::Invariant;
 use crate::world::oracle::{CoveragePoint, MemberFacts, RestoreStage};
+use crate::world::process::Process;
 use crate::world::{Exit, World};
 
 /// Number of states of other members that a process remembers, as possible causes of a stop.
@@ -107,12 +108,22 @@ impl World {
 
         let process = self.process(own.machine);
         let applied = process.replica(|it| it.applied()).unwrap();
+        let term_start = |process: &Process| {
+            process.replica(|it| it.term_history().iter().find(|first| first.id.term == applied.term))?
+        };
         let is_unused = own.restore_stage == RestoreStage::Unused;
         for peer in process.known_peers.iter().filter(|peer| peer.timeline.is_some() && peer.has_leader) {
             // Two copies that have both run can also differ in entries that hold no client's write.
             let term =
                 self.awake(peer.machine).and_then(|it| it.replica(|it| it.raft().term_at(applied.index))?);
-            let agrees = peer.agrees_with(own) && term.is_none_or(|term| term == applied.term);
+            // They can even have elected different leaders for the same term.
+            let has_other_leader = self
+                .awake(peer.machine)
+                .and_then(term_start)
+                .zip(term_start(process))
+                .is_some_and(|(theirs, ours)| theirs != ours);
+            let agrees =
+                peer.agrees_with(own) && term.is_none_or(|term| term == applied.term) && !has_other_leader;
             let is_original = peer.identity == own.identity && agrees;
             check!(
                 copy_never_displaces_original,
