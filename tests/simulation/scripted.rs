@@ -382,10 +382,10 @@ fn a_leader_with_a_stalled_fsync_is_replaced_in_time_although_its_writes_block()
 
 #[test]
 fn a_leader_whose_writes_block_reports_in_time_that_it_cannot_commit() {
-    let (mut world, leader, _) = three_members();
-    for follower in (0..3).filter(|at| *at != leader) {
-        world.inject_permanently(follower, PermanentFault::StalledDisk);
-    }
+    let (mut world, leader, follower) = three_members();
+    // Two followers would replace the leader.
+    world.perform(Action::SwitchOff, &[(leader + 2) % 3]);
+    world.inject_permanently(follower, PermanentFault::StalledDisk);
     for _ in 0..24 {
         world.write(leader);
         world.machines[leader].pause = Some(Pause::BlockedWrite);
