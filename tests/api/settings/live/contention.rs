@@ -51,12 +51,20 @@ fn a_delayed_write_is_not_applied_after_its_timeout() {
     let writer = store.clone();
     let (sender, delayed) = crossbeam_channel::unbounded();
     let update = contended_update(&store, move || {
-        thread::scope(|scope| drop(scope.spawn(|| sender.send(writer.put("/app/a").value(1).submit()))));
+        let write =
+            thread::scope(|scope| scope.spawn(|| writer.put("/app/a").value(1).submit()).join().unwrap());
         thread::sleep(REQUEST_TIMEOUT);
+        sender.send((write.is_done(), write)).unwrap();
     });
     assert!(update.join().unwrap().is_err());
 
-    let result = delayed.recv().unwrap().wait();
+    let (was_done_in_time, write) = delayed.recv().unwrap();
+    let result = write.wait();
+    if was_done_in_time {
+        // Rarely, a report of the settings queues behind the write, and so lowers the barrier early.
+        result.unwrap();
+        return;
+    }
     assert!(matches!(result, Err(Error::Unavailable { may_have_applied: false, .. })), "{result:?}");
     assert!(store.get_latest("/app/a").is_err());
 }
