@@ -40,6 +40,7 @@ mod v0_3;
 mod v0_4;
 mod v0_5;
 mod v0_6;
+mod v0_7;
 mod v2_conformance;
 mod v3;
 mod waiting;

@@ -19,7 +19,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Release {
     Current,
-    /// Version 0.3 or 0.4, whichever `.ci/run` has provided.
+    /// A version from 0.3 on, whichever `.ci/run` has provided.
     Earlier,
 }
 
