@@ -1,0 +1,188 @@
+//! All differences that are allowed between this version and an earlier release, each with its reason.
+//!
+//! Where 0.6 and 0.7 disagree, no version can satisfy both. An entry for such a case requires
+//! [`Difference::dates_from_0_7`], so it allows exactly the result of 0.7.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+use spinney_releases::{Aspect, DIR, Deployment, Observation, PartType, Settings, Step, leaves};
+
+use crate::check::{Check, Difference};
+use crate::process::Release;
+
+pub struct Allowed {
+    pub name: &'static str,
+    applies: fn(&Difference<'_>, &Settings) -> bool,
+    /// Whether the two runs are in different states afterwards, so that their later steps cannot be compared.
+    pub ends_comparison: bool,
+}
+
+/// Returns the first entry that allows a difference. A program without settings may not differ at all.
+pub fn find(difference: &Difference<'_>) -> Option<&'static Allowed> {
+    let settings = difference.script.settings.as_ref()?;
+    ALLOWED.iter().find(|allowed| (allowed.applies)(difference, settings))
+}
+
+const ALLOWED: &[Allowed] = &[
+    // A set has no order, so an update may store the same items at other positions.
+    Allowed {
+        name: "positions in a set",
+        applies: |found, settings| {
+            settings.part == PartType::Set
+                && matches!(found.step(), Step::Update(..))
+                && found.aspect == Aspect::Stored
+                && stored_items(found.old) == stored_items(found.new)
+        },
+        ends_comparison: true,
+    },
+    // 0.7 refused this update by mistake. 0.6 accepted it.
+    Allowed {
+        name: "a variant in a list from variables can be switched",
+        applies: |found, settings| {
+            found.release == Release::V0_7
+                && found.updates_list_from_variables(settings)
+                && has_failed(found.old)
+                && !has_failed(found.new)
+        },
+        ends_comparison: true,
+    },
+    // 0.6 blamed the whole struct for an unknown variant of a flattened enum.
+    Allowed {
+        name: "an error names the flattened tag",
+        applies: |found, settings| {
+            let with_old_key = found.new.get(found.aspect).to_string().replace("/part/kind", "/part");
+            found.dates_from_0_7
+                && settings.part == PartType::FlattenedEnum
+                && matches!(found.aspect, Aspect::Result | Aspect::Problems)
+                && with_old_key.parse::<Value>().unwrap() == *found.old.get(found.aspect)
+        },
+        ends_comparison: false,
+    },
+    // 0.6 passed the fields of a replaced variant to the new variant, which did not know them.
+    Allowed {
+        name: "the fields of a replaced variant are not unknown keys",
+        applies: |found, settings| {
+            found.dates_from_0_7
+                && found.aspect == Aspect::UnknownKeys
+                && settings.part == PartType::Adjacent
+                && found.has_competing_tags(settings)
+        },
+        ends_comparison: false,
+    },
+    // 0.6 refused a field that one layer sets by its name, and another layer by its alias.
+    Allowed {
+        name: "a field is merged with its alias",
+        applies: |found, _| found.dates_from_0_7 && says(found.old, "the field is set twice"),
+        ends_comparison: true,
+    },
+    // 0.6 stored such a value, which then stopped the next start without the variable.
+    Allowed {
+        name: "the guard refuses a bad value that a variable hides",
+        applies: |found, settings| {
+            found.dates_from_0_7
+                && found.check == Check::SameProgram
+                && settings.has_guard
+                && settings.environment.is_some()
+                && matches!(found.step(), Step::Write(_) | Step::Transaction(..) | Step::Revert(_))
+                && !has_failed(found.old)
+                && has_failed(found.new)
+        },
+        ends_comparison: true,
+    },
+    // In 0.6, a token could reach a variant for which it was not meant. This entry does not cover upgrades.
+    Allowed {
+        name: "a new variant inherits no fields",
+        applies: |found, settings| {
+            found.dates_from_0_7
+                && found.check == Check::SameProgram
+                && found.has_competing_tags(settings)
+                && !found.updates_list_from_variables(settings)
+        },
+        ends_comparison: true,
+    },
+    // Only the settings record tells whether 0.6 or 0.7 has stored a variant. A mirror has no record, and a
+    // record does not list the keys beside a secret. The value of 0.7 stays, but never silently.
+    Allowed {
+        name: "without a record, a variant loses inherited fields and names them",
+        applies: |found, settings| {
+            let is_mirror = found.script.deployment == Deployment::Mirror;
+            found.dates_from_0_7
+                && found.has_competing_tags(settings)
+                && match found.aspect {
+                    Aspect::Result => is_mirror && *found.step() == Step::Start && has_failed(found.new),
+                    Aspect::Values | Aspect::Origins => {
+                        (is_mirror || settings.part == PartType::SecretEnum) && found.names_all_changed_keys()
+                    }
+                    _ => false,
+                }
+        },
+        ends_comparison: true,
+    },
+];
+
+impl Difference<'_> {
+    fn step(&self) -> &Step {
+        self.steps.last().unwrap()
+    }
+
+    fn updates_list_from_variables(&self, settings: &Settings) -> bool {
+        settings.part == PartType::VariantList
+            && settings.environment_defaults.is_some()
+            && matches!(self.step(), Step::Update(..))
+    }
+
+    /// Whether a file or a variable sets a tag to which another layer, or the last step, gives another value.
+    fn has_competing_tags(&self, settings: &Settings) -> bool {
+        let steps = if self.check == Check::SameProgram { self.steps } else { &self.script.steps };
+        let new_files = steps.iter().filter_map(|step| match step {
+            Step::ReplaceFile(part) => Some(part),
+            _ => None,
+        });
+        let layers = settings
+            .files
+            .iter()
+            .chain(new_files)
+            .chain(&settings.environment_defaults)
+            .chain(&settings.environment);
+        let local = Vec::from_iter(layers.flat_map(|part| leaves(&format!("{DIR}/part"), part)));
+
+        let mut all = local.clone();
+        for (key, text) in stored(self.old).chain(stored(self.new)) {
+            // One key can hold a whole enum, as JSON.
+            all.extend(leaves(key, &text.parse().unwrap_or(Value::from(text))));
+        }
+        if let Step::Update(path, value) = self.step() {
+            all.extend(leaves(&format!("{DIR}{path}"), value));
+        }
+
+        let mut tags = local.iter().filter(|(key, _)| key.ends_with("/kind"));
+        tags.any(|(tag, variant)| all.iter().any(|(key, text)| key == tag && text != variant))
+    }
+
+    /// Whether the messages of this version name each key whose value or origin differs.
+    fn names_all_changed_keys(&self) -> bool {
+        let [old, new] = [self.old, self.new]
+            .map(|observation| BTreeSet::from_iter(leaves("", &observation.get(self.aspect)[0])));
+        old != new
+            && old.symmetric_difference(&new).all(|(path, _)| says(self.new, path.trim_start_matches('/')))
+    }
+}
+
+fn has_failed(observation: &Observation) -> bool {
+    observation.get(Aspect::Result).get("error").is_some()
+}
+
+fn says(observation: &Observation, text: &str) -> bool {
+    observation.messages.iter().any(|message| message.contains(text))
+}
+
+fn stored(observation: &Observation) -> impl Iterator<Item = (&str, &str)> {
+    let keys = observation.get(Aspect::Stored).as_object().unwrap();
+    keys.iter().map(|(key, text)| (key.as_str(), text.as_str().unwrap().trim_end_matches(" (TTL)")))
+}
+
+/// Returns the stored values without their keys.
+fn stored_items(observation: &Observation) -> BTreeSet<&str> {
+    stored(observation).map(|(_, text)| text).collect()
+}

@@ -1,0 +1,160 @@
+//! Runs a script with an earlier release and with this version, and finds the first [`Difference`].
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde_json::json;
+use spinney_releases::{Aspect, Deployment, Observation, Script, Step};
+
+use crate::allowed;
+use crate::process::{Installation, Release};
+use crate::scripts;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Check {
+    /// Both versions run the script on an empty store.
+    SameProgram,
+    /// The earlier release runs the script, and both versions reopen a copy of its data.
+    Upgrade,
+    /// Like `Upgrade`, but a mirror starts from its cache first.
+    UpgradeOffline,
+    /// Like `Upgrade`, but 0.7 has opened the data of 0.6 in between.
+    UpgradeThrough07,
+}
+
+impl Check {
+    pub fn all_for(release: Release, deployment: Deployment) -> Vec<Self> {
+        let mut checks = match deployment {
+            Deployment::Standalone => vec![Self::SameProgram, Self::Upgrade],
+            Deployment::Cluster => vec![Self::Upgrade],
+            Deployment::Mirror => vec![Self::Upgrade, Self::UpgradeOffline],
+        };
+        if release == Release::V0_6 {
+            checks.push(Self::UpgradeThrough07);
+        }
+        checks
+    }
+}
+
+pub enum Verdict {
+    Equal,
+    /// Has the name of an entry in `allowed.rs`.
+    Allowed(&'static str),
+    Different {
+        aspect: Aspect,
+        details: String,
+    },
+}
+
+/// The run of a script with an earlier release, from which all checks start.
+pub struct Baseline<'a> {
+    release: Release,
+    script: &'a Script,
+    installation: Installation,
+    observations: Vec<Observation>,
+}
+
+impl<'a> Baseline<'a> {
+    pub fn run(release: Release, script: &'a Script) -> Result<Self, String> {
+        let installation = Installation::new(script);
+        let observations = installation.run(release, script)?;
+        Ok(Self { release, script, installation, observations })
+    }
+
+    /// Whether the script has settings that never ran, so that there are no values to compare.
+    pub fn has_never_started(&self) -> bool {
+        self.script.settings.is_some() && !has_started(&self.observations)
+    }
+
+    pub fn check(&self, check: Check) -> Result<Verdict, String> {
+        let (installation, script) = match check {
+            Check::SameProgram => (Installation::new(self.script), self.script.clone()),
+            Check::UpgradeOffline => (self.installation.copy(), scripts::reopening_offline(self.script)),
+            _ => (self.installation.copy(), scripts::reopening(self.script)),
+        };
+
+        // The last release that has run the settings says what their values are.
+        let mut release = self.release;
+        if check == Check::UpgradeThrough07 {
+            let start = Script { steps: vec![Step::Open, Step::Start], ..script.clone() };
+            if has_started(&installation.run(Release::V0_7, &start)?) {
+                release = Release::V0_7;
+            }
+        }
+        let expected = match check {
+            Check::SameProgram => &self.observations,
+            _ => &installation.copy().run(release, &script)?,
+        };
+        let actual = installation.copy().run(Release::Current, &script)?;
+        let is_equal = expected.iter().zip(&actual).all(|(old, new)| old.aspects == new.aspects);
+        let of_0_7 = if release == Release::V0_6 && !is_equal {
+            &installation.run(Release::V0_7, &script)?
+        } else {
+            expected
+        };
+
+        let mut verdict = Verdict::Equal;
+        for (position, (old, new)) in expected.iter().zip(&actual).enumerate() {
+            let steps = &script.steps[..=position];
+            for aspect in differing_aspects(old, new) {
+                let dates_from_0_7 = new.get(aspect) == of_0_7[position].get(aspect);
+                let difference = Difference {
+                    release,
+                    check,
+                    script: self.script,
+                    steps,
+                    aspect,
+                    old,
+                    new,
+                    dates_from_0_7,
+                };
+                let Some(allowed) = allowed::find(&difference) else {
+                    return Ok(Verdict::Different { aspect, details: difference.to_string() });
+                };
+                verdict = Verdict::Allowed(allowed.name);
+                if allowed.ends_comparison {
+                    return Ok(verdict);
+                }
+            }
+        }
+        Ok(verdict)
+    }
+}
+
+fn has_started(observations: &[Observation]) -> bool {
+    observations.iter().any(|observation| !observation.get(Aspect::Values).is_null())
+}
+
+fn differing_aspects(old: &Observation, new: &Observation) -> BTreeSet<Aspect> {
+    let aspects = old.aspects.keys().chain(new.aspects.keys()).copied();
+    aspects.filter(|aspect| old.get(*aspect) != new.get(*aspect)).collect()
+}
+
+/// An aspect in which this version differs from `release`, after the last of `steps`.
+pub struct Difference<'a> {
+    pub release: Release,
+    pub check: Check,
+    /// The script of the baseline. In an upgrade, `steps` have followed that script.
+    pub script: &'a Script,
+    pub steps: &'a [Step],
+    pub aspect: Aspect,
+    pub old: &'a Observation,
+    pub new: &'a Observation,
+    /// Whether 0.7 observes the same as this version, so that only 0.6 differs.
+    pub dates_from_0_7: bool,
+}
+
+impl fmt::Display for Difference<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "  differs after: {}", json!(self.steps))?;
+        for (release, observation) in [(self.release, self.old), (Release::Current, self.new)] {
+            for aspect in BTreeSet::from([self.aspect, Aspect::Values, Aspect::Stored]) {
+                writeln!(f, "  {release:7} {aspect:?}: {}", observation.get(aspect))?;
+            }
+            for message in &observation.messages {
+                writeln!(f, "  {release:7} says: {message}")?;
+            }
+        }
+        Ok(())
+    }
+}
