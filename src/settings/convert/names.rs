@@ -53,6 +53,15 @@ pub(crate) fn encode(key: &str) -> Cow<'_, str> {
     }
 }
 
+/// Returns `name` as a file's content has it. A name such as `50%` is always percent-encoded there, but may
+/// be unencoded in the store.
+pub(crate) fn normalize(name: &str) -> Cow<'_, str> {
+    match decode(name) {
+        Cow::Borrowed(key) => encode(key),
+        Cow::Owned(key) => Cow::Owned(encode(&key).into_owned()),
+    }
+}
+
 /// Returns another name for the same map key as `name`, so that a directory can contain that key twice.
 pub(crate) fn encode_all(name: &str) -> String {
     Vec::from_iter(decode(name).bytes().map(|byte| format!("%{byte:02X}"))).concat()

@@ -12,7 +12,7 @@ use crate::settings::convert::source::Layers;
 use crate::settings::live::value::AnyValue;
 
 /// A name that no struct has as a field.
-const UNKNOWN_NAME: &str = "?";
+pub(super) const UNKNOWN_NAME: &str = "?";
 
 /// Deserializes a type, and asks the type what it expects. Paths are relative, such as `/limits/rate`.
 #[derive(Clone, Copy)]
