@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -274,4 +275,54 @@ fn variables_and_overrides_switch_the_variant_of_the_store() {
     for settings in [settings().environment("SWITCH_"), overridden, tag_last] {
         assert_eq!(*settings.start().wait().unwrap().load(), Internal::remote(None));
     }
+}
+
+#[test]
+fn an_update_switches_a_variant_in_a_list_from_variables() {
+    fn check<T: Settings>(list: fn(&mut T) -> &mut Vec<Internal>) {
+        let store = any_store();
+        let live = store.settings::<T>("/app").environment_defaults("LIST_").start().wait().unwrap();
+        live.update(move |app| list(app)[0] = Internal::remote(None)).wait().unwrap();
+        assert_eq!(*list(&mut T::clone(&live.load())), [Internal::remote(None), Internal::remote(None)]);
+    }
+    if has_variables(&[
+        ("LIST_FIRST__0__KIND", "Disk"),
+        ("LIST_FIRST__0__SIZE", "1"),
+        ("LIST_FIRST__1__KIND", "Remote"),
+        ("LIST_FIRST__1__URL", "far"),
+        ("LIST_SECOND", "[]"),
+        ("LIST_LEVEL", "Info"),
+        ("LIST_WORKERS", "1"),
+    ]) {
+        check::<Pair<_>>(|app| &mut app.first);
+        check::<Flat<Pair<_>>>(|app| &mut app.inner.first);
+    }
+}
+
+#[test]
+fn the_work_for_a_flattened_map_is_linear() {
+    static READS: AtomicUsize = AtomicUsize::new(0);
+    fn counted<'de, D: serde::Deserializer<'de>>(input: D) -> Result<String, D::Error> {
+        READS.fetch_add(1, Ordering::Relaxed);
+        String::deserialize(input)
+    }
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Entry {
+        #[serde(deserialize_with = "counted")]
+        host: String,
+    }
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Table {
+        #[serde(flatten)]
+        entries: BTreeMap<String, Entry>,
+    }
+
+    let [few, many] = [10, 40].map(|count| {
+        let table = |host: &str| Table {
+            entries: (0..count).map(|n| (format!("e{n}"), Entry { host: host.into() })).collect(),
+        };
+        assert_merged(&[FileAndStore], table("file"), table("stored"), table("stored"));
+        READS.swap(0, Ordering::Relaxed)
+    });
+    assert!(many <= 5 * few, "{few} reads became {many} for four times the entries");
 }

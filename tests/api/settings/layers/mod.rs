@@ -12,6 +12,8 @@ mod model;
 mod overrides;
 mod prefixes;
 mod subscriptions;
+#[cfg(feature = "settings-file")]
+mod upgrade;
 
 use std::collections::BTreeMap;
 

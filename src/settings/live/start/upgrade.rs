@@ -1,0 +1,207 @@
+//! Keeps the values of enums that version 0.6 or earlier has run with.
+//!
+//! In 0.6, a variant took its missing fields from another variant in a lower layer, and `Live::update` relied
+//! on that. Later versions store the same keys to say that those fields are `None`:
+//!
+//! ```text
+//!   file:  kind = A, token = t          0.6 reads  B { token: Some(t) }
+//!   store: kind = B                     0.7 reads  B { token: None }
+//! ```
+//!
+//! Only the settings record of the last run tells the two apart, because it lists the origin of each key. The
+//! first start after the upgrade examines that record, and all later records carry the result:
+//!
+//! ```text
+//!   /_spinney/variants-1                 this record lists its inheritances, in format 1
+//!   /_spinney/variants-1/kept/ID         ID is a decimal `ChangeId`
+//!   /_spinney/variants-1/unknown/ID
+//! ```
+//! These are hidden directories among the record's values, which earlier versions ignore. The settings
+//! themselves are not rewritten, because an inherited field may be a secret, or differ between replicas.
+
+use crate::base::collections::sort;
+use crate::base::model::key::{self, Key};
+use crate::base::node::Node;
+use crate::settings::convert::content;
+use crate::settings::convert::source::Layer;
+use crate::settings::layers::environment::stands_for;
+use crate::settings::layers::merge::MergedLayers;
+use crate::settings::layers::variant_change::{ChangeId, Inheritance, Inheritances, VariantChange};
+use crate::settings::live::directory;
+use crate::settings::live::reader::SettingsReader;
+use crate::settings::reports::keys::{FIRST_VALUE, KeyReport};
+use crate::settings::reports::record::{self, SettingsRecord};
+use crate::store::Store;
+
+const LIST_NAME: &str = "/_spinney/variants-1";
+
+/// What a run has done with each change of a variant. `None` means that nothing was inherited.
+type Verdicts = Vec<(ChangeId, Option<Inheritance>)>;
+
+/// Tells `reader` which variants have inherited fields in the last run. `own_record` is the key of this
+/// replica's settings record.
+pub(super) fn restore_inheritances(store: &Store, dir: &Key, reader: &SettingsReader, own_record: &str) {
+    if reader.stack().iter().all(|values| matches!(values.layer(), Layer::Defaults(_))) {
+        return;
+    }
+    let verdicts = if store.engine().is_mirror() {
+        without_record(reader, &directory::find(store.view().root(), dir))
+    } else {
+        from_records(store, dir, reader, own_record)
+    };
+    reader.set_inheritances(verdicts.into_iter().filter_map(|(id, verdict)| Some((id, verdict?))).collect());
+}
+
+/// Returns the entries with which a settings record lists the inheritances in `merged`.
+pub(crate) fn record_entries(merged: &MergedLayers) -> Vec<Key> {
+    let mut entries = vec![Key::from_canonical(LIST_NAME)];
+    for (id, inheritance) in merged.inheritances() {
+        let name = match inheritance {
+            Inheritance::Kept => "kept",
+            Inheritance::Unknown => "unknown",
+        };
+        entries.push(Key::from_canonical(&format!("{LIST_NAME}/{name}/{id}")));
+    }
+    entries
+}
+
+/// The inverse of [`record_entries`]. Returns `None` for a record of version 0.7 or earlier.
+fn listed_in(record: &SettingsRecord) -> Option<Verdicts> {
+    record.entries().find(|entry| **entry == LIST_NAME)?;
+    let verdict = |entry: &Key| {
+        let (name, id) = key::below(entry, LIST_NAME)?.split_once('/')?;
+        let inheritance = if name == "kept" { Inheritance::Kept } else { Inheritance::Unknown };
+        Some((id.parse().ok()?, Some(inheritance)))
+    };
+    Some(record.entries().filter_map(verdict).collect())
+}
+
+/// The replica's own record decides. The other records help a member that is new, or has missed an edit.
+fn from_records(store: &Store, dir: &Key, reader: &SettingsReader, own_record: &str) -> Verdicts {
+    let mut records = record::read_all(store, dir);
+    if let Some(own) = records.iter().position(|stored| *stored.node.key() == own_record) {
+        records[..=own].rotate_right(1);
+    }
+
+    let mut verdicts = Verdicts::new();
+    for stored in records {
+        if let Some(listed) = listed_in(&stored.record) {
+            verdicts.extend(listed);
+            break;
+        }
+        let report = KeyReport::decode_all(stored.record.keys()).next().unwrap_or_default();
+        verdicts.extend(match state_of(store, dir, stored.record) {
+            Some(state) => from_report(reader, &state, &report),
+            None => without_record(reader, &directory::find(store.view().root(), dir)),
+        });
+    }
+    // The sort is stable, so the first verdict on each change stays.
+    sort::by_key(&mut verdicts, |(id, _)| *id);
+    verdicts.dedup_by_key(|(id, _)| *id);
+    verdicts
+}
+
+/// Returns the directory that the author of `record` ran with. Later edits prove nothing about that run.
+fn state_of(store: &Store, dir: &Key, record: SettingsRecord) -> Option<Node> {
+    let index = record.index;
+    let has_refused_edit = record.problem.is_some();
+    if record.has_values()
+        && let Some(state) = record.node(store, dir)
+    {
+        return Some(state);
+    }
+    if let Ok(state) = store.get_at(dir, index) {
+        return Some(state.unwrap_or_else(|| directory::empty(dir)));
+    }
+    let current = store.get(dir).ok()?;
+    let is_unchanged = !has_refused_edit && current.descendants().all(|node| node.modified() <= index);
+    is_unchanged.then_some(current)
+}
+
+/// Without a record, any stored variant may date from version 0.6.
+fn without_record(reader: &SettingsReader, state: &Node) -> Verdicts {
+    if directory::is_missing(state) {
+        return Verdicts::new();
+    }
+    let mixed = merge(reader, state, Inheritances::AllKept);
+    let stored = mixed.variant_changes().iter().filter(|change| change.new_layer == Layer::Store);
+    stored.map(|change| (change.id, Some(Inheritance::Unknown))).collect()
+}
+
+/// Examines a run of version 0.7 or earlier, which has read `state` and published `report`.
+fn from_report(reader: &SettingsReader, state: &Node, report: &KeyReport) -> Verdicts {
+    let mixed = merge(reader, state, Inheritances::AllKept);
+    let changes = mixed.variant_changes().iter().filter(|change| change.inheritance.is_some());
+    let mut verdicts =
+        Verdicts::from_iter(changes.map(|change| (change.id, from_origins(report, state.key(), change))));
+
+    // A run has one rule for all its enums, so the listed enums speak for those that the report hides.
+    let has = |verdict| verdicts.iter().any(|(_, other)| *other == verdict);
+    if !has(Some(Inheritance::Unknown)) {
+        return verdicts;
+    }
+    let of_run = match (has(Some(Inheritance::Kept)), has(None)) {
+        (true, false) => Some(Inheritance::Kept),
+        (false, true) => None,
+        (false, false) if needs_inheritance(reader, state, &mixed, report) => Some(Inheritance::Kept),
+        _ => Some(Inheritance::Unknown),
+    };
+    for (_, verdict) in &mut verdicts {
+        if *verdict == Some(Inheritance::Unknown) {
+            *verdict = of_run;
+        }
+    }
+    verdicts
+}
+
+/// A variant has inherited a field if `report` has its tag from a new layer, and the field from an old layer.
+fn from_origins(report: &KeyReport, dir: &Key, change: &VariantChange) -> Option<Inheritance> {
+    let is_old = |origin: &str| match origin {
+        "file" => true,
+        "environment-default" => Layer::EnvironmentDefault < change.new_layer,
+        "store" | FIRST_VALUE => Layer::Store < change.new_layer,
+        _ => false,
+    };
+    let has_old_origin = |key: &Key| {
+        let is_nested = |listed| stands_for(listed, key) || stands_for(key, listed);
+        report.origins.iter().any(|(listed, origin)| is_nested(listed) && is_old(origin))
+            || report.unknown_local.keys().any(|ignored| ignored.key.is_below(key))
+    };
+    // A report lists an enum that contains a secret as a single key.
+    let is_hidden = |key: &Key| {
+        !report.secrets.is_empty()
+            && report.origins.keys().any(|listed| listed.len() < key.len() && stands_for(listed, key))
+    };
+
+    if has_old_origin(&content::below(dir, &change.tag).ok()?) {
+        return None;
+    }
+    let fields = Vec::from_iter(change.fields.iter().filter_map(|path| content::below(dir, path).ok()));
+    if fields.iter().any(has_old_origin) {
+        return Some(Inheritance::Kept);
+    }
+    let is_incomplete = report.is_truncated || report.origins.is_empty() || fields.iter().any(is_hidden);
+    is_incomplete.then_some(Inheritance::Unknown)
+}
+
+/// Whether only the `mixed` layers explain the run: without inherited fields, it would not have started, or
+/// would not have found a secret that `report` lists.
+fn needs_inheritance(
+    reader: &SettingsReader,
+    state: &Node,
+    mixed: &MergedLayers,
+    report: &KeyReport,
+) -> bool {
+    let Ok(with_fields) = mixed.read().map(|read| read.secrets) else { return false };
+    let Ok(without_fields) = merge(reader, state, Inheritances::None).read() else { return true };
+    with_fields
+        .difference(&without_fields.secrets)
+        .any(|secret| report.origins.get(secret).is_some_and(|origin| origin != "default"))
+}
+
+fn merge(reader: &SettingsReader, state: &Node, inheritances: Inheritances) -> MergedLayers {
+    let mut stack = reader.stack();
+    stack.rules.inheritances = inheritances;
+    let reader = reader.with_stack(stack);
+    reader.merge(reader.with_first_values(state).as_ref().unwrap_or(state))
+}

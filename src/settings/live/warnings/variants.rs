@@ -1,0 +1,41 @@
+//! Warns about fields that a variant takes from another variant, or may have lost unintentionally.
+
+use super::{LISTED_MAX, without_secret_names};
+use crate::settings::convert::content;
+use crate::settings::layers::variant_change::{Inheritance, VariantChange};
+use crate::settings::live::reader::SettingsReader;
+use crate::settings::live::value::ValueInfo;
+
+pub(super) fn changed_variants(reader: &SettingsReader, active: &ValueInfo) -> Vec<String> {
+    let changes = active.merged.variant_changes().iter().take(LISTED_MAX);
+    changes.filter_map(|change| describe(reader, active, change)).collect()
+}
+
+fn describe(reader: &SettingsReader, active: &ValueInfo, change: &VariantChange) -> Option<String> {
+    let shown = |path: &String| {
+        Some(without_secret_names(reader, active, content::below(active.node.key(), path).ok()?).to_string())
+    };
+    let mut fields = Vec::from_iter(change.fields.iter().take(LISTED_MAX).filter_map(shown));
+    fields.dedup();
+    let fields = fields.join(", ");
+    let tag = shown(&change.tag)?;
+    let old = active.merged.stack().get(change.old_layer)?.name();
+    let new = active.merged.stack().get(change.new_layer)?.name();
+
+    Some(if change.inheritance == Some(Inheritance::Kept) {
+        format!(
+            "{new} changes {tag}, but the variant still takes {fields} from {old}, as it did in Spinney 0.6; \
+             set these keys in {new}"
+        )
+    } else if change.is_alias {
+        format!(
+            "{new} and {old} use different names for the same variant in {tag}, so the variant does not get \
+             {fields}; use one name in both"
+        )
+    } else {
+        format!(
+            "{new} changes {tag}, so the variant does not take {fields} from {old}, as it would in Spinney 0.6; \
+             set these keys in {new}, or remove them from {old}"
+        )
+    })
+}
