@@ -52,6 +52,7 @@ fn any_store() -> spinney::Store {
 
 /// Like [`any_store`], but opens the store with `builder`. For a mirror, `builder` configures the member behind it.
 fn any_store_with(builder: spinney::Builder) -> spinney::Store {
+    support::capture_notices();
     let store = builder.open().unwrap();
     #[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
     if std::env::var_os(on_mirror::VARIABLE).is_some() {

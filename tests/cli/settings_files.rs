@@ -199,5 +199,6 @@ fn the_settings_command_names_a_typo_in_the_file() {
     let (_server, url) = serve(&store);
     let (_, out, _) = call(&url, &["settings", "/app"], "");
     assert!(out.contains("no replica knows /app/wrokers in the file ("), "{out}");
+    assert!(out.contains("\n  it is set in "), "{out}");
     assert!(out.ends_with("): did you mean /app/workers?\n"), "{out}");
 }

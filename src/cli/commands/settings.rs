@@ -111,6 +111,11 @@ fn show_keys(out: &mut impl io::Write, found: &Overview) -> io::Result<()> {
         let names: Vec<_> =
             unknown.replicas.iter().map(|group| replicas(&group.member, group.mirrors)).collect();
         writeln!(out, "no replica knows {what} ({}){}", names.join(", "), hint(unknown.nearest.as_ref()))?;
+        if unknown.local.variable.is_none() {
+            for file in found.unknown_files.get(&unknown.local.key).into_iter().flatten() {
+                writeln!(out, "  it is set in {}", terminal::name(file))?;
+            }
+        }
     }
     for group in &found.unreported {
         let name = replicas(&group.member, group.mirrors);

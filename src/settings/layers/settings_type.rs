@@ -24,8 +24,9 @@ pub(crate) struct SettingsType {
 impl SettingsType {
     pub(crate) fn of<T: DeserializeOwned + Send + Sync + 'static>() -> Self {
         let read = |layers: Layers<'_>| {
-            let Deserialized { value, unknown, plain, secrets } = de::read_layers::<T>(layers)?;
-            Ok(Deserialized { value: Box::new(value) as AnyValue, unknown, plain, secrets })
+            let Deserialized { value, unknown, plain, secrets, has_untyped_read } =
+                de::read_layers::<T>(layers)?;
+            Ok(Deserialized { value: Box::new(value) as AnyValue, unknown, plain, secrets, has_untyped_read })
         };
         Self { read, trace: shape::trace::<T> }
     }

@@ -1,10 +1,14 @@
 //! [`StackNodes`]: the layers of a [`Stack`] as nodes, from which the deserializer borrows.
 
 use super::overlay::Overlay;
+use super::settings_type::SettingsType;
 use super::stack::Stack;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
+use crate::settings::convert::content::{self, Content};
+use crate::settings::convert::shape::ShapeKind;
 use crate::settings::convert::source::{KeyLayers, Layer, Layers};
+use crate::settings::convert::value_types::ValueTypes;
 use crate::settings::live::directory;
 
 /// Owns what [`Layers`] borrows.
@@ -14,6 +18,8 @@ pub(super) struct StackNodes {
     variables: Option<Node>,
     default_variables: Option<Node>,
     key_layers: KeyLayers,
+    types: Option<ValueTypes>,
+    edits_items: bool,
 }
 
 impl StackNodes {
@@ -25,10 +31,12 @@ impl StackNodes {
             variables: None,
             default_variables: None,
             key_layers: KeyLayers::new(stored.key()),
+            types: None,
+            edits_items: false,
         }
     }
 
-    pub(super) fn new(stack: &Stack, dir: &Key) -> Self {
+    pub(super) fn new(settings_type: SettingsType, stack: &Stack, dir: &Key) -> Self {
         let node = |layer| {
             stack.get(layer).filter(|values| values.at("").is_some()).map(|values| values.node(dir).clone())
         };
@@ -48,6 +56,12 @@ impl StackNodes {
             }
             nodes.content = overlay.to_node(dir);
         }
+
+        nodes.edits_items = stack.rules.variables_edit_items;
+        if let Some(kept) = &stack.rules.kept_types {
+            let nulls = null_keys(settings_type, stack, dir);
+            nodes.types = Some(ValueTypes::new(kept.clone(), nodes.key_layers.clone(), nulls));
+        }
         nodes
     }
 
@@ -57,7 +71,24 @@ impl StackNodes {
             variables: self.variables.as_ref(),
             default_variables: self.default_variables.as_ref(),
             key_layers: (!self.key_layers.is_empty()).then_some(&self.key_layers),
+            types: self.types.as_ref(),
+            edits_items: self.edits_items,
             ..Layers::single(&self.content)
         }
     }
+}
+
+/// Lists the `null`s that no other layer replaces, and that the type may accept.
+fn null_keys(settings_type: SettingsType, stack: &Stack, dir: &Key) -> Vec<Key> {
+    let mut keys = Vec::new();
+    if !stack.iter().any(|values| values.layer().is_file() && values.content().has_null()) {
+        return keys;
+    }
+    for (path, _) in stack.overlay().parts().filter(|(_, part)| **part == Content::Null) {
+        let shape = settings_type.shape(&path);
+        if shape.is_optional || matches!(shape.kind, ShapeKind::Opaque | ShapeKind::Secret) {
+            keys.extend(content::below(dir, &path));
+        }
+    }
+    keys
 }

@@ -45,11 +45,12 @@ pub(super) fn unknown_keys(report: &[u8], before: &[u8]) {
     }
     let report = KeyReport::decode_all(report).next().unwrap_or_default();
     let before = KeyReport::decode_all(before).next().unwrap_or_default();
-    let warn = |key: &Key, source: &str, nearest: Option<Key>| {
+    let warn = |key: &Key, source: &str, file: Option<&str>, nearest: Option<Key>| {
         tracing::warn!(
             target: "spinney::settings",
             key = key.as_str(),
             source,
+            file,
             nearest = nearest.as_deref(),
             "the settings do not use this key"
         );
@@ -57,12 +58,20 @@ pub(super) fn unknown_keys(report: &[u8], before: &[u8]) {
 
     for (key, nearest) in report.unknown {
         if !before.unknown.contains_key(&key) {
-            warn(&key, "store", nearest);
+            warn(&key, "store", None, nearest);
         }
     }
     for (local, nearest) in report.unknown_local {
         if !before.unknown_local.contains_key(&local) {
-            warn(&local.key, local.variable.as_deref().unwrap_or("file"), nearest);
+            match &local.variable {
+                Some(name) => warn(&local.key, name, None, nearest),
+                None => warn(
+                    &local.key,
+                    "file",
+                    report.unknown_files.get(&local.key).map(String::as_str),
+                    nearest,
+                ),
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! [`Overview`]: the settings of one directory on all replicas, as an administrator sees them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,6 @@ use {
     },
     crate::base::collections::sort,
     crate::store::Store,
-    std::collections::BTreeSet,
 };
 
 /// Body of `GET /spinney/v1/settings/DIR`. Version 0.2 sends only `members`.
@@ -31,6 +30,9 @@ pub(crate) struct Overview {
     /// The keys that settings files and environment variables set, but that no replica reads, such as
     /// misspelt keys. Version 0.3 does not send this field.
     pub(crate) unknown_local: Vec<UnknownLocalKey>,
+    /// The paths of the files that set each key of `unknown_local`, as far as the replicas report them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) unknown_files: BTreeMap<Key, BTreeSet<String>>,
     /// The replicas that have not reported which keys they read. They might read any key.
     pub(crate) unreported: Vec<Replicas>,
     /// Whether some replica left keys out of its report because of a size limit.
@@ -79,6 +81,9 @@ impl Overview {
         }
         overview.unknown.retain(|key, _| key.is_below(dir) && view.get(key).is_ok());
         overview
+            .unknown_files
+            .retain(|key, _| overview.unknown_local.iter().any(|unknown| unknown.local.key == *key));
+        overview
     }
 
     /// Adds the keys that `replicas` read and ignore, according to their `reports`.
@@ -98,6 +103,9 @@ impl Overview {
         self.add_unknown_local(replicas, &reports);
         for report in reports {
             self.is_truncated |= report.is_truncated;
+            for (key, file) in report.unknown_files {
+                self.unknown_files.entry(key).or_default().insert(file);
+            }
             for (key, nearest) in report.unknown {
                 let suggestion = self.unknown.entry(key).or_default();
                 if suggestion.is_none() {

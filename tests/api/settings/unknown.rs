@@ -63,6 +63,7 @@ fn typos_are_reported_with_their_source_and_a_hint_but_no_value() {
         {"key": "/app/zzz", "variable": "BELOW__ZZZ", "nearest": null, "replicas": replicas},
     ]);
     assert_eq!(overview["unknown_local"], expected);
+    assert_eq!(overview["unknown_files"], json!({"/app/wrokers": [scratch.path().join("app.json")]}));
     assert_eq!(overview["unknown"], json!({"/app/zzz": null}));
     for node in store.view().root().descendants_with_hidden() {
         assert!(!String::from_utf8_lossy(node.value()).contains("hunter"), "{}", node.key());
@@ -116,7 +117,11 @@ fn the_third_version_can_read_a_report_with_local_keys() {
     assert_eq!(codec::encode(&report), bytes, "nothing follows the report");
 
     let (format, _, unknown, secrets, _) = report;
-    assert_eq!((format, unknown.len(), secrets.len()), (3, 1, 2));
+    assert_eq!(
+        (format, unknown.len(), secrets.len()),
+        (3, 2, 2),
+        "one entry for the key, and one for its file"
+    );
     // Version 0.3 shows only unknown keys that the store contains.
     assert!(unknown.keys().all(|key| store.get(key).is_err()));
 }

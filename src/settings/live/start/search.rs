@@ -108,7 +108,8 @@ impl StartSearch<'_> {
                 "; a replica has already used the settings of index {floor}, so this one must not start with older values"
             );
         }
-        let merged = self.reader.merge(&self.current_content().0);
+        let (stored, _) = self.current_content();
+        let merged = self.reader.merge(&stored);
         match (merged.origin(&key), merged.sources(&key)) {
             // A check validates the whole value, so it does not tell which layer is wrong.
             (_, Some(sources)) if key == *self.dir => {
@@ -118,6 +119,13 @@ impl StartSearch<'_> {
             _ => reason += "; correct the value at its source",
         }
         reason += " and start again";
+
+        // The application is the only server of such a store, and cannot start.
+        let may_be_stored = matches!(merged.origin(&key), Origin::Store(_) | Origin::Default);
+        if self.store.engine().is_standalone_on_disk() && may_be_stored && !directory::is_missing(&stored) {
+            reason += "; while the program is stopped, edit the store with `spinney set --data-dir DIR KEY VALUE` or \
+                       `spinney rm --data-dir DIR KEY`";
+        }
         Error::Unreadable { key, reason }
     }
 

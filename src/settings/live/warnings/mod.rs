@@ -3,6 +3,8 @@
 //! A warning names the source, the key, and the call or edit that ends it. It shows no value, because a value
 //! may be a secret.
 
+mod lists;
+mod names;
 mod variants;
 
 use parking_lot::Mutex;
@@ -12,6 +14,7 @@ use super::value::ValueInfo;
 use crate::base::model::key::{self, Key};
 use crate::base::problem::{ProblemKind, ProblemSlot, notices};
 use crate::settings::convert::shape::ShapeKind;
+use crate::settings::reports::keys::KeyReport;
 use crate::store::Store;
 
 /// Maximum number of warnings of one kind, and of keys in one warning. Further mistakes are reported once
@@ -22,13 +25,44 @@ const LISTED_MAX: usize = 16;
 pub(super) struct Warnings {
     /// The active value may be wrong. These warnings are also part of the store's status.
     doubts: Vec<String>,
+    /// These warnings are only printed, because unknown keys are normal during a deploy.
+    misspellings: Vec<String>,
 }
 
 impl Warnings {
-    /// Examines the `active` value. This runs the type's `Deserialize` code, so do not hold a lock.
-    pub(super) fn find(reader: &SettingsReader, active: &ValueInfo) -> Self {
-        Self { doubts: variants::changed_variants(reader, active) }
+    /// Examines the `active` value, whose keys are in `report`. This runs the type's `Deserialize` code, so do
+    /// not hold a lock.
+    pub(super) fn find(reader: &SettingsReader, active: &ValueInfo, report: &KeyReport) -> Self {
+        let mut doubts = variants::changed_variants(reader, active);
+        doubts.extend(lists::replaced_lists(reader, active));
+        doubts.extend(names::unmatched_variables(reader, active));
+        Self { doubts, misspellings: names::misspelt_keys(reader, active, report) }
     }
+}
+
+/// Warns about the first value that `keep_types` would read differently. This costs several reads of the
+/// settings, so it is not repeated for edits of the store.
+pub(super) fn lost_type(reader: &SettingsReader, active: &ValueInfo) -> Option<String> {
+    if !active.has_untyped_read {
+        return None;
+    }
+    let key = active.merged.key_with_lost_type()?;
+    let layer =
+        active.merged.layers().key_layers?.get(&key).and_then(|layer| active.merged.stack().get(layer));
+    let source = layer.map(|values| values.name()).or_else(|| active.merged.sources(&key))?;
+    Some(format!(
+        "{} from {source} loses its type, as when a number becomes text; let the program call `keep_types`",
+        without_secret_names(reader, active, key),
+    ))
+}
+
+/// Warns that an edit in `source` has made `key` invalid. The reason is left out, because it may quote the
+/// value.
+pub(super) fn refused_edit(source: &str, key: &Key) -> String {
+    format!(
+        "an edit of the settings is not applied: {key} is invalid or missing ({source}); correct or undo the \
+         edit; `spinney settings` and `Live::problem` give the reason"
+    )
 }
 
 /// Prints each warning when it begins, and keeps the store's status up to date.
@@ -43,18 +77,21 @@ impl WarningReporter {
         Self { doubts: store.engine().problem_slot(ProblemKind::SettingsDoubtful), printed: Mutex::default() }
     }
 
-    /// Replaces the earlier warnings.
-    pub(super) fn report(&self, warnings: &Warnings) {
-        let lines = Vec::from_iter(warnings.doubts.iter().map(|line| printable(line)));
+    /// Replaces the earlier warnings. The `refusals` are only printed, because the status has their reasons.
+    pub(super) fn report(&self, warnings: &Warnings, lost_type: Option<&String>, refusals: &[String]) {
+        let mut lines = Vec::from_iter(warnings.doubts.iter().chain(lost_type).map(|line| printable(line)));
         if lines.is_empty() {
             self.doubts.end();
         } else {
             self.doubts.post(lines.join(". "));
         }
 
+        lines.extend(refusals.iter().chain(&warnings.misspellings).map(|line| printable(line)));
         let mut printed = self.printed.lock();
-        for line in lines.iter().filter(|line| !printed.contains(line)) {
-            notices::print(line.clone());
+        for (position, line) in lines.iter().enumerate() {
+            if !printed.contains(line) && !lines[..position].contains(line) {
+                notices::print(line.clone());
+            }
         }
         *printed = lines;
     }

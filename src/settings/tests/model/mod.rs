@@ -79,6 +79,8 @@ const SEEDS_FOR_FULL_COVERAGE: u64 = 100;
 
 /// Returns the coverage points that the run has reached.
 fn run_seed(seed: u64, uses_ttl_key: bool, applications: &Applications) -> BTreeSet<&'static str> {
+    // Each refused edit prints a notice, and the test harness captures only `eprintln!`.
+    crate::set_notice_handler(|line| eprintln!("spinney: {line}"));
     let mut world = World::new(seed, uses_ttl_key, applications);
     let result = catch_unwind(AssertUnwindSafe(|| {
         run(&mut world);

@@ -8,12 +8,22 @@ mod files;
 #[cfg(feature = "settings-file")]
 mod first_values;
 #[cfg(feature = "settings-file")]
+mod kept_types;
+#[cfg(feature = "settings-file")]
+mod matched_variables;
+#[cfg(feature = "settings-file")]
 mod model;
 mod overrides;
+#[cfg(feature = "settings-file")]
+mod parsers;
 mod prefixes;
+#[cfg(feature = "settings-file")]
+mod program;
 mod subscriptions;
 #[cfg(feature = "settings-file")]
 mod upgrade;
+#[cfg(feature = "settings-file")]
+mod warnings;
 
 use std::collections::BTreeMap;
 

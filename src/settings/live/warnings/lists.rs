@@ -1,0 +1,100 @@
+//! Warns about a list that is replaced by keys which look like an edit of single items.
+
+use super::{LISTED_MAX, without_secret_names};
+use crate::base::model::key::{self, Key};
+use crate::settings::convert::content::{self, Children, Content};
+use crate::settings::convert::json;
+use crate::settings::convert::shape::ShapeKind;
+use crate::settings::convert::source::{Layer, is_variable_for};
+use crate::settings::layers::overlay::edits_single_items;
+use crate::settings::layers::stack::LayerValues;
+use crate::settings::live::reader::SettingsReader;
+use crate::settings::live::value::ValueInfo;
+
+pub(super) fn replaced_lists(reader: &SettingsReader, active: &ValueInfo) -> Vec<String> {
+    let stack = active.merged.stack();
+    let mut warnings = Vec::new();
+    for upper in stack.iter().filter(|values| !values.layer().is_serialized()) {
+        let advice = if upper.layer() == Layer::Environment && !stack.rules.variables_edit_items {
+            "let the program call `match_variables`"
+        } else {
+            "add what is missing"
+        };
+        for key in replaced_by(reader, active, upper) {
+            let source = upper.name_at(&key);
+            warnings.push(format!(
+                "the list {} has only the items and fields from {source}, and none from the layers below; \
+                 {advice}, or write the list as JSON if it is complete",
+                without_secret_names(reader, active, key),
+            ));
+        }
+    }
+    warnings.truncate(LISTED_MAX);
+    warnings
+}
+
+/// Returns the keys of the lists that `upper` seems to have replaced by accident.
+fn replaced_by(reader: &SettingsReader, active: &ValueInfo, upper: &LayerValues) -> Vec<Key> {
+    let stack = active.merged.stack();
+    let layer = upper.layer();
+    let mut below = None;
+    let mut found = Vec::new();
+    let mut open = Vec::from_iter(upper.content().as_directory().map(|children| (String::new(), children)));
+    while let Some((path, items)) = open.pop() {
+        if !items.is_empty() && items.keys().all(|name| name.parse::<usize>().is_ok()) {
+            let below = below.get_or_insert_with(|| stack.only(|lower| lower < layer).overlay());
+            let Some((names, lower)) = find(below, &path) else { continue };
+            let in_json = json::list_in(lower);
+            let is_replaced = match lower {
+                Content::Value(_) => in_json.is_some(),
+                _ if stack.rules.edits_any_item(layer) => false,
+                Content::List(lower) => !edits_single_items(layer, items, lower),
+                _ => {
+                    layer.is_variables()
+                        && reader.settings_type.shape_for_report(&names).kind == ShapeKind::List
+                }
+            };
+            if is_replaced {
+                if looks_like_edit(items, in_json.as_ref().unwrap_or(lower)) {
+                    found.extend(content::below(active.node.key(), &names.join("/")));
+                }
+                continue;
+            }
+        }
+        for (name, child) in items {
+            open.extend(child.as_directory().map(|children| (format!("{path}/{name}"), children)));
+        }
+    }
+    found
+}
+
+/// Returns the part of `content` at `path`, which may be spelt as in a variable, and its real names.
+fn find<'a>(mut content: &'a Content, path: &'a str) -> Option<(Vec<&'a str>, &'a Content)> {
+    let mut names = Vec::new();
+    for mut name in key::parts(path) {
+        if !content.contains(name) {
+            name = content.as_directory()?.keys().find(|own| is_variable_for(name, own))?;
+        }
+        content = content.child(name)?;
+        names.push(name);
+    }
+    Some((names, content))
+}
+
+/// Whether each of the `items` seems to change the item with its number in the list `lower`, or to follow the
+/// last item.
+fn looks_like_edit(items: &Children, lower: &Content) -> bool {
+    if !items.contains_key("0") {
+        return lower.contains("0");
+    }
+    items.iter().all(|(number, item)| {
+        let Some(replaced) = lower.child(number) else { return false };
+        let values = item.leaves().count();
+        let is_single_field = items.len() == 1 && item.as_directory().is_some() && values == 1;
+        if is_single_field {
+            return lower.contains("1") || item.lacks_field_of(replaced);
+        }
+        // An item with as many other fields is probably another variant.
+        item.lacks_field_of(replaced) && (values == 1 || values < replaced.leaves().count())
+    })
+}

@@ -1,0 +1,217 @@
+//! Warnings about settings: each names its source, its key and the way out, and is printed once.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crossbeam_channel::Receiver;
+use serde::{Deserialize, Deserializer};
+use serde_json::{Value, json};
+use spinney::{Secret, Store};
+
+use super::assert_contains;
+use super::program::{Program, Shop, Sink, queue, three_servers};
+use crate::settings::variables::has_variables;
+use crate::support::{directory, in_own_process, wait_until};
+
+/// The notices of this process.
+struct Notices(Receiver<String>);
+
+impl Notices {
+    fn collect() -> Self {
+        let (sender, lines) = crossbeam_channel::unbounded();
+        spinney::set_notice_handler(move |line| drop(sender.send(line.to_owned())));
+        Self(lines)
+    }
+
+    /// Checks the lines since the last call. They end with a line that this call causes.
+    #[track_caller]
+    fn assert_printed(&self, expected: &[&str]) {
+        Program::new(json!({"plugin": {"last-line": 1}})).settings::<Shop>().start().wait().unwrap();
+        let mut lines = Vec::new();
+        wait_until("all is printed", || {
+            lines.extend(self.0.try_iter());
+            lines.pop_if(|line| line.contains("last-line")).is_some()
+        });
+        assert_eq!(lines.len(), expected.len(), "{lines:?}");
+        for (line, part) in lines.iter().zip(expected) {
+            assert_contains(line, part);
+            assert!(!line.contains("hunter"), "{line}");
+        }
+    }
+}
+
+#[test]
+fn refused_edits_and_typos_are_printed_once_without_their_values() {
+    if !in_own_process() {
+        return;
+    }
+    let notices = Notices::collect();
+    let program = Program::new(json!({}));
+    let file = program.files.path(0).display().to_string();
+    let live = program.settings::<Shop>().start().wait().unwrap();
+    let has_problem_at = |key: &str| live.problem().is_some_and(|problem| problem.key == key);
+
+    program.files.write(0, "{");
+    wait_until("the file is refused", || has_problem_at("/app"));
+    live.update(|shop| shop.db.max_size += 1).wait().unwrap();
+    notices.assert_printed(&[&format!("{file}: EOF while parsing an object at line 1")]);
+
+    program.files.write(0, json!({"workers": "hunter"}));
+    wait_until("the value is refused", || has_problem_at("/app/workers"));
+    live.update(|shop| shop.db.max_size += 1).wait().unwrap();
+    notices.assert_printed(&[&format!("/app/workers is invalid or missing (file {file})")]);
+
+    program.files.write(0, json!({"wokers": "hunter"}));
+    wait_until("the typo is read", || !live.unknown().is_empty());
+    program.set(&live, "workers\n", "hunter").unwrap();
+    program.set(&live, "workers", "hunter").unwrap_err();
+    program.set(&live, "db/host", "a").unwrap_err();
+    notices.assert_printed(&[
+        &format!("/app/wokers in the file {file} is ignored; did you mean /app/workers?"),
+        "/app/workers\\n in the store is ignored",
+        "/app/workers is invalid or missing (store)",
+    ]);
+}
+
+#[test]
+fn correct_settings_have_no_warning() {
+    if !has_variables(&[
+        ("SHOP_SERVERS__0__HOST", "z"),
+        ("SHOP_SERVERS__1__HOST", "y"),
+        ("SHOP_DB_PASSWORD", "x"),
+    ]) {
+        return;
+    }
+    let notices = Notices::collect();
+    let program = Program::new(json!({
+        "servers": [{"host": "a"}, {"host": "b"}, {"host": "c"}],
+        "sinks": [{"kind": "Web", "unused": 1}, queue(12)],
+        "choices": {"a": 1},
+        "db": {"host": "a", "port": "for another program"},
+    }));
+    let settings = program.settings::<Shop>().environment("SHOP_").override_value("db/password", Some("x"));
+    let live = settings.guard().start().wait().unwrap();
+    live.update(|shop| shop.sinks.clear()).wait().unwrap();
+    program.set(&live, "plugin", "80").unwrap();
+    assert_eq!((live.load().servers.len(), &live.load().plugin), (2, &json!("80")));
+    notices.assert_printed(&[]);
+}
+
+#[test]
+fn a_lost_type_is_a_warning_until_the_program_keeps_types() {
+    let buffered = json!({"kind": "Queue", "timeout": "3s", "extra": false});
+    for (file, key) in [
+        (json!({"plugin": {"insecure": false}}), "/app/plugin/insecure"),
+        (json!({"plugin": ["a"]}), "/app/plugin"),
+        (json!({"choices": {"a": "007"}}), "/app/choices/a"),
+        (json!({"sinks": [buffered]}), "/app/sinks/0/extra"),
+    ] {
+        let program = Program::new(file);
+        let _typed = program.settings::<Shop>().keep_types().start().wait().unwrap();
+        assert_eq!(program.warnings(), "");
+
+        let _untyped = program.settings::<Shop>().start().wait().unwrap();
+        assert_contains(
+            program.warnings(),
+            &format!("{key} from the file {}", program.files.path(0).display()),
+        );
+        assert_contains(program.warnings(), "`keep_types`");
+        program.files.write(0, "{}");
+        wait_until("the warning ends", || program.warnings().is_empty());
+    }
+}
+
+#[test]
+fn a_warning_shows_no_name_inside_a_secret() {
+    let program = Program::new(json!({"hunter": 1}));
+    let _live = program.settings::<Secret<Value>>().start().wait().unwrap();
+    assert!(program.warnings().starts_with("/app from the file"), "{}", program.warnings());
+}
+
+#[test]
+fn looking_for_a_lost_type_gives_a_free_form_value_no_other_type() {
+    static GOT_NUMBER: AtomicBool = AtomicBool::new(false);
+    struct Text;
+    impl<'de> Deserialize<'de> for Text {
+        fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+            GOT_NUMBER.fetch_or(Value::deserialize(input)?.is_number(), Ordering::Relaxed);
+            Ok(Self)
+        }
+    }
+    let program = Program::new(json!(1));
+    let _live = program.settings::<Text>().start().wait().unwrap();
+    assert_contains(program.warnings(), "`keep_types`");
+    assert!(!GOT_NUMBER.load(Ordering::Relaxed));
+}
+
+#[test]
+fn a_variable_that_needs_matching_is_a_warning() {
+    if !has_variables(&[("SHOP_DB_PASSWORD", "hunter"), ("SERVICE__HOST", "hunter")]) {
+        return;
+    }
+    let notices = Notices::collect();
+    for (prefix, warning) in [
+        ("SHOP_", "SHOP_DB_PASSWORD does not set /app/db/password; let the program call `match_variables`"),
+        ("SHOP", "SHOP_DB_PASSWORD does not set /app/db/password"),
+        ("", "SERVICE__HOST does not set /app/service/host"),
+    ] {
+        let program = Program::new(json!({}));
+        let live = program.settings::<Shop>().environment(prefix).start().wait().unwrap();
+        assert_eq!(*live.load(), Shop::default());
+        assert_contains(program.warnings(), warning);
+        notices.assert_printed(&[warning]);
+    }
+}
+
+#[test]
+fn a_variable_that_replaces_a_list_by_one_field_is_a_warning() {
+    if has_variables(&[("SHOP_SERVERS__1__PASSWORD", "x")]) {
+        let program = Program::new(three_servers());
+        let live = program.settings::<Shop>().environment("SHOP_").start().wait().unwrap();
+        assert_eq!(live.load().servers.len(), 1);
+        assert_contains(
+            program.warnings(),
+            "the list /app/servers has only the items and fields from the environment",
+        );
+        assert_contains(program.warnings(), "SHOP_SERVERS__1__PASSWORD");
+    }
+}
+
+#[test]
+fn a_sparse_stored_list_is_a_warning_until_it_is_written_as_json() {
+    let program = Program::new(three_servers());
+    let live = program.settings::<Shop>().guard().start().wait().unwrap();
+    program.set(&live, "servers/0/host", "z").unwrap();
+    assert_contains(program.warnings(), "the list /app/servers has only the items and fields from the store");
+
+    program.store.remove("/app/servers").recursive().send().unwrap();
+    program.set(&live, "servers", r#"[{"host": "z"}]"#).unwrap();
+    assert_eq!((live.load().servers.len(), &*program.warnings()), (1, ""));
+}
+
+#[test]
+fn the_guard_does_not_let_a_partial_item_become_a_whole_item() {
+    let mut file = three_servers();
+    file["sinks"] = json!([queue("t"), queue("t")]);
+    let program = Program::new(file);
+    let live = program.settings::<Shop>().guard().start().wait().unwrap();
+    program.set(&live, "servers/1/host", "y").unwrap();
+    assert_contains(
+        program.set(&live, "servers/0/host", "z").unwrap_err(),
+        "write the whole list in one edit",
+    );
+    live.update(|shop| shop.servers[0].host = "z".into()).wait().unwrap();
+
+    // Another variant has had no fields of the file to lose.
+    program.set(&live, "sinks/1/kind", "Web").unwrap();
+    program.set(&live, "sinks/0/kind", "Web").unwrap();
+    assert_eq!(live.load().sinks, [Sink::Web { token: None }, Sink::Web { token: None }]);
+}
+
+#[test]
+fn a_start_that_fails_on_a_stored_key_names_the_commands_for_its_repair() {
+    let data = directory();
+    let store = Store::open(data.path()).unwrap();
+    store.set("/app/workers", "many").unwrap();
+    let error = store.settings::<Shop>("/app").start().wait().unwrap_err();
+    assert_contains(&error, "`spinney set --data-dir DIR KEY VALUE` or `spinney rm --data-dir DIR KEY`");
+}
