@@ -107,7 +107,7 @@ impl Election {
     /// [`Error::InvalidKey`], or [`Error::NotMirrored`] if the store is a mirror that does not follow the
     /// key.
     pub fn leaders(&self) -> Result<Leaders, Error> {
-        let watch = self.store.watch(&self.key).recursive().start()?;
+        let watch = self.store.watch(&self.key).recursive().signal().start()?;
         Ok(Leaders { store: self.store.downgrade(), key: self.key.clone(), watch, last: None })
     }
 }
@@ -134,7 +134,8 @@ impl Leaders {
     /// Waits until the leader differs from the one that was returned last. The first call returns
     /// immediately.
     ///
-    /// Returns `Some(None)` if there is currently no leader, and `None` once the store is closed.
+    /// Returns `Some(None)` if there is currently no leader, and `None` once the store is closed or its member
+    /// has stopped.
     pub fn recv(&mut self) -> Option<Option<Leader>> {
         block_on(|context| self.poll_recv(context))
     }

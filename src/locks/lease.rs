@@ -236,7 +236,7 @@ impl LossListener {
         self.watches.retain(|key, _| keys.binary_search(key).is_ok());
         for key in keys {
             if !self.watches.contains_key(&key)
-                && let Ok(watch) = handle.renewer.backend.store.watch(&key).buffer(1).start()
+                && let Ok(watch) = handle.renewer.backend.store.watch(&key).signal().start()
             {
                 self.watches.insert(key, watch);
             }

@@ -90,7 +90,7 @@ impl MirrorLogin {
 
 fn watch_users(store: &Store) -> Watch {
     let request = WatchRequest::new(Key::from_canonical(AUTH_DIRECTORY));
-    store.begin_watch(WatchRequest { recursive: true, hidden: true, capacity: 1, ..request })
+    store.begin_watch(WatchRequest { recursive: true, hidden: true, capacity: 1, is_signal: true, ..request })
 }
 
 /// Copies the credentials out of a request. Header values are copied byte by byte, because a clone would keep

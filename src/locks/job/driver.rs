@@ -73,7 +73,7 @@ impl JobDriver {
             planner: Planner::new(job.schedule, span),
             action: JobAction::Read,
             started: Clock::instant(),
-            watch: job.store.watch(&job.record_key).start()?,
+            watch: job.store.watch(&job.record_key).signal().start()?,
             record: None,
             has_checked_directory: false,
             lock: None,

@@ -1,5 +1,6 @@
 //! Tests of the hub with its watches.
 
+mod finish;
 mod lifecycle;
 mod matching;
 #[cfg(all(feature = "http", feature = "connect"))]
