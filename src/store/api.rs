@@ -26,7 +26,8 @@ use crate::error::Error;
 ///
 /// Cloning gives another handle of the same store and is cheap. All methods take `&self`, so threads and
 /// tasks can share the store. Dropping the last handle completes submitted writes, ends all watches, stops
-/// the store's threads and closes its directory.
+/// the store's threads and closes its directory. If a [`Watch`](crate::Watch) has fallen behind, one thread remains
+/// until that watch is drained or dropped.
 ///
 /// If your application forks, open the store after the fork: see [`Error::Forked`].
 ///
@@ -59,6 +60,7 @@ use crate::error::Error;
 /// | [Open from the environment or a URL](#open-from-the-environment-or-a-url) | [`from_env`](Self::from_env), [`open_url`](Self::open_url) |
 /// | [Open a store](#open-a-store) | [`open`](Self::open), [`in_memory`](Self::in_memory), [`builder`](Self::builder), `connect` |
 /// | [Read, write and watch keys](#read-write-and-watch-keys) | [`get`](Self::get), [`get_as`](Self::get_as), [`set`](Self::set), [`watch`](Self::watch) |
+/// | [Watch keys as a type](#watch-keys-as-a-type) | [`watch_entries`](Self::watch_entries), [`watch_entry`](Self::watch_entry) |
 /// | [Typed settings](#typed-settings) | [`settings`](Self::settings) |
 /// | [Locks, jobs and registrations](#locks-jobs-and-registrations) | [`lock`](Self::lock), [`job`](Self::job), [`announce`](Self::announce) |
 /// | [Conditions, TTLs and transactions](#conditions-ttls-and-transactions) | [`put`](Self::put), [`txn`](Self::txn) |
