@@ -27,6 +27,7 @@ mod paths;
 mod problems;
 mod settings;
 mod store;
+mod subscriptions;
 #[path = "../support/mod.rs"]
 mod support;
 mod threads;

@@ -77,7 +77,13 @@ fn assert_not_mirrored<T>(result: Result<T, Error>, expected: &str) {
 #[ignore = "long"]
 fn the_tests_of_stores_settings_and_locks_pass_on_a_mirror() {
     let mut tests = this_program::command();
-    tests.env(VARIABLE, "1").args(["store::", "waiting::", "settings::", "locks::"]);
+    tests.env(VARIABLE, "1").args([
+        "store::",
+        "waiting::",
+        "settings::",
+        "locks::",
+        "subscriptions::entries::",
+    ]);
     // These modules open no mirror, or open their own.
     for module in [
         "on_mirror::",
