@@ -5,41 +5,41 @@
 //! ```
 
 use std::error::Error;
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use spinney::{Event, Store};
+use spinney::Store;
 
 /// Time after which a replica that has crashed leaves the list.
 const TTL: Duration = Duration::from_secs(3);
 
 fn main() -> Result<(), Box<dyn Error>> {
     let store = Store::in_memory();
-    let observer = store.watch("/services/web").recursive().start()?.on_event(|event| {
-        if let Event::Change(change) = event {
-            let what = if change.action.is_removal() { "leaves" } else { "comes" };
-            println!("replica {} {what}", change.node.name());
+    let mut changes = store.watch_entries::<SocketAddr>("/services/web")?.into_iter().flatten();
+    let mut show_next_change = || -> Result<(), Box<dyn Error>> {
+        let replica = changes.next().ok_or("the store has closed")?;
+        match replica.value? {
+            Some(address) => println!("replica {} is at {address}", replica.name),
+            None => println!("replica {} is gone", replica.name),
         }
-    })?;
+        Ok(())
+    };
 
     // These calls return at once, even while a cluster is down. The keys are written in the background.
-    let arrivals = store.watch("/services/web").recursive().start()?;
     let first = store.announce("/services/web/1", "10.0.0.1:80", TTL)?;
     let second = store.announce("/services/web/2", "10.0.0.2:80", TTL)?;
-    arrivals.recv()?;
-    arrivals.recv()?;
-    println!("replicas: {}", addresses(&store)?);
+    show_next_change()?;
+    show_next_change()?;
 
     drop(second);
+    show_next_change()?;
+
     println!("an operator deletes the wrong key");
     store.delete(first.key())?;
     // The registration notices that its key is gone, and writes it again within a third of the TTL.
     std::thread::sleep(TTL / 2);
-    println!("replicas: {}", addresses(&store)?);
-    drop(observer);
+    if let Some(address) = store.get_as::<SocketAddr>(first.key())? {
+        println!("replica 1 is at {address} again");
+    }
     Ok(())
-}
-
-fn addresses(store: &Store) -> Result<String, spinney::Error> {
-    let replicas = store.list("/services/web")?;
-    Ok(replicas.iter().filter_map(|replica| replica.text()).collect::<Vec<_>>().join(", "))
 }

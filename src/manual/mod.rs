@@ -28,6 +28,7 @@ pub mod guides {
     page!(programs, "guides/programs.md");
     page!(settings_changes, "guides/settings-changes.md");
     page!(settings, "guides/settings.md", feature = "settings-file");
+    page!(subscriptions, "guides/subscriptions.md", feature = "cluster");
     page!(web_page, "guides/web-page.md");
 }
 
