@@ -305,7 +305,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
     fn start_request(&mut self, Request { number, deadline, call }: Request, bytes: usize) {
         // Read the engine's clock first. If the process is paused between the two readings, the deadline then
         // moves earlier and never later.
-        let deadline_after = self.context.store().deadline_from_now();
+        let deadline_after = self.context.store().engine().deadline_from_now();
         // The clocks always differ a little. This tolerates at most half of the mirror's `request_timeout`.
         let tolerance = Duration::from_millis(self.hello.timeout_ms);
         let Some(left) = self.deadlines.time_left(deadline, self.read_clocks(), tolerance) else {

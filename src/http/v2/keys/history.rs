@@ -238,7 +238,7 @@ impl RevertRequest {
                 } else if self.is_dry_run {
                     writer.preview_changes(command)
                 } else {
-                    writer.engine().submit(writer.attribute(command, author.clone(), None)).wait()
+                    writer.engine().submit_request(writer.attribute(command, author.clone(), None)).wait()
                 };
                 follows_own_part.set(result.is_ok());
                 std::future::ready(result.map_err(hide_failed_condition))

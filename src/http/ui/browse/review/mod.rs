@@ -117,7 +117,8 @@ fn write(
     for command in commands {
         let command =
             store.attribute(command, permissions.author(), None).only_if(permissions.write_conditions(store));
-        match store.engine().submit::<Vec<Arc<Change>>>(command).wait().map_err(hide_failed_condition) {
+        match store.engine().submit_request::<Vec<Arc<Change>>>(command).wait().map_err(hide_failed_condition)
+        {
             Ok(applied) => changes.extend(applied),
             Err(error) if changes.is_empty() => return Err(error),
             Err(error) => return Err(parts::interrupted(error)),
