@@ -151,6 +151,29 @@ fn value_on(disk: &SimulatedDisk, token: u64) -> (String, usize) {
 }
 
 #[test]
+fn a_member_warns_if_the_leaders_snapshot_drops_its_edit_history() {
+    // The log is too short to be kept for the learner.
+    let mut replicas = Replicas::alone(ReplicaConfig { log_bytes: 64 << 10, log_grows: false, ..options() });
+    let learner = replicas.add_learner(LEADER);
+    replicas.write(LEADER, 1);
+    replicas.pass(20);
+    replicas.step(LEADER, ReplicaInput::Disconnected(learner));
+    replicas.write(LEADER, 100);
+    replicas.wire.clear();
+
+    // The leader has space for the values, but not for their history.
+    let disk = &replicas.member(LEADER).disk;
+    disk.set_capacity(Some(disk.bytes() + 150 * VALUE_BYTES as u64));
+    replicas.save(LEADER);
+    assert!(replicas.member(LEADER).replica.history_warning().unwrap().contains("the disk is full"));
+
+    replicas.step(LEADER, ReplicaInput::Connected(learner));
+    replicas.pass(400);
+    assert_eq!(replicas.applied(learner), replicas.applied(LEADER));
+    assert!(replicas.member(learner).replica.history_warning().unwrap().contains("the leader's snapshot"));
+}
+
+#[test]
 fn a_snapshot_transfer_continues_on_another_connection() {
     let (mut replicas, learner) = far_behind();
     let before = chunks(&mut replicas, 5);

@@ -385,6 +385,51 @@ fn a_failed_snapshot_is_reported_and_retried() {
     assert!(store.status().problems.is_empty());
 }
 
+#[test]
+fn a_store_warns_while_its_snapshot_lacks_the_edit_history() {
+    let disk = SimulatedDisk::new();
+    let store = open_on(Arc::new(disk.clone()), small_builder().log_bytes(64 << 20)).unwrap();
+    for n in 0..500 {
+        store.set("/page", format!("{n:1000}")).unwrap();
+    }
+    // There is space for spare segments and the key, but not for its history.
+    disk.set_capacity(Some(bytes_on(&disk) + 4 * SEGMENT_BYTES));
+    store.snapshot().unwrap();
+    let warnings = store.status().warnings;
+    assert!(warnings.len() == 1 && warnings[0].starts_with("the edit history was dropped"), "{warnings:?}");
+
+    // Do what the warning advises.
+    disk.set_capacity(None);
+    store.snapshot().unwrap();
+    assert!(store.status().warnings.is_empty());
+    drop(store);
+    assert_eq!(open(&disk).edits("/page").wait().unwrap().len(), 500);
+}
+
+#[test]
+#[ignore = "long"]
+fn an_early_snapshot_that_does_not_fit_is_skipped() {
+    for (capacity, fits) in [(None, true), (Some(26 << 20), false)] {
+        let disk = SimulatedDisk::new();
+        disk.set_capacity(capacity);
+        let open = || open_on(Arc::new(disk.clone()), Store::builder()).unwrap();
+        let store = open();
+        for n in 0..1_500 {
+            store.set(format!("/pages/{}", n % 20), format!("{n:1000}")).unwrap();
+        }
+        for _ in 0..7_500 {
+            store.put("/status").value([b'x'; 1000]).ttl(Duration::from_secs(3_600)).send().unwrap();
+        }
+        wait_until("no snapshot is being written", || !store.status().log.unwrap().is_saving);
+        let status = store.status();
+        assert!(status.problems.is_empty() && status.warnings.is_empty(), "{status:?}");
+        assert_eq!(status.log.unwrap().saved.get() > 0, fits);
+
+        drop(store);
+        assert_eq!(open().edits("/pages").wait().unwrap().len(), 1_500);
+    }
+}
+
 /// Disk on which files with some names cannot be created.
 #[derive(Debug)]
 struct RefusingDisk(SimulatedDisk, fn(&str) -> bool);

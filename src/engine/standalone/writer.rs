@@ -23,6 +23,7 @@ use parking_lot::MutexGuard;
 use crate::base::model::codec;
 use crate::base::model::entry::{Entry, EntryId};
 use crate::base::model::ids::Timestamp;
+use crate::base::problem::notices;
 #[cfg(feature = "tracing")]
 use crate::base::problem::tracker::ProblemTracker;
 use crate::consensus::raft::{ProposalError, Role};
@@ -77,6 +78,7 @@ pub(super) struct Writer {
     pub(super) syncs: LatencyHistogram,
     /// The result of the most recent snapshot, for the caller of `take_snapshot` that is waiting for it.
     snapshot_result: Option<Result<(), String>>,
+    has_printed_history_warning: bool,
     #[cfg(feature = "tracing")]
     traced: ProblemTracker,
 }
@@ -93,9 +95,22 @@ impl Writer {
             threads: None,
             syncs: LatencyHistogram::default(),
             snapshot_result: None,
+            has_printed_history_warning: false,
             #[cfg(feature = "tracing")]
             traced: ProblemTracker::default(),
         }
+    }
+
+    /// Prints a notice when snapshots begin to drop the edit history. No other member has a copy, and the warning
+    /// in the status ends with the restart that loses the history.
+    fn print_history_warning(&mut self) {
+        let warning = self.replica.history_warning();
+        if !self.has_printed_history_warning
+            && let Some(warning) = warning
+        {
+            notices::print(warning.to_owned());
+        }
+        self.has_printed_history_warning = warning.is_some();
     }
 
     /// Runs `call` on the replica with the last reading of the clock. The replica's outputs, such as fsyncs,
@@ -311,7 +326,10 @@ impl StandaloneEngine {
                 };
                 writer.callers.respond(token, Err(error));
             }
-            ReplicaOutput::SnapshotWritten(result) => writer.snapshot_result = Some(result),
+            ReplicaOutput::SnapshotWritten(result) => {
+                writer.snapshot_result = Some(result);
+                writer.print_history_warning();
+            }
             ReplicaOutput::Failed(_) => {
                 writer.record_failure();
             }

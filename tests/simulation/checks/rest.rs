@@ -203,6 +203,7 @@ impl World {
         // These problems describe the recent past.
         ignore(ProblemKind::SlowDisk);
         ignore(ProblemKind::SnapshotFailed);
+        ignore(ProblemKind::HistoryDropped);
         let has_all = expected.iter().all(|words| reported.iter().any(|text| text.contains(words)));
         check!(
             status_is_accurate,

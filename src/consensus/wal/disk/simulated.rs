@@ -451,6 +451,12 @@ impl Disk for SimulatedDisk {
         state.unsynced_names.clear();
         Ok(())
     }
+
+    fn space(&self) -> Option<(u64, u64)> {
+        let disk = self.0.lock();
+        let capacity = disk.faults.capacity?;
+        Some((capacity.saturating_sub(disk.used()), capacity))
+    }
 }
 
 /// Open or mapped file of the simulated disk.
