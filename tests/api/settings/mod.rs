@@ -3,6 +3,8 @@
 mod bad_keys;
 mod bools;
 mod environment_defaults;
+#[cfg(all(unix, feature = "settings-file"))]
+mod file_reloading;
 #[cfg(feature = "settings-file")]
 mod file_writers;
 #[cfg(feature = "settings-file")]

@@ -1,0 +1,134 @@
+//! The watcher on a system that refuses watches, or only lists them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, unbounded};
+use notify::event::{AccessKind, AccessMode};
+use notify::{EventKind, RecursiveMode, Watcher};
+
+use super::observer::{Coverage, FileActivity, NewWatcher};
+use super::*;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Lists each path as often as it was added, as FSEvents does. Refuses directories called `closed`, and sends no events.
+#[derive(Clone, Default)]
+struct ListingWatcher(Arc<Mutex<Vec<PathBuf>>>);
+
+impl Watcher for ListingWatcher {
+    fn new<F: notify::EventHandler>(_: F, _: notify::Config) -> notify::Result<Self> {
+        Ok(Self::default())
+    }
+
+    fn watch(&mut self, path: &Path, _: RecursiveMode) -> notify::Result<()> {
+        if path.ends_with("closed") {
+            return Err(notify::Error::generic("permission denied"));
+        }
+        self.0.lock().push(path.to_owned());
+        Ok(())
+    }
+
+    fn unwatch(&mut self, path: &Path) -> notify::Result<()> {
+        self.0.lock().retain(|other| other != path);
+        Ok(())
+    }
+
+    fn kind() -> notify::WatcherKind {
+        notify::WatcherKind::NullWatcher
+    }
+}
+
+fn shared_watcher(new_watcher: Box<NewWatcher>) -> Arc<SharedWatcher> {
+    Arc::new(SharedWatcher {
+        observer: PathObserver::new(new_watcher),
+        scheduler: Scheduler::start().unwrap(),
+    })
+}
+
+fn listing(watcher: ListingWatcher) -> Arc<SharedWatcher> {
+    shared_watcher(Box::new(move |_| Ok(Box::new(watcher.clone()))))
+}
+
+fn follow(shared: Arc<SharedWatcher>, file: WatchedFile) -> (Arc<Mutex<FileReader>>, Receiver<FileText>) {
+    let (sender, texts) = unbounded();
+    (FileReader::start(shared, &[file], Box::new(move |texts| _ = sender.send(texts[0].clone()))), texts)
+}
+
+#[test]
+fn a_file_is_polled_if_the_system_has_no_watcher_left() {
+    let directory = tempfile::tempdir().unwrap();
+    let [path, draft] = ["app", "draft"].map(|name| directory.path().join(name));
+    let shared = shared_watcher(Box::new(|_| Err(notify::Error::generic("too many open files"))));
+    let (_reader, texts) = follow(shared, WatchedFile::open(path.clone()));
+
+    fs::write(&draft, "1").unwrap();
+    fs::rename(&draft, &path).unwrap();
+    assert_eq!(texts.recv_timeout(TIMEOUT), Ok(FileText::Text("1".into())));
+
+    // Without events, nothing shows whether this writer is done.
+    fs::write(&path, "").unwrap();
+    assert!(matches!(texts.recv_timeout(TIMEOUT), Ok(FileText::Unreadable(_))));
+}
+
+#[test]
+fn a_change_before_the_first_watch_is_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("app");
+    let file = WatchedFile::open(path.clone());
+    fs::write(&path, "1").unwrap();
+    let (reader, texts) = follow(listing(ListingWatcher::default()), file);
+    assert_eq!(texts.recv_timeout(TIMEOUT), Ok(FileText::Text("1".into())));
+    assert!(!reader.lock().needs_polling());
+}
+
+#[test]
+fn only_a_file_that_can_change_unnoticed_is_polled() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::create_dir_all(directory.path().join("closed/open")).unwrap();
+    let shared = listing(ListingWatcher::default());
+    let mut file = shared.observer.new_file(&shared.scheduler.new_inbox(Weak::new(), 1), 0);
+    let mut coverage = |path| shared.observer.observe(&mut file, &directory.path().join(path));
+
+    assert_eq!(coverage("missing/app"), Coverage::Complete);
+    assert_eq!(coverage("closed/open/app"), Coverage::Complete);
+    assert_eq!(coverage("closed/app"), Coverage::Unwatched);
+    #[cfg(unix)]
+    {
+        std::os::unix::fs::symlink("open", directory.path().join("closed/link")).unwrap();
+        assert_eq!(coverage("closed/link/app"), Coverage::Partial);
+    }
+}
+
+#[test]
+fn each_path_is_watched_once_and_only_while_a_file_needs_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().canonicalize().unwrap();
+    let watcher = ListingWatcher::default();
+    let shared = listing(watcher.clone());
+    let inbox = shared.scheduler.new_inbox(Weak::new(), 1);
+    let files = ["a", "b", "a"].map(|name| {
+        fs::write(path.join(name), "").unwrap();
+        let mut file = shared.observer.new_file(&inbox, 0);
+        for _ in 0..3 {
+            shared.observer.observe(&mut file, &path.join(name));
+        }
+        file
+    });
+
+    let directories = path.ancestors().count();
+    assert_eq!(watcher.0.lock().len(), directories + 2);
+    for (file, left) in files.iter().zip([directories + 2, directories + 1, 0]) {
+        shared.observer.forget(file);
+        assert_eq!(watcher.0.lock().len(), left);
+    }
+}
+
+#[test]
+fn a_read_does_not_cause_the_next_one() {
+    let activity = |access| FileActivity::of(EventKind::Access(access));
+    assert_eq!(activity(AccessKind::Open(AccessMode::Any)), None);
+    assert_eq!(activity(AccessKind::Close(AccessMode::Read)), None);
+    assert_eq!(activity(AccessKind::Close(AccessMode::Write)), Some(FileActivity::Closed));
+}
