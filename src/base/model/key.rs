@@ -5,9 +5,10 @@
 
 use std::borrow::{Borrow, Cow};
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::ops::Deref;
+use std::ops::{Bound, Deref};
 use std::sync::Arc;
 
 use serde::de::Error as _;
@@ -257,6 +258,21 @@ pub(crate) fn below<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
     path.strip_prefix(directory)?.strip_prefix('/')
 }
 
+/// Iterates over the values of `map` at `key`, above it and below it, without visiting the whole map.
+pub(crate) fn nested_values<'a, V>(map: &'a BTreeMap<Key, V>, key: &'a Key) -> impl Iterator<Item = &'a V> {
+    let above = std::iter::successors(parent(key), |path| parent(path)).filter_map(|path| map.get(path));
+
+    // A sibling such as `/a.b` is sorted between `/a` and `/a/b`, whereas `/a1` comes after both.
+    let is_near = move |other: &Key| {
+        key.is_root()
+            || other.strip_prefix(key.as_str()).is_some_and(|rest| rest.bytes().next() <= Some(b'/'))
+    };
+    let following = map.range::<Key, _>((Bound::Included(key), Bound::Unbounded));
+    let within =
+        following.take_while(move |(other, _)| is_near(other)).filter(|(other, _)| other.is_within(key));
+    above.chain(within.map(|(_, value)| value))
+}
+
 /// Validates `text`, and returns it in canonical form: with a leading slash, and without a trailing one. The
 /// result is borrowed unless the leading slash is missing, so that reads usually do not allocate.
 pub(crate) fn canonical(text: &str) -> Result<Cow<'_, str>, KeyError> {
@@ -478,6 +494,17 @@ mod tests {
         assert_eq!(of("/"), []);
         assert_eq!(of("/a"), [("/a", "a")]);
         assert_eq!(of("/a/bc/d"), [("/a", "a"), ("/a/bc", "bc"), ("/a/bc/d", "d")]);
+    }
+
+    #[test]
+    fn only_nested_keys_are_found_in_a_map() {
+        let keys = ["/", "/a", "/a.b", "/a.b/c", "/a/b", "/a/b/c", "/a1", "/b"].map(Key::from_canonical);
+        let map = BTreeMap::from_iter(keys.iter().map(|key| (key.clone(), key)));
+        for key in &keys {
+            let mut found = Vec::from_iter(nested_values(&map, key).copied());
+            found.sort();
+            assert_eq!(found, Vec::from_iter(keys.iter().filter(|other| other.is_nested_with(key))));
+        }
     }
 
     #[test]

@@ -202,3 +202,17 @@ fn edits_at_the_same_time_cannot_store_a_bad_combination() {
     }
     assert!(values.len() == 6);
 }
+
+#[test]
+fn the_affected_guards_run_once_each_in_the_order_in_which_they_were_added() {
+    let store = Store::in_memory();
+    store.set("/a/x/y/key", 1).unwrap();
+    let (sender, calls) = crossbeam_channel::unbounded();
+    let _guards = ["/z", "/a/x/y", "/a/x.old", "/a", "/b", "/z", "/"].map(|dir| {
+        let sender = sender.clone();
+        store.guard(dir, move |_| sender.send(dir).map_err(|error| error.to_string())).wait().unwrap()
+    });
+
+    store.txn().remove("/a/x", |delete| delete.recursive()).set("/z/1", 1).set("/z/2", 2).commit().unwrap();
+    assert_eq!(Vec::from_iter(calls.try_iter()), ["/z", "/a/x/y", "/a", "/z", "/"]);
+}
