@@ -150,3 +150,21 @@ fn locks_and_registrations_are_not_deleted() {
     }
     assert!(store.get("/app/hosts/web-1").is_ok());
 }
+
+#[test]
+fn a_write_sees_earlier_operations_that_depend_on_other_keys() {
+    let store = crate::any_store();
+    let value = serde_json::json!({"port": 80});
+    store.txn().set("/all/app/port", 80).set("/all/other", 1).commit().unwrap();
+
+    // The parent can be deleted only because its other child is deleted too.
+    let emptied = store.txn().delete("/all/other").remove("/all/app", |delete| delete.recursive());
+    emptied.remove("/all", |delete| delete.dir()).write("/all/app", &value).commit().unwrap();
+    assert_eq!(store.get("/all/app/port").unwrap().parse(), Some(80));
+
+    // The name of the key that the write has to delete depends on the number of earlier changes.
+    let store = spinney::Store::in_memory();
+    let queued = store.txn().set("/other", 1).put("/app", |put| put.value(1).in_order());
+    queued.write("/app", &value).commit().unwrap();
+    assert_eq!(store.list("/app").unwrap().len(), 1);
+}

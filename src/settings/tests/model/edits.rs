@@ -158,7 +158,7 @@ impl World<'_> {
         let Process { version, ref active, .. } = *process;
         let application = self.applications.of(version);
         let before = self.content();
-        let after = directory::find(&self.transaction(edit).preview_operations().unwrap().1, &dir());
+        let after = directory::find(&self.transaction(edit).preview_operations(&dir()).unwrap().1, &dir());
         let is_accepted = application.guard_accepts(&before, &after, &active.content);
         self.note(format!("the guard of {version:?} accepts {edit:?}: {is_accepted}"));
 
