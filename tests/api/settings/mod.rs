@@ -23,6 +23,7 @@ mod optional_file;
 mod problems;
 mod releases;
 mod round_trip;
+mod sets;
 mod tenants;
 mod types;
 #[cfg(all(feature = "connect", feature = "http", feature = "settings-file"))]
