@@ -147,6 +147,9 @@ impl Lease {
 
     /// Waits until the lease or one of its keys is lost, and returns the reason. If another client deletes
     /// one key, the lease keeps renewing the remaining keys.
+    ///
+    /// After each put, the waiter checks all keys of the lease. So if a lease gets thousands of keys, put them before
+    /// you wait.
     pub fn lost(&self) -> Waiter<Loss> {
         let listener = self.listen();
         Waiter::new(async move {

@@ -166,6 +166,9 @@ impl Store {
     /// Returns the semaphore at `key`: a lock with up to `permits` holders. All contenders must give the same
     /// number.
     ///
+    /// A waiter watches one key per permit, and a release wakes up to `permits` waiters. So a semaphore with waiters
+    /// suits hundreds of permits, but not thousands.
+    ///
     /// ```
     /// use spinney::Error;
     ///
