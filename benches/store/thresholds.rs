@@ -51,3 +51,7 @@ pub(crate) const TIMER_ENTRIES: Threshold = AtMost(0.55);
 pub(crate) const CREATE: Threshold = AtMost(4.5);
 pub(crate) const IDLE_THREADS: Threshold = AtMost(1.3);
 pub(crate) const HANDOVER: Threshold = AtMost(2.0);
+
+// The time at ten times the size. A quadratic call approaches 100.
+pub(crate) const NO_GROWTH: Threshold = AtMost(3.0);
+pub(crate) const LINEAR_GROWTH: Threshold = AtMost(30.0);

@@ -5,6 +5,7 @@ mod durable;
 mod expiry;
 mod footprint;
 mod get;
+mod growth;
 mod in_memory;
 mod memory;
 mod open;
@@ -53,6 +54,8 @@ pub(crate) const GROUPS: &[(&str, Group)] = &[
     ("footprint-disk", footprint::disk),
     ("footprint-threads", footprint::threads),
     ("footprint-queues", footprint::queues),
+    ("growth-calls", growth::calls),
+    ("growth-cases", growth::cases),
 ];
 
 /// Tasks of the child processes, by name.

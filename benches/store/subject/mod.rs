@@ -1,6 +1,7 @@
 //! All calls of this benchmark to Spinney.
 
 mod crowds;
+pub(crate) mod growth;
 
 use std::path::Path;
 use std::sync::Arc;
