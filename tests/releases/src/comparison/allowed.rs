@@ -30,7 +30,7 @@ const ALLOWED: &[Allowed] = &[
         name: "positions in a set",
         applies: |found, settings| {
             settings.part == PartType::Set
-                && matches!(found.step(), Step::Update(..))
+                && found.updates_part()
                 && found.aspect == Aspect::Stored
                 && stored_items(found.old) == stored_items(found.new)
         },
@@ -70,10 +70,17 @@ const ALLOWED: &[Allowed] = &[
         },
         ends_comparison: false,
     },
-    // 0.6 refused a field that one layer sets by its name, and another layer by its alias.
+    // 0.6 refused a field that one layer sets by its name, and another layer by its alias. So after a bad
+    // edit, a start can now fall back to a later state than in 0.6.
     Allowed {
         name: "a field is merged with its alias",
-        applies: |found, _| found.dates_from_0_7 && says(found.old, "the field is set twice"),
+        applies: |found, settings| {
+            let has_fallen_back =
+                *found.step() == Step::Start && !found.old.get(Aspect::Problems)[0].is_null();
+            found.dates_from_0_7
+                && settings.part == PartType::FieldAliases
+                && (has_fallen_back || says(found.old, "the field is set twice"))
+        },
         ends_comparison: true,
     },
     // 0.6 stored such a value, which then stopped the next start without the variable.
@@ -126,10 +133,14 @@ impl Difference<'_> {
         self.steps.last().unwrap()
     }
 
+    fn updates_part(&self) -> bool {
+        matches!(self.step(), Step::Update(path, _) if path.starts_with("/part"))
+    }
+
     fn updates_list_from_variables(&self, settings: &Settings) -> bool {
         settings.part == PartType::VariantList
             && settings.environment_defaults.is_some()
-            && matches!(self.step(), Step::Update(..))
+            && self.updates_part()
     }
 
     /// Whether a file or a variable sets a tag to which another layer, or the last step, gives another value.

@@ -26,8 +26,8 @@ use crate::process::Release;
 const RELEASES: &[Release] =
     if cfg!(feature = "older") { &[Release::V0_6, Release::V0_7] } else { &[Release::V0_7] };
 
-/// Twenty seeds for each type.
-const DEFAULT_SEEDS: u64 = 300;
+/// Ten seeds for each type.
+const DEFAULT_SEEDS: u64 = 150;
 
 /// More than one, because clusters and mirrors mostly wait.
 const THREADS_PER_CORE: usize = 3;

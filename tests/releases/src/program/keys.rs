@@ -55,9 +55,9 @@ impl Keys {
         Ok(self.describe_all(&self.store.revert(DIR, oldest.previous).wait()?))
     }
 
-    /// Returns the index of the last edit of the directory.
-    pub fn last_edit(&self) -> Index {
-        self.store.edits(DIR).wait().unwrap().last().map(|edit| edit.index).unwrap_or_default()
+    /// Returns the index of the last change in the directory. `Store::edits` would omit keys with a TTL.
+    pub fn last_change(&self) -> Index {
+        self.store.history(DIR).unwrap().last().map(|change| change.index()).unwrap_or_default()
     }
 
     /// Returns a map from each key to its content.

@@ -106,7 +106,7 @@ impl Application<'_> {
 
         if self.stores.is_online() {
             self.stores.catch_up();
-            let index = self.keys.last_edit();
+            let index = self.keys.last_change();
             self.running.iter().for_each(|settings| settings.wait_until_read(index));
             observation.aspects.insert(Aspect::History, self.keys.history());
         }
