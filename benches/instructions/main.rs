@@ -9,6 +9,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
+mod entries;
 #[cfg(feature = "cluster")]
 #[allow(dead_code, reason = "shared with benches/cluster")]
 #[path = "../cluster/members.rs"]
@@ -42,6 +43,9 @@ const WORKLOADS: &[(&str, &str, Workload)] = &[
     ("count-set-memory", "set in memory", store::sets_in_memory),
     ("count-set-process", "set with Durability::Process", store::sets_without_sync),
     ("count-event", "a watch event, with 100 watchers", store::events),
+    ("count-entries-idle", "set in memory, beside 10,000 idle subscriptions", entries::unrelated_sets),
+    ("count-entries-few", "a set and its batch, among 100 entries", entries::changes::<100>),
+    ("count-entries-many", "a set and its batch, among 10,000 entries", entries::changes::<10_000>),
     #[cfg(feature = "cluster")]
     ("count-replicated", "a replicated write, on three members together", store::replicated_writes),
     #[cfg(all(feature = "connect", feature = "http"))]

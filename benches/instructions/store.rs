@@ -34,7 +34,7 @@ fn count_gets(store: &Store, keys: &[String]) -> Result<usize> {
     Ok(ROUNDS * KEYS)
 }
 
-fn count_sets(store: &Store) -> Result<usize> {
+pub(crate) fn count_sets(store: &Store) -> Result<usize> {
     let keys = keys::shuffled(KEYS);
     // Fill the histories first, so that each write also pays for dropping an old change.
     set_all(store, &keys, 2 * ROUNDS)?;

@@ -21,6 +21,7 @@ pub(crate) mod turns;
 mod unit;
 #[cfg(feature = "http")]
 pub(crate) mod waiting;
+pub(crate) mod wake_up;
 
 use std::error::Error;
 

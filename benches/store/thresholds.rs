@@ -44,6 +44,7 @@ pub(crate) const GUARDED_TRANSACTION: Threshold = AtMost(4.0);
 
 // Space.
 pub(crate) const MEMORY_PER_KEY: Threshold = AtMost(1.15);
+pub(crate) const MEMORY_PER_SUBSCRIPTION: Threshold = AtMost(1.0);
 pub(crate) const DEVICE_BYTES: Threshold = AtMost(1.2);
 pub(crate) const TIMER_ENTRIES: Threshold = AtMost(0.55);
 
@@ -51,6 +52,7 @@ pub(crate) const TIMER_ENTRIES: Threshold = AtMost(0.55);
 pub(crate) const CREATE: Threshold = AtMost(4.5);
 pub(crate) const IDLE_THREADS: Threshold = AtMost(1.3);
 pub(crate) const HANDOVER: Threshold = AtMost(2.0);
+pub(crate) const CHANGE_AMONG_ENTRIES: Threshold = AtMost(2.0);
 
 // The time at ten times the size. A quadratic call approaches 100.
 pub(crate) const NO_GROWTH: Threshold = AtMost(3.0);

@@ -8,6 +8,7 @@
 //!   cargo run --release -- redb spinney         only these, and the baseline `raw`
 //!   cargo run --release -- --dir /mnt/disk      on another disk than the one of the build directory
 //!   cargo run --release -- cluster              three members, compared with raft-rs: see [`cluster`]
+//!   cargo run --release -- watch                subscriptions, compared with sled: see [`watch`]
 //! ```
 //!
 //! Keys are `/svc/NNNN/MMMM`, and values have 64 bytes. Each write is a transaction of its own, on a random
@@ -45,9 +46,11 @@ mod shared {
     pub(crate) mod raw_log;
     pub(crate) mod throughput;
     pub(crate) mod turns;
+    pub(crate) mod wake_up;
 }
 #[path = "../../cluster/usage.rs"]
 mod usage;
+mod watch;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -76,6 +79,7 @@ fn main() -> ExitCode {
     let outcome = match arguments.first().map(String::as_str) {
         Some(child::FLAG) => child::run(&arguments[1..]),
         Some(cluster::NAME) => cluster::compare(&arguments[1..]),
+        Some(watch::NAME) => watch::compare(),
         _ => Options::parse(&arguments).and_then(|options| compare(&options)),
     };
     match outcome {

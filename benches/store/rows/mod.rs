@@ -2,6 +2,7 @@
 
 mod crowd;
 mod durable;
+mod entries;
 mod expiry;
 mod footprint;
 mod get;
@@ -32,6 +33,9 @@ use crate::subject::{Pending, Store};
 pub(crate) const GROUPS: &[(&str, Group)] = &[
     // This group comes first, because its times depend on the holes that other groups leave in the heap.
     ("watch", watch::events),
+    ("entries-change", entries::changes),
+    ("entries-wake", entries::wake_ups),
+    ("entries-idle", entries::idle),
     ("durable", durable::sets),
     ("submit", durable::submits),
     ("device", durable::device_bytes),
@@ -59,7 +63,8 @@ pub(crate) const GROUPS: &[(&str, Group)] = &[
 ];
 
 /// Tasks of the child processes, by name.
-pub(crate) const CHILDREN: [(&str, Task); 8] = [
+pub(crate) const CHILDREN: &[(&str, Task)] = &[
+    ("memory-entries", entries::idle_memory),
     ("memory-map", memory::of_map),
     ("memory-store", memory::of_store),
     ("fill-with-snapshot", open::fill_with_snapshot),
