@@ -125,6 +125,15 @@ fn the_last_resync_has_the_final_content() {
 }
 
 #[test]
+fn dropping_a_watch_does_not_hide_another_key_of_the_same_length() {
+    let store = Store::in_memory();
+    let [kept, same_key, same_length] = ["/a", "/a", "/b"].map(|key| store.watch(key).start().unwrap());
+    drop((same_key, same_length));
+    let change = store.set("/a", 1).unwrap();
+    assert_eq!(kept.try_recv().unwrap().index(), change.index());
+}
+
+#[test]
 fn tasks_that_share_a_watch_are_all_woken_and_leave_no_waker_behind() {
     let store = Store::in_memory();
     let watch = watch(&store, 8);
