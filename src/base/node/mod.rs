@@ -387,6 +387,11 @@ impl Named for Node {
     fn name(&self) -> &str {
         Self::name(self)
     }
+
+    #[inline]
+    fn prefetch_header(&self) {
+        black_box((Arc::strong_count(&self.0), self.key().len()));
+    }
 }
 
 /// Serializes a node as a struct with the fields `key`, `created`, `modified`, `deadline` if there is one,
