@@ -81,6 +81,7 @@ impl SharedWatch {
     /// Moves all wakers to `due`. The caller must wake them without holding the hub's lock.
     ///
     /// Waking only one task would strand the event if that task were cancelled.
+    #[inline(never)] // Keeps `Watcher::send` small enough to be inlined into the writer's loop.
     pub(super) fn take_wakers(&self, due: &mut Vec<Waker>) {
         let mut wakers = self.wakers.lock();
         // Usually one task waits, and then this loop costs the writer less than `drain`.
