@@ -55,6 +55,16 @@ impl Contestants {
         Ok(())
     }
 
+    /// Runs `measure` on Spinney and on etcd, in turns.
+    #[cfg(feature = "v3")]
+    pub(crate) fn repeatedly<const VALUES: usize>(
+        &self,
+        measure: impl Fn(&Contestant) -> Result<[f64; VALUES]>,
+    ) -> Result<[[Series; VALUES]; 2]> {
+        let [spinney, etcd, _] = self.turns(&measure);
+        in_warm_turns(self.rounds, [spinney, etcd])
+    }
+
     /// Runs `measure` once on Spinney and once on etcd. Memory cannot be measured twice, because allocators keep it.
     pub(crate) fn once<const VALUES: usize>(
         &self,

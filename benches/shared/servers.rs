@@ -58,6 +58,10 @@ impl Contestant {
         Ok(process.map(|process| Self { name: "etcd", address, process }))
     }
 
+    pub(crate) fn cpu_time(&self) -> Result<Duration> {
+        cpu_time(&self.process)
+    }
+
     /// Returns the resident memory of the process in bytes.
     pub(crate) fn resident_bytes(&self) -> Result<f64> {
         status(&self.process, "VmRSS:").map(|kilobytes| kilobytes * 1024.0)

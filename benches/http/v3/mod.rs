@@ -72,8 +72,12 @@ fn rates(rows: &[RateRow], bench: &Bench<'_>, table: &mut Table) -> Result<()> {
             Streams(count) => format!("v3: {what}, {count} calls on one connection"),
         };
         let requests: Vec<_> = (0..KEYS).map(request).collect();
-        let measure = |server| rate(server, callers, method, bench.slice, &requests);
-        servers.add_rows(table, &title, Unit::PerSecond, threshold, measure)?;
+        let [[spinney, spinney_cpu], [etcd, etcd_cpu]] =
+            servers.repeatedly(|server| rate(server, callers, method, bench.slice, &requests))?;
+        table.add(&title, Unit::PerSecond, &spinney).baseline("etcd", &etcd).threshold(threshold);
+        table
+            .add(format!("{title}: CPU per call"), Unit::Nanoseconds, &spinney_cpu)
+            .baseline("etcd", &etcd_cpu);
     }
     Ok(())
 }
@@ -117,14 +121,15 @@ fn transaction(n: usize) -> Vec<u8> {
     [field(1, &comparison), put_on_success(n), put_on_success((n + 1) % KEYS)].concat()
 }
 
-/// Measures the number of responses per second. Each client starts at another position of `requests`.
+/// Measures the number of responses per second, and the nanoseconds of CPU time that the server spends on each.
+/// Each client starts at another position of `requests`.
 fn rate(
-    server: SocketAddr,
+    server: &Contestant,
     callers: Callers,
     method: &'static str,
     slice: Duration,
     requests: &[Vec<u8>],
-) -> Result<f64> {
+) -> Result<[f64; 2]> {
     let (clients, calls) = match callers {
         Connections(count) => (count, count),
         Streams(count) => (1, count),
@@ -134,7 +139,8 @@ fn rate(
         next[client] += 1;
         &requests[next[client] % requests.len()]
     };
-    let mut crowd = Crowd::connect(server, clients, method)?;
+    let mut crowd = Crowd::connect(server.address, clients, method)?;
+    let cpu_before = server.cpu_time()?;
     (0..clients).cycle().take(calls).try_for_each(|client| crowd.send(client, request_of(client)))?;
     let (started, mut responses) = (Instant::now(), 0);
     while started.elapsed() < slice {
@@ -143,7 +149,9 @@ fn rate(
             Some(request_of(client))
         })?;
     }
-    Ok(f64::from(responses) / started.elapsed().as_secs_f64())
+    let rate = f64::from(responses) / started.elapsed().as_secs_f64();
+    let cpu = server.cpu_time()?.saturating_sub(cpu_before);
+    Ok([rate, cpu.as_secs_f64() * 1e9 / f64::from(responses)])
 }
 
 /// Writes `keys` keys, each with a put of its own.
