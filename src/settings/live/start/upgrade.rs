@@ -13,20 +13,22 @@
 //!
 //! ```text
 //!   /_spinney/variants-1                 this record lists its inheritances, in format 1
-//!   /_spinney/variants-1/kept/ID         ID is a decimal `ChangeId`
+//!   /_spinney/variants-1/kept/ID         ID is a decimal `FieldId`
 //!   /_spinney/variants-1/unknown/ID
 //! ```
 //! These are hidden directories among the record's values, which earlier versions ignore. The settings
 //! themselves are not rewritten, because an inherited field may be a secret, or differ between replicas.
 
-use crate::base::collections::sort;
+use std::sync::Arc;
+
+use crate::base::collections::{SmallMap, sort};
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::settings::convert::content;
 use crate::settings::convert::source::Layer;
 use crate::settings::layers::environment::stands_for;
 use crate::settings::layers::merge::MergedLayers;
-use crate::settings::layers::variant_change::{ChangeId, Inheritance, Inheritances, VariantChange};
+use crate::settings::layers::variant_change::{FieldId, Inheritance, Inheritances, VariantChange};
 use crate::settings::live::directory;
 use crate::settings::live::reader::SettingsReader;
 use crate::settings::reports::keys::{FIRST_VALUE, KeyReport};
@@ -35,27 +37,30 @@ use crate::store::Store;
 
 const LIST_NAME: &str = "/_spinney/variants-1";
 
-/// What a run has done with each change of a variant. `None` means that nothing was inherited.
-type Verdicts = Vec<(ChangeId, Option<Inheritance>)>;
+/// What a run has done with each field that two variants share. `None` means that it was not inherited.
+type Verdicts = Vec<(FieldId, Option<Inheritance>)>;
 
 /// Tells `reader` which variants have inherited fields in the last run. `own_record` is the key of this
 /// replica's settings record.
 pub(super) fn restore_inheritances(store: &Store, dir: &Key, reader: &SettingsReader, own_record: &str) {
-    if reader.stack().iter().all(|values| matches!(values.layer(), Layer::Defaults(_))) {
-        return;
-    }
     let verdicts = if store.engine().is_mirror() {
         without_record(reader, &directory::find(store.view().root(), dir))
     } else {
         from_records(store, dir, reader, own_record)
     };
-    reader.set_inheritances(verdicts.into_iter().filter_map(|(id, verdict)| Some((id, verdict?))).collect());
+    let list = SmallMap::from_iter(verdicts.into_iter().filter_map(|(id, verdict)| Some((id, verdict?))));
+    if !list.is_empty() {
+        let mut stack = reader.stack();
+        stack.rules.inheritances = Inheritances::Listed(Arc::new(list));
+        reader.set_stack(stack);
+    }
 }
 
 /// Returns the entries with which a settings record lists the inheritances in `merged`.
 pub(crate) fn record_entries(merged: &MergedLayers) -> Vec<Key> {
     let mut entries = vec![Key::from_canonical(LIST_NAME)];
-    for (id, inheritance) in merged.inheritances() {
+    let Inheritances::Listed(list) = &merged.stack().rules.inheritances else { return entries };
+    for (id, inheritance) in list.iter() {
         let name = match inheritance {
             Inheritance::Kept => "kept",
             Inheritance::Unknown => "unknown",
@@ -95,7 +100,7 @@ fn from_records(store: &Store, dir: &Key, reader: &SettingsReader, own_record: &
             None => without_record(reader, &directory::find(store.view().root(), dir)),
         });
     }
-    // The sort is stable, so the first verdict on each change stays.
+    // The sort is stable, so the first verdict on each field stays.
     sort::by_key(&mut verdicts, |(id, _)| *id);
     verdicts.dedup_by_key(|(id, _)| *id);
     verdicts
@@ -120,20 +125,25 @@ fn state_of(store: &Store, dir: &Key, record: SettingsRecord) -> Option<Node> {
 
 /// Without a record, any stored variant may date from version 0.6.
 fn without_record(reader: &SettingsReader, state: &Node) -> Verdicts {
-    if directory::is_missing(state) {
+    if directory::is_missing(state) || !reader.has_files_or_default_variables {
         return Verdicts::new();
     }
     let mixed = merge(reader, state, Inheritances::AllKept);
     let stored = mixed.variant_changes().iter().filter(|change| change.new_layer == Layer::Store);
-    stored.map(|change| (change.id, Some(Inheritance::Unknown))).collect()
+    stored.flat_map(|change| for_all_fields(change, Some(Inheritance::Unknown))).collect()
+}
+
+fn for_all_fields(change: &VariantChange, verdict: Option<Inheritance>) -> Verdicts {
+    change.fields.iter().map(|field| (change.id.field(field), verdict)).collect()
 }
 
 /// Examines a run of version 0.7 or earlier, which has read `state` and published `report`.
 fn from_report(reader: &SettingsReader, state: &Node, report: &KeyReport) -> Verdicts {
     let mixed = merge(reader, state, Inheritances::AllKept);
     let changes = mixed.variant_changes().iter().filter(|change| change.inheritance.is_some());
-    let mut verdicts =
-        Verdicts::from_iter(changes.map(|change| (change.id, from_origins(report, state.key(), change))));
+    let mut verdicts = Verdicts::from_iter(
+        changes.flat_map(|change| for_all_fields(change, from_origins(report, state.key(), change))),
+    );
 
     // A run has one rule for all its enums, so the listed enums speak for those that the report hides.
     let has = |verdict| verdicts.iter().any(|(_, other)| *other == verdict);

@@ -55,7 +55,7 @@ fn replaced_by(reader: &SettingsReader, active: &ValueInfo, upper: &LayerValues)
                 }
             };
             if is_replaced {
-                if looks_like_edit(items, in_json.as_ref().unwrap_or(lower)) {
+                if looks_like_edit(layer, items, in_json.as_ref().unwrap_or(lower)) {
                     found.extend(content::below(active.node.key(), &names.join("/")));
                 }
                 continue;
@@ -81,20 +81,22 @@ fn find<'a>(mut content: &'a Content, path: &'a str) -> Option<(Vec<&'a str>, &'
     Some((names, content))
 }
 
-/// Whether each of the `items` seems to change the item with its number in the list `lower`, or to follow the
-/// last item.
-fn looks_like_edit(items: &Children, lower: &Content) -> bool {
+/// Whether each of the `items` of `layer` seems to change the item with its number in the list `lower`, or to
+/// follow the last item.
+fn looks_like_edit(layer: Layer, items: &Children, lower: &Content) -> bool {
     if !items.contains_key("0") {
-        return lower.contains("0");
+        let follows_item = |number: usize| lower.contains(&number.saturating_sub(1).to_string());
+        // The names of in-order keys have leading zeros.
+        return items.keys().all(|name| !name.starts_with('0') && name.parse().is_ok_and(follows_item));
     }
     items.iter().all(|(number, item)| {
         let Some(replaced) = lower.child(number) else { return false };
         let values = item.leaves().count();
-        let is_single_field = items.len() == 1 && item.as_directory().is_some() && values == 1;
-        if is_single_field {
-            return lower.contains("1") || item.lacks_field_of(replaced);
+        if layer == Layer::Store {
+            // `Live::update` also stores shorter lists, and items without their `None`s.
+            return item.lacks_field_of(replaced) && (values == 1 || 2 * values <= replaced.leaves().count());
         }
-        // An item with as many other fields is probably another variant.
-        item.lacks_field_of(replaced) && (values == 1 || values < replaced.leaves().count())
+        let is_single_field = items.len() == 1 && item.as_directory().is_some() && values == 1;
+        item.lacks_field_of(replaced) || is_single_field && lower.contains("1")
     })
 }

@@ -1,9 +1,11 @@
 //! `match_variables`: single underscores, edits of single items, and empty prefixes.
 
-use serde_json::json;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use spinney::Secret;
 
 use super::assert_contains;
-use super::program::{Program, Shop, Sink, queue, three_servers};
+use super::program::{Program, Server, Shop, Sink, queue, three_servers};
 use crate::settings::variables::has_variables;
 
 fn read(program: &Program, prefix: &str) -> Shop {
@@ -106,5 +108,26 @@ fn a_variable_that_leads_into_a_hidden_shape_is_named() {
         let settings = || program.settings::<Shop>().environment("SHOP_");
         assert_contains(settings().match_variables().start().wait().unwrap_err(), "SHOP_SIZE_LIMIT");
         settings().start().wait().unwrap();
+    }
+}
+
+#[test]
+fn a_neighbor_does_not_take_the_variable_of_a_flattened_field() {
+    #[derive(Deserialize)]
+    struct App {
+        max: Option<Value>,
+        db: Secret<Server>,
+        #[serde(flatten)]
+        limits: Limits,
+    }
+    #[derive(Deserialize)]
+    struct Limits {
+        max_rate: u32,
+    }
+    if has_variables(&[("SHOP_MAX_RATE", "3"), ("DB__HOST", "a")]) {
+        let settings =
+            Program::new(json!({})).store.settings::<App>("/app").environment("").environment("SHOP_");
+        let app = settings.match_variables().start().wait().unwrap().load();
+        assert_eq!((&app.max, app.limits.max_rate, &*app.db.expose().host), (&None, 3, "a"));
     }
 }

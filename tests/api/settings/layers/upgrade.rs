@@ -114,19 +114,28 @@ fn the_encoding_of_an_inheritance_is_stable() {
     let program = Program::after_run_as::<AsIn06>(staff(), json!({"kind": "Grpc"}));
     let _live = program.start::<Listen>().unwrap();
     let record = program.store.get(RECORD).unwrap();
-    let entry = format!("/_spinney/variants-1/kept/{}\0", crc32fast::hash(b"/kind\0Http\0Grpc"));
+    let entry = format!("/_spinney/variants-1/kept/{}\0", crc32fast::hash(b"/kind\0Http\0Grpc/allow"));
     assert_contains(String::from_utf8_lossy(record.value()), &entry);
 }
 
 #[test]
-fn an_inheritance_ends_for_good_once_its_fields_are_stored() {
+fn the_warning_ends_once_the_inherited_fields_are_stored() {
     let program = Program::after_run_as::<AsIn06>(staff(), json!({"kind": "Grpc"}));
     let live = program.start::<Listen>().unwrap();
     live.update(|listen| *listen = grpc(Some("all"), None)).wait().unwrap();
     assert_eq!(program.warnings(), "");
-    live.update(|listen| *listen = grpc(None, None)).wait().unwrap();
     program.stop(live);
+    program.assert_reads(&grpc(Some("all"), None), None);
+}
+
+#[test]
+fn an_inheritance_outlasts_a_run_without_its_file_and_covers_no_new_field() {
+    let program = Program::after_run_as::<AsIn06>(staff(), json!({"kind": "Grpc"}));
+    program.stop(program.start::<Listen>().unwrap());
+    program.files.write(0, json!({}));
     program.assert_reads(&grpc(None, None), None);
+    program.files.write(0, json!({"kind": "Http", "allow": "staff", "key": "new"}));
+    program.assert_reads(&grpc(Some("staff"), None), Some("still takes /app/allow from"));
 }
 
 #[test]

@@ -199,7 +199,8 @@ fn the_guard_does_not_let_a_partial_item_become_a_whole_item() {
         program.set(&live, "servers/0/host", "z").unwrap_err(),
         "write the whole list in one edit",
     );
-    live.update(|shop| shop.servers[0].host = "z".into()).wait().unwrap();
+    live.update(|shop| shop.servers.iter_mut().for_each(|server| server.password = None)).wait().unwrap();
+    assert_eq!(program.warnings(), "");
 
     // Another variant has had no fields of the file to lose.
     program.set(&live, "sinks/1/kind", "Web").unwrap();
