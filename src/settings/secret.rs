@@ -72,6 +72,8 @@ thread_local! {
     /// True while this thread serializes settings in order to write them to the store. A `Secret` then
     /// serializes its real value instead of `[secret]`.
     static IS_EXPOSED: Cell<bool> = const { Cell::new(false) };
+    /// The number of secrets that this thread has serialized.
+    static SERIALIZED: Cell<u64> = const { Cell::new(0) };
     /// Whether this thread is currently deserializing a `Secret`, and if so, whether the deserializer has
     /// identified the key that the value comes from.
     static READ_STATE: Cell<SecretReadState> = const { Cell::new(SecretReadState::Nothing) };
@@ -137,8 +139,15 @@ pub(super) fn exposed<R>(serialize: impl FnOnce() -> R) -> R {
     serialize()
 }
 
+/// Runs `serialize`, and also returns whether it has met a secret.
+pub(super) fn watch_for_secrets<R>(serialize: impl FnOnce() -> R) -> (R, bool) {
+    let before = SERIALIZED.get();
+    (serialize(), SERIALIZED.get() != before)
+}
+
 impl<T: Serialize> Serialize for Secret<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        SERIALIZED.set(SERIALIZED.get() + 1);
         if IS_EXPOSED.get() { self.0.serialize(serializer) } else { serializer.serialize_str(REDACTED) }
     }
 }
