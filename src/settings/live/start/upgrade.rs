@@ -44,7 +44,7 @@ type Verdicts = Vec<(FieldId, Option<Inheritance>)>;
 /// replica's settings record.
 pub(super) fn restore_inheritances(store: &Store, dir: &Key, reader: &SettingsReader, own_record: &str) {
     let verdicts = if store.engine().is_mirror() {
-        without_record(reader, &directory::find(store.view().root(), dir))
+        without_record(store, dir, reader)
     } else {
         from_records(store, dir, reader, own_record)
     };
@@ -88,6 +88,7 @@ fn from_records(store: &Store, dir: &Key, reader: &SettingsReader, own_record: &
         records[..=own].rotate_right(1);
     }
 
+    let is_upgrade = records.first().is_some_and(|stored| listed_in(&stored.record).is_none());
     let mut verdicts = Verdicts::new();
     for stored in records {
         if let Some(listed) = listed_in(&stored.record) {
@@ -95,11 +96,15 @@ fn from_records(store: &Store, dir: &Key, reader: &SettingsReader, own_record: &
             break;
         }
         let report = KeyReport::decode_all(stored.record.keys()).next().unwrap_or_default();
-        verdicts.extend(match state_of(store, dir, stored.record) {
-            Some(state) => from_report(reader, &state, &report),
-            None => without_record(reader, &directory::find(store.view().root(), dir)),
-        });
+        if let Some(state) = state_of(store, dir, stored.record) {
+            verdicts.extend(from_report(reader, &state, &report));
+        }
     }
+    if is_upgrade {
+        // No record covers an edit after the last run.
+        verdicts.extend(without_record(store, dir, reader));
+    }
+
     // The sort is stable, so the first verdict on each field stays.
     sort::by_key(&mut verdicts, |(id, _)| *id);
     verdicts.dedup_by_key(|(id, _)| *id);
@@ -123,14 +128,11 @@ fn state_of(store: &Store, dir: &Key, record: SettingsRecord) -> Option<Node> {
     is_unchanged.then_some(current)
 }
 
-/// Without a record, any stored variant may date from version 0.6.
-fn without_record(reader: &SettingsReader, state: &Node) -> Verdicts {
-    if directory::is_missing(state) || !reader.has_files_or_default_variables {
-        return Verdicts::new();
-    }
-    let mixed = merge(reader, state, Inheritances::AllKept);
-    let stored = mixed.variant_changes().iter().filter(|change| change.new_layer == Layer::Store);
-    stored.flat_map(|change| for_all_fields(change, Some(Inheritance::Unknown))).collect()
+/// Without a record, any current variant may have been chosen for version 0.6.
+fn without_record(store: &Store, dir: &Key, reader: &SettingsReader) -> Verdicts {
+    let mixed = merge(reader, &directory::find(store.view().root(), dir), Inheritances::AllKept);
+    let changes = mixed.variant_changes().iter().filter(|change| change.inheritance.is_some());
+    changes.flat_map(|change| for_all_fields(change, Some(Inheritance::Unknown))).collect()
 }
 
 fn for_all_fields(change: &VariantChange, verdict: Option<Inheritance>) -> Verdicts {

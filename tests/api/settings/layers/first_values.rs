@@ -47,3 +47,10 @@ fn a_first_value_that_hides_a_file_is_a_warning() {
     store.remove("/app/hosts").recursive().send().unwrap();
     wait_until("the file applies", || app.load().workers == 9 && warning().is_none());
 }
+
+#[test]
+fn a_first_value_that_hides_an_alias_is_a_warning() {
+    let store = any_store();
+    let _app = start(&store, json!({"threads": 9}));
+    super::assert_contains(store.status().warnings.concat(), "delete /app/workers");
+}

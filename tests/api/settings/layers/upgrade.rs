@@ -142,7 +142,7 @@ fn an_inheritance_outlasts_a_run_without_its_file_and_covers_no_new_field() {
 fn a_tag_that_was_edited_after_the_last_run_inherits_nothing() {
     let program = Program::after_run_as::<AsIn06>(staff(), json!({"kind": "Http"}));
     program.store.set("/app/kind", "Grpc").unwrap();
-    program.assert_reads(&grpc(None, None), None);
+    program.assert_reads(&grpc(None, None), Some("does not take /app/allow"));
 }
 
 #[test]

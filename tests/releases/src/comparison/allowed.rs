@@ -83,6 +83,30 @@ const ALLOWED: &[Allowed] = &[
         },
         ends_comparison: true,
     },
+    // For the same reason, 0.6 stored no first value for a field that a file sets by its alias.
+    Allowed {
+        name: "a first value hides an alias",
+        applies: |found, settings| {
+            let is_named = says(found.new, "stored first values hide");
+            found.dates_from_0_7
+                && settings.part == PartType::FieldAliases
+                && settings.first_values.is_some()
+                && (is_named || found.has_same_values())
+        },
+        ends_comparison: true,
+    },
+    // 0.6 stored no first value for a field that a lower layer has for another variant.
+    Allowed {
+        name: "a first value is stored, but changes no value",
+        applies: |found, settings| {
+            found.dates_from_0_7
+                && settings.first_values.is_some()
+                && found.has_competing_tags(settings)
+                && found.aspect == Aspect::Stored
+                && found.has_same_values()
+        },
+        ends_comparison: true,
+    },
     // 0.6 stored such a value, which then stopped the next start without the variable.
     Allowed {
         name: "the guard refuses a bad value that a variable hides",
@@ -97,12 +121,13 @@ const ALLOWED: &[Allowed] = &[
         },
         ends_comparison: true,
     },
-    // In 0.6, a token could reach a variant for which it was not meant. This entry does not cover upgrades.
+    // In 0.6, a token could reach a variant for which it was not meant. This entry covers an upgrade only if
+    // the settings have never run.
     Allowed {
         name: "a new variant inherits no fields",
         applies: |found, settings| {
             found.dates_from_0_7
-                && found.check == Check::SameProgram
+                && (found.check == Check::SameProgram || found.has_never_started)
                 && found.has_competing_tags(settings)
                 && !found.updates_list_from_variables(settings)
         },
@@ -131,6 +156,10 @@ const ALLOWED: &[Allowed] = &[
 impl Difference<'_> {
     fn step(&self) -> &Step {
         self.steps.last().unwrap()
+    }
+
+    fn has_same_values(&self) -> bool {
+        self.old.get(Aspect::Values) == self.new.get(Aspect::Values)
     }
 
     fn updates_part(&self) -> bool {

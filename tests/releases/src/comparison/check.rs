@@ -107,6 +107,7 @@ impl<'a> Baseline<'a> {
                     old,
                     new,
                     dates_from_0_7,
+                    has_never_started: self.has_never_started(),
                 };
                 let Some(allowed) = allowed::find(&difference) else {
                     return Ok(Verdict::Different { aspect, details: difference.to_string() });
@@ -142,6 +143,8 @@ pub struct Difference<'a> {
     pub new: &'a Observation,
     /// Whether 0.7 observes the same as this version, so that only 0.6 differs.
     pub dates_from_0_7: bool,
+    /// Whether the settings never ran in the baseline, so that the earlier release has given them no value.
+    pub has_never_started: bool,
 }
 
 impl fmt::Display for Difference<'_> {
