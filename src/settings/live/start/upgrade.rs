@@ -175,9 +175,13 @@ fn from_origins(report: &KeyReport, dir: &Key, change: &VariantChange) -> Option
         _ => false,
     };
     let has_old_origin = |key: &Key| {
-        let is_nested = |listed| stands_for(listed, key) || stands_for(key, listed);
-        report.origins.iter().any(|(listed, origin)| is_nested(listed) && is_old(origin))
-            || report.unknown_local.keys().any(|ignored| ignored.key.is_below(key))
+        let is_nested = |listed: &Key| stands_for(listed, key) || stands_for(key, listed);
+        let origins = Vec::from_iter(report.origins.iter().filter(|(listed, _)| is_nested(listed)));
+        if origins.is_empty() {
+            // A directory has no origin if the variant ignores all its keys.
+            return report.unknown_local.keys().any(|ignored| ignored.key.is_below(key));
+        }
+        origins.iter().any(|(_, origin)| is_old(origin))
     };
     // A report lists an enum that contains a secret as a single key.
     let is_hidden = |key: &Key| {

@@ -29,6 +29,9 @@ const RELEASES: &[Release] =
 /// Ten seeds for each type.
 const DEFAULT_SEEDS: u64 = 150;
 
+/// Seeds that have found a difference from 0.6. They run with the scripted cases.
+const RARE_SEEDS: [u64; 5] = [453, 563, 766, 179_885_490_226, 179_885_490_379];
+
 /// More than one, because clusters and mirrors mostly wait.
 const THREADS_PER_CORE: usize = 3;
 
@@ -50,7 +53,8 @@ fn main() -> ExitCode {
                 cases.push(Case { release, name, script, selection: "SPINNEY_SEEDS=0".to_owned() });
             }
         }
-        for seed in seeds.clone() {
+        let rare_seeds = if first_seed == 0 { &RARE_SEEDS[..] } else { &[] };
+        for seed in seeds.clone().chain(rare_seeds.iter().copied()) {
             let script = scripts::generate(seed, release);
             let selection = format!("SPINNEY_SEED={seed} SPINNEY_SEEDS=1");
             cases.push(Case { release, name: format!("seed {seed}"), script, selection });
