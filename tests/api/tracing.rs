@@ -102,13 +102,13 @@ fn a_typo_in_the_file_is_reported_once_with_its_source_and_a_hint() {
     std::fs::write(&path, r#"{"wrokers": 4}"#).unwrap();
     let store = Store::in_memory();
     let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text);
-    let app = store.settings::<App>("/app").file(path, parse).start().wait().unwrap();
+    let app = store.settings::<App>("/app").file(&path, parse).start().wait().unwrap();
     store.set("/app/workers", 2).unwrap();
     wait_until("the edit is active", || app.load().workers == Some(2));
 
     let events = events.with("WARN");
-    let fields = r#"key="/app/wrokers" source="file" nearest="/app/workers""#;
-    assert!(events.len() == 1 && events[0].ends_with(fields), "{events:?}");
+    let fields = format!(r#"file={path:?} key="/app/wrokers" source="file" nearest="/app/workers""#);
+    assert!(events.len() == 1 && events[0].ends_with(&fields), "{events:?}");
 }
 
 #[test]

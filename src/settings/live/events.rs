@@ -48,9 +48,9 @@ pub(super) fn unknown_keys(report: &[u8], before: &[u8]) {
     let warn = |key: &Key, source: &str, file: Option<&str>, nearest: Option<Key>| {
         tracing::warn!(
             target: "spinney::settings",
+            file,
             key = key.as_str(),
             source,
-            file,
             nearest = nearest.as_deref(),
             "the settings do not use this key"
         );
