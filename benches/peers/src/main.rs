@@ -9,6 +9,7 @@
 //!   cargo run --release -- --dir /mnt/disk      on another disk than the one of the build directory
 //!   cargo run --release -- cluster              three members, compared with raft-rs: see [`cluster`]
 //!   cargo run --release -- watch                subscriptions, compared with sled: see [`watch`]
+//!   cargo run --release -- settings             a config file, compared with figment: see [`settings`]
 //! ```
 //!
 //! Keys are `/svc/NNNN/MMMM`, and values have 64 bytes. Each write is a transaction of its own, on a random
@@ -38,6 +39,7 @@ mod contestants;
 #[path = "../../cluster/members.rs"]
 mod members;
 mod report;
+mod settings;
 #[allow(dead_code, reason = "each benchmark takes what it needs")]
 #[path = "../../shared"]
 mod shared {
@@ -80,6 +82,7 @@ fn main() -> ExitCode {
         Some(child::FLAG) => child::run(&arguments[1..]),
         Some(cluster::NAME) => cluster::compare(&arguments[1..]),
         Some(watch::NAME) => watch::compare(),
+        Some(settings::NAME) => settings::compare(),
         _ => Options::parse(&arguments).and_then(|options| compare(&options)),
     };
     match outcome {
