@@ -12,12 +12,12 @@ use spinney::{Event, Index, Store, Watch};
 use super::{DIR, ManualTask, TIMEOUT, fill};
 use crate::support::{Random, quick_and_long, seeds};
 
-/// The ways to read a watch until it ends.
+/// The ways to read a watch until it ends. Only one thread may use the first: see [`Watch::try_iter`].
 const READERS: [fn(&Watch) -> Vec<Event>; 5] = [
+    |watch| from_fn(|| watch.try_iter().next().or_else(|| watch.recv().ok())).collect(),
     |watch| watch.iter().collect(),
     |watch| from_fn(|| select! { recv(watch.receiver()) -> event => event.ok() }).collect(),
     |watch| from_fn(|| watch.recv().ok()).collect(),
-    |watch| from_fn(|| watch.try_iter().next().or_else(|| watch.recv().ok())).collect(),
     |watch| from_fn(|| watch.try_recv().or_else(|_| watch.recv_timeout(TIMEOUT)).ok()).collect(),
 ];
 
@@ -42,7 +42,7 @@ fn each_way_of_reading_reaches_the_last_write(count: u64) {
         // Two threads share each early watch. The late watches are read only after the store is gone.
         let early = READERS.map(|read| {
             let watch = Arc::new(watch(&store, 1 + random.index(8)));
-            [(Arc::clone(&watch), read), (watch, *random.pick(&READERS))]
+            [(Arc::clone(&watch), read), (watch, *random.pick(&READERS[1..]))]
                 .map(|(watch, read)| thread::spawn(move || read(&watch)))
         });
         let late = READERS.map(|read| (watch(&store, 1 + random.index(8)), read));
@@ -108,6 +108,27 @@ fn a_last_drain_after_shutdown_reaches_the_last_write() {
     let (sender, received) = unbounded();
     let _subscription = with_callback.on_event(move |event| sender.send(event).unwrap()).unwrap();
     assert_eq!(reached(start, received), last);
+}
+
+#[test]
+fn a_last_drain_does_not_reorder_the_events_of_another_thread() {
+    let store = Store::in_memory();
+    let watches = [(); 10].map(|()| watch(&store, 4));
+    fill(&store, 500);
+    drop(store);
+
+    for watch in &watches {
+        let start = std::sync::Barrier::new(2);
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                start.wait();
+                let _unread = watch.try_iter();
+            });
+            start.wait();
+            let indexes: Vec<_> = from_fn(|| watch.recv().ok()).map(|event| event.index()).collect();
+            assert!(indexes.len() == 500 && indexes.is_sorted());
+        });
+    }
 }
 
 #[test]
