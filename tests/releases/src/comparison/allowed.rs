@@ -77,9 +77,11 @@ const ALLOWED: &[Allowed] = &[
         applies: |found, settings| {
             let has_fallen_back =
                 *found.step() == Step::Start && !found.old.get(Aspect::Problems)[0].is_null();
+            // 0.6 read a struct under one name first, and missed the fields under its other name.
+            let has_missed_field = says(found.old, "/host: the key is missing");
             found.dates_from_0_7
                 && settings.part == PartType::FieldAliases
-                && (has_fallen_back || says(found.old, "the field is set twice"))
+                && (has_fallen_back || has_missed_field || says(found.old, "the field is set twice"))
         },
         ends_comparison: true,
     },
