@@ -41,7 +41,11 @@ fn the_daemon_follows_its_layers_and_survives_a_crash() {
     shell.run("echo 'pool.workers = 4' > local.toml");
     expect_workers(&mut shell, 4);
     shell.run("echo 'pool.workers = -1' > local.toml");
-    shell.expect("tail -n 1 daemon.log", "config: not applied: /daemon/pool/workers: … (file local.toml)\n");
+    shell.expect(
+        "grep ^config daemon.log | tail -n 1",
+        "config: not applied: /daemon/pool/workers: … (file local.toml)\n",
+    );
+    shell.expect("grep -c '^spinney: .*/daemon/pool/workers' daemon.log", "1\n");
     shell.run("echo 'pool.workers = 5' > local.toml");
     expect_workers(&mut shell, 5);
 

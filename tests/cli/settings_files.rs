@@ -192,13 +192,15 @@ fn the_settings_command_names_a_typo_in_the_file() {
     let path = scratch.path().join("app.json");
     fs::write(&path, r#"{"wrokers": 4}"#).unwrap();
     let store = Store::in_memory();
-    let settings = store.settings::<App>("/app").file(path, |text| serde_json::from_str::<Value>(text));
+    let settings = store.settings::<App>("/app").file(&path, |text| serde_json::from_str::<Value>(text));
     let app = settings.start().wait().unwrap();
     assert_eq!(app.load().workers, None);
 
     let (_server, url) = serve(&store);
     let (_, out, _) = call(&url, &["settings", "/app"], "");
     assert!(out.contains("no replica knows /app/wrokers in the file ("), "{out}");
-    assert!(out.contains("\n  it is set in "), "{out}");
-    assert!(out.ends_with("): did you mean /app/workers?\n"), "{out}");
+    assert!(
+        out.ends_with(&format!("): did you mean /app/workers?\n  it is set in {}\n", path.display())),
+        "{out}"
+    );
 }

@@ -121,6 +121,21 @@ fn a_lost_type_is_a_warning_until_the_program_keeps_types() {
 }
 
 #[test]
+fn keeping_types_ends_the_needless_warning_of_a_type_that_reads_text_and_numbers_alike() {
+    struct ByteSize(u64);
+    impl<'de> Deserialize<'de> for ByteSize {
+        fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+            let text = Value::deserialize(input)?.to_string();
+            text.trim_matches('"').parse().map(Self).map_err(serde::de::Error::custom)
+        }
+    }
+    let program = Program::new(json!(1024));
+    let typed = program.settings::<ByteSize>().keep_types().start().wait().unwrap();
+    assert_eq!((typed.load().0, &*program.warnings()), (1024, ""));
+    assert_eq!(program.settings::<ByteSize>().start().wait().unwrap().load().0, 1024);
+}
+
+#[test]
 fn a_warning_shows_no_name_inside_a_secret() {
     let program = Program::new(json!({"hunter": 1}));
     let _live = program.settings::<Secret<Value>>().start().wait().unwrap();
