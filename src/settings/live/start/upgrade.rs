@@ -24,7 +24,7 @@ use std::sync::Arc;
 use crate::base::collections::{SmallMap, sort};
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
-use crate::settings::convert::content;
+use crate::settings::convert::content::{self, Content};
 use crate::settings::convert::source::Layer;
 use crate::settings::layers::environment::stands_for;
 use crate::settings::layers::merge::MergedLayers;
@@ -142,10 +142,14 @@ fn for_all_fields(change: &VariantChange, verdict: Option<Inheritance>) -> Verdi
 /// Examines a run of version 0.7 or earlier, which has read `state` and published `report`.
 fn from_report(reader: &SettingsReader, state: &Node, report: &KeyReport) -> Verdicts {
     let mixed = merge(reader, state, Inheritances::AllKept);
-    let changes = mixed.variant_changes().iter().filter(|change| change.inheritance.is_some());
-    let mut verdicts = Verdicts::from_iter(
-        changes.flat_map(|change| for_all_fields(change, from_origins(report, state.key(), change))),
-    );
+    let mut verdicts = Verdicts::new();
+    for change in mixed.variant_changes().iter().filter(|change| change.inheritance.is_some()) {
+        let verdict = from_origins(report, state.key(), change);
+        // The run may have taken its fields from an earlier file with the same variant.
+        if verdict.is_none() || !has_file_changed(&mixed, report, change) {
+            verdicts.extend(for_all_fields(change, verdict));
+        }
+    }
 
     // A run has one rule for all its enums, so the listed enums speak for those that the report hides.
     let has = |verdict| verdicts.iter().any(|(_, other)| *other == verdict);
@@ -198,6 +202,26 @@ fn from_origins(report: &KeyReport, dir: &Key, change: &VariantChange) -> Option
     }
     let is_incomplete = report.is_truncated || report.origins.is_empty() || fields.iter().any(is_hidden);
     is_incomplete.then_some(Inheritance::Unknown)
+}
+
+/// Whether the files have other keys beside the tag than they had for `report`. A record does not mention an edit
+/// of a file that its run has refused.
+fn has_file_changed(mixed: &MergedLayers, report: &KeyReport, change: &VariantChange) -> bool {
+    let dir = mixed.stored().key();
+    let (path, _) = change.tag.rsplit_once('/').unwrap_or_default();
+    let Ok(parent) = content::below(dir, path) else { return true };
+    let files = mixed.stack().only(Layer::is_file).overlay();
+
+    let has_lost_key = report.origins.iter().any(|(key, origin)| {
+        origin == "file" && key.is_below(&parent) && !files.contains(key::below(key, dir).unwrap_or_default())
+    });
+    let is_listed = |key: Key| {
+        let mut listed = report.origins.keys().chain(report.unknown_local.keys().map(|ignored| &ignored.key));
+        listed.any(|other| stands_for(other, &key) || stands_for(&key, other))
+    };
+    let is_complete = !report.is_truncated && !report.origins.is_empty();
+    let children = files.at(path).and_then(Content::children).unwrap_or_default();
+    has_lost_key || is_complete && !children.keys().filter_map(|name| parent.join(name).ok()).all(is_listed)
 }
 
 /// Whether only the `mixed` layers explain the run: without inherited fields, it would not have started, or

@@ -146,6 +146,18 @@ fn a_tag_that_was_edited_after_the_last_run_inherits_nothing() {
 }
 
 #[test]
+fn a_file_that_was_edited_after_the_last_run_passes_on_nothing() {
+    for (before, after) in [
+        (json!({"kind": "Grpc", "allow": "all", "port": 1}), staff()),
+        (json!({"kind": "Grpc", "allow": "all"}), json!({"kind": "Http", "allow": "staff", "port": 1})),
+    ] {
+        let program = Program::after_run_as::<Listen>(before, json!({"kind": "Grpc"}));
+        program.files.write(0, after);
+        program.assert_reads(&grpc(None, None), Some("does not take /app/allow"));
+    }
+}
+
+#[test]
 fn the_last_good_values_keep_their_inherited_fields() {
     let program = Program::after_run_as::<AsIn06>(staff(), json!({"kind": "Grpc"}));
     program.store.set("/app/kind", "typo").unwrap();

@@ -29,8 +29,8 @@ const RELEASES: &[Release] =
 /// Ten seeds for each type.
 const DEFAULT_SEEDS: u64 = 150;
 
-/// Seeds that have found a difference from 0.6. They run with the scripted cases.
-const RARE_SEEDS: [u64; 5] = [453, 563, 766, 179_885_490_226, 179_885_490_379];
+/// Seeds that have found a difference. They run with the scripted cases.
+const RARE_SEEDS: [u64; 6] = [453, 563, 766, 179_885_490_226, 179_885_490_379, 179_885_888_103];
 
 /// More than one, because clusters and mirrors mostly wait.
 const THREADS_PER_CORE: usize = 3;
