@@ -68,7 +68,8 @@ pub struct KnownMember {
     pub is_connected: bool,
     /// Whether the member is known to have ever taken part in the cluster.
     pub was_seen: bool,
-    /// The id of the member's most recent start, according to the applied log entries.
+    /// The id of the member's most recent start that the applied log entries record, or from which the
+    /// sender has received entries, a vote or an acknowledgement.
     pub boot: BootId,
 }
 

@@ -17,6 +17,7 @@
 mod invariants;
 
 mod checks;
+mod old_copies;
 mod plan;
 mod random;
 mod scenarios;

@@ -94,8 +94,7 @@ impl Lifecycle {
 
     /// Returns the facts about this member from which [`decide`](crate::lineage::decide) determines whether
     /// it should serve, wait, rejoin or stop.
-    pub(super) fn own_state(&self, replica: &Replica, is_connected: impl Fn(MemberId) -> bool) -> OwnState {
-        let profile = self.profile(replica, is_connected);
+    pub(super) fn own_state(&self, replica: &Replica, profile: Profile) -> OwnState {
         let changed_at = replica.state().tree().time();
         OwnState {
             restored_index: restored_index(profile.data.index, changed_at, changed_at),

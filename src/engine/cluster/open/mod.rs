@@ -363,7 +363,7 @@ impl FirstRound {
         further_addresses: &[String],
     ) -> (Decision, Self) {
         let prober = Prober::new(rpc);
-        let own = lifecycle.own_state(replica, |_| false);
+        let own = lifecycle.own_state(replica, lifecycle.profile(replica, |_| false));
         let member = own.profile.member;
 
         let mut targets = lifecycle.config.targets(member, replica.raft().membership());
@@ -400,7 +400,7 @@ impl FirstRound {
         for probe in &probes {
             lifecycle.phases.note_probe(&own.profile, probe);
         }
-        let own = lifecycle.own_state(replica, |_| false);
+        let own = lifecycle.own_state(replica, lifecycle.profile(replica, |_| false));
         (decide(&own, &lifecycle.config, &probes), round)
     }
 
