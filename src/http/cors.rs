@@ -21,7 +21,7 @@ const HEADERS: HeaderValue = HeaderValue::from_static("accept, content-type, aut
 
 /// The header with which the server's own web page marks its requests. A browser lets a page of another
 /// origin send only the headers in [`HEADERS`], so this header must never be added there.
-const SAME_ORIGIN_HEADER: &str = "x-spinney-same-origin";
+pub(super) const SAME_ORIGIN_HEADER: &str = "x-spinney-same-origin";
 
 /// Web pages that may use the API from a browser. Other clients are not affected.
 ///

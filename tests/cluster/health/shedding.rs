@@ -17,6 +17,13 @@ use crate::support::wait_until;
 /// The HTTP/2 preface, and an empty SETTINGS frame.
 const HTTP2_HANDSHAKE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
+/// The headers by which a member recognizes the CLI, the proxy and the web page, as 0.7 sends them.
+const OWN_CLIENTS: [(&str, &str); 3] = [
+    ("User-Agent", "spinney/0.7.0"),
+    ("Via", "1.1 balancer, 1.1 spinney-0123456789abcdef"),
+    ("X-Spinney-Same-Origin", "1"),
+];
+
 /// Three members with HTTP servers. All have applied `/a = old`.
 struct Served {
     // This field is dropped first, because a server cannot stop while its disk is blocked.
@@ -54,11 +61,17 @@ impl Served {
         Client::new(self.servers[member].addresses()[0]).unwrap()
     }
 
-    /// Retries a request whose connection is reset.
+    fn call_with(&self, member: usize, method: &str, target: &str, header: (&str, &str)) -> Option<Response> {
+        let mut client = self.connect(member);
+        client.send(method, target, &[header], None).ok()?;
+        client.read_response(method).ok()
+    }
+
+    /// Sends a request as the CLI does, and retries it if the connection is reset.
     fn call(&self, member: usize, method: &str, target: &str) -> Response {
         let mut response = None;
         wait_until("a response", || {
-            response = self.connect(member).call(method, target, None).ok();
+            response = self.call_with(member, method, target, OWN_CLIENTS[0]);
             response.is_some()
         });
         response.unwrap()
@@ -112,11 +125,20 @@ impl Served {
                 "{target}"
             );
             assert!(response.text().contains("has fallen behind"), "{target}");
+
+            let status = |header| self.call_with(member, method, target, header).map(|it| it.head.status);
+            assert_eq!(OWN_CLIENTS.map(status), [Some(503); 3], "{target}");
+            let for_others = if target.starts_with("/spinney/") { Some(503) } else { None };
+            assert_eq!(status(("User-Agent", "Patroni/3.0.2")), for_others, "{target}");
         }
         for (target, status) in
             [("/readyz", 503), ("/health", 503), ("/livez", 200), ("/metrics", 200), ("/v2/members", 200)]
         {
-            assert_eq!(self.call(member, "GET", target).head.status, status, "{target}");
+            assert_eq!(
+                self.connect(member).call("GET", target, None).unwrap().head.status,
+                status,
+                "{target}"
+            );
         }
 
         wait_for_problem(&self.cluster, member, "has fallen behind");
