@@ -31,6 +31,7 @@ mod commands;
 mod context;
 mod failure;
 mod output;
+mod ownership;
 mod secrets;
 mod signals;
 mod terminal;

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::os::unix::fs::{MetadataExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::Path;
 
 use spinney::Store;
@@ -173,4 +173,41 @@ fn root_leaves_all_files_to_the_user_of_the_program() {
     chown(&data, Some(USER), None).unwrap();
     assert_eq!(offline(data.path(), "set /a 1").0, 0);
     assert!(files().all(|file| file.metadata().unwrap().uid() == USER));
+}
+
+#[test]
+fn root_leaves_a_volume_alone_that_a_service_uses_through_its_group() {
+    const SERVICE: u32 = 12345;
+    let (used, empty, inputs) = (stopped_store(), directory(), directory());
+    if chown(used.path().join("lock"), Some(SERVICE), None).is_err() {
+        return eprintln!("skipped: this test needs root");
+    }
+    for volume in [&used, &empty] {
+        chown(volume, None, Some(SERVICE)).unwrap();
+        fs::set_permissions(volume, fs::Permissions::from_mode(0o770)).unwrap();
+    }
+    fs::write(inputs.path().join("a.json"), r#"{"a": "1"}"#).unwrap();
+    Store::in_memory().backup(&mut fs::File::create(inputs.path().join("a.snap")).unwrap()).unwrap();
+    let run_on = |path: &Path, words: &str| {
+        let mut command = spinney();
+        command.current_dir(&inputs);
+        run(command, &Vec::from_iter(words.split(' ').chain(path.to_str())), "")
+    };
+
+    let import = "import --yes /app a.json --data-dir";
+    let restore = "snapshot restore a.snap --data-dir";
+    for words in [import, restore, "recover --dry-run", "backup --data-dir other --backup-dir"] {
+        let (code, _, err) = run_on(used.path(), words);
+        assert!(code == 1 && err.contains("sudo -u '#12345'"), "{words}: {err}");
+    }
+    let missing = empty.path().join("data");
+    for (path, words) in [(empty.path(), import), (empty.path(), restore), (&missing, restore)] {
+        let (code, _, err) = run_on(path, words);
+        assert!(code == 1 && err.contains("install -d -m 700"), "{words}: {err}");
+    }
+    assert_eq!([&used, &empty].map(|volume| fs::metadata(volume).unwrap().mode() & 0o777), [0o770; 2]);
+
+    fs::create_dir(&missing).unwrap();
+    chown(&missing, Some(SERVICE), None).unwrap();
+    assert_eq!(run_on(&missing, restore).0, 0);
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use crate::cli::args::Backup;
 use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::output::count;
+use crate::cli::ownership;
 use crate::cli::transfer::backend::not_a_data_directory;
 use crate::cli::transfer::reject_etcd_directory;
 use crate::consensus::wal::WalError;
@@ -21,6 +22,7 @@ pub(crate) fn run(backup: &Backup) -> Result<(), CommandFailure> {
     let from = directory("data-dir", &backup.data_dir)?;
     let to = directory("backup-dir", &backup.backup_dir)?;
     reject_etcd_directory(from)?;
+    ownership::check_existing(to)?;
 
     let (info, warnings) = copy(from, to).map_err(|error| match error {
         Error::Log(WalError::InUse { .. }) => CommandFailure::plain(format_args!(

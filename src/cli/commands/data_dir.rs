@@ -5,7 +5,6 @@
 //! the commands print both in the same way. They cannot call the server's code, because a build with only the
 //! feature `client` lacks that code. `tests/cli/data_dir.rs` compares the two implementations.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -21,7 +20,7 @@ use crate::cli::client::{
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::transfer::backend::directory;
-use crate::cli::verdict;
+use crate::cli::{ownership, verdict};
 use crate::compat::key_encoding::{to_tree, to_wire};
 use crate::compat::url::clean_path;
 use crate::error::Error;
@@ -117,28 +116,12 @@ pub(super) fn remove(
 }
 
 fn open_for_writing(path: &Path) -> Result<Store, CommandFailure> {
-    check_owner(path)?;
+    ownership::check_existing(path)?;
     directory::open_with(path, "write to", |path| {
         // Opening for writing would create a store at a mistyped path, so first check that there is one.
         Store::open_read_only(path)?.close();
         directory::open(path)
     })
-}
-
-/// Keeps root from locking an application out of its data. The files that root creates go to the owner of the
-/// directory. That owner is the wrong user if the application has access only through a group, as on many
-/// container volumes.
-fn check_owner(path: &Path) -> Result<(), CommandFailure> {
-    let (Ok(directory), Ok(file)) = (path.metadata(), path.join("lock").metadata()) else { return Ok(()) };
-    let user = file.uid();
-    if rustix::process::geteuid().is_root() && user != 0 && user != directory.uid() {
-        return Err(CommandFailure::plain(format_args!(
-            "cannot write to {} as root: user {user} owns its files but not the directory, and could not read new \
-             ones; run the command with sudo -u '#{user}'",
-            path.display()
-        )));
-    }
-    Ok(())
 }
 
 /// Commits a transaction of one operation, with `--message` as its note.

@@ -9,6 +9,7 @@ use super::confirm::confirm;
 use crate::cli::args::Recover;
 use crate::cli::failure::{CommandFailure, exit, explain};
 use crate::cli::output::{after_change, before_change, count};
+use crate::cli::ownership;
 use crate::cli::transfer::backend::not_a_data_directory;
 use crate::store::{BackupInfo, ClusterRecovery, Store};
 
@@ -17,6 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn run(recover: &Recover) -> Result<(), CommandFailure> {
     let path = &recover.directory;
+    ownership::check_existing(path)?;
     let failed = |error| CommandFailure::plain(explain(&error));
     let recovery = Store::recover_cluster(path)
         .map_err(|error| not_a_data_directory(&error).unwrap_or_else(|| failed(error)))?;

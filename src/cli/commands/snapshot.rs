@@ -21,6 +21,7 @@ use crate::cli::client::{ClientError, Request};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit, explain};
 use crate::cli::output::{Format, after_change, count};
+use crate::cli::ownership;
 use crate::cli::signals;
 use crate::cli::terminal;
 use crate::cli::transfer::backend::Backend;
@@ -239,6 +240,7 @@ fn reject_several_members(initial_cluster: Option<&str>) -> Result<(), CommandFa
 
 fn restore_to_directory(path: &Path, directory: &Path) -> Result<(), CommandFailure> {
     let (file, _) = open(path)?;
+    ownership::check_new(directory)?;
     let info = Store::restore(file, directory).map_err(|error| match &error {
         Error::Log(WalError::NotOurs { .. }) => CommandFailure::plain(explain(&error)),
         // Errors about the backup itself carry the placeholder path `backup`. Any other path refers to a file

@@ -14,6 +14,7 @@ use super::stored::StoredNode;
 use crate::cli::client::{ClientError, ClusterClient};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit, explain};
+use crate::cli::ownership;
 use crate::cli::secrets::SecretMask;
 use crate::cli::terminal;
 use crate::cli::transfer::reject_etcd_directory;
@@ -81,7 +82,10 @@ impl<'a> Backend<'a> {
             reject_etcd_directory(path)?;
             return Ok(Self::Missing(path.to_owned()));
         }
-        Self::open_by(context, data_dir, |path| directory::open_with(path, "import into", directory::open))
+        Self::open_by(context, data_dir, |path| {
+            ownership::check_existing(path)?;
+            directory::open_with(path, "import into", directory::open)
+        })
     }
 
     /// Returns the connection to the servers, or `None` for a data directory.
@@ -104,6 +108,7 @@ impl<'a> Backend<'a> {
     /// Creates the data directory if it is missing.
     pub(crate) fn create(&mut self) -> Result<(), CommandFailure> {
         let Self::Missing(path) = self else { return Ok(()) };
+        ownership::check_new(path)?;
         let created = directory::open(path);
         *self = Self::Directory(created.map_err(|error| {
             CommandFailure::plain(format_args!("cannot create {}: {}", path.display(), explain(&error)))
