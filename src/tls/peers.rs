@@ -130,7 +130,7 @@ impl PeerTls {
         let configs = PeerConfigs::new(client.with_no_client_auth(), server);
 
         let load = move || Ok(LoadedTls::new(configs.clone(), None, None, None));
-        let configs = Reloading::new(UsedFor::Members, None, load)?;
+        let configs = Reloading::new(UsedFor::Members, Vec::new(), load)?;
         Ok(Self(Arc::new(PeerTlsInner { configs, authenticates: false })))
     }
 
@@ -141,10 +141,10 @@ impl PeerTls {
         let key = std::path::absolute(key)?;
         let ca_file = ca_file.map(std::path::absolute).transpose()?;
 
-        let path = certificate.clone();
+        let paths = [&certificate, &key].into_iter().chain(&ca_file).cloned().collect();
         let authenticates = ca_file.is_some();
         let load = move || read(&certificate, &key, ca_file.as_deref());
-        let configs = Reloading::new(UsedFor::Members, Some(path), load)?;
+        let configs = Reloading::new(UsedFor::Members, paths, load)?;
         Ok(Self(Arc::new(PeerTlsInner { configs, authenticates })))
     }
 

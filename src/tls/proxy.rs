@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::client::TlsClient;
 use super::reloading::{LoadedTls, Reloading, UsedFor};
+use super::verifier::why_no_end_entity;
 
 /// The proxy's TLS options for connections to members. If the certificate files are replaced, new
 /// connections use the new certificates.
@@ -21,8 +22,9 @@ impl ProxyTls {
         own: Option<(PathBuf, PathBuf)>,
         log: fn(&str),
     ) -> io::Result<Self> {
-        let file = own.as_ref().map(|(certificate, _)| certificate).or(ca_file.as_ref()).cloned();
-        let config = Reloading::new(UsedFor::Members, file, move || {
+        let paths =
+            own.iter().flat_map(|(certificate, key)| [certificate, key]).chain(&ca_file).cloned().collect();
+        let config = Reloading::new(UsedFor::Members, paths, move || {
             let own = own.as_ref().map(|(certificate, key)| (certificate.as_path(), key.as_path()));
             read(ca_file.as_deref(), own)
         })?;
@@ -40,7 +42,8 @@ fn read(ca_file: Option<&Path>, own: Option<(&Path, &Path)>) -> io::Result<Loade
     let (client, certificates) = TlsClient::with_certificates(ca_file, own)?;
     let chain = own.map(|(file, _)| (file, &certificates.chain[..]));
     let trusted = ca_file.map(|file| (file, &certificates.trusted[..]));
-    Ok(LoadedTls::new(client, chain, None, trusted))
+    let loaded = LoadedTls::new(client, chain, None, trusted);
+    Ok(loaded.with_verification(certificates.chain.first().and_then(why_no_end_entity)))
 }
 
 impl fmt::Debug for ProxyTls {

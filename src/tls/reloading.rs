@@ -19,7 +19,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -44,7 +44,7 @@ type ReportCallback = Arc<dyn Fn(&str) + Send + Sync>;
 /// A TLS configuration that can be reloaded from its certificate files.
 pub(crate) struct Reloading<C> {
     used_for: UsedFor,
-    file: Option<PathBuf>,
+    files: Vec<PathBuf>,
     read: ReadFiles<C>,
     state: Mutex<ReloadState<C>>,
     on_report: Mutex<Option<ReportCallback>>,
@@ -58,7 +58,9 @@ struct ReloadState<C> {
     /// The hosts at which the other end dials this process.
     hosts: Vec<String>,
     checked: Instant,
-    /// What is wrong with the content of the renewed files.
+    /// The modification time that each file had when it was last loaded.
+    modified: Vec<Option<SystemTime>>,
+    /// What is wrong with the renewed files.
     renewal_problem: Option<String>,
     /// The latest error passed to [`Reloading::mark_failed`] since the last successful reload.
     last_failure: Option<String>,
@@ -67,25 +69,27 @@ struct ReloadState<C> {
 impl<C> Reloading<C> {
     /// Loads the initial configuration by calling `read`, and keeps `read` for later reloads.
     ///
-    /// `file` is the certificate file that messages mention. Pass `None` for a configuration without files,
-    /// which is then never reloaded.
+    /// `files` are the files that `read` opens. Messages mention the first as the certificate file. A
+    /// configuration without files is never reloaded.
     pub(crate) fn new(
         used_for: UsedFor,
-        file: Option<PathBuf>,
+        files: Vec<PathBuf>,
         read: impl Fn() -> io::Result<LoadedTls<C>> + Send + Sync + 'static,
     ) -> io::Result<Self> {
+        let modified = modification_times(&files);
         let current = Arc::new(read()?);
         let state = ReloadState {
             last_accepted: Arc::clone(&current),
             current,
             hosts: Vec::new(),
             checked: Instant::now(),
+            modified,
             renewal_problem: None,
             last_failure: None,
         };
         Ok(Self {
             used_for,
-            file,
+            files,
             read: Box::new(read),
             state: Mutex::new(state),
             on_report: Mutex::default(),
@@ -94,7 +98,7 @@ impl<C> Reloading<C> {
 
     /// Returns the certificate file that messages mention, or `None` if the configuration uses no files.
     pub(crate) fn file(&self) -> Option<&Path> {
-        self.file.as_deref()
+        self.files.first().map(PathBuf::as_path)
     }
 
     /// Returns the configuration in use.
@@ -144,16 +148,23 @@ impl<C> Reloading<C> {
     /// that. After an error, the whole previous configuration stays in use, including its CAs.
     pub(crate) fn reload(&self) -> io::Result<()> {
         let Some(file) = self.file() else { return Ok(()) };
+        let modified = modification_times(&self.files);
         let result = (self.read)().and_then(|loaded| self.switch_to(Arc::new(loaded), file));
 
-        // Files that cannot be opened are no lasting problem, because an application may delete its key or
-        // drop its privileges after startup.
-        if let Err(error) = &result
-            && matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput)
-        {
-            self.state.lock().renewal_problem = Some(self.describe_failure(error));
+        let mut state = self.state.lock();
+        let Err(error) = result else {
+            state.modified = modified;
+            return Ok(());
+        };
+
+        // A file that cannot be opened is a problem only after a renewal, because an application may delete its
+        // key or drop its privileges after startup.
+        let is_renewed =
+            modified.iter().zip(&state.modified).any(|(now, before)| now.is_some() && now != before);
+        if is_renewed || matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput) {
+            state.renewal_problem = Some(self.describe_failure(&error));
         }
-        result
+        Err(error)
     }
 
     /// Makes `loaded` the current configuration. Fails if its certificate does not pass the checks, and the
@@ -229,6 +240,11 @@ impl<C> Reloading<C> {
             callback(message);
         }
     }
+}
+
+/// Returns when each of `files` was modified, which needs no permission to read it.
+fn modification_times(files: &[PathBuf]) -> Vec<Option<SystemTime>> {
+    files.iter().map(|file| file.metadata().ok()?.modified().ok()).collect()
 }
 
 /// The result of reading the certificate files once.

@@ -57,7 +57,22 @@ pub(super) fn verify_for_any_host(
     }
 }
 
-/// Returns an explanation if the extended key usage of `certificate` excludes servers, whoever has issued it.
+/// Returns an explanation if `certificate` is marked as a CA, so that trusting its issuer is not enough. A
+/// self-signed certificate is exempt, because the other end has to trust it directly in any case.
+#[cfg(feature = "tls")]
+pub(super) fn why_no_end_entity(certificate: &CertificateDer<'static>) -> Option<String> {
+    let parsed = super::certificate::Certificate::parse(certificate)?;
+    let roots = roots(std::slice::from_ref(certificate));
+    let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider()).build().ok()?;
+    let error = verify_for_any_host(&*verifier, certificate, &[], UnixTime::now()).err()?;
+    if is_ca_certificate(&error) && parsed.issuer != parsed.subject {
+        return Some("it is marked as a CA, and needs basicConstraints=CA:FALSE".to_owned());
+    }
+    None
+}
+
+/// Returns an explanation if `certificate` is marked as a CA, or its extended key usage excludes servers,
+/// whoever has issued it.
 #[cfg(feature = "tls")]
 pub(crate) fn why_unsuitable_for_server(certificate: &CertificateDer<'static>) -> Option<String> {
     let verifier = server_cert_verifier(vec![certificate.clone()]).ok()?;
@@ -65,7 +80,7 @@ pub(crate) fn why_unsuitable_for_server(certificate: &CertificateDer<'static>) -
         Err(Error::InvalidCertificate(
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
         )) => Some("its extendedKeyUsage lacks serverAuth".to_owned()),
-        _ => None,
+        _ => why_no_end_entity(certificate),
     }
 }
 

@@ -208,11 +208,46 @@ fn a_renewal_that_clients_would_refuse_is_a_problem_and_is_not_used() {
     assert_refused("it has expired at 2020-02-01");
     renew(&hosts, |params| params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth]);
     assert_refused("lacks serverAuth");
+    renew(&hosts, |params| {
+        params.distinguished_name.push(DnType::CommonName, "server");
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    });
+    assert_refused("it is marked as a CA");
 
     renew(&["db.test"], |_| {});
     crate::support::wait_until("a certificate without localhost is used", || {
         store.status().problems.is_empty()
     });
+}
+
+#[test]
+#[ignore = "long"]
+fn an_unreadable_key_is_a_problem_only_after_a_renewal() {
+    let authority = Authority::new();
+    let [certificate, key, _] = authority.files();
+    let (report, reports) = std::sync::mpsc::channel();
+    let tls = Tls::new(certificate, &key).unwrap().on_report(move |_| _ = report.send(()));
+    let store = Store::in_memory();
+    let (_running, address) = serve(&store, tls);
+    let connect_until = |what: &str, holds: &dyn Fn() -> bool| {
+        crate::support::wait_until(what, || {
+            std::thread::sleep(Duration::from_millis(100));
+            send(address, &authority, None).unwrap();
+            holds()
+        });
+    };
+
+    std::fs::remove_file(&key).unwrap();
+    connect_until("a reload has failed", &|| reports.try_recv().is_ok());
+    assert_eq!(store.status().problems, [""; 0]);
+
+    // Even root cannot read a directory as a file.
+    std::fs::create_dir(&key).unwrap();
+    connect_until("the problem", &|| store.status().problems.iter().any(|it| it.contains("cannot read")));
+
+    std::fs::remove_dir(&key).unwrap();
+    authority.files();
+    connect_until("the end of the problem", &|| store.status().problems.is_empty());
 }
 
 #[test]

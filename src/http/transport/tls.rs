@@ -138,8 +138,9 @@ impl Tls {
             versions: versions.to_vec(),
         };
 
-        let certificate = files.certificate.clone();
-        let config = Reloading::new(UsedFor::Clients, Some(certificate), move || files.read())?;
+        let paths =
+            [&files.certificate, &files.key].into_iter().chain(&files.client_ca_file).cloned().collect();
+        let config = Reloading::new(UsedFor::Clients, paths, move || files.read())?;
         Ok(Self(Arc::new(TlsShared {
             config,
             users_by_common_name: AtomicBool::new(false),
