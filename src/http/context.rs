@@ -81,6 +81,8 @@ pub(crate) struct ApiContext {
     pub(super) peers: super::ui::browse::cluster::PeerStatuses,
     #[cfg(feature = "v3")]
     pub(super) shared_events: super::v3::SharedEvents,
+    /// Each open watch of the v3 API holds a clone, so that the reference count tells their number.
+    pub(super) v3_watch_token: Arc<()>,
     event_cache: Arc<EncodedEventCache>,
     watch_permits: Arc<Semaphore>,
     #[cfg(feature = "v3")]
@@ -118,6 +120,7 @@ impl ApiContext {
             peers: Default::default(),
             #[cfg(feature = "v3")]
             shared_events: Default::default(),
+            v3_watch_token: Arc::default(),
             event_cache: Arc::default(),
             watch_permits: Arc::new(Semaphore::new(limits.waits.min(Semaphore::MAX_PERMITS))),
             #[cfg(feature = "v3")]
@@ -161,6 +164,11 @@ impl ApiContext {
     #[cfg(feature = "v3")]
     pub(crate) async fn past_read_permit(&self) -> OwnedSemaphorePermit {
         Arc::clone(&self.past_read_permits).acquire_owned().await.expect("the semaphore is never closed")
+    }
+
+    /// Returns the number of open watches of the v3 API. The store does not count them among its own.
+    pub(crate) fn v3_watches(&self) -> usize {
+        Arc::strong_count(&self.v3_watch_token) - 1
     }
 
     pub(crate) fn memory(&self) -> &MemoryBudget {

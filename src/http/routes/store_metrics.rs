@@ -79,7 +79,7 @@ fn write_store(text: &mut MetricsText, context: &ApiContext, status: &Status) {
     text.gauge("spinney_expired", help, expired);
     text.counter("spinney_expired_keys_total", help, expired);
 
-    text.gauge("spinney_watchers", "Open watches.", watches.watchers);
+    text.gauge("spinney_watchers", "Open watches.", watches.watchers + context.v3_watches());
     text.gauge("spinney_watchers_max", "Maximum number of watches over HTTP.", context.limits().waits);
     text.gauge(
         "spinney_watchers_lagging",
@@ -193,6 +193,7 @@ fn write_etcd_names(text: &mut MetricsText, context: &ApiContext, status: &Statu
     }
 
     text.gauge("etcd_debugging_store_watchers", "Open watches.", status.watches.watchers);
+    text.gauge("etcd_debugging_mvcc_watcher_total", "Open watches of the v3 API.", context.v3_watches());
     text.counter(
         "etcd_debugging_store_expires_total",
         "Keys that have expired since the store was opened.",

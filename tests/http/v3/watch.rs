@@ -355,3 +355,27 @@ fn each_new_watch_needs_the_permission_to_read_its_range() {
     let invalid = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token";
     assert_eq!(reason(&mut guest.with("token", "wrong").stream("watch"), "/app0"), invalid);
 }
+
+#[test]
+fn the_metrics_count_open_watches() {
+    let (_store, _running, address) = serve();
+    let wait_for_count = |count: usize| {
+        crate::support::wait_until(format!("{count} watches are counted"), || {
+            let mut client = crate::support::http_client::Client::new(address).unwrap();
+            let metrics = client.call("GET", "/metrics", None).unwrap().text();
+            let names = ["spinney_watchers", "etcd_debugging_mvcc_watcher_total"];
+            names.iter().all(|name| metrics.contains(&format!("\n{name} {count}\n")))
+        });
+    };
+
+    let client = Client::grpc(address);
+    let mut stream = watch(&client, json!({}));
+    create(&mut stream, json!({}));
+    wait_for_count(2);
+    stream.send(json!({"cancel_request": {"watch_id": 0}}));
+    assert_eq!(next(&mut stream)["canceled"], true);
+    wait_for_count(1);
+    drop(stream);
+    drop(client);
+    wait_for_count(0);
+}

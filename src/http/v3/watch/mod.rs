@@ -103,5 +103,9 @@ fn admit(
 
     let count = usize::from(!is_first) + (range.key.len() + range.end.len()) / KEY_BYTES_PER_PERMIT;
     let permit = call.context.further_watch_permits(count).ok_or(Status::TOO_MANY_REQUESTS)?;
-    Ok(WatchAdmission { compacted: call.store().compacted(), _permit: Some(permit) })
+    Ok(WatchAdmission {
+        compacted: call.store().compacted(),
+        _permit: Some(permit),
+        _token: Arc::clone(&call.context.v3_watch_token),
+    })
 }

@@ -42,6 +42,8 @@ pub(super) struct WatchAdmission {
     /// not affect the watch.
     pub(super) compacted: Revision,
     pub(super) _permit: Option<WatchPermit>,
+    /// Counts the watch in the metrics.
+    pub(super) _token: Arc<()>,
 }
 
 /// A progress report that is held back until the watches have sent all their events up to `revision`.

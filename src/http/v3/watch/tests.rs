@@ -256,7 +256,8 @@ impl Model {
             WatchRequest::Empty => self.session.notify_progress(),
             _ => {}
         }
-        self.session.handle(request, |_| Ok(WatchAdmission { compacted, _permit: None }));
+        self.session
+            .handle(request, |_| Ok(WatchAdmission { compacted, _permit: None, _token: Arc::default() }));
         self.task.0.store(true, Ordering::Relaxed);
     }
 
@@ -448,7 +449,7 @@ fn create(session: &mut WatchSession, key: &[u8]) -> String {
 }
 
 fn round_trip(session: &mut WatchSession, request: WatchRequest) -> WatchResponse {
-    session.handle(request, |_| Ok(WatchAdmission { compacted: -1, _permit: None }));
+    session.handle(request, |_| Ok(WatchAdmission { compacted: -1, _permit: None, _token: Arc::default() }));
     let Poll::Ready(responses) = session.poll_responses(&Context::from_waker(Waker::noop())) else {
         panic!("a request gets its response at once");
     };
