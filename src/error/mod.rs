@@ -231,7 +231,9 @@ pub enum Error {
     /// the store after the fork.
     Forked,
     /// The cluster has no leader, or this member does not know it: too few members can reach each other.
-    /// Nothing was changed.
+    ///
+    /// This can be the [cause](Error::root_cause) of a write whose outcome is unknown. Before you retry, call
+    /// [`Error::may_have_applied`] on the error that the write has returned.
     NoLeader,
     /// The cluster did not respond within `request_timeout`.
     TimedOut,
@@ -293,7 +295,10 @@ pub enum Error {
         known_at: String,
     },
     /// This member has stopped permanently: its disk has failed, its data is lost, or it was removed from the
-    /// cluster. Nothing was changed.
+    /// cluster.
+    ///
+    /// This can be the [cause](Error::root_cause) of a write whose outcome is unknown. Before you retry at
+    /// another member, call [`Error::may_have_applied`] on the error that the write has returned.
     ///
     /// A mirror returns this error while its servers lack data that it has already seen. It resumes if that
     /// data is restored.
@@ -620,7 +625,8 @@ pub enum ErrorKind {
     LeaseLost,
     /// The store cannot serve the call now: it is busy, or has no leader. See [`Error::is_retryable`].
     Unavailable,
-    /// The tree or the disk is full. Delete keys, or add space.
+    /// The tree or the disk is full. For a full tree, delete keys or raise the limit. For a full disk, add
+    /// space: deleted keys free none until a snapshot fits, and the store's problems say how much that needs.
     NoSpace,
     /// This handle cannot write, and never will: the store is closed or read-only, or the member has stopped.
     /// The exception is a mirror whose servers lack its data, which resumes if that data is restored.

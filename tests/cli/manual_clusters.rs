@@ -30,8 +30,10 @@ fn steps((page, title): Section, here: impl Fn(&str) -> String) -> Vec<Step> {
 /// Lines that only some runs print: for entries that are not known to be committed, for members that look for one
 /// that was replaced, for short problems on a busy machine, for members that start late, for the time of a
 /// backup, and for the v3 API, which a new cluster gets with its last member. The manual also omits the version.
-const OCCASIONAL: [&str; 11] = [
+const OCCASIONAL: [&str; 12] = [
     "this is Spinney ",
+    // This depends on the machine.
+    "the volume of the data directory has ",
     "the v3 API is ",
     "at the end of its log that may not have been committed",
     // A member that starts slowly logs what it is waiting for, and the reason depends on the timing.

@@ -4,6 +4,7 @@ use std::process::{Command, Output, Stdio};
 
 use crate::servers::{Server, etcdctl, installed, spinney};
 use crate::skipped;
+use crate::support::launcher::Launch as _;
 use crate::support::run::Run as _;
 
 /// Runs `serve` with `flags`, which must fail at the start, and returns its log.
@@ -50,6 +51,18 @@ fn the_server_continues_if_stderr_is_closed() {
     server.close_stderr();
     server.signal("TERM");
     assert_eq!(server.wait().0.code(), Some(0));
+}
+
+#[test]
+fn the_log_says_once_if_the_volume_is_too_small_for_the_tree() {
+    for (limit, notes) in [("1M", 0), ("1000000G", 1)] {
+        let data = crate::support::directory();
+        let mut command = spinney();
+        command.args(["serve", "--listen-client-urls", "http://127.0.0.1:0", "--tree-bytes", limit]);
+        let said =
+            command.arg("--data-dir").arg(data.path()).launch_with_log().log_until("serves clients on");
+        assert_eq!(said.matches("too little for --tree-bytes").count(), notes, "{said}");
+    }
 }
 
 #[test]

@@ -377,6 +377,7 @@ fn a_failed_snapshot_is_reported_and_retried() {
     );
     let problems = store.status().problems;
     assert!(problems.iter().any(|what| what.contains("the last snapshot failed")), "{problems:?}");
+    assert!(problems.iter().any(|what| what.contains("free about 1 MiB on this disk")), "{problems:?}");
     disk.set_capacity(None);
     wait_until("an automatic snapshot", || {
         until_writable(&store);

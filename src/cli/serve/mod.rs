@@ -209,6 +209,9 @@ fn log_opened(store: &Store, config: &ServeConfig) {
     for warning in warnings {
         log(&format!("warning: {warning}"));
     }
+    if let Some(note) = store_limits::small_volume_note(store) {
+        log(&note);
+    }
     let keys = count(files, "key", "keys");
     log(&format!("{} is open: {keys}, index {}", config.data_dir.display(), index.get()));
 

@@ -7,7 +7,7 @@ use crate::base::options::{
 };
 use crate::cli::args::StoreLimits;
 use crate::http::Limits;
-use crate::store::Builder;
+use crate::store::{Builder, Store};
 
 /// Default maximum size of a value on a standalone server. It matches the 10 MiB that etcd accepts in a
 /// request.
@@ -23,6 +23,26 @@ const WRITE_BYTES_MAX: u64 = 15 << 20;
 
 /// Space for overhead that a log file (segment) needs in addition to the largest write.
 const SEGMENT_OVERHEAD: u64 = 64 << 10;
+
+/// The longest log and three snapshots together take about this many times the size of the tree.
+const DISK_BYTES_PER_TREE_BYTE: u64 = 7;
+
+/// Returns a line for the log if the volume of `store` can fill up before the tree reaches its limit.
+pub(super) fn small_volume_note(store: &Store) -> Option<String> {
+    let (_, volume_bytes) = store.disk_space()?;
+    let fitting_bytes = volume_bytes / DISK_BYTES_PER_TREE_BYTE;
+    // Some file systems report no size.
+    if volume_bytes == 0 || store.tree_bytes_max() as u64 <= fitting_bytes {
+        return None;
+    }
+    Some(format!(
+        "note: the volume of the data directory has {} MiB, too little for {TREE_BYTES} of {} MiB; once it is full, \
+         deleting keys may not bring writes back; enlarge it, or set {TREE_BYTES} {}M",
+        volume_bytes >> 20,
+        store.tree_bytes_max() >> 20,
+        fitting_bytes >> 20
+    ))
+}
 
 impl StoreLimits {
     /// Returns the value of the flag of `option`, or `None` if it is not set and has no fixed default.

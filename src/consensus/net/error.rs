@@ -10,7 +10,7 @@ use crate::base::options::{SECRET_FILE, hint};
 #[non_exhaustive]
 pub enum NetError {
     /// Other machines can reach `address`, but the endpoint cannot authenticate them. Listening there
-    /// requires a secret, certificates for all members, or `allow_insecure`.
+    /// requires a secret, certificates for all members, or `allow_insecure_peers`.
     Insecure {
         /// Address of the listener.
         address: SocketAddr,
