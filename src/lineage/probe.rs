@@ -15,6 +15,8 @@ pub struct Probe {
     pub source: ProbeSource,
     /// The other member's profile, or the reason why none was received.
     pub response: ProbeResponse,
+    /// The connection error, if there was one. It is used only in messages to the operator.
+    pub error: Option<String>,
 }
 
 /// Which side began an exchange of profiles.
@@ -45,7 +47,11 @@ impl Probe {
     /// Wraps a profile that another member has sent unsolicited.
     #[must_use]
     pub fn incoming(profile: Profile) -> Self {
-        Self { source: ProbeSource::Incoming, response: ProbeResponse::Member(Box::new(profile)) }
+        Self {
+            source: ProbeSource::Incoming,
+            response: ProbeResponse::Member(Box::new(profile)),
+            error: None,
+        }
     }
 
     /// The profile of the other member, if it has sent one.

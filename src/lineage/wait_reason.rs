@@ -56,11 +56,11 @@ pub enum WaitReason {
     /// Like `UnresolvedVoters`, but a voter is running, and the connection fails because of a certificate, a
     /// secret or a version.
     IncompatibleVoters(Vec<String>),
-    /// This member waits for another reason, and cannot dial some voters.
+    /// This member waits for another reason, and cannot dial some peers.
     Unreachable {
         /// What the member waits for.
         reason: Box<Self>,
-        /// The names of those voters, each with its error.
+        /// The names or addresses of those peers, each with its error.
         peers: Vec<String>,
     },
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::config::ClusterConfig;
+use crate::base::collections::SmallMap;
 use crate::base::model::ids::{BootId, MemberId};
 use crate::consensus::wal::{Disk, WalError};
 use crate::engine::offline::timeline::restored_index;
@@ -23,6 +24,8 @@ pub(super) struct Lifecycle {
     /// True while this member is rejoining, after the cluster removed it during its absence.
     pub(super) is_rejoining: bool,
     pub(super) waiting: Option<WaitReason>,
+    /// During the bootstrap check, why the last probe of each initial member has failed.
+    pub(super) probe_errors: SmallMap<MemberId, String>,
     /// The members whose committed log entries contradict this member's. They are reported as a problem.
     pub(super) diverged_members: BTreeSet<MemberId>,
     has_stopped: bool,
@@ -49,6 +52,7 @@ impl Lifecycle {
             addresses: Vec::new(),
             is_rejoining: false,
             waiting: None,
+            probe_errors: SmallMap::new(),
             diverged_members: BTreeSet::new(),
             has_stopped: false,
             stored_boot,

@@ -21,6 +21,9 @@ use helpers::{
 use spinney::testing::internals::Syncs;
 use spinney::{Error, Pending, Store};
 
+/// The empty label makes the lookup fail without a query to a name server.
+const UNRESOLVABLE: &str = "n2..invalid:2380";
+
 #[test]
 #[ignore = "long"]
 fn a_slow_or_stalled_disk_is_reported_by_its_member_only() {
@@ -111,8 +114,6 @@ fn problem_with(store: &Store, text: &str) -> String {
 #[test]
 #[ignore = "long"]
 fn a_member_says_why_it_cannot_dial_a_voter_and_advises_no_recovery_without_dns() {
-    // The empty label makes the lookup fail without a query to a name server.
-    const UNRESOLVABLE: &str = "n2..invalid:2380";
     let pair = MemberBuilders::new(2, |builder| builder);
     let mut stores = pair.open_all();
     for store in &stores {
@@ -132,6 +133,16 @@ fn a_member_says_why_it_cannot_dial_a_voter_and_advises_no_recovery_without_dns(
     assert!(unreachable.contains("host name"), "{unreachable}");
     let waiting = problem_with(&stores[0], &format!("cannot connect to n2 ({UNRESOLVABLE}: "));
     assert!(waiting.contains("check DNS") && !waiting.contains("recover"), "{waiting}");
+}
+
+#[test]
+fn a_new_member_says_why_it_cannot_probe_a_peer_that_has_connected() {
+    let mut pair = MemberBuilders::new(2, |builder| builder);
+    pair.peers[1].1 = UNRESOLVABLE.to_owned();
+    let stores = [pair.open(0), pair.open(1)];
+    problem_with(&stores[0], "2 of 2 members are reachable");
+    let waiting = problem_with(&stores[0], &format!("cannot connect to n2 ({UNRESOLVABLE}: "));
+    assert!(waiting.contains("waiting for n2") && waiting.contains("host name"), "{waiting}");
 }
 
 #[test]

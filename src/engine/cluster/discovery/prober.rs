@@ -17,6 +17,7 @@ use crate::consensus::raft::is_initial_member;
 use crate::engine::cluster::join_place::MEMBERS_MAX;
 use crate::engine::cluster::join_protocol::{Addresses, JoinRequestBody, JoinResponse};
 use crate::engine::cluster::rpc::{RpcClient, RpcResponse};
+use crate::error::explain;
 use crate::lineage::{OwnState, Probe, ProbeResponse, ProbeSource, Target};
 use crate::state::tree::VERSION_WITH_LINEAGE;
 
@@ -69,7 +70,7 @@ impl ProbeRound {
     async fn probe_target_blocking(self: Arc<Self>, target: Target) {
         let candidates = match self.rpc.resolve(&target.address) {
             Ok(candidates) => candidates,
-            Err(error) => return self.report(target, response_for(&error)),
+            Err(error) => return self.report_error(target, &error),
         };
         let Some((&first, others)) = candidates.split_first() else {
             return self.report(target, ProbeResponse::Absent);
@@ -100,7 +101,7 @@ impl ProbeRound {
             }
             Ok((remote, Some(response))) => older_versions::interpret(&self.own, &target, remote, response),
             Ok((_, None)) => ProbeResponse::Silent,
-            Err(error) => response_for(&error),
+            Err(error) => return self.report_error(target, &error),
         };
         self.report(target, response);
     }
@@ -115,9 +116,18 @@ impl ProbeRound {
     }
 
     fn report(&self, target: Target, response: ProbeResponse) {
+        self.send(Probe { source: ProbeSource::Outgoing(target), response, error: None });
+    }
+
+    fn report_error(&self, target: Target, error: &NetError) {
+        let response = response_for(error);
+        self.send(Probe { source: ProbeSource::Outgoing(target), response, error: Some(explain(error)) });
+    }
+
+    fn send(&self, probe: Probe) {
         // Sending fails if nobody waits for the round any more, because the member was closed or has already
         // decided.
-        let _ = self.probes.send(Probe { source: ProbeSource::Outgoing(target), response });
+        let _ = self.probes.send(probe);
     }
 }
 
@@ -246,7 +256,7 @@ mod tests {
         let start = Clock::instant();
         let mut observe = |response, seconds| {
             let target = Target { initial_member: Some(MemberId::new(2)), ..Target::default() };
-            let mut probe = Probe { source: ProbeSource::Outgoing(target), response };
+            let mut probe = Probe { source: ProbeSource::Outgoing(target), response, error: None };
             memory.observe(ClusterId::new(1), &mut probe, start + Duration::from_secs(seconds));
             probe.response
         };
