@@ -92,7 +92,8 @@ impl Clock {
     ///
     /// A boot id identifies one run of a member, and is incremented at each start. A start takes longer than
     /// a nanosecond, so a member that has lost its disk still gets a higher id than it ever had, unless the
-    /// wall clock was set back. The value stops growing in the year 2262.
+    /// wall clock was set back. In that case, its peers refuse it until they restart.
+    /// The value stops growing in the year 2262.
     #[cfg(feature = "cluster")]
     pub(crate) fn first_boot_id() -> BootId {
         BootId::new(Self::wall().get().saturating_mul(1_000_000).min(u64::MAX / 2))

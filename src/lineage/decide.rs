@@ -4,6 +4,17 @@
 //! empty directory must find out whether its cluster already exists. [`bootstrap_responses`] translates the
 //! profiles of its peers into the responses that Raft needs for that check, which
 //! `consensus/raft/bootstrap.rs` explains.
+//!
+//! # Which member stops
+//!
+//! Nothing that is done to a minority of the disks, or to a copy, should stop a healthy quorum. A member
+//! cannot know whether a restore was intended, a drill or a mistake, but it can see which cluster has a leader.
+//! So a restored directory does not start while its former cluster has a leader. A cluster without a leader
+//! stops for a later restore, because members that a recovery has abandoned would otherwise serve stale data.
+//!
+//! Two clusters can still form if they cannot reach each other when they start. If both have a leader, they
+//! report a [`SplitBrain`](super::SplitBrain). The option `wait_for_peers` keeps empty members from forming
+//! the second cluster, but cannot hold back two stores that have each run alone.
 
 use super::conflict::{Conflict, is_meant_as_one_cluster};
 use super::phase::{ConflictSighting, Phase};

@@ -13,7 +13,15 @@
 //! ```
 //! The [`Gate`] provides safety, by keeping members whose data conflicts from exchanging entries.
 //! [`decide()`] chooses whether one of them stops, and is the place to start reading. Nothing here uses a
-//! thread, a clock or a socket. `docs/design/lineage.md` gives the reasons for the rules.
+//! thread, a clock or a socket.
+//!
+//! # Old copies
+//!
+//! An old copy of a directory has the right lineage, so it is recognized by other signs:
+//!
+//! - A peer knows of a later start of the member than the directory records. See [`KnownMember::boot`].
+//! - A heartbeat says that the member has acknowledged more entries than its log contains. Raft checks that.
+//! - The copy has already formed a quorum with lagging members, so that the logs have diverged.
 //!
 //! # Vocabulary
 //!

@@ -10,6 +10,9 @@
 //!             └── restored on Tuesday                             A, C
 //!                        C
 //! ```
+//! Of two siblings, such as B and C, the later one counts as the operator's latest decision. This comparison
+//! relies on the clocks of the two machines.
+//!
 //! Most timelines are identified by their cluster id alone, because that id is random. The exception is a
 //! cluster with several initial members. Its id is a hash of their options, so it gets the same id again if
 //! all its disks are wiped. To tell the two incarnations apart, the first leader adds a random number, the
