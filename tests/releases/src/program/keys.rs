@@ -60,6 +60,10 @@ impl Keys {
         self.store.history(DIR).unwrap().last().map(|change| change.index()).unwrap_or_default()
     }
 
+    pub fn lacks_field_record(&self) -> bool {
+        self.store.get(DIR).is_ok() && self.store.get(format!("{DIR}/_first_values")).is_err()
+    }
+
     /// Returns a map from each key to its content.
     pub fn stored(&self) -> Value {
         let Ok(dir) = self.store.get(DIR) else { return json!({}) };

@@ -7,7 +7,7 @@ mod settings;
 mod stores;
 mod types;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io, process, thread};
 
 use serde_json::{Value, json};
@@ -18,8 +18,11 @@ use self::keys::Keys;
 use self::settings::RunningSettings;
 use self::stores::Stores;
 
-/// Ends a run that hangs. No wait in the program needs a limit of its own.
+/// Ends a run that hangs, so that most waits in the program need no limit of their own.
 const RUN_TIME_MAX: Duration = Duration::from_secs(120);
+
+/// No call tells whether settings are about to store their first values, so the wait for that write needs a limit.
+const FIRST_VALUES_WAIT_MAX: Duration = Duration::from_secs(3);
 
 pub fn run() {
     thread::spawn(|| {
@@ -96,6 +99,28 @@ impl Application<'_> {
         }
     }
 
+    fn wait_until_read(&self) {
+        self.stores.catch_up();
+        let index = self.keys.last_change();
+        self.running.iter().for_each(|settings| settings.wait_until_read(index));
+    }
+
+    /// Running settings store their first values in the background if their directory was recreated. That write
+    /// would race with the observation, and with the next step.
+    fn wait_for_first_values(&self) {
+        if self.script.settings.as_ref().is_none_or(|settings| settings.first_values.is_none()) {
+            return;
+        }
+        let deadline = Instant::now() + FIRST_VALUES_WAIT_MAX;
+        while self.keys.lacks_field_record()
+            && self.running.iter().any(|settings| settings.is_current(self.keys.last_change()))
+            && Instant::now() < deadline
+        {
+            thread::sleep(Duration::from_millis(5));
+        }
+        self.wait_until_read();
+    }
+
     fn observe(&self, result: Result<Value, Error>) -> Observation {
         let mut observation = Observation::default();
         let result = result.unwrap_or_else(|error| {
@@ -105,9 +130,8 @@ impl Application<'_> {
         observation.aspects.insert(Aspect::Result, result);
 
         if self.stores.is_online() {
-            self.stores.catch_up();
-            let index = self.keys.last_change();
-            self.running.iter().for_each(|settings| settings.wait_until_read(index));
+            self.wait_until_read();
+            self.wait_for_first_values();
             observation.aspects.insert(Aspect::History, self.keys.history());
         }
         observation.aspects.insert(Aspect::Stored, self.keys.stored());

@@ -15,6 +15,8 @@ use super::types::{self, App};
 pub trait RunningSettings {
     fn value(&self) -> Value;
     fn has_problem(&self) -> bool;
+    /// Whether the edit at `index` is active.
+    fn is_current(&self, index: Index) -> bool;
     fn update(&self, path: String, value: Value) -> Result<Index, Error>;
     /// Waits until the edit at `index` is active or refused.
     fn wait_until_read(&self, index: Index);
@@ -90,6 +92,10 @@ impl<T: Part> RunningSettings for Live<App<T>> {
 
     fn has_problem(&self) -> bool {
         self.problem().is_some()
+    }
+
+    fn is_current(&self, index: Index) -> bool {
+        self.load().index() >= index
     }
 
     fn update(&self, path: String, value: Value) -> Result<Index, Error> {
