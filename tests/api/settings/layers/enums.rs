@@ -282,14 +282,25 @@ fn an_update_switches_a_variant_in_a_list_from_variables() {
     fn check<T: Settings>(list: fn(&mut T) -> &mut Vec<Internal>) {
         let store = any_store();
         let live = store.settings::<T>("/app").environment_defaults("LIST_").start().wait().unwrap();
-        live.update(move |app| list(app)[0] = Internal::remote(None)).wait().unwrap();
-        assert_eq!(*list(&mut T::clone(&live.load())), [Internal::remote(None), Internal::remote(None)]);
+
+        // An item that stays must keep all its variables, even if another variant takes its position.
+        let error = live.update(move |app| list(app).insert(0, Internal::remote(None))).wait().unwrap_err();
+        assert!(
+            matches!(&error, Error::Refused { key, .. } if key.as_str() == "/app/first/1/unknown"),
+            "{error}"
+        );
+
+        live.update(move |app| list(app)[1] = Internal::remote(None)).wait().unwrap();
+        assert_eq!(*list(&mut T::clone(&live.load())), vec![Internal::remote(None); 3]);
     }
     if has_variables(&[
-        ("LIST_FIRST__0__KIND", "Disk"),
-        ("LIST_FIRST__0__SIZE", "1"),
-        ("LIST_FIRST__1__KIND", "Remote"),
-        ("LIST_FIRST__1__URL", "far"),
+        ("LIST_FIRST__0__KIND", "Remote"),
+        ("LIST_FIRST__0__URL", "far"),
+        ("LIST_FIRST__1__KIND", "Disk"),
+        ("LIST_FIRST__1__SIZE", "1"),
+        ("LIST_FIRST__1__UNKNOWN", "1"),
+        ("LIST_FIRST__2__KIND", "Remote"),
+        ("LIST_FIRST__2__URL", "far"),
         ("LIST_SECOND", "[]"),
         ("LIST_LEVEL", "Info"),
         ("LIST_WORKERS", "1"),

@@ -24,6 +24,9 @@ pub fn find(difference: &Difference<'_>) -> Option<&'static Allowed> {
     ALLOWED.iter().find(|allowed| (allowed.applies)(difference, settings))
 }
 
+/// A part of the refusal of an update that would lose a variable.
+const LOST_VARIABLE: &str = "the list would replace the one of the environment";
+
 const ALLOWED: &[Allowed] = &[
     // A set has no order, so an update may store the same items at other positions.
     Allowed {
@@ -36,14 +39,35 @@ const ALLOWED: &[Allowed] = &[
         },
         ends_comparison: true,
     },
-    // 0.7 refused this update by mistake. 0.6 accepted it.
+    // 0.7 compared the variables with the wrong items. 0.6 wanted to keep an unknown variable of the replaced item.
     Allowed {
         name: "a variant in a list from variables can be switched",
         applies: |found, settings| {
+            found.updates_list_from_variables(settings)
+                && (found.release == Release::V0_7 || says(found.old, LOST_VARIABLE))
+                && has_failed(found.old)
+                && (!has_failed(found.new) || found.keeps_refused_item())
+        },
+        ends_comparison: true,
+    },
+    // For the same reason, 0.7 could lose a variable of an item that stays in the list. 0.6 refused such an update.
+    Allowed {
+        name: "an update loses no variable of an item that it keeps",
+        applies: |found, settings| {
             found.release == Release::V0_7
                 && found.updates_list_from_variables(settings)
-                && has_failed(found.old)
-                && !has_failed(found.new)
+                && found.keeps_refused_item()
+        },
+        ends_comparison: true,
+    },
+    // Earlier releases accepted such an edit, and the list then lost the fields of the file.
+    Allowed {
+        name: "the guard refuses partial items that would replace a list",
+        applies: |found, settings| {
+            settings.has_guard
+                && matches!(found.step(), Step::Write(_) | Step::Transaction(..) | Step::Revert(_))
+                && has_failed(found.new)
+                && says(found.new, "the stored items would replace the whole list")
         },
         ends_comparison: true,
     },
@@ -97,9 +121,9 @@ const ALLOWED: &[Allowed] = &[
         },
         ends_comparison: true,
     },
-    // 0.6 stored no first value for a field that a lower layer has for another variant.
+    // 0.6 and 0.7 store different first values if a lower layer has another variant.
     Allowed {
-        name: "a first value is stored, but changes no value",
+        name: "other first values are stored, but change no value",
         applies: |found, settings| {
             found.dates_from_0_7
                 && settings.first_values.is_some()
@@ -124,12 +148,13 @@ const ALLOWED: &[Allowed] = &[
         ends_comparison: true,
     },
     // In 0.6, a token could reach a variant for which it was not meant. This entry covers an upgrade only if
-    // the settings have never run.
+    // the settings have never run, or if 0.6 cannot start with its own data.
     Allowed {
         name: "a new variant inherits no fields",
         applies: |found, settings| {
+            let cannot_restart = *found.step() == Step::Start && has_failed(found.old);
             found.dates_from_0_7
-                && (found.check == Check::SameProgram || found.has_never_started)
+                && (found.check == Check::SameProgram || found.has_never_started || cannot_restart)
                 && found.has_competing_tags(settings)
                 && !found.updates_list_from_variables(settings)
         },
@@ -174,6 +199,20 @@ impl Difference<'_> {
             && self.updates_part()
     }
 
+    /// Whether this version refuses to lose a variable of an item whose variant is still in the updated list.
+    fn keeps_refused_item(&self) -> bool {
+        let Step::Update(path, value) = self.step() else { return false };
+        if !says(self.new, LOST_VARIABLE) {
+            return false;
+        }
+        let key = self.new.get(Aspect::Result)["key"].as_str().unwrap();
+        let position = key.split('/').find_map(|name| name.parse::<usize>().ok()).unwrap();
+        let before = &self.new.get(Aspect::Values)[0];
+        let mut after = before.clone();
+        *after.pointer_mut(path).unwrap() = value.clone();
+        after["part"].as_array().unwrap().iter().any(|item| item["kind"] == before["part"][position]["kind"])
+    }
+
     /// Whether a file or a variable sets a tag to which another layer, or the last step, gives another value.
     fn has_competing_tags(&self, settings: &Settings) -> bool {
         let steps = if self.check == Check::SameProgram { self.steps } else { &self.script.steps };
@@ -190,6 +229,7 @@ impl Difference<'_> {
         let local = Vec::from_iter(layers.flat_map(|part| leaves(&format!("{DIR}/part"), part)));
 
         let mut all = local.clone();
+        all.extend(settings.first_values.iter().flat_map(|part| leaves(&format!("{DIR}/part"), part)));
         for (key, text) in stored(self.old).chain(stored(self.new)) {
             // One key can hold a whole enum, as JSON.
             all.extend(leaves(key, &text.parse().unwrap_or(Value::from(text))));

@@ -30,7 +30,19 @@ const RELEASES: &[Release] =
 const DEFAULT_SEEDS: u64 = 150;
 
 /// Seeds that have found a difference. They run with the scripted cases.
-const RARE_SEEDS: [u64; 6] = [453, 563, 766, 179_885_490_226, 179_885_490_379, 179_885_888_103];
+const RARE_SEEDS: &[u64] = &[
+    453,
+    563,
+    766,
+    179_885_490_226,
+    179_885_490_379,
+    179_885_888_103,
+    179_886_049_705,
+    179_886_049_825,
+    179_886_050_006,
+    179_886_050_014,
+    179_886_050_095,
+];
 
 /// More than one, because clusters and mirrors mostly wait.
 const THREADS_PER_CORE: usize = 3;
@@ -53,7 +65,7 @@ fn main() -> ExitCode {
                 cases.push(Case { release, name, script, selection: "SPINNEY_SEEDS=0".to_owned() });
             }
         }
-        let rare_seeds = if first_seed == 0 { &RARE_SEEDS[..] } else { &[] };
+        let rare_seeds = if first_seed == 0 { RARE_SEEDS } else { &[] };
         for seed in seeds.clone().chain(rare_seeds.iter().copied()) {
             let script = scripts::generate(seed, release);
             let selection = format!("SPINNEY_SEED={seed} SPINNEY_SEEDS=1");
