@@ -343,6 +343,10 @@ pub enum Error {
 }
 
 impl Error {
+    /// The `what` of [`Error::TooLarge`] for a value. It begins the message, by which the CLI recognizes this limit
+    /// in a server's response.
+    pub(crate) const WHAT_VALUE: &str = "value";
+
     /// Creates the error for an invalid `option`. `reason` is worded to follow the option's name.
     pub(crate) fn invalid_option(option: StoreOption, reason: impl Into<String>) -> Self {
         Self::InvalidSetting { setting: option.name_in_errors(), reason: reason.into() }

@@ -39,7 +39,7 @@ impl Limits<'_> {
     pub(super) fn values(self, value: &[u8], condition: Option<&Condition>) -> Result<(), Error> {
         let written = value.len();
         let compared = compared_bytes(condition);
-        check("value", written, self.0.value_bytes, VALUE_BYTES)?;
+        check(Error::WHAT_VALUE, written, self.0.value_bytes, VALUE_BYTES)?;
         check("value to compare with", compared, self.0.value_bytes, VALUE_BYTES)?;
         check("value with one to compare with", written + compared, self.0.values_bytes_max(), SEGMENT_BYTES)
     }

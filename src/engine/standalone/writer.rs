@@ -139,6 +139,21 @@ impl Writer {
     }
 }
 
+/// Why all writes of a batch are refused.
+pub(super) enum CannotWrite {
+    Failed(Arc<Error>),
+    NoSpace(String),
+}
+
+impl CannotWrite {
+    fn to_error(&self) -> Error {
+        match self {
+            Self::Failed(cause) => Error::Unavailable { may_have_applied: false, cause: Arc::clone(cause) },
+            Self::NoSpace(what) => Error::NoSpace { what: what.clone() },
+        }
+    }
+}
+
 impl StandaloneEngine {
     /// Performs a write on the calling thread, which holds the writer lock.
     pub(super) fn write_inline(
@@ -168,7 +183,7 @@ impl StandaloneEngine {
         if let Err(refusal) = begun {
             let refused: Vec<_> = proposals.map(|proposal| proposal.token).collect();
             for token in refused {
-                callers.respond(token, Err(refusal()));
+                callers.respond(token, Err(refusal.to_error()));
             }
             self.drain_outputs(writer);
         } else if proposals.len() == 1
@@ -239,25 +254,16 @@ impl StandaloneEngine {
     /// once.
     ///
     /// The new term needs space in the log. If the disk is full, the store stays readable, and the next batch
-    /// retries. If nothing can be written, the `Err` contains a function that creates the error for each
-    /// refused write.
-    pub(super) fn begin_term(&self, writer: &mut Writer) -> Result<(), impl Fn() -> Error + use<>> {
-        let mut full = None;
+    /// retries.
+    pub(super) fn begin_term(&self, writer: &mut Writer) -> Result<(), CannotWrite> {
         if writer.failure.is_none() && writer.replica.raft().role() != Role::Leader {
-            match writer.replica.check_space_for_term() {
-                Ok(()) => self.step(writer, ReplicaInput::Campaign),
-                Err(why) => full = Some(why),
-            }
+            writer.replica.check_space_for_term().map_err(CannotWrite::NoSpace)?;
+            self.step(writer, ReplicaInput::Campaign);
         }
-
-        let failure = writer.failure.clone();
-        if failure.is_none() && full.is_none() {
-            return Ok(());
+        match &writer.failure {
+            Some(cause) => Err(CannotWrite::Failed(Arc::clone(cause))),
+            None => Ok(()),
         }
-        Err(move || match (&failure, &full) {
-            (Some(cause), _) => Error::Unavailable { may_have_applied: false, cause: Arc::clone(cause) },
-            (None, full) => Error::NoSpace { what: full.clone().unwrap_or_default() },
-        })
     }
 
     /// Passes `input` to the replica, and executes all resulting outputs, such as fsyncing the log.

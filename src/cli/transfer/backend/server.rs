@@ -9,6 +9,7 @@ use crate::cli::client::{
 };
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit};
+use crate::error::Error;
 
 /// A connection to the servers given on the command line.
 pub(crate) struct Server<'a> {
@@ -303,7 +304,7 @@ fn classify_error(error: &ClientError, steps: &[ImportStep]) -> ApplyError {
 /// Returns whether the server rejected a value as too large. Other size limits use the same error code, so
 /// this also inspects the message.
 fn is_about_value(refusal: &ErrorBody) -> bool {
-    refusal.code == 210 && refusal.cause.starts_with("value ")
+    refusal.code == 210 && refusal.cause.split(' ').next() == Some(Error::WHAT_VALUE)
 }
 
 /// Returns whether a server or proxy rejected the request body as too large. etcd has no error code for this,

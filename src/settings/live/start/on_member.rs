@@ -13,10 +13,6 @@ use crate::settings::reports::record::{self, StoredRecord};
 use crate::settings::reports::summary::MirrorSummary;
 use crate::store::Store;
 
-/// The reason that marks a request as a query for whether a directory was used without first values. The
-/// floor of any plan shows such use, so members of earlier versions need not recognize this reason.
-pub(super) const USAGE_QUERY_REASON: &str = "was this directory used?";
-
 /// Handles a mirror's request for a fallback plan.
 #[cfg(feature = "http")]
 pub(crate) fn plan_for_mirror(store: &Store, request: &FallbackRequest) -> FallbackPlan {
@@ -31,7 +27,7 @@ pub(super) fn read_plan(
     kind: ReplicaKind,
     own_record: Option<&str>,
 ) -> FallbackPlan {
-    if request.problem.reason == USAGE_QUERY_REASON && uses_first_values(store, &request.directory) {
+    if request.is_usage_query() && uses_first_values(store, &request.directory) {
         return FallbackPlan { floor: Some(Index::default()), awaits_reports: false, candidates: Vec::new() };
     }
 

@@ -143,9 +143,7 @@ impl StartSearch<'_> {
     /// Whether any replica, running or stopped, has used this directory without first values since it was
     /// `created`. `index` is the store's index.
     async fn was_used(&self, index: Index, created: Index) -> Result<bool, Error> {
-        let problem =
-            Problem { key: self.dir.clone(), index, reason: on_member::USAGE_QUERY_REASON.to_owned() };
-        let request = FallbackRequest { directory: self.dir.clone(), problem, cached: Vec::new() };
+        let request = FallbackRequest::usage_query(self.dir, index);
         let shows_use = |plan: FallbackPlan| plan.floor >= Some(created) || plan.awaits_reports;
 
         #[cfg(feature = "connect")]
