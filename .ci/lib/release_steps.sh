@@ -1,0 +1,140 @@
+# shellcheck shell=bash
+# The steps that are too slow for each change. `before_release` in .ci/run has their order.
+
+# The largest tests of `tests/raft`. They visit the same states in each run, so only a change of Raft can break them.
+raft_searches=(
+    exhaustive::a_crash_and_a_duplicated_message_during_a_write
+    exhaustive::a_member_is_removed_and_one_loses_unsynced_appends
+    exhaustive::a_disk_is_lost_with_a_vote
+    exhaustive::a_disk_is_lost_with_what_was_written
+)
+
+# Clippy passes on all targets without features, and on the library with each feature alone.
+step_features() {
+    cargo clippy --locked --all-targets --no-default-features -- -D warnings
+    local features feature
+    features=$(sed -n '/^\[features\]/,/^\[dependencies\]/s/^\([a-z0-9-]*\) = .*/\1/p' Cargo.toml | grep -vx default)
+    for feature in $features; do
+        echo "-- $feature"
+        cargo clippy --locked --no-default-features --features "$feature" -- -D warnings
+    done
+}
+
+# The crate compiles with the oldest Rust and dependencies that Cargo.toml allows.
+step_oldest() {
+    collect_skips .ci/oldest
+}
+
+# All features compile for macOS, the library for Windows and for 32 bits, and the default tests for Windows and ARM.
+step_systems() {
+    collect_skips .ci/systems mac windows linux_32 windows_tests linux_arm_tests
+}
+
+# Every seeded test passes with seeds that no earlier run has used, and the models with many more than in CI.
+step_fresh_seeds() {
+    export SPINNEY_SEED=${SPINNEY_SEED:-$(date +%s)00000}
+    echo "to repeat this step, set SPINNEY_SEED=$SPINNEY_SEED"
+    # The simulator comes first, because it finds the most. More optimisation halves the time of a seed, which pays
+    # for a build of its own.
+    cargo run --locked --quiet --profile sweep --config profile.sweep.opt-level=2 --features testing --example simulate -- \
+        --seed "$SPINNEY_SEED" --seeds 10000 --keep-going
+    # The largest model leaves a core to the steps in the background.
+    SPINNEY_SEEDS=3000 cargo test "${sweep[@]}" --lib --test api --no-fail-fast -- --ignored model::
+    step_long_unit_tests
+    step_long_tests
+}
+
+# The simulator finds each of the known bugs when it is put back.
+step_known_bugs() {
+    tests/known_bugs/run --check
+    KNOWN_BUGS_DIR=$CARGO_TARGET_DIR/known_bugs timeout 90m tests/known_bugs/run
+}
+
+# The quick tests pass under the limits of a Mac: not as root, with 256 open files and one loopback address.
+step_laptop() {
+    command -v ip >/dev/null || apt_install iproute2
+    step_build_tests
+    # The tests may run as another user.
+    chmod 1777 "$TMPDIR" "$CARGO_TARGET_DIR/tmp"
+    timeout 20m cargo test --locked --all-features --tests ${keep_going:+--no-fail-fast} \
+        --config "target.'cfg(unix)'.runner='$PWD/.ci/laptop'"
+}
+
+# The tests of the default features pass for Linux on ARM, under qemu.
+step_qemu() {
+    timeout 60m .ci/emulate linux_arm ${keep_going:+--no-fail-fast} </dev/null
+}
+
+# The tests of the default features pass for Windows, under Wine.
+step_wine() {
+    timeout 60m .ci/emulate windows ${keep_going:+--no-fail-fast} </dev/null
+}
+
+# The tests of HTTP and of settings pass with the newest dependencies, which users get without `--locked`.
+step_newest() {
+    # A package of links, so that the repository keeps its Cargo.lock.
+    local package=$CARGO_TARGET_DIR/newest entry
+    rm -rf "$package"
+    mkdir -p "$package"
+    for entry in .cargo Cargo.toml README.md benches docs examples src tests; do
+        ln -s "$PWD/$entry" "$package"
+    done
+    cp Cargo.lock "$package"
+    (cd "$package" && cargo update)
+    if cmp -s Cargo.lock "$package/Cargo.lock"; then
+        echo "Cargo.lock has the newest versions, which the other steps test"
+        return
+    fi
+    cd "$package"
+    cargo test --locked --quiet --all-features --lib --test api --test http --no-run
+    # These tests reach most dependencies. Cargo builds the CLI with them.
+    timeout 20m cargo test --locked --quiet --all-features --test http
+    # Settings recognise some of serde's errors by their wording.
+    timeout 20m cargo test --locked --quiet --all-features --lib --test api settings::
+    try_program "$CARGO_TARGET_DIR/debug/spinney"
+}
+
+# Client libraries of etcd's v2 API work with the server.
+step_clients() {
+    share_versions tests/clients
+    cargo test --quiet --manifest-path tests/clients/Cargo.toml --no-run
+    timeout 20m cargo test --manifest-path tests/clients/Cargo.toml ${keep_going:+--no-fail-fast}
+}
+
+# The same from all versions before the previous one.
+step_older_upgrades() {
+    local version
+    for version in "${earlier_versions[@]:0:${#earlier_versions[@]}-1}"; do
+        test_upgrade_from "$version"
+    done
+}
+
+# The same with all versions from 0.6 on, for the seeds of CI and for fresh ones.
+step_older_comparison() {
+    has_history || return 0
+    SPINNEY_SEED=0 timeout 20m tests/releases/run --older
+    SPINNEY_SEED=${SPINNEY_SEED:-$(date +%s)00000} SPINNEY_SEEDS=500 timeout 20m tests/releases/run --older
+}
+
+# The largest exhaustive searches of Raft find no fault.
+step_raft_searches() {
+    timeout 20m cargo test "${sweep[@]}" --test raft -- --ignored "${raft_searches[@]}" | tee "$TMPDIR/searches.log"
+    grep -q "ok\. ${#raft_searches[@]} passed" "$TMPDIR/searches.log" ||
+        fail "raft_searches in .ci/lib/release_steps.sh names other tests than tests/raft has"
+}
+
+# The CLI installs from the package and from a git URL, outside the checkout, and works.
+step_install() {
+    local repository=$PWD outside
+    outside=$(mktemp -d)
+    rm -rf "$CARGO_TARGET_DIR/package"
+    cargo package --quiet --locked --no-verify
+    cd "$outside"
+    tar -xzf "$CARGO_TARGET_DIR"/package/spinney-*.crate
+    # The profile of the tests reuses their dependencies.
+    local install=(cargo install --quiet --locked --profile test --features cli)
+    "${install[@]}" --root from_package --path spinney-*
+    try_program from_package/bin/spinney
+    "${install[@]}" --root from_git --git "file://$repository" spinney
+    try_program from_git/bin/spinney
+}
