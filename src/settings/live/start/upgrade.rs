@@ -70,6 +70,11 @@ pub(crate) fn record_entries(merged: &MergedLayers) -> Vec<Key> {
     entries
 }
 
+/// Whether a start would read other values without `record`.
+pub(crate) fn keeps_inherited_fields(record: &SettingsRecord) -> bool {
+    listed_in(record).into_iter().flatten().any(|(_, verdict)| verdict == Some(Inheritance::Kept))
+}
+
 /// The inverse of [`record_entries`]. Returns `None` for a record of version 0.7 or earlier.
 fn listed_in(record: &SettingsRecord) -> Option<Verdicts> {
     record.entries().find(|entry| **entry == LIST_NAME)?;

@@ -17,7 +17,8 @@ use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::engine::Pending;
 use crate::settings::convert::names;
-use crate::settings::reports::record::RECORDS_DIR;
+use crate::settings::live::start::upgrade::keeps_inherited_fields;
+use crate::settings::reports::record::{RECORDS_DIR, StoredRecord};
 use crate::store::{Store, WeakStore};
 
 /// How long the last good values of a deleted directory are kept after its last replica has stopped. If the
@@ -107,6 +108,10 @@ fn let_expire(store: &Store, reports: &Node) {
         drop(store.remove(reports.key()).dir().submit());
     }
     for report in reports.children().filter(|report| report.deadline().is_none()) {
+        // A variable can switch the variant of a file, so even settings without a directory may need their record.
+        if StoredRecord::decode(report).is_some_and(|stored| keeps_inherited_fields(&stored.record)) {
+            continue;
+        }
         drop(store.put(report.key()).refresh().ttl(RETIRED_REPORT_TTL).if_index(report.modified()).submit());
     }
 }

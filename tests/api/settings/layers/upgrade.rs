@@ -119,6 +119,22 @@ fn the_encoding_of_an_inheritance_is_stable() {
 }
 
 #[test]
+fn a_record_with_inherited_fields_does_not_expire() {
+    let program = Program::after_run_as::<AsIn06>(staff(), json!({"kind": "Grpc"}));
+    let without_inheritance = program.store.get(RECORD).unwrap();
+    program.stop(program.start::<Listen>().unwrap());
+
+    // This store has never had the directories, as if a variable had switched the variant.
+    let store = Store::in_memory();
+    let other = "/_spinney/settings/%2Fother/1";
+    store.put(RECORD).value(program.store.get(RECORD).unwrap().value().to_vec()).send().unwrap();
+    store.put(other).value(without_inheritance.value().to_vec()).send().unwrap();
+    let _sweeps = store.settings::<u32>("/unrelated").defaults(0).start().wait().unwrap();
+    wait_until("the sweep has run", || store.get(other).unwrap().deadline().is_some());
+    assert_eq!(store.get(RECORD).unwrap().deadline(), None);
+}
+
+#[test]
 fn the_warning_ends_once_the_inherited_fields_are_stored() {
     let program = Program::after_run_as::<AsIn06>(staff(), json!({"kind": "Grpc"}));
     let live = program.start::<Listen>().unwrap();
