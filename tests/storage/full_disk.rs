@@ -396,13 +396,17 @@ fn a_store_warns_while_its_snapshot_lacks_the_edit_history() {
     // There is space for spare segments and the key, but not for its history.
     disk.set_capacity(Some(bytes_on(&disk) + 4 * SEGMENT_BYTES));
     store.snapshot().unwrap();
-    let warnings = store.status().warnings;
-    assert!(warnings.len() == 1 && warnings[0].starts_with("the edit history was dropped"), "{warnings:?}");
+    wait_until(
+        "the status has the warning",
+        || matches!(&store.status().warnings[..], [warning] if warning.starts_with("the edit history was dropped")),
+    );
+    #[cfg(feature = "testing")]
+    wait_until("the health check passes", || spinney::internals::member::why_writes_fail(&store).is_none());
 
     // Do what the warning advises.
     disk.set_capacity(None);
     store.snapshot().unwrap();
-    assert!(store.status().warnings.is_empty());
+    wait_until("the warning has ended", || store.status().warnings.is_empty());
     drop(store);
     assert_eq!(open(&disk).edits("/page").wait().unwrap().len(), 500);
 }
