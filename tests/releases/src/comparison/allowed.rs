@@ -121,9 +121,23 @@ const ALLOWED: &[Allowed] = &[
         },
         ends_comparison: true,
     },
-    // 0.6 and 0.7 store different first values if a lower layer has another variant.
+    // In 0.6, the stored key hid the values that other replicas had in their files or variables.
     Allowed {
-        name: "other first values are stored, but change no value",
+        name: "a required first value stays in memory",
+        applies: |found, settings| {
+            let old_keys = BTreeSet::from_iter(stored(found.old));
+            found.dates_from_0_7
+                && settings.first_values.is_some()
+                && (!settings.files.is_empty() || settings.environment_defaults.is_some())
+                && found.aspect == Aspect::Stored
+                && found.has_same_values()
+                && stored(found.new).all(|entry| old_keys.contains(&entry))
+        },
+        ends_comparison: true,
+    },
+    // 0.6 stored no first value for a field that a lower layer has for another variant.
+    Allowed {
+        name: "a first value is stored, but changes no value",
         applies: |found, settings| {
             found.dates_from_0_7
                 && settings.first_values.is_some()
@@ -229,7 +243,6 @@ impl Difference<'_> {
         let local = Vec::from_iter(layers.flat_map(|part| leaves(&format!("{DIR}/part"), part)));
 
         let mut all = local.clone();
-        all.extend(settings.first_values.iter().flat_map(|part| leaves(&format!("{DIR}/part"), part)));
         for (key, text) in stored(self.old).chain(stored(self.new)) {
             // One key can hold a whole enum, as JSON.
             all.extend(leaves(key, &text.parse().unwrap_or(Value::from(text))));

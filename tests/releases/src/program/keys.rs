@@ -57,6 +57,8 @@ impl Keys {
 
     /// Returns the index of the last change in the directory. `Store::edits` would omit keys with a TTL.
     pub fn last_change(&self) -> Index {
+        // This call waits until the history has caught up with the tree.
+        self.store.edits(DIR).wait().unwrap();
         self.store.history(DIR).unwrap().last().map(|change| change.index()).unwrap_or_default()
     }
 

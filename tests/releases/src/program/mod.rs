@@ -41,10 +41,10 @@ pub fn run() {
             let result = application.perform(step);
             println!("{}", json!(application.observe(result)));
         }
+        application.stop(|_| true);
     }
 }
 
-/// The settings come before the stores, so that they are dropped first.
 struct Application<'a> {
     script: &'a Script,
     running: Vec<Box<dyn RunningSettings>>,
@@ -72,7 +72,7 @@ impl Application<'_> {
     }
 
     fn start(&mut self) -> Result<(), Error> {
-        self.running.clear();
+        self.stop(|_| true);
         if let Some(options) = &self.script.settings {
             for store in self.stores.all() {
                 self.running.push(settings::start(store, options)?);
@@ -81,9 +81,21 @@ impl Application<'_> {
         Ok(())
     }
 
+    /// Stops the settings that `is_chosen` selects, and waits until their guards are gone and their records stored.
+    fn stop(&mut self, is_chosen: fn(&dyn RunningSettings) -> bool) {
+        let count = self.running.len();
+        self.running.retain(|settings| !is_chosen(&**settings));
+        while settings::alive_count() > self.running.len() {
+            thread::sleep(Duration::from_millis(1));
+        }
+        if self.running.len() < count && self.stores.is_online() {
+            self.stores.finish_queued_writes();
+        }
+    }
+
     fn replace_file(&mut self, part: &Value) {
         // An earlier problem would hide the moment at which the file is read, so such settings stop first.
-        self.running.retain(|settings| !settings.has_problem());
+        self.stop(|settings| settings.has_problem());
         if self.script.settings.as_ref().is_none_or(|settings| settings.files.is_empty()) {
             return;
         }
@@ -105,7 +117,7 @@ impl Application<'_> {
         self.running.iter().for_each(|settings| settings.wait_until_read(index));
     }
 
-    /// Running settings store their first values in the background if their directory was recreated. That write
+    /// Running settings may store their first values in the background if the field record is missing. That write
     /// would race with the observation, and with the next step.
     fn wait_for_first_values(&self) {
         if self.script.settings.as_ref().is_none_or(|settings| settings.first_values.is_none()) {

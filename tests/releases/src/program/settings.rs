@@ -1,6 +1,7 @@
 //! Starts settings of any [`PartType`], and hides their type from the rest of the program.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
 use std::thread;
 use std::time::Duration;
 
@@ -11,6 +12,13 @@ use spinney::{Error, Index, Live, Origin, SettingsBuilder, Store};
 use spinney_releases::{Aspect, DIR, Observation, PartType, Settings, leaves};
 
 use super::types::{self, App};
+
+/// All settings hold a clone until the library has dropped them, which a background thread can delay.
+static ALIVE: LazyLock<Arc<()>> = LazyLock::new(Arc::default);
+
+pub fn alive_count() -> usize {
+    Arc::strong_count(&ALIVE) - 1
+}
 
 pub trait RunningSettings {
     fn value(&self) -> Value;
@@ -60,7 +68,11 @@ pub fn start(store: &Store, settings: &Settings) -> Result<Box<dyn RunningSettin
 }
 
 fn start_as<T: Part>(store: &Store, settings: &Settings) -> Result<Box<dyn RunningSettings>, Error> {
-    let mut builder = store.settings::<App<T>>(DIR);
+    let token = Arc::clone(&ALIVE);
+    let mut builder = store.settings::<App<T>>(DIR).check(move |_| {
+        let _ = &token;
+        Ok::<_, String>(())
+    });
     if settings.has_guard {
         builder = builder.guard();
     }

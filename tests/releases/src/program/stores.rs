@@ -60,6 +60,14 @@ impl Stores {
         }
     }
 
+    /// Waits until each store has the writes that any store has submitted.
+    pub fn finish_queued_writes(&self) {
+        for store in &self.stores {
+            store.put("/barrier").submit().wait().unwrap();
+        }
+        self.catch_up();
+    }
+
     pub fn snapshot(&self) -> Result<(), Error> {
         match &self.server {
             Some((_, store)) => store.snapshot(),
@@ -70,10 +78,6 @@ impl Stores {
 
 impl Drop for Stores {
     fn drop(&mut self) {
-        if self.is_online {
-            // Without this, a member could lose its quorum with a settings record still to be written.
-            self.catch_up();
-        }
         self.stores.iter().for_each(Store::close);
         if let Some((server, store)) = self.server.take() {
             server.stop();
