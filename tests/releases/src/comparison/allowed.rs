@@ -114,10 +114,12 @@ const ALLOWED: &[Allowed] = &[
         name: "a first value hides an alias",
         applies: |found, settings| {
             let is_named = says(found.new, "stored first values hide");
+            // A first value can also fill a field that the aliased struct leaves out. That is no upgrade.
+            let is_new_store = found.check == Check::SameProgram && found.steps == [Step::Open, Step::Start];
             found.dates_from_0_7
                 && settings.part == PartType::FieldAliases
                 && settings.first_values.is_some()
-                && (is_named || found.has_same_values())
+                && (is_named || is_new_store || found.has_same_values())
         },
         ends_comparison: true,
     },

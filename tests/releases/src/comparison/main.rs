@@ -42,6 +42,7 @@ const RARE_SEEDS: &[u64] = &[
     179_886_050_006,
     179_886_050_014,
     179_886_050_095,
+    179_886_498_031,
 ];
 
 /// More than one, because clusters and mirrors mostly wait.
