@@ -176,6 +176,20 @@ const ALLOWED: &[Allowed] = &[
         },
         ends_comparison: true,
     },
+    // A record names the keys of a file, but not its variant. So after 0.7 has refused another variant with the
+    // same keys, its record equals that of a 0.6 run which has inherited those keys.
+    Allowed {
+        name: "a file that 0.7 has refused starts as in 0.6, with a warning",
+        applies: |found, _| {
+            found.release == Release::V0_7
+                && found.check == Check::Upgrade
+                && found.script.steps.iter().any(|step| matches!(step, Step::ReplaceFile(_)))
+                && *found.step() == Step::Start
+                && has_failed(found.old)
+                && says(found.new, "but the variant still takes")
+        },
+        ends_comparison: true,
+    },
     // Only the settings record tells whether 0.6 or 0.7 has stored a variant. A mirror has no record, and a
     // record does not list the keys beside a secret. The value of 0.7 stays, but never silently.
     Allowed {
