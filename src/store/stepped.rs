@@ -2,6 +2,7 @@
 //! calls block. Under a simulated clock they yield instead: see `engine/cluster/blocking.rs`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::builder::start_member_blocking;
 use super::{Builder, Cluster, ClusterRecovery, Store};
@@ -10,7 +11,7 @@ use crate::base::problem::ProblemKind;
 use crate::consensus::raft::Change;
 use crate::consensus::wal::Disk;
 use crate::engine::host::Host;
-use crate::engine::{Outcome, Pending, RecoverableDirectory, SteppedMember};
+use crate::engine::{Clock, Outcome, Pending, RecoverableDirectory, SteppedMember, SubmitMode};
 use crate::error::Error;
 use crate::lineage::WaitReason;
 use crate::state::replica::ReplicaConfig;
@@ -56,6 +57,12 @@ pub async fn transfer(cluster: &Cluster, to: Option<MemberId>) -> Result<(), Err
 /// Submits any command of the tree, as all writes do once they have checked their sizes.
 pub fn submit<T: Outcome>(store: &Store, command: Command) -> Pending<T> {
     store.engine().submit(command)
+}
+
+/// Like [`submit`], for a caller that has a shorter timeout than the store, as a mirror can.
+pub fn submit_within(store: &Store, command: Command, timeout: Duration) -> Pending<()> {
+    let deadline = Some(Clock::deadline(timeout));
+    store.engine().submit_with(command, deadline, SubmitMode::Background)
 }
 
 /// Advertises client URLs, as an HTTP server does when it starts.

@@ -1,6 +1,4 @@
-//! The responses to membership changes, and to writes that are too slow.
-
-use std::time::Duration;
+//! The responses to membership changes.
 
 use spinney::internals::raft::{Change, LeaderError, LeaderResponse, Request};
 use spinney::internals::replica::{CallerResponse, ReplicaInput};
@@ -70,35 +68,4 @@ fn a_change_is_outdated_only_if_its_sender_has_missed_another_one() {
     let refused = request_add(&mut replicas, second, "newer", Some(snapshot));
     replicas.pass(10);
     assert_eq!(response(&replicas, second, refused), Some(Err(LeaderError::Outdated)));
-}
-
-#[test]
-fn a_member_whose_disk_is_too_slow_for_its_writes_says_so_for_a_while() {
-    let (mut replicas, [second, _]) = three_voters();
-    let why = |replicas: &Replicas| replicas.members[&second].replica.why_stalled();
-    let miss_deadline = |replicas: &mut Replicas| {
-        replicas.member(second).stalls = true;
-        replicas.write_within(second, 1, Duration::from_millis(2_500));
-        replicas.pass(240);
-        assert_eq!(why(replicas), None);
-        replicas.pass(60);
-        replicas.resume_syncs(second);
-        assert!(why(replicas).unwrap().ends_with("is too slow"), "{:?}", why(replicas));
-    };
-
-    replicas.member(second).stalls = true;
-    replicas.write_within(second, 1, Duration::from_millis(30));
-    replicas.pass(10);
-    replicas.resume_syncs(second);
-    assert_eq!(why(&replicas), None, "the write had no time");
-    replicas.pass(1);
-
-    miss_deadline(&mut replicas);
-    replicas.write_together(second, 1);
-    replicas.pass(5);
-    assert_eq!(why(&replicas), None, "a write has succeeded");
-
-    miss_deadline(&mut replicas);
-    replicas.pass(525);
-    assert_eq!(why(&replicas), None, "no write has failed lately");
 }

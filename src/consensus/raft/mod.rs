@@ -338,7 +338,6 @@ impl Raft {
         if term > self.hard_state.term {
             self.hard_state = HardState { term, vote: None, ..self.hard_state };
             self.is_hard_state_dirty = true;
-            self.proposals.reset_lateness();
         }
 
         if !matches!(self.state, RoleState::Follower) {
@@ -603,7 +602,6 @@ impl Raft {
         timeless.election = ElectionTimer::new(&self.config, &mut timeless.random, Term::default());
         timeless.election.pre_votes.clone_from(&self.election.pre_votes);
         timeless.proposals.reset_sent();
-        timeless.proposals.reset_lateness();
         timeless.writes.reset_times();
         timeless
     }
