@@ -204,7 +204,7 @@ fn messages() {
     let envelope = Envelope { from: MemberId::new(1), to: MemberId::new(2), term: Term::new(5), message };
     let reading = ClockReading { wall: Timestamp::new(6), running: Duration::ZERO };
     let space = SpaceReport { full: Some("disk".to_owned()), is_waiting: true, ..SpaceReport::default() };
-    let stall = wire::StallReport { is_disk_stalled: true, why_no_commit: Some("n2".to_owned()) };
+    let stall = wire::StallReport { is_disk_unhealthy: true, why_no_commit: Some("n2".to_owned()) };
     let stalled = SpaceReport { stall, ..space.clone() };
     for (space, expected) in [
         (None, "06010700"),

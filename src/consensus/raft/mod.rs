@@ -53,7 +53,7 @@
 //! | How does a proposal reach the leader, and why is it applied only once? | `proposals`, and `crate::base::model::dedup` |
 //! | How does the membership change (joint consensus, learners)? | `membership`, `membership_history`, `voter_check` |
 //! | How is leadership transferred? | `transfer` |
-//! | When is a leader with a full or stalled disk replaced? | `health` |
+//! | When is a leader with a full or stalled disk replaced? | `health`, `disk_limits` |
 //! | When is a snapshot sent? | `snapshots` |
 //! | What reaches the diagnostic log? | `events` |
 //! | Which messages are accepted, and which function handles each? | `receive` |
@@ -82,6 +82,7 @@
 mod bootstrap;
 mod commit;
 mod config;
+mod disk_limits;
 mod election;
 pub(crate) mod events;
 mod follower;
@@ -115,6 +116,7 @@ use bootstrap::BootstrapCheck;
 pub use bootstrap::BootstrapResponse;
 pub use commit::is_initial_member;
 pub use config::{BadOption, Lease, RaftConfig};
+pub(crate) use disk_limits::DiskLimits;
 use election::ElectionTimer;
 use events::{RaftEvent, StepDownReason};
 pub use interface::{

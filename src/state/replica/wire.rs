@@ -48,7 +48,7 @@ pub struct SpaceReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StallReport {
     /// Whether the sender's fsyncs take too long.
-    pub is_disk_stalled: bool,
+    pub is_disk_unhealthy: bool,
     /// If the sender is the leader and cannot commit, the reason that it gives.
     pub why_no_commit: Option<String>,
 }

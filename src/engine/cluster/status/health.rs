@@ -4,16 +4,10 @@ use std::time::Duration;
 
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::{HealthProblem, ProblemKind};
+use crate::consensus::raft::DiskLimits;
 use crate::engine::LatencyHistogram;
+use crate::engine::cluster::config::TICK;
 use crate::state::replica::ClockReading;
-
-/// An fsync that has been running for this long is reported as a stalled disk. This is longer than an
-/// election takes.
-const STALL_MIN: Duration = Duration::from_secs(1);
-
-/// The disk is reported as slow if fsyncs take at least this long on average. A write needs at least two
-/// fsyncs.
-const SLOW_SYNC_MIN: Duration = Duration::from_millis(100);
 
 /// A slow disk is reported for only this long after the last fsync, because it may have recovered since.
 const SLOW_SYNC_REPORT_TIME: Duration = Duration::from_secs(60);
@@ -71,8 +65,8 @@ impl Health {
         self.sync_start.map_or(Duration::ZERO, |began| now.saturating_sub(began)).max(self.last_sync_time)
     }
 
-    pub(crate) fn was_last_sync_slow(&self) -> bool {
-        self.last_sync_time >= SLOW_SYNC_MIN
+    pub(crate) fn last_sync_time(&self) -> Duration {
+        self.last_sync_time
     }
 
     /// Compares the time in a message from the leader with this member's clock when the message arrived.
@@ -93,13 +87,13 @@ impl Health {
     }
 
     /// Reports slow fsyncs and clock differences.
-    pub(crate) fn problems(&self, now: Duration) -> Vec<HealthProblem> {
+    pub(crate) fn problems(&self, now: Duration, limits: &DiskLimits) -> Vec<HealthProblem> {
         let mut problems = Vec::new();
         let running = self.sync_start.map(|began| now.saturating_sub(began));
-        if let Some(long) = running.filter(|long| *long >= STALL_MIN) {
+        if let Some(long) = running.filter(|long| *long >= TICK * limits.report_stall) {
             let text = format!("the disk stalls: a sync has not finished for {}", seconds(long));
             problems.push(HealthProblem::new(ProblemKind::StalledSync, text));
-        } else if self.mean_sync >= SLOW_SYNC_MIN
+        } else if self.mean_sync >= TICK * limits.report_slow
             && now.saturating_sub(self.last_sync) < SLOW_SYNC_REPORT_TIME
         {
             let text = format!("the disk is slow: a sync takes {} ms", self.mean_sync.as_millis());
@@ -131,6 +125,8 @@ fn seconds(duration: Duration) -> String {
 mod tests {
     use super::*;
 
+    const LIMITS: &DiskLimits = &DiskLimits::new(350);
+
     fn texts(problems: Vec<HealthProblem>) -> Vec<String> {
         problems.into_iter().map(|problem| problem.text).collect()
     }
@@ -143,17 +139,20 @@ mod tests {
     fn a_slow_or_stalled_disk_is_reported_until_it_is_quick_again() {
         let mut health = Health::default();
         health.sync_started(ms(10));
-        assert!(health.problems(ms(900)).is_empty());
-        assert_eq!(texts(health.problems(ms(3_510))), ["the disk stalls: a sync has not finished for 3.5 s"]);
+        assert!(health.problems(ms(900), LIMITS).is_empty());
+        assert_eq!(
+            texts(health.problems(ms(3_510), LIMITS)),
+            ["the disk stalls: a sync has not finished for 3.5 s"]
+        );
         health.sync_ended(ms(3_530));
-        assert_eq!(texts(health.problems(ms(3_540))), ["the disk is slow: a sync takes 440 ms"]);
-        assert_eq!(health.problems(ms(63_529)).len(), 1);
-        assert!(health.problems(ms(63_530)).is_empty(), "no sync since then");
+        assert_eq!(texts(health.problems(ms(3_540), LIMITS)), ["the disk is slow: a sync takes 440 ms"]);
+        assert_eq!(health.problems(ms(63_529), LIMITS).len(), 1);
+        assert!(health.problems(ms(63_530), LIMITS).is_empty(), "no sync since then");
         for n in 0..20 {
             health.sync_started(ms(4_000 + n));
             health.sync_ended(ms(4_001 + n));
         }
-        assert!(health.problems(ms(5_000)).is_empty());
+        assert!(health.problems(ms(5_000), LIMITS).is_empty());
     }
 
     #[test]
@@ -162,7 +161,7 @@ mod tests {
         // The leader's clock is at 10 s.
         let mut note = |own, running| {
             health.note_clocks(Timestamp::new(10_000), ClockReading { wall: Timestamp::new(own), running });
-            texts(health.problems(running))
+            texts(health.problems(running, LIMITS))
         };
         assert!(note(10_900, ms(0)).is_empty(), "a heartbeat may be late");
         assert!(note(12_300, ms(100)).is_empty(), "a message may be old");
@@ -171,6 +170,6 @@ mod tests {
         assert_eq!(note(12_300, ms(2_100)), ["this member's clock is 2.3 s ahead of the leader's"]);
         assert_eq!(note(5_000, ms(2_200)), ["this member's clock is 5.0 s behind the leader's"]);
         health.forget_clocks();
-        assert!(health.problems(ms(9_000)).is_empty());
+        assert!(health.problems(ms(9_000), LIMITS).is_empty());
     }
 }
