@@ -22,5 +22,6 @@ mod replica;
 #[cfg(feature = "testing")]
 mod replicas;
 mod scripts;
+mod slow_links;
 #[path = "../support/mod.rs"]
 mod support;

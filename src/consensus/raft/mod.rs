@@ -315,7 +315,7 @@ impl Raft {
             Input::Flush => self.send_commit_index(now, outputs),
             Input::SnapshotWritten(snapshot) => self.snapshot_written(snapshot, outputs),
             Input::Released(upto) => self.log.release(upto.min(self.last_snapshot.index)),
-            Input::ChunkFailed { member } => self.chunk_failed(member, outputs),
+            Input::ChunkFailed { member } => self.offer_newer_snapshot(member, outputs),
             Input::ChunkStored { snapshot, offset } => self.chunk_stored(snapshot, offset, outputs),
             Input::SnapshotStored { snapshot, membership, time, applied_sequence } => {
                 self.snapshot_stored(snapshot, membership, time, applied_sequence, outputs);
