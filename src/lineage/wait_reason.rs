@@ -99,8 +99,8 @@ impl fmt::Display for WaitReason {
             ),
             Self::NoQuorum { missing, directory } => write!(
                 f,
-                "waiting for a majority of the voters: start {}; if their data is lost, stop all members and run \
-                 `spinney recover {}`, or the same on a member with newer data",
+                "waiting for a majority of the voters: start {}, or check this member's network; only if their data \
+                 is lost, stop all members and run `spinney recover {}`, or the same on a member with newer data",
                 missing.join(" and "),
                 shell_word(directory)
             ),

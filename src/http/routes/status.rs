@@ -9,6 +9,7 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use crate::base::model::ids::{Timestamp, millis};
+use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::compat::{json_writer, url};
 use crate::error::Error;
 use crate::http::ETCD_VERSION;
@@ -138,7 +139,24 @@ pub(super) async fn why_no_linearizable_read(context: &ApiContext) -> Option<Str
         Ok(Ok(())) => None,
         Ok(Err(Error::Unavailable { cause, .. })) => Some(cause.to_string()),
         Ok(Err(error)) => Some(error.to_string()),
-        Err(_) => Some(format!("no leader has answered within {} s", limit.as_secs())),
+        Err(_) => {
+            Some(context.read_state(move |store| why_read_is_late(&store.engine().problems(), limit)).await)
+        }
+    }
+}
+
+/// Explains why a linearizable read has taken longer than `limit`. A read waits for the leader, and then for this
+/// member's disk.
+fn why_read_is_late(problems: &[HealthProblem], limit: Duration) -> String {
+    let find = |kind| problems.iter().find(|problem| problem.kind == kind);
+    let own_delay =
+        [ProblemKind::Stalled, ProblemKind::StalledSync, ProblemKind::SlowDisk].into_iter().find_map(find);
+    let seconds = limit.as_secs();
+    match own_delay {
+        Some(problem) if find(ProblemKind::NoLeader).is_none() => {
+            format!("a read has not finished within {seconds} s, and {}", problem.text)
+        }
+        _ => format!("no leader has answered within {seconds} s"),
     }
 }
 
@@ -276,6 +294,19 @@ fn go_duration(duration: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_late_read_is_blamed_on_a_slow_disk_if_there_is_a_leader() {
+        let problems = [
+            HealthProblem::new(ProblemKind::PeerLags, "member n2 lags behind"),
+            HealthProblem::new(ProblemKind::SlowDisk, "the disk is slow"),
+            HealthProblem::new(ProblemKind::NoLeader, "no leader is known"),
+        ];
+        let why = |count| why_read_is_late(&problems[..count], HEALTH_TIMEOUT);
+        assert_eq!(why(1), "no leader has answered within 1 s");
+        assert_eq!(why(2), "a read has not finished within 1 s, and the disk is slow");
+        assert_eq!(why(3), why(1));
+    }
 
     #[test]
     fn formats_durations_like_go() {

@@ -121,7 +121,8 @@ fn a_member_says_why_it_cannot_dial_a_voter_and_advises_no_recovery_without_dns(
     }
     drop(stores.pop());
     let waiting = problem_with(&stores[0], &format!("cannot connect to n2 ({}: ", pair.listening[1]));
-    assert!(waiting.contains("spinney recover"), "{waiting}");
+    let (first_advice, _) = waiting.split_once("spinney recover").unwrap();
+    assert!(first_advice.contains("check this member's network"), "{waiting}");
 
     let moved = pair.builder(1).advertise(UNRESOLVABLE).open().unwrap();
     wait_until("the new address is known", || {
