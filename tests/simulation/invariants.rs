@@ -49,6 +49,9 @@ pub(crate) enum Invariant {
     reads_are_confirmed_by_quorum,
     /// Each call returns within its timeout.
     calls_return_in_time,
+    /// A start erases what an interrupted write has left after the end of the log. A later write could otherwise
+    /// complete those bytes to a valid record.
+    torn_writes_are_erased,
 
     // After tampering, these hold for the machines that `checks::scope` selects.
     /// A term has at most one leader, and a member votes at most once in it.
@@ -120,6 +123,12 @@ pub(crate) enum Invariant {
     /// Only a member with a faulty disk sheds its clients. It stops shedding soon after its recovery, or once
     /// there is no leader.
     shedding_is_justified,
+    /// While it has a leader, a member does not stop shedding before it has applied the entries that it had missed.
+    shedding_lasts_until_caught_up,
+    /// Without faults, every write succeeds, also in bursts and on slow disks.
+    writes_succeed_without_faults,
+    /// A member behind a narrow link catches up in little more than the time that its missing data needs.
+    bandwidth_is_not_wasted,
 }
 
 impl Invariant {

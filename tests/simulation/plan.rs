@@ -42,6 +42,8 @@ faults! {
     Reordering = "reordering" in "net",
     /// Connections are slow for a while.
     Delay = "delay" in "net",
+    /// Links have so little bandwidth that a large message takes longer than an election timeout.
+    Bandwidth = "bandwidth" in "net",
     /// Connections break, as they do after a corrupt frame.
     Reset = "reset" in "net",
     /// The members are split into groups that cannot reach each other.

@@ -41,6 +41,7 @@ long_sweeps! {
     deploys: Deploys, 30;
     joins: Joins, 60;
     growth: Growth, 150;
+    load: Load, 16;
 }
 
 fn a_run_depends_only_on_its_seed(count: u64) {

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use super::Replica;
+use super::{Replica, snapshot_content};
 use crate::base::model::codec;
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::Membership;
 use crate::base::model::event::Change;
-use crate::state::tree::Tree;
+use crate::base::model::ids::Index;
+use crate::consensus::wal::{self, Disk};
+use crate::state::tree::{Tree, v3};
 
 impl Replica {
     /// Returns the table that detects duplicate proposals.
@@ -26,6 +28,20 @@ impl Replica {
     #[must_use]
     pub fn recent_changes(&self) -> Vec<Arc<Change>> {
         self.state.hub.history()
+    }
+
+    /// Returns the index and the v3 revision of each snapshot on `disk` that was written without the histories.
+    #[must_use]
+    pub fn snapshots_without_history(disk: &Arc<dyn Disk>) -> Vec<(Index, v3::Revision)> {
+        let mut found = Vec::new();
+        for index in wal::snapshots(disk).unwrap_or_default() {
+            if let Ok((_, meta, loaded)) = wal::open_snapshot(disk, index).and_then(snapshot_content::open)
+                && loaded.lacks_edits
+            {
+                found.push((meta.index, loaded.tree.revision()));
+            }
+        }
+        found
     }
 }
 

@@ -8,6 +8,7 @@ use spinney::internals::raft::Role;
 use spinney::internals::replica::Replica;
 use spinney::{LogIndex, MemberId, Term, WalError};
 
+use super::replicated_state::HistoryBounds;
 use crate::world::oracle::CoveragePoint;
 use crate::world::{Machine, World};
 
@@ -17,11 +18,11 @@ pub(crate) struct RaftState {
     pub(super) id: MemberId,
     pub(crate) term: Term,
     vote: Option<MemberId>,
-    pub(super) leader: Option<MemberId>,
+    pub(crate) leader: Option<MemberId>,
     pub(super) is_leader: bool,
     pub(crate) last: EntryId,
     committed: LogIndex,
-    pub(super) applied: LogIndex,
+    pub(crate) applied: LogIndex,
     membership: LogIndex,
     is_checking_voters: bool,
 }
@@ -127,6 +128,16 @@ impl World {
             is_new || now.may_follow(&before),
             "m{at} goes from {before:?} to {now:?}"
         );
+        if is_new
+            && !process.has_started
+            && let Some(log) = directory.log()
+        {
+            check!(
+                torn_writes_are_erased,
+                log.is_tail_erased(),
+                "m{at} starts with bytes after the end of its log"
+            );
+        }
         process.catch_up.note_log(now.last.index, !is_new && !now.is_leader, process.ticks);
         if !before.is_checking_voters {
             process.messages.forget_responses();
@@ -197,10 +208,9 @@ impl World {
 
     /// Compares the index of a member's tree, and if `is_thorough` all its replicated state.
     pub(super) fn check_state(&mut self, at: usize, is_thorough: bool) {
-        let was_any_full = self.machines.iter().any(|machine| machine.was_ever_full);
-        let history_len = if was_any_full { None } else { Some(self.options.history) };
+        let history = HistoryBounds { len: self.options.history, dropped: &self.oracle.dropped_histories };
         let process = self.machines[at].process.as_ref().unwrap();
-        process.replica(|replica| self.reference.compare(replica, history_len, is_thorough));
+        process.replica(|replica| self.reference.compare(replica, history, is_thorough));
     }
 
     /// Reading disks and comparing whole trees takes long, so only some steps do it.

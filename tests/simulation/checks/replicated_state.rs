@@ -3,7 +3,7 @@
 //! A start and a snapshot rebuild each part separately. If one part is wrong, no call may show that for a
 //! long time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use spinney::internals::dedup::AppliedProposals;
@@ -26,6 +26,15 @@ pub(super) struct ExpectedState {
     revisions: Arc<Revisions>,
     /// The first lineage that a member has shown. It can depend on the cluster id, which no entry contains.
     lineage: Option<Lineage>,
+}
+
+/// Where a member's histories may begin.
+#[derive(Clone, Copy)]
+pub(super) struct HistoryBounds<'a> {
+    /// The option `history`.
+    pub(super) len: usize,
+    /// A shorter history must begin exactly at one of these snapshots, which did not fit on a disk with the histories.
+    pub(super) dropped: &'a BTreeSet<(Index, v3::Revision)>,
 }
 
 /// The parts that are small enough to keep for each entry.
@@ -79,9 +88,7 @@ impl ExpectedState {
         &self.revisions
     }
 
-    /// Checks a member whose option `history` is `history_len`. That is `None` once a disk has been full,
-    /// because a snapshot that does not fit is written without the histories.
-    pub(super) fn compare(&mut self, replica: &Replica, history_len: Option<usize>) {
+    pub(super) fn compare(&mut self, replica: &Replica, history: HistoryBounds<'_>) {
         let applied = replica.applied().index;
         let tree = replica.state().tree();
         let summary = Summary::new(&tree, replica.applied_proposals());
@@ -127,31 +134,35 @@ impl ExpectedState {
             "wrong terms"
         );
 
-        self.compare_changes(replica, tree.index(), history_len);
-        self.compare_revisions(replica, tree.revision(), history_len);
+        self.compare_changes(replica, tree.index(), history);
+        self.compare_revisions(replica, tree.revision(), history);
     }
 
-    fn compare_changes(&self, replica: &Replica, last: Index, history_len: Option<usize>) {
+    fn compare_changes(&self, replica: &Replica, last: Index, history: HistoryBounds<'_>) {
         let own = replica.recent_changes();
         // The first changes of a new store do not count towards the limit.
-        let count = own.len().max(history_len.unwrap_or(0));
+        let count = own.len().max(history.len);
         let expected = newest(&self.changes, count, |change| change.index() <= last);
-        check!(members_have_equal_state, own == expected, "wrong history up to index {last}");
+        let begins_after = |snapshot| {
+            snapshot <= last && own.iter().eq(expected.iter().filter(|change| change.index() > snapshot))
+        };
+        let is_right = own == expected || history.dropped.iter().any(|(index, _)| begins_after(*index));
+        check!(members_have_equal_state, is_right, "wrong history up to index {last}");
     }
 
-    fn compare_revisions(&self, replica: &Replica, last: v3::Revision, history_len: Option<usize>) {
+    fn compare_revisions(&self, replica: &Replica, last: v3::Revision, history: HistoryBounds<'_>) {
         let own = replica.state().revisions().to_vec();
         // A member always keeps its newest revision, but on a full disk without the previous values.
-        let count = history_len.unwrap_or(own.len()).max(1);
-        let mut expected =
-            newest(&self.revisions.to_vec(), count, |revision| revision.number <= last).to_vec();
-        if history_len.is_none()
-            && own.first() != expected.first()
-            && let Some(oldest) = expected.first_mut()
-        {
-            *oldest = oldest.without_previous();
-        }
-        check!(members_have_equal_state, own == expected, "wrong v3 history up to revision {last}");
+        let all = self.revisions.to_vec();
+        let expected = newest(&all, history.len.max(1), |revision| revision.number <= last);
+        let begins_at = |snapshot| {
+            let Some(first) = expected.iter().position(|revision| revision.number == snapshot) else {
+                return false;
+            };
+            own.split_first() == Some((&expected[first].without_previous(), &expected[first + 1..]))
+        };
+        let is_right = own == expected || history.dropped.iter().any(|(_, revision)| begins_at(*revision));
+        check!(members_have_equal_state, is_right, "wrong v3 history up to revision {last}");
     }
 }
 

@@ -7,6 +7,7 @@ mod deploys;
 mod failover;
 mod growth;
 mod joins;
+mod load;
 mod mistakes;
 mod outages;
 mod procedures;
@@ -35,13 +36,14 @@ pub(crate) enum Scenario {
     Deploys,
     Joins,
     Growth,
+    Load,
 }
 
 use Scenario::*;
 
 impl Scenario {
-    pub(crate) const ALL: [Self; 10] =
-        [Chaos, Tampering, Mistakes, Procedures, Outages, Failover, Space, Deploys, Joins, Growth];
+    pub(crate) const ALL: [Self; 11] =
+        [Chaos, Tampering, Mistakes, Procedures, Outages, Failover, Space, Deploys, Joins, Growth, Load];
 
     /// Draws a scenario. Those with the most different runs come more often.
     pub(crate) fn of(seed: u64) -> Self {
@@ -62,6 +64,7 @@ impl Scenario {
             Deploys => deploys::play(world),
             Joins => joins::play(world),
             Growth => growth::play(world),
+            Load => load::play(world),
         }
     }
 
@@ -79,6 +82,7 @@ impl Scenario {
             Space => names(space::COVERAGE_POINTS),
             Joins => names(joins::COVERAGE_POINTS),
             Growth => names(growth::COVERAGE_POINTS),
+            Load => names(load::COVERAGE_POINTS),
             Deploys => [names(deploys::STEPS), names(deploys::COVERAGE_POINTS)].concat(),
         }
     }

@@ -77,6 +77,7 @@ impl World {
         machine.side = 0;
         machine.sync_ticks = 0;
         machine.delay_ticks = 0;
+        machine.bytes_per_tick = None;
         machine.clock.stops_for_ticks = 0;
         machine.dies_after_messages = None;
         machine.capacity = None;

@@ -1,7 +1,7 @@
 //! The work of a member's disk threads: fsyncs of the log, and background jobs.
 
 use spinney::internals::member::SteppedMember;
-use spinney::internals::replica::{BackgroundJob, SyncJob};
+use spinney::internals::replica::{BackgroundJob, Replica, SyncJob};
 
 use super::process::Process;
 use super::{SYNC_TICKS_MAX, World};
@@ -70,6 +70,7 @@ impl World {
         {
             let disk = self.machines[at].directory.disk.clone();
             let now = self.oracle.now;
+            let is_job = matches!(self.process(at).disk_work[due].kind, WorkKind::Job(_));
             self.step(at, |process| {
                 let work = process.disk_work.remove(due);
                 match work.kind {
@@ -83,6 +84,12 @@ impl World {
                     }
                 }
             });
+
+            if is_job && self.machines[at].capacity.is_some() {
+                // A copy can be read even if the process has died in this step.
+                let disk = self.machines[at].directory.copy().shared_disk();
+                self.oracle.dropped_histories.extend(Replica::snapshots_without_history(&disk));
+            }
         }
     }
 

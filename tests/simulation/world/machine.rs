@@ -105,11 +105,12 @@ pub(crate) struct Machine {
     pub(crate) side: u64,
     /// Additional delay of the messages to this machine.
     pub(crate) delay_ticks: u64,
+    /// The bandwidth of each of its links, in each direction. `None` means no limit.
+    pub(crate) bytes_per_tick: Option<usize>,
     /// Minimum duration of an fsync.
     pub(crate) sync_ticks: u64,
     /// The size of its disk, while the disk is made full.
     pub(crate) capacity: Option<u64>,
-    pub(crate) was_ever_full: bool,
     /// Whether an fsync was made to fail since the last process exited.
     pub(crate) has_bad_sync: bool,
 }
@@ -117,7 +118,6 @@ pub(crate) struct Machine {
 impl Machine {
     /// Leaves this much space on the disk, until the machine is healed.
     pub(crate) fn fill_disk(&mut self, free_bytes: u64) {
-        self.was_ever_full = true;
         self.capacity = Some(self.directory.disk.bytes() + free_bytes);
         self.directory.disk.set_capacity(self.capacity);
     }

@@ -10,6 +10,7 @@ pub(crate) mod oracle;
 pub(crate) mod permanent_faults;
 pub(crate) mod process;
 mod rpc;
+mod send_queue;
 mod sockets;
 pub(crate) mod workload;
 
@@ -300,6 +301,7 @@ impl World {
                 } else {
                     self.stay_paused(at);
                 }
+                self.transmit(at);
                 self.check_shedding(at);
             }
             if self.random.one_in(12) && !self.are_clients_idle {

@@ -1,5 +1,6 @@
 //! Connections between machines. Like TCP, a connection delivers in order until it breaks. In a chaotic run,
-//! it also loses, duplicates and reorders Raft messages.
+//! it also loses, duplicates and reorders Raft messages. If its bandwidth is limited, messages first wait in a
+//! [`SendQueue`].
 //!
 //! This module replaces `src/consensus/net`, and imitates its handshake.
 
@@ -13,6 +14,7 @@ use spinney::internals::raft::Message;
 use spinney::internals::replica::wire;
 
 use super::oracle::MemberFacts;
+use super::send_queue::SendQueue;
 use super::sockets::{Connection, Content, Endpoint, Packet};
 use super::{MACHINES, World, machine_at};
 use crate::plan::Fault;
@@ -131,9 +133,10 @@ impl World {
         let ends = [(from, to, acceptor), (to, from, dialler)];
         for (at, machine, peer) in ends {
             self.endpoint(at, |endpoint| {
-                endpoint
-                    .connections
-                    .insert(peer.member, Connection { machine, session, inbox: VecDeque::new() });
+                endpoint.connections.insert(
+                    peer.member,
+                    Connection { machine, session, inbox: VecDeque::new(), unsent: SendQueue::default() },
+                );
                 endpoint.newest_boots.insert(peer.member, peer.boot);
                 endpoint.refused.remove(&peer.member);
             });
@@ -207,6 +210,12 @@ impl World {
             process.reads.note_received(envelope, confirmed_step);
             process.messages.note_received(from, envelope, process.raft.term, process.raft.last);
             process.shedding.note_received(&envelope.message, self.oracle.now);
+            if let Message::Append { committed, .. } = envelope.message
+                && (process.raft.leader, process.raft.term) == (Some(from), envelope.term)
+                && process.member(|it| it.is_connected(from)) == Some(true)
+            {
+                process.shedding.note_leaders_commit(committed, self.oracle.now);
+            }
         }
         match content {
             Content::Greeting(states) => states.into_iter().for_each(|facts| self.learn_of_peer(at, facts)),
@@ -247,13 +256,43 @@ impl World {
                 self.check_message(at, sent.to, &envelope);
                 Content::Raft(envelope)
             };
-            let delay = self.random.exponential(self.plan.latency_ticks) + self.machines[sent.to].delay_ticks;
             let confirmed_step = self.process(at).reads.confirmed_step();
-            self.post(at, Packet { sent, content, confirmed_step, arrives_at: self.oracle.now + delay });
+            self.send(at, Packet { sent, content, confirmed_step, arrives_at: self.oracle.now });
+        }
+    }
+
+    fn bytes_per_tick(&self, link: [usize; 2]) -> Option<usize> {
+        link.iter().filter_map(|at| self.machines[*at].bytes_per_tick).min()
+    }
+
+    fn send(&mut self, from: usize, packet: Packet) {
+        let session = packet.sent.session;
+        let queued = self.end(from, session, |end| end.unsent.len()).unwrap_or(0);
+        if queued == 0 && self.bytes_per_tick([from, packet.sent.to]).is_none() {
+            return self.post(from, packet);
+        }
+        check!(traffic_is_bounded, queued < PACKETS_MAX, "too many messages wait for a link");
+        self.end(from, session, |end| end.unsent.push(packet));
+    }
+
+    /// Sends as much of a machine's queued messages as its links carry in a tick.
+    pub(super) fn transmit(&mut self, from: usize) {
+        let mut sent = Vec::new();
+        self.endpoint(from, |endpoint| {
+            for end in endpoint.connections.values_mut().filter(|end| end.unsent.len() > 0) {
+                let bytes = self.bytes_per_tick([from, end.machine]).unwrap_or(usize::MAX);
+                end.unsent.transmit(bytes, self.oracle.now, &mut sent);
+            }
+        });
+        for packet in sent {
+            self.post(from, packet);
         }
     }
 
     fn post(&mut self, from: usize, mut packet: Packet) {
+        let delay =
+            self.random.exponential(self.plan.latency_ticks) + self.machines[packet.sent.to].delay_ticks;
+        packet.arrives_at = self.oracle.now + delay;
         if !matches!(packet.content, Content::Raft(_)) {
             return self.enqueue(packet, false);
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use spinney::internals::lineage::{StopKind, TimelineId};
 use spinney::internals::replica::Replica;
+use spinney::internals::tree::v3::Revision;
 use spinney::internals::wal::Identity;
 use spinney::{ClusterId, Index, MemberId};
 
@@ -130,6 +131,8 @@ pub(crate) enum CoveragePoint {
 pub(crate) struct Oracle {
     /// Ticks since the start.
     pub(crate) now: u64,
+    /// The index and the v3 revision of each snapshot that was written to a full disk without the histories.
+    pub(crate) dropped_histories: BTreeSet<(Index, Revision)>,
     /// The clusters that a restore or a recovery has created.
     restored: BTreeMap<ClusterId, Timeline>,
     /// Whether the operator has broken Raft's assumptions about disks. Until then, each alarm is a false one.

@@ -24,6 +24,7 @@ pub(crate) enum PermanentFault {
     DuplicatingLinks,
     ReorderingLinks,
     SlowLinks,
+    NarrowLinks,
     FlappingLinks,
     Partitioned,
     PartlyPartitioned,
@@ -54,6 +55,7 @@ impl PermanentFault {
             Fault::Duplication => &[DuplicatingLinks],
             Fault::Reordering => &[ReorderingLinks],
             Fault::Delay => &[SlowLinks],
+            Fault::Bandwidth => &[NarrowLinks],
             Fault::Reset => &[FlappingLinks],
             Fault::Partition => &[Partitioned],
             Fault::Cut => &[PartlyPartitioned],
@@ -87,6 +89,7 @@ impl World {
         machine.permanent_faults.push(fault);
         match fault {
             SlowLinks => machine.delay_ticks = *self.random.pick(&[10, 50, 300]),
+            NarrowLinks => machine.bytes_per_tick = Some(*self.random.pick(&[30, 100, 1_000])),
             Partitioned => machine.side = 1 + at as u64,
             PartlyPartitioned => self.cut_some_links(at),
             Down => self.perform(Action::SwitchOff, &[at]),

@@ -23,6 +23,7 @@ use spinney::internals::net::{
 use spinney::internals::raft::Envelope;
 
 use super::oracle::MemberFacts;
+use super::send_queue::SendQueue;
 
 #[derive(Clone, Default)]
 pub(crate) struct Sockets(pub(crate) Arc<Mutex<SocketState>>);
@@ -69,6 +70,8 @@ pub(crate) struct Connection {
     pub(crate) session: u64,
     /// The messages in flight to this end, in the order of their arrival.
     pub(crate) inbox: VecDeque<Packet>,
+    /// The messages from this end that wait for bandwidth.
+    pub(crate) unsent: SendQueue,
 }
 
 #[derive(Clone)]
