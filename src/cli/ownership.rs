@@ -7,18 +7,23 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use rustix::process::{geteuid, getgroups};
+
 use super::failure::CommandFailure;
 
 /// The id of the user root, and of its group.
 const ROOT: u32 = 0;
 
 const GROUP_WRITE: u32 = 0o020;
+const OTHERS_WRITE: u32 = 0o002;
+/// Marks a directory such as `/tmp`, which is not meant for one service.
+const STICKY: u32 = 0o1000;
 
 /// Fails for root if the store at `path` belongs to a user who does not own the directory.
 pub(crate) fn check_existing(path: &Path) -> Result<(), CommandFailure> {
     let (Ok(directory), Ok(file)) = (path.metadata(), path.join("lock").metadata()) else { return Ok(()) };
     let user = file.uid();
-    if rustix::process::geteuid().is_root() && user != ROOT && user != directory.uid() {
+    if geteuid().is_root() && user != ROOT && user != directory.uid() {
         return Err(CommandFailure::plain(format_args!(
             "cannot write to {} as root: user {user} owns its files but not the directory, and could not read new \
              ones; run the command with sudo -u '#{user}'",
@@ -28,8 +33,10 @@ pub(crate) fn check_existing(path: &Path) -> Result<(), CommandFailure> {
     Ok(())
 }
 
-/// Fails for root if a new store at `path` would belong to root, although its place is set up for another
-/// group. No file tells yet which user the service has.
+/// Checks for root whether the place of a new store is set up for other users, who could not read that store.
+///
+/// No file tells yet which user the service has, and that user may be root. So this fails only if `path` itself
+/// was prepared for a group to which root does not belong, and warns otherwise.
 pub(crate) fn check_new(path: &Path) -> Result<(), CommandFailure> {
     if path.join("lock").exists() {
         return check_existing(path);
@@ -37,14 +44,24 @@ pub(crate) fn check_new(path: &Path) -> Result<(), CommandFailure> {
 
     let mut places = path.ancestors().chain([Path::new(".")]);
     let Some(place) = places.find_map(|place| place.metadata().ok()) else { return Ok(()) };
+    let is_shared = place.mode() & (GROUP_WRITE | OTHERS_WRITE) != 0 && place.mode() & STICKY == 0;
+    if !geteuid().is_root() || !is_shared {
+        return Ok(());
+    }
+
+    let name = path.display();
     let group = place.gid();
-    let is_for_group = place.uid() == ROOT && group != ROOT && place.mode() & GROUP_WRITE != 0;
-    if rustix::process::geteuid().is_root() && is_for_group {
-        let path = path.display();
+    let is_own_group =
+        group == ROOT || getgroups().unwrap_or_default().iter().any(|own| own.as_raw() == group);
+    if path.exists() && place.uid() == ROOT && !is_own_group {
         return Err(CommandFailure::plain(format_args!(
-            "cannot create a store in {path} as root: group {group} may write there, but could not read the new files; \
-             run the command as the user of the service, or first run `install -d -m 700 -o USER {path}`"
+            "cannot create a store in {name} as root: group {group} may write there, but could not read the new files; \
+             first run `install -d -m 700 -o USER {name}` with the user of the service, which may be root"
         )));
     }
+    eprintln!(
+        "warning: only the owner of {name} can read the new store; if the service runs as another user, run \
+         `chown -R USER {name}` afterwards"
+    );
     Ok(())
 }

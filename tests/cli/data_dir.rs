@@ -196,18 +196,27 @@ fn root_leaves_a_volume_alone_that_a_service_uses_through_its_group() {
 
     let import = "import --yes /app a.json --data-dir";
     let restore = "snapshot restore a.snap --data-dir";
-    for words in [import, restore, "recover --dry-run", "backup --data-dir other --backup-dir"] {
+    let backup = "backup --data-dir other --backup-dir";
+    for words in [import, restore, "recover --dry-run", backup] {
         let (code, _, err) = run_on(used.path(), words);
         assert!(code == 1 && err.contains("sudo -u '#12345'"), "{words}: {err}");
     }
-    let missing = empty.path().join("data");
-    for (path, words) in [(empty.path(), import), (empty.path(), restore), (&missing, restore)] {
-        let (code, _, err) = run_on(path, words);
+    for words in [import, restore, backup] {
+        let (code, _, err) = run_on(empty.path(), words);
         assert!(code == 1 && err.contains("install -d -m 700"), "{words}: {err}");
     }
     assert_eq!([&used, &empty].map(|volume| fs::metadata(volume).unwrap().mode() & 0o777), [0o770; 2]);
 
-    fs::create_dir(&missing).unwrap();
-    chown(&missing, Some(SERVICE), None).unwrap();
-    assert_eq!(run_on(&missing, restore).0, 0);
+    // In these places, the service may well run as root.
+    let open = directory();
+    fs::set_permissions(&open, fs::Permissions::from_mode(0o777)).unwrap();
+    for path in [&empty.path().join("missing"), open.path()] {
+        let (code, _, err) = run_on(path, restore);
+        assert!(code == 0 && err.contains("chown -R USER"), "{err}");
+    }
+
+    let prepared = empty.path().join("data");
+    fs::create_dir(&prepared).unwrap();
+    chown(&prepared, Some(SERVICE), None).unwrap();
+    assert_eq!(run_on(&prepared, restore).0, 0);
 }

@@ -22,7 +22,9 @@ pub(crate) fn run(backup: &Backup) -> Result<(), CommandFailure> {
     let from = directory("data-dir", &backup.data_dir)?;
     let to = directory("backup-dir", &backup.backup_dir)?;
     reject_etcd_directory(from)?;
-    ownership::check_existing(to)?;
+    if to.exists() {
+        ownership::check_new(to)?;
+    }
 
     let (info, warnings) = copy(from, to).map_err(|error| match error {
         Error::Log(WalError::InUse { .. }) => CommandFailure::plain(format_args!(
