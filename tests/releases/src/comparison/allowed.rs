@@ -99,13 +99,11 @@ const ALLOWED: &[Allowed] = &[
     Allowed {
         name: "a field is merged with its alias",
         applies: |found, settings| {
-            let has_fallen_back =
-                *found.step() == Step::Start && !found.old.get(Aspect::Problems)[0].is_null();
             // 0.6 read a struct under one name first, and missed the fields under its other name.
             let has_missed_field = says(found.old, "/host: the key is missing");
             found.dates_from_0_7
                 && settings.part == PartType::FieldAliases
-                && (has_fallen_back || has_missed_field || says(found.old, "the field is set twice"))
+                && (found.has_fallen_back() || has_missed_field || says(found.old, "the field is set twice"))
         },
         ends_comparison: true,
     },
@@ -164,13 +162,19 @@ const ALLOWED: &[Allowed] = &[
         ends_comparison: true,
     },
     // In 0.6, a token could reach a variant for which it was not meant. This entry covers an upgrade only if
-    // the settings have never run, or if 0.6 cannot start with its own data.
+    // the settings have never run, or if 0.6 itself refuses the stored keys.
     Allowed {
         name: "a new variant inherits no fields",
         applies: |found, settings| {
-            let cannot_restart = *found.step() == Step::Start && has_failed(found.old);
+            let cannot_read = *found.step() == Step::Start && has_failed(found.old);
+            let applies_refused_edit = found.has_fallen_back()
+                && !has_failed(found.new)
+                && found.new.get(Aspect::Problems)[0].is_null();
             found.dates_from_0_7
-                && (found.check == Check::SameProgram || found.has_never_started || cannot_restart)
+                && (found.check == Check::SameProgram
+                    || found.has_never_started
+                    || cannot_read
+                    || applies_refused_edit)
                 && found.has_competing_tags(settings)
                 && !found.updates_list_from_variables(settings)
         },
@@ -213,6 +217,11 @@ const ALLOWED: &[Allowed] = &[
 impl Difference<'_> {
     fn step(&self) -> &Step {
         self.steps.last().unwrap()
+    }
+
+    /// Whether the earlier release has just started with its last good values.
+    fn has_fallen_back(&self) -> bool {
+        *self.step() == Step::Start && !self.old.get(Aspect::Problems)[0].is_null()
     }
 
     fn has_same_values(&self) -> bool {

@@ -44,6 +44,7 @@ const RARE_SEEDS: &[u64] = &[
     179_886_050_095,
     179_886_497_979,
     179_886_498_031,
+    179_886_681_544,
 ];
 
 /// More than one, because clusters and mirrors mostly wait.
