@@ -315,11 +315,20 @@ fn the_surface_is_as_listed() {
     crate::test_surface::compare("url_options.txt", heading, url_options().map(describe).collect());
 }
 
+/// The deployment guide, followed by its units and manifests.
+const DEPLOYMENT: &str = concat!(
+    include_str!("../../docs/operations/deployment.md"),
+    include_str!("../../examples/deploy/systemd/web.service"),
+    include_str!("../../examples/deploy/systemd/spinney.service"),
+    include_str!("../../examples/deploy/kubernetes/standalone.yaml"),
+    include_str!("../../examples/deploy/kubernetes/members.yaml"),
+    include_str!("../../examples/deploy/kubernetes/mirrors.yaml"),
+);
+
 #[test]
 fn the_urls_in_the_deployment_guide_are_valid() {
-    let page = include_str!("../../docs/operations/deployment.md");
     let mut count = 0;
-    for line in page.lines() {
+    for line in DEPLOYMENT.lines() {
         let in_manifest =
             line.split_once("SPINNEY_STORE, value: \"").map(|(_, url)| url.trim_end_matches("\"}"));
         if let Some(text) = in_manifest.or(line.strip_prefix("SPINNEY_STORE=")) {
@@ -332,8 +341,7 @@ fn the_urls_in_the_deployment_guide_are_valid() {
 
 #[test]
 fn the_deployment_guide_restarts_after_sighup_and_follows_its_sizing_rule() {
-    let page = include_str!("../../docs/operations/deployment.md");
-    let count = |text: &str| page.matches(text).count();
+    let count = |text: &str| DEPLOYMENT.matches(text).count();
     assert_eq!(count("\nRestartForceExitStatus=SIGHUP"), count("[Service]"));
 
     let gibibytes = 1 + 7 * (options::TREE_BYTES.default_number::<usize>() >> 30);

@@ -116,7 +116,7 @@ fn values_of_a_env_file_keep_their_meaning_or_get_a_note() {
 #[test]
 fn the_transcript_of_variables_is_correct() {
     let server = Server::spinney(&[]);
-    for (command, printed) in transcript("docs/reference/export-import.md", "Directories as variables") {
+    for (command, printed) in transcript("tests/cli/transcripts.md", "Directories as variables") {
         let words: Vec<_> = command.split(' ').skip(1).collect();
         assert_eq!(good(&server, &words), printed, "{command}");
     }

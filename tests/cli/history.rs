@@ -67,7 +67,14 @@ impl Proxy {
 
 #[test]
 fn the_transcript_of_the_history_is_correct_also_through_a_proxy() {
-    let (page, title) = ("docs/guides/history.md", "See and undo edits");
+    play(
+        "docs/operations/editing-settings.md",
+        "See and undo edits",
+        &Server::spinney(&[]).url,
+        without_times,
+    );
+
+    let (page, title) = ("tests/cli/transcripts.md", "Earlier states");
     play(page, title, &Server::spinney(&[]).url, without_times);
     let server = Server::spinney(&[]);
     play(page, title, &Proxy::start(&server, &[]).url, without_times);

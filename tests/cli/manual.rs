@@ -5,17 +5,16 @@ use std::path::Path;
 
 use spinney::Store;
 
-use crate::history::serve;
-use crate::servers::{Server, clients, spinney};
+use crate::servers::{Server, spinney};
 use crate::support::run::Run as _;
 use crate::support::transcripts::{Shell, transcript};
-use crate::support::wait_until;
 
 #[cfg(feature = "connect")]
 #[test]
 fn the_user_of_the_manual_has_the_permissions_of_a_mirror() {
     let server = Server::spinney(&[]);
-    Shell::with_server(server.address()).play(&transcript("docs/guides/mirrors.md", "Users and permissions"));
+    let steps = ["Users", "Users for mirrors"].map(|title| transcript("docs/operations/security.md", title));
+    Shell::with_server(server.address()).play(&steps.concat());
     let connector = Store::connector([&server.url])
         .user("web", "PASSWORD")
         .request_timeout(crate::support::http_client::HANG_TIMEOUT);
@@ -31,30 +30,8 @@ fn the_user_of_the_manual_has_the_permissions_of_a_mirror() {
 }
 
 #[test]
-fn the_service_in_the_readme_follows_one_edit_and_refuses_the_other() {
-    #[derive(serde::Serialize, serde::Deserialize)]
-    struct App {
-        workers: u32,
-    }
-
-    let store = Store::in_memory();
-    let check = |app: &App| if app.workers > 0 { Ok(()) } else { Err("at least one worker is needed") };
-    let app =
-        store.settings("/app").defaults(App { workers: 4 }).check(check).guard().start().wait().unwrap();
-    let (_server, url) = serve(&store);
-    for (command, printed) in transcript("README.md", "Application config") {
-        for mut client in clients() {
-            client.args(["--endpoints", &url, "--timeout", "30s", "--total-timeout", "30s"]);
-            let output = client.args(command.split(' ').skip(1)).run();
-            assert_eq!(String::from_utf8([output.stdout, output.stderr].concat()).unwrap(), printed);
-        }
-    }
-    wait_until("the good edit is active", || app.load().workers == 8);
-}
-
-#[test]
 fn the_transcript_of_the_commands_is_correct() {
-    let steps = transcript("docs/reference/cli.md", "A session");
+    let steps = transcript("tests/cli/transcripts.md", "A session");
     let ((serve, said), steps) = steps.split_first().unwrap();
     assert!(serve == "spinney serve --data-dir ./data" && said.contains("0 keys, index 3"), "{serve}");
     let server = Server::spinney(&[]);
@@ -94,7 +71,6 @@ fn the_manual_names_all_commands_and_all_flags_of_the_server() {
         "reference/cli.md",
         "guides/cluster.md",
         "operations/security.md",
-        "operations/proxy.md",
         "reference/options.md",
         "reference/etcd-differences.md",
     ]

@@ -215,7 +215,7 @@ fn the_transcripts_about_the_members_of_a_cluster_are_correct() {
     let here = |text: &str| text.replace(HOST, &host);
     let mut reader = Reader::new(directory.path(), &host);
     reader.start_cluster(here);
-    for step in &steps(("docs/operations/maintenance.md", "Add, move and remove members"), here) {
+    for step in &steps(("docs/guides/cluster.md", "Add, move and remove members"), here) {
         reader.follow(step);
     }
 }
@@ -306,8 +306,7 @@ fn the_transcripts_of_a_cluster_and_its_recovery_are_correct() {
     let Some(host) = exclusive_host() else { return };
     let directory = directory();
     let here = |text: &str| text.replace(HOST, &host);
-    let steps =
-        [steps(START, here), steps(("docs/operations/maintenance.md", "Restart a member"), here)].concat();
+    let steps = [steps(START, here), steps(("tests/cli/transcripts.md", "Restart a member"), here)].concat();
     assert!(steps.len() >= 12, "{steps:?}");
 
     let mut reader = Reader::new(directory.path(), &host);
@@ -371,7 +370,7 @@ fn the_transcript_of_a_proxy_is_correct() {
         });
         text.replace("localhost:", &format!("{own}:"))
     };
-    let steps = steps(("docs/operations/proxy.md", "Start"), here);
+    let steps = steps(("docs/reference/cli.md", "A proxy"), here);
     let [(command, printed)] = &steps[..] else { panic!("{steps:?}") };
 
     let named: Vec<_> =

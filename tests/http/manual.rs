@@ -10,8 +10,12 @@ fn curl_prints_what_the_manual_shows() {
     if installed("curl").is_none() {
         return eprintln!("skipped: curl is not installed");
     }
-    for title in ["With curl", "Transactions"] {
+    for (page, title) in [
+        ("docs/reference/http-api.md", "With curl"),
+        ("docs/reference/http-api.md", "Transactions"),
+        ("tests/http/transcripts.md", "A tour of the v2 API"),
+    ] {
         let (_running, address) = serve(&Store::in_memory());
-        Shell::with_server(address).play(&transcript("docs/reference/http-api.md", title));
+        Shell::with_server(address).play(&transcript(page, title));
     }
 }

@@ -289,9 +289,7 @@ fn the_alert_for_a_seven_day_certificate_fires_only_in_the_last_fifth_of_its_lif
     let warning = "spinney_certificate_warning_timestamp_seconds";
     assert_eq!(value_of("spinney_certificate_expiry_timestamp_seconds"), end);
     assert_eq!(value_of(warning), end - 7 * 24 * 3600 / 5);
-    assert!(
-        include_str!("../../docs/operations/monitoring.md").contains(&format!("expr: {warning} < time()"))
-    );
+    assert!(include_str!("../../examples/deploy/alerts.yaml").contains(&format!("expr: {warning} < time()")));
 }
 
 #[test]

@@ -137,8 +137,7 @@ test("a plain proxy_pass below a path carries streams and writes", WITH_NGINX, a
 });
 
 test("the manual's configuration of nginx also carries mirrors", WITH_NGINX, async (t) => {
-  const manual = readFileSync(new URL("../../docs/reference/http-api.md", import.meta.url), "utf8");
-  const [location] = manual.split("```nginx")[1].split("```");
+  const location = readFileSync(new URL("../../examples/deploy/nginx.conf", import.meta.url), "utf8");
   const url = await startNginx(t, location.replace("http://127.0.0.1:2379", cluster.urls[0]));
   await assertLive(t, url);
   assert.equal(listLocks(url), listLocks(cluster.urls[0]));

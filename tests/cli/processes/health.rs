@@ -149,9 +149,9 @@ fn the_alerts_of_the_manual_read_metrics_that_exist() {
     cluster.flags.extend(STEADY_LEADER.iter().map(ToString::to_string));
     cluster.bootstrap();
     let leader = cluster.leader(&[0, 1, 2]);
-    let manual =
-        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operations/monitoring.md")).unwrap();
-    let rules: Vec<_> = manual.lines().filter_map(|line| line.trim().strip_prefix("expr: ")).collect();
+    let alerts =
+        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/deploy/alerts.yaml")).unwrap();
+    let rules: Vec<_> = alerts.lines().filter_map(|line| line.trim().strip_prefix("expr: ")).collect();
     assert_eq!(rules.len(), 11);
     let metrics = cluster.request(leader, "GET", "/metrics", None).unwrap().text();
     let words = rules.iter().flat_map(|rule| rule.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));

@@ -1,4 +1,4 @@
-//! The service of docs/guides/programs.md: its commands as they are printed, and its failures under traffic.
+//! The service of examples/nginx: its commands as they are printed, and its failures under traffic.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -22,7 +22,8 @@ use crate::support::run::Run as _;
 use crate::support::transcripts::transcript;
 use crate::support::{becomes_true, directory};
 
-const PAGE: &str = "docs/guides/programs.md";
+const PAGE: &str = "examples/nginx/README.md";
+const FILES: [&str; 4] = ["backend.sh", "register.sh", "proxy.conf.j2", "job.sh"];
 const SECTIONS: [&str; 4] = ["Pass a password", "Two backends", "The proxy", "A job"];
 const BACKENDS: [&str; 2] = ["web1", "web2"];
 
@@ -82,12 +83,23 @@ impl Host {
         fs::read_to_string(self.directory.path().join(name)).unwrap_or_default()
     }
 
+    fn with_own_addresses(&self, text: String) -> String {
+        self.addresses.iter().fold(text, |text, (shown, own)| text.replace(shown, &own.to_string()))
+    }
+
+    /// Copies the scripts and the template of the example into the directory.
+    fn copy_example(&self) {
+        let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/nginx");
+        for name in FILES {
+            let text = fs::read_to_string(example.join(name)).unwrap();
+            fs::write(self.directory.path().join(name), self.with_own_addresses(text)).unwrap();
+        }
+    }
+
     /// Runs the commands of a section. The first `cat` of a file creates it.
     fn follow(&mut self, page: &str, title: &str) {
         for (command, printed) in transcript(page, title) {
-            let [command, printed] = [command, printed].map(|text| {
-                self.addresses.iter().fold(text, |text, (shown, own)| text.replace(shown, &own.to_string()))
-            });
+            let [command, printed] = [command, printed].map(|text| self.with_own_addresses(text));
             let file = command.strip_prefix("cat ").map(|name| self.directory.path().join(name));
             if let Some(file) = file.filter(|file| !file.exists()) {
                 fs::write(file, printed).unwrap();
@@ -194,6 +206,7 @@ fn build() -> Option<(Cluster, Host)> {
     }
     let cluster = Cluster::of_three(&[]);
     let mut host = Host::new(&cluster.addresses());
+    host.copy_example();
     SECTIONS.iter().for_each(|title| host.follow(PAGE, title));
     Some((cluster, host))
 }

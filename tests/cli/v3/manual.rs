@@ -13,16 +13,18 @@ fn the_sessions_with_etcdctl_are_correct() {
     use crate::servers::installed;
     use crate::support::transcripts::{Shell, transcript};
 
-    /// The id of the lease on the page.
+    /// The id of the lease in the tour.
     const LEASE: &str = "694d7a3b1c2e0f05";
 
     let Some(etcdctl) = installed("curl").and(installed("etcdctl")) else {
         return crate::skipped("etcdctl, or curl");
     };
     let etcdctl = format!("{} --dial-timeout 1m --command-timeout 1m", etcdctl.display());
-    for (page, title) in
-        [("docs/guides/coming-from-etcd.md", "Use etcdctl"), ("README.md", "With etcd's clients")]
-    {
+    for (page, title) in [
+        ("docs/guides/coming-from-etcd.md", "Use etcdctl"),
+        ("tests/cli/transcripts.md", "A tour with etcdctl"),
+        ("README.md", "With etcd's clients"),
+    ] {
         let server = Server::spinney(&[]);
         let mut shell = Shell::with_server(server.address());
         shell.install("etcdctl", &format!(r#"ETCDCTL_ENDPOINTS=127.0.0.1:2379 exec {etcdctl} "$@""#));

@@ -147,7 +147,7 @@ fn is_alive(process: Pid) -> bool {
 #[test]
 fn the_examples_of_the_manual_print_what_it_shows() {
     let site = Site::new();
-    for (line, printed) in transcript("docs/reference/wrappers.md", "Examples") {
+    for (line, printed) in transcript("docs/guides/programs.md", "Examples") {
         assert_eq!(site.run(&line.replace(" lock ", " lock --ttl 600 ")), (0, printed), "{line}");
     }
 }

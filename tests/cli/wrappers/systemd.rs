@@ -1,4 +1,4 @@
-//! The systemd unit of the manual.
+//! The systemd units in examples/deploy.
 
 use rustix::process::Signal;
 
@@ -6,22 +6,27 @@ use super::Site;
 use crate::servers::installed;
 use crate::support::wait_until;
 
-fn unit() -> &'static str {
-    let (_, rest) = include_str!("../../../docs/guides/programs.md").split_once("```ini\n").unwrap();
-    rest.split_once("```").unwrap().0
-}
+const WRAPPED: &str = include_str!("../../../examples/deploy/systemd/wrapped.service");
+const APPLICATION: &str = include_str!("../../../examples/deploy/systemd/web.service");
+const SERVER: &str = include_str!("../../../examples/deploy/systemd/spinney.service");
 
 #[test]
-fn systemd_accepts_the_unit() {
+fn systemd_accepts_the_units() {
     if installed("systemd-analyze").is_none() {
         return crate::skipped("systemd-analyze");
     }
 
     let site = Site::new();
-    let unit = unit().replace("/usr/local/bin/spinney", env!("CARGO_BIN_EXE_spinney"));
-    std::fs::write(site.path("web.service"), unit).unwrap();
-    let (code, said) = site.run("systemd-analyze verify ./web.service");
-    assert!(code == 0 && !said.contains("web.service"), "{said}");
+    // systemd checks that the program of a unit exists.
+    let program = env!("CARGO_BIN_EXE_spinney");
+    for unit in [WRAPPED, APPLICATION, SERVER] {
+        let unit = unit.replace("/usr/local/bin/spinney", program).replace("/usr/local/bin/web", program);
+        // systemd before 251 does not know this specifier.
+        let unit = unit.replace("%d", "/run/credentials/%n");
+        std::fs::write(site.path("web.service"), unit).unwrap();
+        let (code, said) = site.run("systemd-analyze verify ./web.service");
+        assert!(code == 0 && !said.contains("web.service"), "{said}");
+    }
 }
 
 #[test]
@@ -30,7 +35,7 @@ fn the_command_of_the_unit_runs_and_stops_with_a_status_that_the_unit_accepts() 
     site.store.set("/app/a", 1).unwrap();
     site.script("job", "echo start $APP__A > log; idle");
 
-    let unit = unit().replace("\\\n", "");
+    let unit = WRAPPED.replace("\\\n", "");
     let setting = |name| unit.lines().find_map(|line| line.strip_prefix(name)).unwrap();
     let line = setting("ExecStart=").replace("/usr/local/bin/web", "sh job").replace("/usr/local/bin/", "");
     let mut service = site.start(&line.replace("%H", "host").replace("%C", "."));

@@ -1,0 +1,41 @@
+# Three replicas of an application that form a cluster. The data lives only in the pods, so save backups.
+# The pods wait for the Secret web-members and the ConfigMap web-first.
+# See docs/operations/deployment.md.
+apiVersion: v1
+kind: Service
+metadata: {name: web-members}
+spec: {clusterIP: None, publishNotReadyAddresses: true, selector: {app: web}, ports: [{port: 2380}]}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: web}
+spec: {maxUnavailable: 1, selector: {matchLabels: {app: web}}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 3
+  strategy: {rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}   # the new pod first, and one at a time
+  minReadySeconds: 10                                           # time to replace a voter that was killed
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      securityContext: {fsGroup: 1000}
+      terminationGracePeriodSeconds: 30                         # for your requests, and then for `shutdown`
+      topologySpreadConstraints:
+        - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor,
+           labelSelector: {matchLabels: {app: web}}, matchLabelKeys: [pod-template-hash]}
+      containers:
+        - name: web
+          image: example.com/web:1
+          env:
+            - {name: IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: SPINNEY_STORE, value: "member:/data/store?join=web-members:2380&voters=3&leave_on_stop=true&serve=127.0.0.1:2379"}
+            - {name: SPINNEY_STORE_LISTEN, value: "$(IP):2380"}   # with IPv6, "[$(IP)]:2380"
+            - {name: SPINNEY_STORE_FOUNDER, valueFrom: {configMapKeyRef: {name: web-first, key: pod}}}
+            - {name: SPINNEY_STORE_SECRET_FILE, value: /secret/secret}
+          readinessProbe: {tcpSocket: {port: 8080}}
+          volumeMounts: [{name: data, mountPath: /data}, {name: secret, mountPath: /secret}]
+      volumes: [{name: data, emptyDir: {}}, {name: secret, secret: {secretName: web-members}}]
