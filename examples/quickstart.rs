@@ -13,7 +13,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Keys are paths. A write creates the directories above its key.
     store.set("/app/name", "spinney")?;
     store.set("/app/port", 8080)?;
-    let port: Option<u16> = store.get("/app/port")?.parse();
+    let port: Option<u16> = store.get_as("/app/port")?;
     println!("get    /app/port = {port:?}");
     for node in store.list("/app")? {
         println!("list   {} = {}", node.key(), node.text().unwrap_or("(binary)"));

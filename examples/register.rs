@@ -34,6 +34,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     drop(second);
     show_next_change()?;
 
+    // This simulates a replica that has crashed: nobody renews its key, so the key expires.
+    store.put("/services/web/3").value("10.0.0.3:80").ttl(TTL).send()?;
+    show_next_change()?;
+    show_next_change()?;
+
     println!("an operator deletes the wrong key");
     store.delete(first.key())?;
     // The registration notices that its key is gone, and writes it again within a third of the TTL.

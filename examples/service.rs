@@ -55,8 +55,8 @@ pub(crate) async fn main() -> Result<(), BoxError> {
 
 /// Runs the service. A signal cancels this function, even while the settings are still starting.
 async fn serve(store: &Store, requests: &mut Requests) -> Result<(), BoxError> {
-    let first = App { greeting: "Welcome".to_owned(), workers: 4 };
-    let app = store.settings("/app").first_values(first).check(check).guard().start().await?;
+    let defaults = App { greeting: "Welcome".to_owned(), workers: 4 };
+    let app = store.settings("/app").defaults(defaults).check(check).guard().start().await?;
 
     // This key exists while the replica runs, and tells clients its address.
     let listener = TcpListener::bind("127.0.0.1:0").await?;

@@ -94,9 +94,13 @@ fn each_transcript_of_the_page_belongs_to_a_tested_step() {
 }
 
 #[test]
-fn the_code_on_the_page_adds_up_to_the_example() {
+fn the_code_on_the_page_adds_up_to_the_example_without_its_tcp_server() {
     // The example's `main` is visible only so that these tests can call it.
     let mut rest = EXAMPLE.replace("pub(crate) ", "");
+    let server_start = rest.find("/// Greets each client").unwrap();
+    let server_end = rest.find("async fn log_settings").unwrap();
+    rest.replace_range(server_start..server_end, "");
+
     for block in PAGE.split("```rust\n").skip(1) {
         let (code, _) = block.split_once("```").unwrap();
         assert!(rest.contains(code), "the example lacks:\n{code}");
