@@ -27,6 +27,8 @@ mod operating;
 mod outgoing;
 mod own;
 mod processes;
+#[cfg(all(target_os = "linux", feature = "settings-file"))]
+mod readme;
 mod render;
 #[cfg(target_os = "linux")]
 mod resources;
