@@ -40,6 +40,45 @@
 //! ```
 //!
 //! Contenders get a lock in the order in which they requested it. They wait on watches, so nothing polls.
+//!
+//! # A task queue
+//!
+//! To share tasks among workers, store each task as a key, and let a worker lock the task that it runs. If
+//! the worker crashes, its lock expires, and another worker runs the task again:
+//!
+//! ```
+//! use spinney::{Error, Store};
+//!
+//! /// Runs the oldest task that no other worker has. Returns whether there was one.
+//! fn run_next(store: &Store, run: impl Fn(&str)) -> Result<bool, Error> {
+//!     let tasks = match store.list("/tasks/queue") {
+//!         Err(Error::KeyNotFound { .. }) => return Ok(false), // no task was queued yet
+//!         tasks => tasks?,
+//!     };
+//!     for task in tasks {
+//!         let lock = store.lock(format!("/tasks/running/{}", task.name())).try_acquire().wait()?;
+//!         if let Some(lock) = lock
+//!             // Skip the task if another worker has finished it in the meantime.
+//!             && let Some(text) = store.get_as::<String>(task.key())?
+//!         {
+//!             run(&text);
+//!             store.txn().check_held(&lock).delete(task.key()).commit()?;
+//!             return Ok(true);
+//!         }
+//!     }
+//!     Ok(false)
+//! }
+//!
+//! fn main() -> Result<(), Error> {
+//!     let store = Store::in_memory();
+//!     let watch = store.watch("/tasks").recursive().start()?; // new tasks, and locks that end
+//!     store.create_in_order("/tasks/queue", "send the invoices")?;
+//!     while run_next(&store, |task| println!("{task}"))? {}
+//!     let _event = watch.recv()?; // then check the queue again
+//!     assert!(store.list("/tasks/queue")?.is_empty());
+//!     Ok(())
+//! }
+//! ```
 
 // How the files work together (start reading at `lock.rs`, and follow the picture down):
 //

@@ -17,9 +17,7 @@ use crate::store::{IntoValue, Store, Waiter};
 /// it, the registration waits until that client's key is gone. Dropping the registration deletes its own key
 /// without waiting.
 ///
-/// A registration checks its key after each third of the TTL, and whenever you call `problem`. After an outage
-/// of the store, the key gets a grace period of its TTL plus 10 s to be renewed, so the outage does not
-/// remove it.
+/// A registration checks its key after each third of the TTL, and whenever you call `problem`.
 ///
 /// ```
 /// use std::time::Duration;
@@ -34,6 +32,20 @@ use crate::store::{IntoValue, Store, Waiter};
 /// assert!(store.list("/services/web")?.is_empty());
 /// # Ok::<(), spinney::Error>(())
 /// ```
+///
+/// # Outages of the store
+///
+/// After an outage, the key gets a *grace period* of its TTL plus 10 s to be renewed, so the outage does not
+/// remove it. The leases of etcd's v3 API follow the same rules.
+///
+/// | case | behaviour |
+/// | --- | --- |
+/// | a detected outage | The store checks an unrenewed key after half, three quarters and all of its TTL. If a check runs more than 0.5 s late, the key gets a grace period. |
+/// | a short outage that delays no check by that much | There is no grace period. A holder that was renewing on schedule still has at least a quarter of the TTL, minus 0.5 s, to renew the key. |
+/// | an undetected outage | There is no grace period if the leader keeps appending log entries: when full disks refuse renewals, or when disks stall while writes keep arriving. |
+/// | the holder has died | A key gets up to three grace periods between two renewals. So it stays for at most four TTLs plus 30 s, not counting the outages. |
+/// | only the holder is partitioned | The store is available, so the key expires after its TTL. A registration writes the key again after reconnecting. |
+/// | the key's directory has a TTL | The directory expires on time, together with its registrations. |
 #[derive(Debug)]
 #[must_use = "dropping it deletes the key"]
 pub struct Registration {

@@ -241,7 +241,10 @@ impl Store {
     ///   file, and [`Error::RootReadOnly`].
     /// - [`Error::InvalidKey`] and [`Error::TooLarge`] for an invalid request.
     /// - [`Error::Busy`], [`Error::NoSpace`] and [`Error::Unavailable`] if the store cannot accept the write
-    ///   now.
+    ///   now. [`Error::may_have_applied`] tells whether the write may still have taken effect.
+    /// - [`Error::Refused`] if a [guard](Store::guard) rejects the write.
+    /// - [`Error::Unauthorized`] if the user of a mirror may not write the key.
+    /// - [`Error::Closed`] if the store is closed.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();

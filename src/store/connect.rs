@@ -20,8 +20,7 @@ use crate::tls::mirror::ClientTls;
 ///
 /// A mirror is a store in a process that is not a member of the cluster. It keeps chosen prefixes of the tree
 /// in memory, receives their changes from one member, and forwards its writes to that member. It needs no
-/// disk, no port and no async runtime, and the cluster stores nothing about it. If its member fails, it
-/// reconnects to another member.
+/// disk, no port and no async runtime. If its member fails, it reconnects to another member.
 ///
 /// | call | on a mirror |
 /// | --- | --- |
@@ -61,6 +60,25 @@ use crate::tls::mirror::ClientTls;
 /// # }
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Limits
+///
+/// | quantity | limit |
+/// | --- | --- |
+/// | prefixes, which are fixed at `connect` | 64 |
+/// | requests in flight | 1,000, or 4 MiB; further requests wait |
+/// | the result of `get_latest` or a write | 60 MiB |
+/// | sets of settings in the [cache](Connector::cache) | 256, of up to 60 MiB each |
+/// | settings directories that all mirrors of one member report on | 256; a bad edit in a further directory gets no verdict and no alert, and the member reports that limit as a problem |
+/// | settings directories whose reports a member stores per second | at most 40, so after an edit of 200 directories, `applied` and the verdict take 5 s or more |
+///
+/// [`Live::members`](crate::settings::Live::members) has one summary for all mirrors of a member, which names
+/// up to three mirrors that refuse the newest edit. [`Live::applied`](crate::settings::Live::applied) does
+/// not wait for a mirror that has been silent for about 30 s.
+///
+/// A mirror runs two threads, one more if it has a cache, and up to four more while it connects. On the
+/// member, it needs a file descriptor but no thread. The cluster stores the summaries, the mirror's name as
+/// the author of its edits, and a short-lived key that blocks the unanswered writes of a broken connection.
 #[derive(Clone, Debug)]
 #[must_use = "call `connect` to open the mirror"]
 pub struct Connector {
@@ -155,6 +173,8 @@ impl Connector {
 
     /// Saves the mirrored keys and the active values of typed settings in the file at `path`, so that the
     /// application can start while the cluster is down. Each process needs its own file. Default: no cache.
+    ///
+    /// The file contains all mirrored values unencrypted, including secrets.
     ///
     /// The file is rewritten at most once a second, and only its owner can read it. A cache that is corrupt,
     /// or was written for another user or other prefixes, is ignored and replaced, and

@@ -16,10 +16,11 @@ fn pages() -> Vec<PathBuf> {
         "CONTRIBUTING.md",
         "SECURITY.md",
         "src/http/ui/README.md",
+        "tests/README.md",
     ]
     .map(|page| root().join(page))
     .to_vec();
-    for folder in ["docs", "docs/guides", "docs/operations", "docs/reference", "docs/design"] {
+    for folder in ["docs", "docs/guides", "docs/operations", "docs/reference"] {
         let files = fs::read_dir(root().join(folder)).unwrap().map(|file| file.unwrap().path());
         pages.extend(files.filter(|file| file.extension().is_some_and(|extension| extension == "md")));
     }
@@ -105,7 +106,20 @@ fn rustdoc_has_each_page() {
     for page in pages().iter().filter(|page| !page.ends_with("README.md")) {
         let Ok(path) = page.strip_prefix(root().join("docs")) else { continue };
         let module = path.file_stem().unwrap().to_str().unwrap().replace('-', "_");
-        let declaration = format!("page!({module}, {:?}", path.to_str().unwrap().replace('\\', "/"));
-        assert!(modules.contains(&declaration), "src/manual/mod.rs lacks {declaration})");
+        let path = path.to_str().unwrap().replace('\\', "/");
+        let is_declared_by_macro = modules.contains(&format!("page!({module}, {path:?}"));
+        let is_written_out =
+            modules.contains(&format!("docs/{path}")) && modules.contains(&format!("pub mod {module} "));
+        assert!(is_declared_by_macro || is_written_out, "src/manual/mod.rs lacks page!({module}, {path:?})");
+    }
+}
+
+#[test]
+fn the_index_links_to_each_page() {
+    let index = fs::read_to_string(root().join("docs/README.md")).unwrap();
+    for page in pages().iter().filter(|page| !page.ends_with("README.md")) {
+        let Ok(path) = page.strip_prefix(root().join("docs")) else { continue };
+        let path = path.to_str().unwrap().replace('\\', "/");
+        assert!(index.contains(&format!("]({path})")), "docs/README.md lacks {path}");
     }
 }

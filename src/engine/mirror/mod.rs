@@ -4,7 +4,7 @@
 //! writes to that member. If the member fails, the mirror fails over to another member.
 //!
 //! Start with [`protocol`], which defines the messages. `client` contains the mirror's side of a connection,
-//! and `src/http/mirror/` the member's side. `docs/design/mirrors.md` gives the reasons for the rules.
+//! and `src/http/mirror/` the member's side. `docs/design.md` gives the reasons for the rules.
 //!
 //! These terms are used throughout:
 //! - The *prefixes* are the keys that a mirror copies, each with everything below it. The copy is the
@@ -46,7 +46,7 @@
 //!
 //! That is enough only while the version in `protocol::UPGRADE` is unreleased. After its release, a new
 //! request needs a new version. Offer it in `client/connection.rs` and accept it in `src/http/mirror/mod.rs`,
-//! beside the older versions, and describe it in `docs/design/mirrors.md`. The mirror must then remember the
+//! beside the older versions, and describe it in `protocol/mod.rs`. The mirror must then remember the
 //! member's version, because `is_old_member` can tell only two versions apart.
 
 #[cfg(feature = "connect")]

@@ -70,6 +70,10 @@ type ErrorCallback = Box<dyn Fn(&str) + Send + Sync>;
 /// | A deploy changes the time of a daily job | A starting replica catches up on its current period only if that period began at least 12 hours after the recorded one |
 /// | The record is deleted, unreadable, or more than 5 minutes in the future | A running replica writes back the last value that it saw, so the current period may run again. If it saw none, the job starts as a new one |
 /// | A backup is restored | The record is rolled back together with the job's results, so the current period runs unless the backup contains it |
+///
+/// To run the current period again, set the record to an earlier period, such as `2026-03-01T02:00:00Z`. To
+/// keep the job from running, hold the ordinary [lock](Store::lock) at the job's key. To remove a job, stop
+/// it on all replicas, and then delete its directory.
 #[must_use = "call `run` or `run_blocking` to take part in the job"]
 pub struct Job {
     store: Store,

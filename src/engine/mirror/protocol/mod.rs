@@ -25,6 +25,27 @@
 //!   mirror can read its own writes.
 //! - The member sends [`ToMirror::Goodbye`] only after it has responded to every write that it ran. It runs
 //!   no further writes from that connection.
+//!
+//! # Positions
+//!
+//! Heartbeats, which are empty [`Changes`] frames, advance the position. Otherwise the position of a mirror
+//! whose keys rarely change would fall out of the member's history, and every reconnect would need an image.
+//!
+//! A position identifies its newest change by both index and time, because a cluster that starts from old
+//! copies of its directories reaches the same indexes again. A member resumes only if its history contains
+//! that exact change, and sends an image otherwise. A member without a leader serves only mirrors that are
+//! not ahead of it.
+//!
+//! # Deadlines
+//!
+//! The mirror sets the deadline of each write, in log time. A frozen member might read the write only after
+//! its fence has expired, and must not start a fresh timeout then.
+//!
+//! # Writes through etcd's v3 API
+//!
+//! These writes arrive as ordinary changes, whose nodes carry their v3 metadata. A file that moves appears as
+//! a deletion and a creation, and the end of a lease as one deletion per key. A mirror has no revision, and
+//! members refuse v3 commands from it.
 
 mod error;
 mod frames;

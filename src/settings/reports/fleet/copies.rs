@@ -6,6 +6,10 @@
 //! history and never from their reports, because even a read-only user can send reports.
 //!
 //! Like the edit log, a copy contains secrets. It is deleted once no replica needs it in order to start.
+//!
+//! A member saves up to three copies per directory for its mirrors. A mirror receives a copy only if its user
+//! may read the whole directory. If an unused copy cannot be rebuilt from the edit log, it stays for another
+//! 30 s, because its replicas may only be restarting or reconnecting.
 
 use std::sync::Arc;
 

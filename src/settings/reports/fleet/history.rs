@@ -8,6 +8,21 @@
 //!   index    … 10 … 14 │ 15 16 │ 17 … 30 │ 31 │ 32 …
 //!             state 1  │ edit  │ state 2 │edit│ state 3 (current)
 //! ```
+//!
+//! # Limits
+//!
+//! Edits and deletions are found in the edit log, which keeps only recent edits.
+//!
+//! - If the directory is missing and its deletion has left the edit log, the store cannot tell how often the
+//!   directory was recreated. It assumes a single deletion.
+//! - If the directory was recreated and its deletion has left the edit log, the store cannot tell whether an
+//!   older index precedes the deletion. A settings record with the old values is then used only if a running
+//!   replica reports exactly the record's index. A replica with such an old index may also have seen the
+//!   directory missing, so while it runs, another replica may start with the defaults.
+//! - The edit log omits keys with a TTL or a lease. If the directory is known to have had such a key, only
+//!   the states that the watch history covers are rebuilt.
+//! - If `edits(0)` disables the edit log, the watch history is used instead, and two writes in the same
+//!   millisecond count as one edit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
