@@ -88,7 +88,7 @@ step_long_tests() {
     command -v etcdctl >/dev/null || apt_install etcd-server etcd-client ||
         require_in_ci "etcd is not installed, so no test compares with it"
     { [ -x /usr/sbin/nginx ] && command -v curl >/dev/null; } || apt_install nginx curl ||
-        skip "nginx is not installed, so the service of docs/guides/programs.md is not tested"
+        skip "nginx is not installed, so examples/nginx is not tested"
     # Each test `NAME::quick` is a part of `NAME::long`.
     local skipped=(::quick "${upgrade_tests[@]}" "$downgrade_test" "$deploy_tests" "${raft_searches[@]}")
     # Faults and deadlines need CPU time, so fewer run at a time than of the quick ones.
@@ -125,7 +125,7 @@ step_comparison() {
 step_examples() {
     step_build_long_tests
     local example
-    for example in cluster quickstart watch service_discovery register lock election crash grow http_server settings testing; do
+    for example in cluster quickstart watch register lock election crash grow http_server settings testing; do
         echo "-- $example"
         timeout 120 "$built/examples/$example"
     done
