@@ -35,7 +35,7 @@ impl World {
 
     pub(super) fn corrupt(&mut self, at: usize, fault: Fault) {
         // An initial member that has received nothing yet needs the responses of all others: see
-        // docs/design/bootstrap.md.
+        // src/consensus/raft/bootstrap.rs.
         let is_empty =
             |at: usize| self.machines[at].durable_log().is_none_or(|log| log.last() == EntryId::default());
         if (0..self.options.initial_members).any(|other| other != at && is_empty(other)) {
