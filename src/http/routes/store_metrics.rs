@@ -192,7 +192,11 @@ fn write_etcd_names(text: &mut MetricsText, context: &ApiContext, status: &Statu
         text.sync_times("spinney_commit_duration_seconds", help, &commits);
     }
 
-    text.gauge("etcd_debugging_store_watchers", "Open watches.", status.watches.watchers);
+    text.gauge(
+        "etcd_debugging_store_watchers",
+        "Open watches, except those of the v3 API.",
+        status.watches.watchers,
+    );
     text.gauge("etcd_debugging_mvcc_watcher_total", "Open watches of the v3 API.", context.v3_watches());
     text.counter(
         "etcd_debugging_store_expires_total",

@@ -51,6 +51,7 @@ fn a_leader_with_a_full_disk_is_replaced_and_no_write_fails() {
     });
     let next = wait_for_leader(&cluster);
     wait_for_problem(&cluster, leader, "the log is full: cannot allocate ");
+    wait_for_problem(&cluster, leader, "; free at least ");
     wait_for_problem(&cluster, next, &format!("the log of member n{name} is full: cannot allocate "));
 
     // The member with the full disk follows until its reserve is used up. Then only its own clients get errors.
