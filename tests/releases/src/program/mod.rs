@@ -7,7 +7,7 @@ mod settings;
 mod stores;
 mod types;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, io, process, thread};
 
 use serde_json::{Value, json};
@@ -22,7 +22,8 @@ use self::stores::Stores;
 const RUN_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// No call tells whether settings are about to store their first values, so the wait for that write needs a limit.
-const FIRST_VALUES_WAIT_MAX: Duration = Duration::from_secs(3);
+/// These polls take at least three seconds.
+const FIRST_VALUES_POLLS_MAX: usize = 600;
 
 pub fn run() {
     thread::spawn(|| {
@@ -123,11 +124,12 @@ impl Application<'_> {
         if self.script.settings.as_ref().is_none_or(|settings| settings.first_values.is_none()) {
             return;
         }
-        let deadline = Instant::now() + FIRST_VALUES_WAIT_MAX;
-        while self.keys.lacks_field_record()
-            && self.running.iter().any(|settings| settings.is_current(self.keys.last_change()))
-            && Instant::now() < deadline
-        {
+        for _ in 0..FIRST_VALUES_POLLS_MAX {
+            let is_due = self.keys.lacks_field_record()
+                && self.running.iter().any(|settings| settings.is_current(self.keys.last_change()));
+            if !is_due {
+                break;
+            }
             thread::sleep(Duration::from_millis(5));
         }
         self.wait_until_read();
