@@ -339,7 +339,7 @@ pub(crate) struct ClientFlags {
     /// simple, or jwt,ttl=DURATION for v3 tokens that expire even while they are used
     #[arg(long, env = "ETCD_AUTH_TOKEN", value_name = "KIND")]
     pub(crate) auth_token: Option<String>,
-    /// Time after which an unused v3 token expires [default: 24 hours after the login]
+    /// Time after which an unused v3 token expires [default: 24 hours]
     #[arg(long, env = "ETCD_AUTH_TOKEN_TTL", value_name = "SECONDS")]
     pub(crate) auth_token_ttl: Option<String>,
     /// Oldest version of TLS for clients: TLS1.2 or TLS1.3

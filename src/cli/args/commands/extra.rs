@@ -74,7 +74,8 @@ pub(crate) struct Revert {
 #[derive(Args, Debug)]
 #[command(
     after_help = "Services that embed Spinney read their settings from a directory. Each member reports the newest edit that \
-        is active on it, and why it refuses a newer one.\n\nExamples:\n  spinney settings /app"
+        is active on it, and why it refuses a newer one. The command also shows the layer from which each \
+        value comes, and the keys that no field reads.\n\nExamples:\n  spinney settings /app"
 )]
 pub(crate) struct Settings {
     /// Directory with the settings
