@@ -43,7 +43,7 @@ pub mod guides {
     page!(locks, "guides/locks.md", feature = "http");
     page!(mirrors, "guides/mirrors.md", feature = "connect-tls", feature = "http");
     page!(programs, "guides/programs.md");
-    page!(coming_from_etcd, "guides/coming-from-etcd.md", feature = "testing", feature = "v3");
+    page!(coming_from_etcd, "guides/coming-from-etcd.md");
     former_pages!(history, web_page);
 }
 
@@ -63,7 +63,7 @@ pub mod reference {
     page!(cli, "reference/cli.md");
     page!(etcd_differences, "reference/etcd-differences.md");
     page!(guarantees, "reference/guarantees.md");
-    page!(http_api, "reference/http-api.md", feature = "http");
+    page!(http_api, "reference/http-api.md");
     page!(options, "reference/options.md");
     page!(performance, "reference/performance.md");
     page!(templates, "reference/templates.md");
