@@ -9,7 +9,7 @@ use spinney::Store;
 
 use super::{OWN_DESCRIPTORS, allow_descriptors};
 use crate::processes::{Kind, Trio, until};
-use crate::shared::load::Connection;
+use crate::shared::load::{Connection, is_healthy};
 use crate::shared::table::{Table, Unit};
 use crate::shared::turns::Series;
 use crate::{Bench, Result};
@@ -45,7 +45,13 @@ pub(crate) fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         let began = Instant::now();
         trio.restart_all()?;
         for mirror in &mirrors {
-            until("a mirror is back", || mirror.latest().wait().is_ok())?;
+            until("a mirror is back", || mirror.latest().wait().is_ok()).map_err(|error| {
+                let healthy = trio.addresses().into_iter().filter(|&address| is_healthy(address)).count();
+                format!(
+                    "{error}; {healthy} servers are healthy; the mirror reports {:?}",
+                    mirror.status().problems
+                )
+            })?;
         }
         times.push(began.elapsed().as_secs_f64() * 1e3);
         sleep(TTL.saturating_sub(began.elapsed()));
