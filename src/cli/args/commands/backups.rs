@@ -42,6 +42,7 @@ pub(crate) enum SnapshotCommand {
 #[derive(Args, Debug)]
 #[command(
     mut_arg("complete", |arg| arg.hide(true)),
+    mut_arg("prune", |arg| arg.help("With --prefix: remove keys that are not in the backup. Keys with a TTL are kept")),
     after_help = "With --data-dir, the command restores the whole backup for a server, or for the first member of a new \
         cluster. Stop all members of the old cluster first, and keep their directories, which may hold the only copy of \
         some writes. Other members join with new directories and --initial-cluster-state existing. The index jumps \
