@@ -1,7 +1,7 @@
 //! The thresholds of this benchmark. Each bounds the ratio of Spinney to the baseline of its row.
 //!
-//! They are not goals. They leave a margin for noise around the ratios in `docs/reference/performance.md`, so that a
-//! healthy run shows no short row.
+//! They are not goals. They leave a margin for noise around the measured ratios, so that a healthy run shows no
+//! short row.
 
 #![allow(dead_code, reason = "some groups require further features")]
 
