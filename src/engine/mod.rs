@@ -42,6 +42,7 @@ mod stats;
 mod sync_primitives;
 mod timers;
 mod write_barrier;
+mod write_scope;
 
 #[cfg(feature = "testing")]
 pub use clock::simulated::{SimulatedEnvironment, simulate};
@@ -61,7 +62,7 @@ pub(crate) use cluster::{host, join_protocol};
 pub use config::Durability;
 pub(crate) use config::StoreConfig;
 pub(crate) use dispatch::Engine;
-pub(crate) use guards::{GuardedDirectory, KeyRefusal, OWN_DIRECTORY, VERSION_WITH_UNCHANGED};
+pub(crate) use guards::{GuardedDirectory, KeyRefusal, VERSION_WITH_UNCHANGED};
 #[cfg(feature = "connect")]
 pub(crate) use mirror::client::{Address, Credentials, MirrorConfig, MirrorEngine};
 pub(crate) use offline::backup::{BackupSummary, read_backup, restore, verify_backup, verify_directory};
@@ -75,6 +76,7 @@ pub(crate) use shared::{Deadline, SubmitMode};
 pub(crate) use standalone::StandaloneEngine;
 pub(crate) use stats::{LatencyHistogram, LogStats};
 pub(crate) use timers::TimerHandle;
+pub(crate) use write_scope::OWN_DIRECTORY;
 
 /// The approximate memory that a queued write uses in addition to its payload. This is more than the overhead
 /// of a log entry, so a batch whose size is estimated with it is sure to fit into a log record.
