@@ -2,16 +2,17 @@
 //!
 //! Opening a directory for writing restricts it to its owner, and the files that root creates go to that
 //! owner. The owner is the wrong user if the service has access only through a group, as on many container
-//! volumes. So each command that opens a directory for writing calls one of these checks first.
+//! volumes. So each command that opens a directory for writing calls one of these checks first. A dry run
+//! needs no check, because it opens the directory read-only.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use rustix::process::{geteuid, getgroups};
+use rustix::process::geteuid;
 
 use super::failure::CommandFailure;
 
-/// The id of the user root, and of its group.
+/// The id of the user root.
 const ROOT: u32 = 0;
 
 const GROUP_WRITE: u32 = 0o020;
@@ -33,10 +34,10 @@ pub(crate) fn check_existing(path: &Path) -> Result<(), CommandFailure> {
     Ok(())
 }
 
-/// Checks for root whether the place of a new store is set up for other users, who could not read that store.
+/// Warns root if the place of a new store is set up for other users, who could not read that store.
 ///
-/// No file tells yet which user the service has, and that user may be root. So this fails only if `path` itself
-/// was prepared for a group to which root does not belong, and warns otherwise.
+/// This is no error, because no file tells yet which user the service has, and that user may be root. If `path`
+/// holds a store already, [`check_existing`] decides.
 pub(crate) fn check_new(path: &Path) -> Result<(), CommandFailure> {
     if path.join("lock").exists() {
         return check_existing(path);
@@ -45,23 +46,12 @@ pub(crate) fn check_new(path: &Path) -> Result<(), CommandFailure> {
     let mut places = path.ancestors().chain([Path::new(".")]);
     let Some(place) = places.find_map(|place| place.metadata().ok()) else { return Ok(()) };
     let is_shared = place.mode() & (GROUP_WRITE | OTHERS_WRITE) != 0 && place.mode() & STICKY == 0;
-    if !geteuid().is_root() || !is_shared {
-        return Ok(());
+    if geteuid().is_root() && is_shared {
+        let name = path.display();
+        eprintln!(
+            "warning: only the owner of {name} can read the new store; if the service runs as another user, run \
+             `chown -R USER {name}` afterwards"
+        );
     }
-
-    let name = path.display();
-    let group = place.gid();
-    let is_own_group =
-        group == ROOT || getgroups().unwrap_or_default().iter().any(|own| own.as_raw() == group);
-    if path.exists() && place.uid() == ROOT && !is_own_group {
-        return Err(CommandFailure::plain(format_args!(
-            "cannot create a store in {name} as root: group {group} may write there, but could not read the new files; \
-             first run `install -d -m 700 -o USER {name}` with the user of the service, which may be root"
-        )));
-    }
-    eprintln!(
-        "warning: only the owner of {name} can read the new store; if the service runs as another user, run \
-         `chown -R USER {name}` afterwards"
-    );
     Ok(())
 }

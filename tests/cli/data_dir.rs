@@ -1,9 +1,10 @@
-//! `get`, `ls`, `set` and `rm` with `--data-dir`.
+//! `get`, `ls`, `set` and `rm` with `--data-dir`, and what root may do to the directory of a service.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use spinney::Store;
 use tempfile::TempDir;
@@ -175,48 +176,134 @@ fn root_leaves_all_files_to_the_user_of_the_program() {
     assert!(files().all(|file| file.metadata().unwrap().uid() == USER));
 }
 
+/// The user and the group of a service.
+const SERVICE: u32 = 12345;
+
+// Commands for `run_on`, which appends the directory.
+const IMPORT: &str = "import --yes /app a.json --data-dir";
+const IMPORT_DRY_RUN: &str = "import --dry-run /app a.json --data-dir";
+const RESTORE: &str = "snapshot restore a.snap --data-dir";
+const BACKUP: &str = "backup --data-dir source --backup-dir";
+
+/// Runs a command on the directory at `path`. All its inputs set `/app/port` to 80.
+fn run_on(path: &Path, words: &str) -> Outcome {
+    let inputs = directory();
+    fs::write(inputs.path().join("a.json"), r#"{"port": 80}"#).unwrap();
+    let source = open(&inputs.path().join("source"));
+    source.set("/app/port", 80).unwrap();
+    source.backup(&mut fs::File::create(inputs.path().join("a.snap")).unwrap()).unwrap();
+    source.close();
+
+    let mut command = spinney();
+    command.current_dir(&inputs);
+    run(command, &Vec::from_iter(words.split(' ').chain(path.to_str())), "")
+}
+
+/// Makes `path` a volume that the service uses through its group. Without root, this changes only the mode,
+/// and returns false.
+fn share_with_service(path: &Path) -> bool {
+    fs::set_permissions(path, fs::Permissions::from_mode(0o770)).unwrap();
+    if chown(path, Some(0), Some(SERVICE)).is_err() {
+        return false;
+    }
+    for file in fs::read_dir(path).unwrap() {
+        chown(file.unwrap().path(), Some(SERVICE), Some(SERVICE)).unwrap();
+    }
+    true
+}
+
+/// Returns the owner, the group and the mode of the directory at `path`, and of each of its files.
+fn permissions_in(path: &Path) -> BTreeMap<PathBuf, [u32; 3]> {
+    let files = fs::read_dir(path).unwrap().map(|file| file.unwrap().path());
+    let with_permissions = |path: PathBuf| {
+        let metadata = path.metadata().unwrap();
+        (path, [metadata.uid(), metadata.gid(), metadata.mode()])
+    };
+    files.chain([path.to_owned()]).map(with_permissions).collect()
+}
+
+/// Like [`run_on`], and asserts that the command changes no file and no permission.
+fn run_without_changes(path: &Path, words: &str) -> Outcome {
+    let permissions = permissions_in(path);
+    let files = files_in(path);
+    let outcome = run_on(path, words);
+    assert_eq!(permissions_in(path), permissions, "{words}");
+    assert!(files_in(path) == files, "{words}");
+    outcome
+}
+
 #[test]
 fn root_leaves_a_volume_alone_that_a_service_uses_through_its_group() {
-    const SERVICE: u32 = 12345;
-    let (used, empty, inputs) = (stopped_store(), directory(), directory());
-    if chown(used.path().join("lock"), Some(SERVICE), None).is_err() {
+    let volume = stopped_store();
+    if !share_with_service(volume.path()) {
         return eprintln!("skipped: this test needs root");
     }
-    for volume in [&used, &empty] {
-        chown(volume, None, Some(SERVICE)).unwrap();
-        fs::set_permissions(volume, fs::Permissions::from_mode(0o770)).unwrap();
-    }
-    fs::write(inputs.path().join("a.json"), r#"{"a": "1"}"#).unwrap();
-    Store::in_memory().backup(&mut fs::File::create(inputs.path().join("a.snap")).unwrap()).unwrap();
-    let run_on = |path: &Path, words: &str| {
-        let mut command = spinney();
-        command.current_dir(&inputs);
-        run(command, &Vec::from_iter(words.split(' ').chain(path.to_str())), "")
-    };
-
-    let import = "import --yes /app a.json --data-dir";
-    let restore = "snapshot restore a.snap --data-dir";
-    let backup = "backup --data-dir other --backup-dir";
-    for words in [import, restore, "recover --dry-run", backup] {
-        let (code, _, err) = run_on(used.path(), words);
+    for words in [IMPORT, RESTORE, BACKUP, "recover --yes"] {
+        let (code, _, err) = run_without_changes(volume.path(), words);
         assert!(code == 1 && err.contains("sudo -u '#12345'"), "{words}: {err}");
     }
-    for words in [import, restore, backup] {
-        let (code, _, err) = run_on(empty.path(), words);
-        assert!(code == 1 && err.contains("install -d -m 700"), "{words}: {err}");
-    }
-    assert_eq!([&used, &empty].map(|volume| fs::metadata(volume).unwrap().mode() & 0o777), [0o770; 2]);
+}
 
-    // In these places, the service may well run as root.
-    let open = directory();
-    fs::set_permissions(&open, fs::Permissions::from_mode(0o777)).unwrap();
-    for path in [&empty.path().join("missing"), open.path()] {
-        let (code, _, err) = run_on(path, restore);
-        assert!(code == 0 && err.contains("chown -R USER"), "{err}");
+#[test]
+fn root_creates_a_store_in_an_empty_directory_of_a_group() {
+    // No service opens a backup, so a warning would only fill the log of a cron job.
+    for (words, warns) in [(IMPORT, true), (RESTORE, true), (BACKUP, false)] {
+        for subdirectory in ["", "missing"] {
+            let volume = directory();
+            if !share_with_service(volume.path()) {
+                return eprintln!("skipped: this test needs root");
+            }
+            let path = volume.path().join(subdirectory);
+            let (code, _, err) = run_on(&path, words);
+            assert_eq!((code, err.contains("chown -R USER")), (0, warns), "{words}: {err}");
+            assert_eq!(offline(&path, "get /app/port").1, "80\n");
+        }
     }
+}
 
-    let prepared = empty.path().join("data");
-    fs::create_dir(&prepared).unwrap();
-    chown(&prepared, Some(SERVICE), None).unwrap();
-    assert_eq!(run_on(&prepared, restore).0, 0);
+#[test]
+fn root_restores_into_a_directory_that_is_prepared_for_the_service() {
+    let prepared = directory();
+    fs::set_permissions(&prepared, fs::Permissions::from_mode(0o700)).unwrap();
+    if chown(&prepared, Some(SERVICE), None).is_err() {
+        return eprintln!("skipped: this test needs root");
+    }
+    let (code, _, err) = run_on(prepared.path(), RESTORE);
+    assert_eq!((code, err.as_str()), (0, ""));
+    assert!(permissions_in(prepared.path()).into_values().all(|[owner, ..]| owner == SERVICE));
+}
+
+#[test]
+fn a_dry_run_of_an_import_changes_nothing() {
+    let without_keys = directory();
+    open(without_keys.path()).close();
+
+    for (volume, expected_code) in [(stopped_store(), 0), (without_keys, 1), (directory(), 1)] {
+        share_with_service(volume.path());
+        let (code, out, err) = run_without_changes(volume.path(), IMPORT_DRY_RUN);
+        assert!(code == expected_code && out.contains("/app") && err.is_empty(), "{code} {out} {err}");
+    }
+}
+
+#[test]
+fn dry_runs_change_nothing_in_the_directory_of_a_member() {
+    let cluster = start_cluster(2, |builder| builder);
+    cluster.store(0).set("/a", 1).unwrap();
+    // A later entry records that the first one is committed.
+    cluster.store(0).set("/b", 2).unwrap();
+    (0..2).for_each(|member| cluster.stop(member));
+    let volume = cluster.path(0);
+    share_with_service(&volume);
+
+    let check_dry_runs = || {
+        for (words, plan) in [("recover --dry-run", "kept: "), (IMPORT_DRY_RUN, "/app/port")] {
+            let (code, out, err) = run_without_changes(&volume, words);
+            assert!(code == 1 && out.contains(plan), "{words}: {code} {out} {err}");
+        }
+    };
+    check_dry_runs();
+
+    // The service could not open a lock file that root has created.
+    fs::remove_file(volume.join("lock")).unwrap();
+    check_dry_runs();
 }

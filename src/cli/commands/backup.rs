@@ -22,9 +22,8 @@ pub(crate) fn run(backup: &Backup) -> Result<(), CommandFailure> {
     let from = directory("data-dir", &backup.data_dir)?;
     let to = directory("backup-dir", &backup.backup_dir)?;
     reject_etcd_directory(from)?;
-    if to.exists() {
-        ownership::check_new(to)?;
-    }
+    // The copy never overwrites a store, but finds that store only after it has opened `to` for writing.
+    ownership::check_existing(to)?;
 
     let (info, warnings) = copy(from, to).map_err(|error| match error {
         Error::Log(WalError::InUse { .. }) => CommandFailure::plain(format_args!(

@@ -74,7 +74,7 @@ enum SaveError {
 
 pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), CommandFailure> {
     reject_empty_key(&edit.key)?;
-    let backend = &Backend::open(context, None)?;
+    let backend = &Backend::connect(context)?;
     let cluster = backend.cluster().expect("a backend without a data directory is a server");
     let key = edit.key.as_encoded_bytes();
     let path = String::from_utf8_lossy(&clean_path(key)).into_owned();

@@ -73,7 +73,7 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Comma
         }
     };
 
-    let mut backend = Backend::open(context, import.data_dir.as_deref())?;
+    let mut backend = Backend::open_for_import(context, import)?;
     // A file with metadata comes from `export --all`, which writes variables only if they preserve every name
     // exactly.
     let adapts_names = has_variable_names && metadata.is_none();

@@ -3,6 +3,8 @@
 
 use std::io::{self, Write};
 use std::net::{TcpStream, ToSocketAddrs as _};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::confirm::confirm;
@@ -11,17 +13,23 @@ use crate::cli::failure::{CommandFailure, exit, explain};
 use crate::cli::output::{after_change, before_change, count};
 use crate::cli::ownership;
 use crate::cli::transfer::backend::not_a_data_directory;
-use crate::store::{BackupInfo, ClusterRecovery, Store};
+use crate::consensus::wal::FileDisk;
+use crate::error::Error;
+use crate::store::{BackupInfo, ClusterRecovery, Store, recover_cluster_on};
 
 /// Maximum time to connect to an address of another member.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn run(recover: &Recover) -> Result<(), CommandFailure> {
     let path = &recover.directory;
-    ownership::check_existing(path)?;
+    let opened = if recover.dry_run {
+        open_read_only(path)
+    } else {
+        ownership::check_existing(path)?;
+        Store::recover_cluster(path)
+    };
     let failed = |error| CommandFailure::plain(explain(&error));
-    let recovery = Store::recover_cluster(path)
-        .map_err(|error| not_a_data_directory(&error).unwrap_or_else(|| failed(error)))?;
+    let recovery = opened.map_err(|error| not_a_data_directory(&error).unwrap_or_else(|| failed(error)))?;
     let mut out = anstream::stdout();
     before_change(describe(&recovery).iter().try_for_each(|line| writeln!(out, "{line}")))?;
 
@@ -52,6 +60,12 @@ pub(crate) fn run(recover: &Recover) -> Result<(), CommandFailure> {
         "{} is now cluster {cluster}, with {name} (member {member}) alone; the next index is {next}",
         path.display()
     ))
+}
+
+/// Like [`Store::recover_cluster`], but creates no lock file and changes no permissions. The returned recovery
+/// can only be described.
+fn open_read_only(path: &Path) -> Result<ClusterRecovery, Error> {
+    recover_cluster_on(Arc::new(FileDisk::open_read_only(path)?))
 }
 
 /// Returns whether any process listens at `address`. Checking that it really is a member would require the

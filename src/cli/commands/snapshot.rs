@@ -292,7 +292,7 @@ fn restore_to_server(
         return Err(CommandFailure::plain(format_args!("{} {why}", terminal::name(key))));
     };
 
-    let mut backend = Backend::open(context, None)?;
+    let mut backend = Backend::connect(context)?;
     let source = ImportSource { ttls: Some(saved.ttls), ..ImportSource::default() };
     // `read_backup` has verified that the file is complete.
     import_source(context, &mut backend, key, path, wanted, source, &ImportMode { complete: true, ..*mode })?;

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use super::plan::{ImportStep, Precondition};
 use super::stored::StoredNode;
+use crate::cli::args::Import;
 use crate::cli::client::{ClientError, ClusterClient};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit, explain};
@@ -69,23 +70,42 @@ pub(crate) enum ApplyError {
 }
 
 impl<'a> Backend<'a> {
-    /// Opens the data directory, or connects to the servers if `data_dir` is `None`. Does not create a
-    /// missing directory: see [`Backend::create`].
-    pub(crate) fn open(context: &'a CommandContext, data_dir: Option<&Path>) -> Result<Self, CommandFailure> {
-        if data_dir.is_some() && context.message().is_some() {
+    /// Connects to the servers.
+    pub(crate) fn connect(context: &'a CommandContext) -> Result<Self, CommandFailure> {
+        Ok(Self::Server(Server { context, cluster: context.cluster()? }))
+    }
+
+    /// Opens the data directory, or connects to the servers if `data_dir` is `None`. Never writes, so the
+    /// directory may be on a read-only file system.
+    pub(crate) fn open_read_only(
+        context: &'a CommandContext,
+        data_dir: Option<&Path>,
+    ) -> Result<Self, CommandFailure> {
+        let Some(path) = data_dir else { return Self::connect(context) };
+        directory::open_read_only(path).map(Self::Directory)
+    }
+
+    /// Opens the target of `import`: its data directory, or else the servers. A dry run only reads the
+    /// directory. Does not create a missing directory: see [`Backend::create`].
+    pub(crate) fn open_for_import(
+        context: &'a CommandContext,
+        import: &Import,
+    ) -> Result<Self, CommandFailure> {
+        let Some(path) = import.data_dir.as_deref() else { return Self::connect(context) };
+        if context.message().is_some() {
             return Err(CommandFailure::plain("--message needs a server; omit it, or --data-dir"));
         }
 
-        if let Some(path) = data_dir
-            && (!path.exists() || matches!(Store::verify(path), Err(Error::Log(WalError::NoLog { .. }))))
-        {
+        if !path.exists() || matches!(Store::verify(path), Err(Error::Log(WalError::NoLog { .. }))) {
             reject_etcd_directory(path)?;
             return Ok(Self::Missing(path.to_owned()));
         }
-        Self::open_by(context, data_dir, |path| {
-            ownership::check_existing(path)?;
-            directory::open_with(path, "import into", directory::open)
-        })
+        if import.mode.dry_run {
+            return directory::open_read_only(path).map(Self::Directory);
+        }
+
+        ownership::check_existing(path)?;
+        directory::open_with(path, "import into", directory::open).map(Self::Directory)
     }
 
     /// Returns the connection to the servers, or `None` for a data directory.
@@ -114,26 +134,6 @@ impl<'a> Backend<'a> {
             CommandFailure::plain(format_args!("cannot create {}: {}", path.display(), explain(&error)))
         })?);
         Ok(())
-    }
-
-    /// Like [`Backend::open`], but never writes, so the data directory may be on a read-only file system.
-    pub(crate) fn open_read_only(
-        context: &'a CommandContext,
-        data_dir: Option<&Path>,
-    ) -> Result<Self, CommandFailure> {
-        Self::open_by(context, data_dir, directory::open_read_only)
-    }
-
-    /// Opens `data_dir` with the function `open`, or connects to the servers if `data_dir` is `None`.
-    fn open_by(
-        context: &'a CommandContext,
-        data_dir: Option<&Path>,
-        open: impl FnOnce(&Path) -> Result<Store, CommandFailure>,
-    ) -> Result<Self, CommandFailure> {
-        let Some(path) = data_dir else {
-            return Ok(Self::Server(Server { context, cluster: context.cluster()? }));
-        };
-        Ok(Self::Directory(open(path)?))
     }
 
     /// Reads the node at `key` with all keys below it. `hidden` includes hidden keys, if the server can list
