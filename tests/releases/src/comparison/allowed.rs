@@ -21,13 +21,15 @@ pub struct Allowed {
 /// Returns the first entry that allows a difference. A program without settings may not differ at all.
 pub fn find(difference: &Difference<'_>) -> Option<&'static Allowed> {
     let settings = difference.script.settings.as_ref()?;
-    ALLOWED.iter().find(|allowed| (allowed.applies)(difference, settings))
+    let entries = if difference.release < Release::V0_8 { BEFORE_0_8 } else { &[] };
+    entries.iter().find(|allowed| (allowed.applies)(difference, settings))
 }
 
 /// A part of the refusal of an update that would lose a variable.
 const LOST_VARIABLE: &str = "the list would replace the one of the environment";
 
-const ALLOWED: &[Allowed] = &[
+/// The differences from 0.6 and 0.7. None of them is allowed in a comparison with 0.8.
+const BEFORE_0_8: &[Allowed] = &[
     // A set has no order, so an update may store the same items at other positions.
     Allowed {
         name: "positions in a set",

@@ -23,8 +23,11 @@ use spinney_releases::{Aspect, Script};
 use crate::check::{Baseline, Check, Verdict};
 use crate::process::Release;
 
-const RELEASES: &[Release] =
-    if cfg!(feature = "older") { &[Release::V0_6, Release::V0_7] } else { &[Release::V0_7] };
+const RELEASES: &[Release] = if cfg!(feature = "older") {
+    &[Release::V0_6, Release::V0_7, Release::V0_8]
+} else {
+    &[Release::PREVIOUS]
+};
 
 /// Ten seeds for each type.
 const DEFAULT_SEEDS: u64 = 150;
@@ -140,7 +143,7 @@ impl Report {
         self.count(case, outcome);
 
         let Case { release, name, selection, .. } = case;
-        let flag = if *release == Release::V0_6 { " --older" } else { "" };
+        let flag = if *release < Release::PREVIOUS { " --older" } else { "" };
         println!(
             "{name}, {release}, {:?}, {outcome}\n  settings: {}\n  steps: {}\n{details}  \
              repeat with: {selection} tests/releases/run{flag}\n",

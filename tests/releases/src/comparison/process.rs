@@ -12,11 +12,17 @@ use tempfile::TempDir;
 
 use crate::addresses::free_addresses;
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
 pub enum Release {
     V0_6,
     V0_7,
+    V0_8,
     Current,
+}
+
+impl Release {
+    /// The release with which CI compares. Those before it need the feature `older`.
+    pub const PREVIOUS: Self = Self::V0_8;
 }
 
 impl fmt::Display for Release {
@@ -24,6 +30,7 @@ impl fmt::Display for Release {
         f.pad(match self {
             Self::V0_6 => "0.6",
             Self::V0_7 => "0.7",
+            Self::V0_8 => "0.8",
             Self::Current => "current",
         })
     }
