@@ -36,6 +36,7 @@ pub mod design {
 /// How to use each feature.
 pub mod guides {
     page!(library, "guides/library.md", feature = "testing");
+    page!(tables, "guides/tables.md");
     page!(settings, "guides/settings.md", feature = "settings-file");
     page!(settings_changes, "guides/settings-changes.md");
     page!(subscriptions, "guides/subscriptions.md", feature = "cluster");

@@ -31,6 +31,8 @@ pub(super) const REDACTED_ERROR: &str = "[secret] stands for a value that was hi
 /// - in a map whose keys are neither text nor numbers;
 /// - under `flatten`, `tag` or `untagged`, where the fields that serde reads together with it are masked too.
 ///
+/// A [`Table`](crate::Table) stores the real value of a secret, but does not make the CLI or the web page mask it.
+///
 /// ```
 /// use spinney::{Store, settings::Secret};
 ///
@@ -127,7 +129,7 @@ pub(super) fn with_unlocated<R>(read: impl FnOnce() -> R) -> (R, bool) {
 }
 
 /// Runs `serialize`, during which each `Secret` on this thread serializes its real value instead of
-/// `[secret]`. This is only for converting settings into the store's own representation.
+/// `[secret]`. This is only for converting settings and the entries of tables into their stored form.
 pub(super) fn exposed<R>(serialize: impl FnOnce() -> R) -> R {
     struct Restore(bool);
     impl Drop for Restore {
