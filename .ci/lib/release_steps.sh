@@ -60,6 +60,19 @@ step_laptop() {
         --config "target.'cfg(unix)'.runner='$PWD/.ci/laptop'"
 }
 
+# The unchanged tests/api of the previous version, or of the version in SPINNEY_RELEASE, pass with this library.
+step_released_tests() {
+    has_history || return 0
+    local wanted=${SPINNEY_RELEASE:-${earlier_versions[-1]%:*}} version
+    for version in "${earlier_versions[@]}"; do
+        if [ "${version%:*}" = "$wanted" ]; then
+            run_released_tests "$version"
+            return
+        fi
+    done
+    fail "SPINNEY_RELEASE is $wanted, but must be one of: ${earlier_versions[*]%:*}"
+}
+
 # The tests of the default features pass for Linux on ARM, under qemu.
 step_qemu() {
     timeout 60m .ci/emulate linux_arm ${keep_going:+--no-fail-fast} </dev/null
