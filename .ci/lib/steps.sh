@@ -162,17 +162,17 @@ step_page() {
     SPINNEY_PROGRAM=$built/spinney timeout 20m npm --prefix tests/ui test
 }
 
-# The first example of README.md compiles with the default features.
-step_build_first_example() {
+# The demo that README.md names compiles with the default features.
+step_build_demo() {
     readme_has 'cargo run --manifest-path examples/demo/Cargo.toml'
     share_versions examples/demo
     # Without assertions, as in a release, because no other step compiles the library that way.
     cargo build --quiet --manifest-path examples/demo/Cargo.toml --config profile.dev.package.spinney.debug-assertions=false
 }
 
-# The first example of README.md ends by itself, within 20 s.
-step_first_example() {
-    step_build_first_example
+# The demo ends by itself, within 20 s.
+step_demo() {
+    step_build_demo
     timeout 20 "$CARGO_TARGET_DIR/debug/demo"
 }
 
