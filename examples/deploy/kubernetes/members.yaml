@@ -1,5 +1,6 @@
 # Three replicas of an application that form a cluster. The data lives only in the pods, so save backups.
 # The pods wait for the Secret web-members and the ConfigMap web-first.
+# The image needs no shell, because Kubernetes itself expands the variable IP in SPINNEY_STORE_LISTEN.
 # See docs/operations/deployment.md.
 apiVersion: v1
 kind: Service
