@@ -1,7 +1,7 @@
 //! Types with each feature of serde that settings use, and their random values and edits.
 
 use std::collections::{BTreeMap, HashSet};
-use std::hash::{BuildHasherDefault, DefaultHasher};
+use std::hash::{BuildHasherDefault, DefaultHasher, Hash};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -129,22 +129,22 @@ impl<T: Shape> Shape for BTreeMap<String, T> {
 }
 
 /// Set with an order of its own, which is the same in each run.
-type Set = HashSet<String, BuildHasherDefault<DefaultHasher>>;
+type Set<T> = HashSet<T, BuildHasherDefault<DefaultHasher>>;
 
-impl Shape for Set {
+impl<T: Shape + Eq + Hash> Shape for Set<T> {
     fn random(random: &mut Random) -> Self {
         Vec::random(random).into_iter().collect()
     }
 
     fn edit(&mut self, random: &mut Random) {
-        let text = String::random(random);
-        if !self.remove(&text) {
-            self.insert(text);
+        let item = T::random(random);
+        if !self.remove(&item) {
+            self.insert(item);
         }
     }
 }
 
-impl Shape for (u16, String) {
+impl<T: Shape> Shape for (u16, T) {
     fn random(random: &mut Random) -> Self {
         (Shape::random(random), Shape::random(random))
     }
@@ -221,7 +221,8 @@ pub(super) struct Fields {
     retry: Retry,
     ports: BTreeMap<String, Port>,
     pair: (u16, String),
-    tags: Set,
+    tags: Set<String>,
+    links: Set<(u16, u16)>,
     grid: Vec<Vec<u16>>,
 }
 
@@ -252,6 +253,7 @@ impl Default for Fields {
             ports: BTreeMap::new(),
             pair: (0, String::new()),
             tags: Set::default(),
+            links: Set::default(),
             grid: Vec::new(),
         }
     }
@@ -260,7 +262,7 @@ impl Default for Fields {
 fields! {
     Fields {
         name offset ratio timeout require_tls log_level proxy keep_days nested origins limits backends named database
-        storage auth retry ports pair tags grid
+        storage auth retry ports pair tags links grid
     }
     if |all: &Fields| all.keep_days.is_some() && all.nested != Some(None) && !all.origins.is_empty()
 }

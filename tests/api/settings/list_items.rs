@@ -1,0 +1,216 @@
+//! An update edits the right item of a list or set, and values that the type does not write stay with their item.
+
+use std::cell::Cell;
+use std::collections::{BTreeSet, HashSet};
+use std::fmt::Debug;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use spinney::{Error, Live, Store};
+
+use crate::any_store;
+use crate::support::quick_and_long;
+
+/// A test with a `HashSet` is repeated this often, because each read gives another order.
+const HASH_ORDERS: usize = 20;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct User {
+    level: u32,
+    name: String,
+    #[serde(skip_serializing)]
+    password: Option<String>,
+}
+
+fn new_user(level: u32) -> User {
+    User { level, name: "new".to_owned(), password: None }
+}
+
+/// Returns users with these levels, each with a name and a password of its own.
+fn users(levels: impl IntoIterator<Item = u32>) -> Value {
+    let user =
+        |(n, level)| json!({"level": level, "name": format!("user{n}"), "password": format!("hunter{n}")});
+    levels.into_iter().enumerate().map(user).collect()
+}
+
+fn started<T: DeserializeOwned + Send + Sync + 'static>(stored: Value) -> (Store, Live<T>) {
+    let store = any_store();
+    store.txn().write("/app", &stored).commit().unwrap();
+    let live = store.settings("/app").start().wait().unwrap();
+    (store, live)
+}
+
+/// Checks that an update of the `stored` settings gives what `edit` gives on a plain value.
+#[track_caller]
+fn check<T>(stored: Value, edit: fn(&mut T)) -> Store
+where
+    T: Clone + Debug + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static,
+{
+    let (store, live) = started::<T>(stored);
+    let mut expected = T::clone(&live.load());
+    edit(&mut expected);
+    live.update(edit).wait().unwrap();
+    assert_eq!(*live.load(), expected);
+    store
+}
+
+#[test]
+fn removing_a_pair_from_a_set_keeps_the_reversed_pair() {
+    for _ in 0..HASH_ORDERS {
+        check::<HashSet<(String, String)>>(json!([["web", "db"], ["db", "web"]]), |links| {
+            links.retain(|(from, _)| from != "web");
+        });
+    }
+}
+
+#[test]
+fn a_set_with_duplicates_and_other_spellings_can_be_edited() {
+    let stored = || json!(["120s", "1m", "5s", "60s"]);
+    check::<BTreeSet<Duration>>(stored(), |all| all.retain(|time| time.as_secs() != 5));
+    check::<BTreeSet<Duration>>(stored(), |all| *all = all.iter().map(|time| *time * 3).collect());
+    check::<(bool, BTreeSet<Duration>)>(json!([true, stored()]), |(_, all)| _ = all.pop_first());
+}
+
+#[test]
+fn an_extra_item_of_an_array_is_not_taken_for_a_duplicate() {
+    let store = check::<[u16; 2]>(json!([80, 81, 80]), |ports| ports[0] = 79);
+    assert_eq!(store.get_as("/app").unwrap(), Some(vec![79, 81, 80]));
+}
+
+#[test]
+fn appending_to_an_unsorted_set_moves_no_item() {
+    let store = check::<BTreeSet<u16>>(json!([2, 1]), |all| _ = all.insert(3));
+    assert_eq!(store.get_as("/app").unwrap(), Some(vec![2, 1, 3]));
+}
+
+#[test]
+fn items_with_equal_hash_sets_keep_their_places() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Token {
+        scopes: HashSet<u8>,
+    }
+    for _ in 0..HASH_ORDERS {
+        let stored = json!([{"scopes": [1, 2], "owner": "ann"}, {"scopes": [2, 1], "owner": "bob"}]);
+        let store = check::<Vec<Token>>(stored, |tokens| _ = tokens[0].scopes.insert(3));
+        assert_eq!(store.get("/app/0/owner").unwrap().text(), Some("ann"));
+    }
+}
+
+#[test]
+fn users_that_are_modified_and_moved_keep_their_passwords() {
+    check::<Vec<User>>(users([2, 0, 1]), |users| {
+        users.iter_mut().for_each(|user| user.level += 1);
+        users.sort();
+    });
+    check::<Vec<User>>(users([1, 2, 3]), |users| {
+        users.remove(0);
+        users.iter_mut().for_each(|user| user.level -= 1);
+        users.push(new_user(9));
+    });
+    check::<BTreeSet<User>>(users([2, 0, 1]), |users| {
+        let lowest = users.pop_first().unwrap();
+        users.insert(User { level: 9, ..lowest });
+    });
+}
+
+#[test]
+fn users_that_are_modified_in_place_keep_their_passwords() {
+    check::<Vec<User>>(users([0, 1]), |users| users.iter_mut().for_each(|user| user.level ^= 1));
+    check::<Vec<User>>(users([0, 1]), |users| {
+        users[0].name = "user1".to_owned();
+        users[1].name = "user0".to_owned();
+    });
+    check::<Vec<User>>(users(0..4), |users| {
+        for user in users {
+            user.name.make_ascii_uppercase();
+            user.level += 1;
+        }
+    });
+}
+
+#[test]
+fn a_new_user_inherits_no_password_for_having_the_same_level() {
+    check::<Vec<User>>(users([0, 1]), |users| {
+        users.remove(0);
+        users.push(new_user(0));
+    });
+}
+
+#[test]
+fn several_fields_can_identify_an_item_together() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Backend {
+        host: String,
+        port: u16,
+        weight: u16,
+        #[serde(skip_serializing)]
+        token: u16,
+    }
+    let backend = |n| json!({"host": format!("host{}", n / 2), "port": n % 2, "weight": n, "token": n});
+    check::<Vec<Backend>>((0..4).map(backend).collect(), |backends| {
+        backends.iter_mut().for_each(|backend| backend.weight += 1);
+        backends.reverse();
+    });
+    check::<Vec<Backend>>((0..4).map(backend).collect(), |backends| {
+        backends.iter_mut().for_each(|backend| backend.weight ^= 1);
+    });
+}
+
+#[test]
+fn a_checked_update_refuses_a_wrong_value_of_a_skipped_field() {
+    let (store, live) = started::<Vec<User>>(users([0, 1]));
+    let stored = store.get("/app").unwrap();
+    let edits: [fn(&mut Vec<User>); 3] = [
+        |users| users[0] = new_user(0),
+        |users| users[0].password = None,
+        |users| users.push(User { password: Some("hunter".to_owned()), ..new_user(2) }),
+    ];
+    for edit in edits {
+        let result = live.update_checked(edit).wait();
+        assert!(matches!(&result, Err(Error::Refused { key, .. }) if key == "/app"), "{result:?}");
+    }
+    live.update_checked(|_| ()).wait().unwrap();
+    assert_eq!(store.get("/app").unwrap(), stored);
+
+    live.update_checked(|users| users[0].name = "new".to_owned()).wait().unwrap();
+    assert_eq!(live.load()[0], User { password: Some("hunter0".to_owned()), ..new_user(0) });
+}
+
+quick_and_long!(all_items_of_a_long_list_can_change_at_once, 100, 5_000);
+
+fn all_items_of_a_long_list_can_change_at_once(count: u32) {
+    check::<Vec<User>>(users(0..count), |users| {
+        users.drain(1..users.len() / 2);
+        users.iter_mut().for_each(|user| user.name.make_ascii_uppercase());
+        // Now no field identifies all items, so they are paired by similarity.
+        users[0].level = u32::MAX;
+    });
+}
+
+#[test]
+fn an_update_does_not_read_the_settings_once_for_each_item() {
+    thread_local!(static READS: Cell<usize> = const { Cell::new(0) });
+
+    #[derive(Clone, Serialize, Deserialize)]
+    struct App {
+        timeouts: Vec<Duration>,
+        users: BTreeSet<User>,
+        #[serde(skip, default = "count_read")]
+        _counter: (),
+    }
+    fn count_read() {
+        READS.set(READS.get() + 1);
+    }
+
+    let timeouts = Vec::from_iter((1..=50).map(|n| format!("{n}000ms")));
+    let (_store, live) = started::<App>(json!({"timeouts": timeouts, "users": users((0..50).rev())}));
+    READS.set(0);
+    let update = live.update(|app| {
+        app.timeouts.remove(0);
+        app.users.pop_first();
+    });
+    update.wait().unwrap();
+    assert!((1..10).contains(&READS.get()), "{} reads", READS.get());
+}
