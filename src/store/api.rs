@@ -547,6 +547,10 @@ impl Store {
     /// Afterwards, waiting calls return, and further writes fail with [`Error::Closed`]. If a lock was just
     /// being acquired, its key can remain until it expires.
     ///
+    /// If several threads close the store at once, each returns when the store is closed. The exception is a guard's
+    /// check, or the edit of a contended update, behind which submitted writes are queued. There, `close` only
+    /// refuses further writes, and the store closes in the background once the queue is empty.
+    ///
     /// A member that cannot reach a quorum waits at most two seconds for its writes, which then fail.
     ///
     /// ```

@@ -2,6 +2,8 @@
 //!
 //! Clones of a [`Store`] share one [`Handle`], which closes the engine when the last clone is dropped. A [`WeakStore`]
 //! does not keep the store open. Higher layers attach a [`Service`] or an HTTP server, which stop before the engine.
+//!
+//! Any number of threads may close the store at once. [`Engine::close_after`] lets one of them run the steps.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -46,7 +48,7 @@ pub(super) struct Handle {
     background: Option<Arc<Engine>>,
     /// False in the handles of the store's own threads and of its own server, which do not keep it open.
     closes_on_drop: bool,
-    shutdown: ShutdownState,
+    shutdown: Arc<ShutdownState>,
 }
 
 /// What a store has to do when it shuts down, besides closing its engine.
@@ -59,33 +61,48 @@ struct ShutdownState {
     once: OnceLock<()>,
 }
 
+impl ShutdownState {
+    /// Stops the HTTP server that the store owns, if there is one.
+    fn stop_server(&self) {
+        let Some(server) = self.server.lock().take() else { return };
+        // Dropping the server joins its threads, which may be running the application's code. So join them on
+        // another thread, and give up after a while.
+        let _ = run_with_timeout(SERVER_STOP_TIMEOUT, move || drop(server));
+    }
+}
+
 impl Handle {
     /// Implements [`Store::close`].
     pub(super) fn close(&self) {
         self.services.close_with(Service::close);
-        self.stop_server();
-        self.engine.close();
+        self.close_server_and_engine();
     }
 
-    /// Stops the HTTP server that the store owns, if there is one.
-    fn stop_server(&self) {
-        let Some(server) = self.shutdown.server.lock().take() else { return };
-        if self.engine.check_process().is_err() {
-            // In a forked child, the server's threads do not exist, and its sockets belong to the parent.
-            return std::mem::forget(server);
-        }
+    fn close_server_and_engine(&self) {
+        let engine = self.engine.clone();
+        let shutdown = Arc::clone(&self.shutdown);
+        let services = Arc::clone(&self.services);
+        let close = move || {
+            // In a forked child, this leaks the server, whose sockets belong to the parent.
+            engine.close_after(move || shutdown.stop_server());
+            drop(services);
+        };
 
-        // Dropping the server joins its threads. The current thread is one of them if a guard closes the store
-        // while it validates a client's write. So join them on another thread, and give up after a while.
-        let _ = run_with_timeout(SERVER_STOP_TIMEOUT, move || drop(server));
+        // The queued writes cannot complete until the caller has returned, so another thread has to wait for them.
+        if self.engine.is_inside_guarded_write() {
+            let was_sealed = self.engine.seal();
+            if was_sealed || spawn("spinney-stop", close.clone()).is_ok() {
+                return;
+            }
+        }
+        close();
     }
 }
 
 impl Drop for Handle {
     fn drop(&mut self) {
         if self.closes_on_drop {
-            self.stop_server();
-            self.engine.close();
+            self.close_server_and_engine();
         }
     }
 }
@@ -103,7 +120,7 @@ impl Store {
             election_timeout,
             background,
             closes_on_drop: true,
-            shutdown: ShutdownState::default(),
+            shutdown: Arc::default(),
         }))
     }
 
@@ -158,16 +175,18 @@ impl Store {
     fn run_shutdown_steps(&self) -> Result<(), Error> {
         // Release first, because a member can no longer write after it has left.
         self.0.services.close_with(Service::shut_down);
-        let deadline = Clock::deadline(RELEASE_TIMEOUT);
-        while self.0.services.is_writing() && !Clock::until(deadline).is_zero() {
-            thread::sleep(RELEASE_POLL_INTERVAL);
-        }
+        let left = self.engine().close_after(|| {
+            let deadline = Clock::deadline(RELEASE_TIMEOUT);
+            while self.0.services.is_writing() && !Clock::until(deadline).is_zero() {
+                thread::sleep(RELEASE_POLL_INTERVAL);
+            }
 
-        // The requests that the server is still handling need the cluster, too.
-        self.0.stop_server();
-        let left = self.leave_if_configured();
-        self.engine().close();
-        left
+            // The requests that the server is still handling need the cluster, too.
+            self.0.shutdown.stop_server();
+            self.leave_if_configured()
+        });
+        // If a `close` came first, this reports that the member can no longer leave.
+        left.unwrap_or_else(|| self.leave_if_configured())
     }
 
     fn leave_if_configured(&self) -> Result<(), Error> {
@@ -198,7 +217,7 @@ impl Store {
             election_timeout: self.0.election_timeout,
             background: self.0.background.clone(),
             closes_on_drop: false,
-            shutdown: ShutdownState::default(),
+            shutdown: Arc::default(),
         }))
     }
 
@@ -237,7 +256,10 @@ impl WeakStore {
         Self { handle: Arc::downgrade(handle), engine }
     }
 
-    /// Returns a handle that keeps the store open. `None` if the store is closed.
+    /// Returns a handle that keeps the store open, or `None` once all handles have been dropped.
+    ///
+    /// After [`Store::shutdown`] or [`Store::close`], this still returns a handle while another one exists. Writes
+    /// through that handle fail with [`Error::Closed`].
     #[must_use]
     pub fn upgrade(&self) -> Option<Store> {
         self.handle.upgrade().map(Store)
@@ -256,7 +278,7 @@ impl WeakStore {
             election_timeout: Duration::ZERO,
             background: None,
             closes_on_drop: false,
-            shutdown: ShutdownState::default(),
+            shutdown: Arc::default(),
         };
         Some(Store(Arc::new(handle)))
     }

@@ -125,7 +125,7 @@ impl Store {
             let key = key?;
             store.engine().check_mirrored(&key)?;
             let recent = store.recorded_changes(&key, true);
-            let edits = if store.engine().can_read_edits() {
+            let edits = if store.engine().is_connected() {
                 store.edits(&key).await.unwrap_or_default()
             } else {
                 Vec::new()
@@ -189,7 +189,7 @@ impl Store {
         let found = self.earlier_node(key, index);
         #[cfg(feature = "connect")]
         if let (Err(Error::HistoryGone { .. }), Some(mirror)) = (&found, self.engine().mirror())
-            && self.engine().can_read_edits()
+            && self.engine().is_connected()
         {
             return mirror.node_at(key.clone(), index).await;
         }

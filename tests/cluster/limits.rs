@@ -70,6 +70,23 @@ fn closing_does_not_wait_for_the_timeout_of_guarded_writes() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_closing_member_completes_a_queue_that_takes_longer_than_its_timeout() {
+    for is_leader in [true, false] {
+        // On a busy machine, the cluster can be silent for so long that the member rightly gives up.
+        wait_until("all writes complete", || {
+            let cluster = start_cluster(3, |builder| builder.request_timeout(HOUR));
+            let (leader, follower) = roles(&cluster);
+            let store = cluster.store(if is_leader { leader } else { follower });
+            (0..3).for_each(|member| cluster.slow_disk(member, Duration::from_millis(60)));
+            let writes: Vec<_> = (0..400).map(|_| store.put("/k").value(vec![0; 30_000]).submit()).collect();
+            store.close();
+            writes.into_iter().all(|write| write.wait().is_ok())
+        });
+    }
+}
+
+#[test]
 fn writes_count_until_they_have_a_result() {
     for key in ["/guarded/k", "/other/k"] {
         let (cluster, store) = without_leader(|builder| builder.queue_bytes(10_000).request_timeout(HOUR));

@@ -5,7 +5,8 @@
 //! guarantees neither, because it exists to run callbacks independently of each other.
 
 use std::panic::{self, AssertUnwindSafe};
-use std::thread::{self, JoinHandle};
+use std::sync::OnceLock;
+use std::thread::{self, JoinHandle, ThreadId};
 
 use crossbeam_channel::{Sender, unbounded};
 use parking_lot::Mutex;
@@ -17,35 +18,46 @@ type Call = Box<dyn FnOnce() + Send>;
 
 /// The callback thread. It starts with the first callback, and exits when the store is closed.
 #[derive(Default)]
-pub(in crate::engine) struct Callbacks(Mutex<CallbackThread>);
+pub(in crate::engine) struct Callbacks {
+    state: Mutex<CallbackThread>,
+    /// Stays locked during the join, so that every closer waits.
+    thread: Mutex<Option<JoinHandle<()>>>,
+    thread_id: OnceLock<ThreadId>,
+}
 
 #[derive(Default)]
 enum CallbackThread {
     #[default]
     Unused,
-    Running(Sender<Call>, JoinHandle<()>),
+    Running(Sender<Call>),
     Closed,
 }
 
 impl Callbacks {
     /// Starts the thread, unless it was started before.
     pub(in crate::engine) fn start(&self) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         if let CallbackThread::Unused = *state {
             let (sender, calls) = unbounded::<Call>();
             let run_all = move || calls.iter().for_each(run);
-            let started = spawn("spinney-callback", run_all);
-            // If the system cannot start a thread, callbacks run on the thread that completes the write.
-            *state = started.map_or(CallbackThread::Closed, |thread| CallbackThread::Running(sender, thread));
+            *state = match spawn("spinney-callback", run_all) {
+                Ok(thread) => {
+                    let _ = self.thread_id.set(thread.thread().id());
+                    *self.thread.lock() = Some(thread);
+                    CallbackThread::Running(sender)
+                }
+                // Callbacks then run on the thread that completes the write.
+                Err(_) => CallbackThread::Closed,
+            };
         }
     }
 
     /// Queues `call` for the callback thread. If that thread is not running, runs `call` on the current
     /// thread.
     pub(in crate::engine) fn run(&self, call: Call) {
-        let state = self.0.lock();
+        let state = self.state.lock();
         let call = match &*state {
-            CallbackThread::Running(calls, _) => calls.send(call).err().map(|unsent| unsent.0),
+            CallbackThread::Running(calls) => calls.send(call).err().map(|unsent| unsent.0),
             CallbackThread::Unused | CallbackThread::Closed => Some(call),
         };
         drop(state);
@@ -56,14 +68,15 @@ impl Callbacks {
 
     /// Waits until the queued callbacks have run. Later callbacks run on the calling thread.
     pub(in crate::engine) fn close(&self) {
-        let state = std::mem::replace(&mut *self.0.lock(), CallbackThread::Closed);
-        if let CallbackThread::Running(calls, runner) = state {
-            drop(calls);
-            // A callback may have dropped the last handle of the store. Then this is the callback thread,
-            // which cannot join itself. It still runs what is queued.
-            if runner.thread().id() != thread::current().id() {
-                let _ = runner.join();
-            }
+        *self.state.lock() = CallbackThread::Closed;
+        // If a callback closes the store, its thread cannot join itself. It still runs what is queued.
+        if self.thread_id.get() == Some(&thread::current().id()) {
+            return;
+        }
+
+        let mut thread = self.thread.lock();
+        if let Some(thread) = thread.take() {
+            let _ = thread.join();
         }
     }
 }

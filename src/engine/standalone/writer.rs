@@ -461,6 +461,8 @@ impl StandaloneEngine {
         // An error can be ignored. It leaves the log in the same state as a crash would, and the next start
         // recovers from that.
         let _ = writer.replica.close_log();
+        // No disk thread is left to wake the callers that wait for a snapshot.
+        self.job_finished.notify_all();
     }
 
     /// Runs the thread `spinney-sync`. After a write, it waits for [`SYNC_DELAY`] before it fsyncs the log,

@@ -6,9 +6,9 @@
 //! A write keeps its memory reservations until its caller has the result. They limit the size of the queue.
 
 mod key_set;
-#[cfg(test)]
-mod model;
 mod queue;
+#[cfg(test)]
+mod tests;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

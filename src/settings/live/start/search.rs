@@ -180,7 +180,7 @@ impl StartSearch<'_> {
             }
             // The cluster has no leader, but the mirror may still reach its member, which knows more than the
             // mirror's cache.
-            if self.store.engine().can_read_edits()
+            if self.store.engine().is_connected()
                 && let Ok(plan) = on_mirror::request_plan(self.store, mirror, request).await
             {
                 return Ok(plan);

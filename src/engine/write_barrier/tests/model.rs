@@ -12,10 +12,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use super::queue::{BarrierDecision, BarrierQueue, DelayedWrite, ReleasedWrite, WriteSource};
 use crate::Store;
 use crate::base::model::key::Key;
 use crate::base::model::random::Random;
+use crate::engine::write_barrier::queue::{
+    BarrierDecision, BarrierQueue, DelayedWrite, ReleasedWrite, WriteSource,
+};
 use crate::engine::{Clock, Deadline};
 use crate::state::tree::{
     self, AdvanceIndex, Check, Command, Delete, Expect, Operation, PutCommand, PutMode, Transaction, Value,
