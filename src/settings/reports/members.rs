@@ -87,7 +87,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// another member.
     ///
     /// If an application has started several settings for the same directory, all of them must have applied
-    /// the change.
+    /// the change. A member reports that with a write, so the call also waits while the store is full.
     ///
     /// # Errors
     ///
