@@ -5,6 +5,9 @@
 # The tests of a release that may fail, each as 'VERSION MODULE::TEST' below a comment with its reason. If
 # applications can notice the change, CHANGELOG.md must describe it, too.
 accepted_failures=(
+    # The test expects a write to another key to wait for as long as a contended update runs, which is what made 0.8
+    # deadlock. That write is now applied after 0.5 s, as it was after 2 s in 0.7.
+    '0.8 settings::live::contention::delayed_writes_of_leased_keys_do_not_stop_the_renewals'
 )
 
 # A test that takes longer counts as hung. The slowest test repeats many others on a mirror, which takes minutes on a

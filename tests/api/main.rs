@@ -11,6 +11,7 @@
 mod v0_2;
 
 mod bench_comparison;
+mod closing;
 mod errors;
 mod expiry;
 mod footprint;
@@ -30,6 +31,7 @@ mod store;
 mod subscriptions;
 #[path = "../support/mod.rs"]
 mod support;
+mod tables;
 mod threads;
 #[cfg(feature = "tracing")]
 mod tracing;
@@ -42,9 +44,12 @@ mod v0_4;
 mod v0_5;
 mod v0_6;
 mod v0_7;
+mod v0_8;
 mod v2_conformance;
 mod v3;
 mod waiting;
+#[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
+mod whole_library;
 
 /// Returns an empty store in memory. With `SPINNEY_ON_MIRROR` set, returns a mirror of such a store.
 fn any_store() -> spinney::Store {

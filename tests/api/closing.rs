@@ -1,0 +1,158 @@
+//! Calls that run while their store closes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use crossbeam_channel::{Sender, bounded, unbounded};
+use spinney::settings::Guard;
+use spinney::{Change, Error, Pending, Store};
+
+use crate::support::{directory, retry_while_locked, small_builder, wait_until};
+
+/// Gives a call that should block the time to return by mistake.
+const PAUSE: Duration = Duration::from_millis(50);
+
+const QUEUED_WRITES: u32 = 20;
+
+/// Writes that are queued behind a blocked check.
+struct GuardedQueue {
+    writes: Vec<Pending<Arc<Change>>>,
+    release: Sender<()>,
+    _guard: Guard,
+}
+
+impl GuardedQueue {
+    /// Returns once the first check blocks. Each check holds a handle of the store, and finally passes it to `then`.
+    fn new(store: &Store, then: impl Fn(Store) + Send + Sync + 'static) -> Self {
+        let (release, released) = bounded(0);
+        let (enter, entered) = unbounded();
+        let weak = store.downgrade();
+        let check = move |_: Option<&_>| {
+            if let Some(store) = weak.upgrade() {
+                let _ = enter.send(());
+                let _ = released.recv();
+                then(store);
+            }
+            Ok(())
+        };
+        let guard = store.guard("/app", check).wait().unwrap();
+        let writes = (1..=QUEUED_WRITES).map(|value| store.put("/app/rate").value(value).submit()).collect();
+        entered.recv().unwrap();
+        Self { writes, release, _guard: guard }
+    }
+
+    /// Lets the checks return, and asserts that all writes succeed.
+    fn finish(self) {
+        drop(self.release);
+        for write in self.writes {
+            write.wait().unwrap();
+        }
+    }
+}
+
+#[test]
+fn all_closers_wait_for_the_guarded_writes() {
+    let store = Store::in_memory();
+    thread::scope(|scope| {
+        let queue = GuardedQueue::new(&store, drop);
+        let closing = store.clone();
+        store.put("/quit").value(1).submit().on_done(move |_| closing.close());
+        let closers = [scope.spawn(|| store.close()), scope.spawn(|| store.shutdown().wait().unwrap())];
+
+        thread::sleep(PAUSE);
+        assert!(!closers.iter().any(|closer| closer.is_finished()));
+        queue.finish();
+    });
+}
+
+#[test]
+fn a_check_that_closes_the_store_refuses_only_later_writes() {
+    let store = Store::in_memory();
+    let queue = GuardedQueue::new(&store, |store| {
+        store.close();
+        assert!(matches!(store.set("/late", 1), Err(Error::Closed)));
+    });
+    queue.finish();
+    store.shutdown().wait().unwrap();
+}
+
+#[test]
+fn a_check_that_holds_the_last_handle_drops_no_write() {
+    let directory = directory();
+    let open = || retry_while_locked(|| small_builder().dir(directory.path()).open()).unwrap();
+    let store = open();
+    let queue = GuardedQueue::new(&store, drop);
+    drop(store);
+    queue.finish();
+    assert_eq!(open().get_as("/app/rate").unwrap(), Some(QUEUED_WRITES));
+}
+
+#[test]
+fn a_shutdown_waits_for_the_callback_that_has_closed_the_store() {
+    let store = Store::in_memory();
+    let closing = store.clone();
+    let (report, reports) = unbounded();
+    store.put("/quit").value(1).submit().on_done(move |_| {
+        closing.close();
+        report.send("closed").unwrap();
+        thread::sleep(PAUSE);
+        report.send("returned").unwrap();
+    });
+    assert_eq!(reports.recv(), Ok("closed"));
+    store.shutdown().wait().unwrap();
+    assert_eq!(reports.try_recv(), Ok("returned"));
+}
+
+#[test]
+fn a_shutdown_ends_the_wait_of_a_callback() {
+    let store = Store::in_memory();
+    let live = store.settings::<BTreeMap<String, u32>>("/app").start().wait().unwrap();
+    let mut updates = live.updates();
+    store.put("/app/rate").value(1).submit().on_done(move |_| while updates.recv().is_some() {});
+    store.shutdown().wait().unwrap();
+}
+
+#[test]
+#[ignore = "long"]
+fn a_snapshot_returns_when_the_store_shuts_down() {
+    for round in 0..60 {
+        let directory = directory();
+        let store = small_builder().dir(directory.path()).open().unwrap();
+        let callers = [store.clone(), store.clone(), store.clone()].map(|store| {
+            thread::spawn(move || while store.set("/a", 1).is_ok() & store.snapshot().is_ok() {})
+        });
+        thread::sleep(Duration::from_millis(round / 4));
+        store.shutdown().wait().unwrap();
+        wait_until("the snapshots return", || callers.iter().all(|caller| caller.is_finished()));
+    }
+}
+
+#[test]
+#[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
+#[ignore = "long"]
+fn a_healthy_mirror_or_member_waits_for_a_slow_guarded_write() {
+    use crate::support::contended_update::BlockedUpdate;
+
+    const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
+
+    let cluster =
+        spinney::testing::Cluster::start_with(1, |builder| builder.request_timeout(REQUEST_TIMEOUT)).unwrap();
+    let mirror = cluster.mirror_with(|connector| connector.request_timeout(REQUEST_TIMEOUT)).unwrap();
+    for store in [mirror.store(), cluster.store(0)] {
+        thread::scope(|scope| {
+            let update = BlockedUpdate::start(&cluster.store(0));
+            let _guard = store.guard("/app/limits", |_| Ok(())).wait().unwrap();
+            let writes = [1, 2, 3].map(|value| store.put("/app/limits").value(value).submit());
+            scope.spawn(|| store.close());
+
+            // Longer than a store waits for a silent cluster.
+            thread::sleep(Duration::from_millis(1_800));
+            update.finish();
+            for write in writes {
+                write.wait().unwrap();
+            }
+        });
+    }
+}
