@@ -44,6 +44,7 @@ mod settings_files;
 mod snapshots;
 #[path = "../support/mod.rs"]
 mod support;
+mod tables;
 mod terminal;
 mod tls;
 #[cfg(target_os = "linux")]

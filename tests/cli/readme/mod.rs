@@ -53,13 +53,15 @@ fn without_harness_lines(output: &str) -> String {
     lines.join("\n")
 }
 
-/// Follows the transcript in the section `title`, on a loopback address on which all ports are free.
-fn follow(program: &str, title: &str) {
-    let Some(host) = exclusive_host() else { return };
+/// Follows the transcript in the section `title`, on a loopback address on which all ports are free. Returns the shell,
+/// or `None` if the machine has no such address.
+fn follow(program: &str, title: &str) -> Option<Shell> {
+    let host = exclusive_host()?;
     let mut shell = start_shell(program);
     shell.replace("127.0.0.1", &host);
     shell.run("export ETCDCTL_ENDPOINTS=http://127.0.0.1:2379");
     shell.follow("README.md", title);
+    Some(shell)
 }
 
 #[test]
@@ -88,4 +90,20 @@ fn the_config_follows_a_file_and_a_key_and_refuses_a_bad_edit() {
 #[test]
 fn a_peer_sees_the_writes_of_all_three() {
     follow("peers", "Three peers");
+}
+
+#[test]
+fn a_peer_survives_a_restart_while_the_others_are_down() {
+    let Some(mut shell) = follow("peers", "Three peers") else { return };
+    let start = |name: &str| {
+        let url = format!("member:data-{name}?name={name}&peers=$peers&request_timeout=500ms");
+        format!(r#"SPINNEY_STORE="{url}" cargo run -q > {name}.log & {name}=$!"#)
+    };
+    shell.output_of("wait; rm a.log stderr.log");
+
+    shell.run(&start("a"));
+    shell.expect("grep -c '^the store is unavailable' stderr.log", "1");
+    shell.run(&start("b"));
+    shell.expect("sort a.log", "a has joined\nb has joined\nc has joined");
+    shell.run("kill $a $b");
 }
