@@ -17,6 +17,7 @@ mod members;
 #[path = "../shared/mod.rs"]
 mod shared;
 mod store;
+mod tables;
 #[cfg(feature = "v3")]
 mod v3;
 
@@ -30,6 +31,7 @@ use shared::Result;
 use shared::harness::{Bench, Effort, Group, Suite};
 use shared::table::{Table, Unit};
 use shared::turns::Series;
+use tables::Format::{Fields, Json};
 
 /// Argument that starts this program as the child that runs a workload.
 const FLAG: &str = "--workload";
@@ -56,6 +58,18 @@ const WORKLOADS: &[(&str, &str, Workload)] = &[
     ("count-v3-put", "v3 put, 64 connections", v3::puts),
     #[cfg(feature = "v3")]
     ("count-v3-event", "v3 event, with 100 watchers", v3::events),
+    ("table-json-get-1k", "table of 1,000, JSON: get", |_| tables::gets(Json, 1_000)),
+    ("table-json-get-100k", "table of 100,000, JSON: get", |_| tables::gets(Json, 100_000)),
+    ("table-json-insert-1k", "table of 1,000, JSON: insert", |_| tables::inserts(Json, 1_000)),
+    ("table-json-insert-100k", "table of 100,000, JSON: insert", |_| tables::inserts(Json, 100_000)),
+    ("table-json-update-1k", "table of 1,000, JSON: update", |_| tables::updates(Json, 1_000)),
+    ("table-json-update-100k", "table of 100,000, JSON: update", |_| tables::updates(Json, 100_000)),
+    ("table-fields-get-1k", "table of 1,000, fields: get", |_| tables::gets(Fields, 1_000)),
+    ("table-fields-get-100k", "table of 100,000, fields: get", |_| tables::gets(Fields, 100_000)),
+    ("table-fields-insert-1k", "table of 1,000, fields: insert", |_| tables::inserts(Fields, 1_000)),
+    ("table-fields-insert-100k", "table of 100,000, fields: insert", |_| tables::inserts(Fields, 100_000)),
+    ("table-fields-update-1k", "table of 1,000, fields: update", |_| tables::updates(Fields, 1_000)),
+    ("table-fields-update-100k", "table of 100,000, fields: update", |_| tables::updates(Fields, 100_000)),
 ];
 
 const GROUPS: &[(&str, Group)] = &{

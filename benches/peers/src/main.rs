@@ -10,6 +10,7 @@
 //!   cargo run --release -- cluster              three members, compared with raft-rs: see [`cluster`]
 //!   cargo run --release -- watch                subscriptions, compared with sled: see [`watch`]
 //!   cargo run --release -- settings             a config file, compared with figment: see [`settings`]
+//!   cargo run --release -- table                a typed table, compared with redb and sled: see [`table`]
 //! ```
 //!
 //! Keys are `/svc/NNNN/MMMM`, and values have 64 bytes. Each write is a transaction of its own, on a random
@@ -50,6 +51,7 @@ mod shared {
     pub(crate) mod turns;
     pub(crate) mod wake_up;
 }
+mod table;
 #[path = "../../cluster/usage.rs"]
 mod usage;
 mod watch;
@@ -83,6 +85,7 @@ fn main() -> ExitCode {
         Some(cluster::NAME) => cluster::compare(&arguments[1..]),
         Some(watch::NAME) => watch::compare(),
         Some(settings::NAME) => settings::compare(),
+        Some(table::NAME) => table::compare(),
         _ => Options::parse(&arguments).and_then(|options| compare(&options)),
     };
     match outcome {
