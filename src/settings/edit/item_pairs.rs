@@ -1,11 +1,11 @@
 //! Pairs each item of an edited list with the item that it was before the edit.
 //!
 //! The pairs decide which item keeps an *unwritten value*: an unknown key, or a field with `skip_serializing`. They
-//! have no effect on the values that the type serializes. Each step pairs items that the earlier steps have left:
+//! have no effect on the values that the type serializes. There are three steps:
 //!
-//! 1. Equal items.
-//! 2. Items that have the same identifying fields, such as a name.
-//! 3. Items that lie between the same neighbors.
+//! 1. Equal items are paired.
+//! 2. The other items are paired with those that lie between the same neighbors.
+//! 3. A pair of step 2 gives way to a pair whose fields agree better, because a modified item may also have moved.
 //!
 //! An update sees only the serialized list before and after the edit, and different edits can give the same two lists.
 //! For example, replacing an item looks like renaming it. So no rule is always right, and `Live::update_checked`
@@ -13,14 +13,13 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
+use std::hash::BuildHasher as _;
 
 use foldhash::{HashMap, HashSet};
 
+use crate::base::collections::sort;
 use crate::settings::convert::content::{Content, unordered_hash};
 use crate::settings::convert::ser::TEXT;
-
-/// Maximum number of fields that together identify an item. Each costs a pass over the list.
-const IDENTIFYING_FIELDS_MAX: usize = 8;
 
 /// Maximum number of old items that a new item is compared with because they share one value. A more common value
 /// says little about an item, and following it would take quadratic time.
@@ -36,14 +35,23 @@ pub(super) fn former_positions(
     let mut pairs =
         ItemPairs { before, after, former: vec![None; after.len()], is_taken: vec![false; before.len()] };
     pairs.pair_equal_items();
-    if pairs.former.contains(&None) && pairs.unpaired_old().into_iter().any(has_unwritten_value) {
-        pairs.pair_by_identity();
+    let mut by_neighbors = pairs.clone();
+    by_neighbors.pair_by_neighbors();
+    if !pairs.former.contains(&None) || !pairs.unpaired_old().into_iter().any(has_unwritten_value) {
+        return by_neighbors.former;
     }
-    pairs.pair_by_neighbors();
+
+    let mut fields = ListFields::new(before, after);
+    if fields.is_edited_in_place(&pairs.unpaired_old()) {
+        return by_neighbors.former;
+    }
+    fields.forget_edited_numbers();
+    pairs.pair_by_agreement(&fields, &by_neighbors.former);
     pairs.former
 }
 
 /// The pairs that were found so far. An *old* position is one in `before`, and a *new* position is one in `after`.
+#[derive(Clone)]
 struct ItemPairs<'a> {
     before: &'a [Content],
     after: &'a [Content],
@@ -74,43 +82,23 @@ impl ItemPairs<'_> {
         }
     }
 
-    /// Pairs two items if they agree in the first few [`identifying_paths`], and no other item agrees with them.
-    fn pair_by_identity(&mut self) {
-        let [before, after] = [self.before, self.after].map(|items| Vec::from_iter(items.iter().map(fields)));
-        if self.is_edited_in_place(&before, &after) {
-            return;
-        }
-
-        let mut paths = HashSet::default();
-        for path in identifying_paths(&before, &after) {
-            paths.insert(path);
-            let is_identifying = |path: &str| paths.contains(path);
-            let old_positions = unique_items(&before, &is_identifying);
-            for (identity, new) in unique_items(&after, &is_identifying) {
-                if let Some(&old) = old_positions.get(&identity)
-                    && !self.is_taken[old]
-                    && self.former[new].is_none()
-                {
-                    self.pair(old, new);
+    /// Pairs the items whose fields agree best. The pairs of `by_neighbors` win a tie.
+    fn pair_by_agreement(&mut self, fields: &ListFields, by_neighbors: &[Option<usize>]) {
+        let mut candidates = Vec::new();
+        for new in self.unpaired_new() {
+            for old in fields.similar_items(new).into_iter().chain(by_neighbors[new]) {
+                if by_neighbors[new].is_some() || fields.has_moved(old, new) {
+                    candidates.push((fields.agreement(old, new), by_neighbors[new] == Some(old), old, new));
                 }
             }
         }
-    }
 
-    /// Whether the fields that have changed at no position identify the modified items. Two items that exchange
-    /// another field, such as a priority, have then not changed places.
-    fn is_edited_in_place(&self, before: &[Vec<ItemField>], after: &[Vec<ItemField>]) -> bool {
-        if before.len() != after.len() {
-            return false;
+        sort::by(&mut candidates, |left, right| right.cmp(left));
+        for (_, _, old, new) in candidates {
+            if !self.is_taken[old] && self.former[new].is_none() {
+                self.pair(old, new);
+            }
         }
-        let mut changed = HashSet::default();
-        for (old, new) in before.iter().zip(after) {
-            let [old, new] = [old, new].map(HashSet::from_iter);
-            changed.extend(old.symmetric_difference(&new).copied().map(|field| field.path.as_str()));
-        }
-        let identified =
-            HashSet::from_iter(unique_items(before, &|path| !changed.contains(path)).into_values());
-        self.unpaired_old().iter().all(|old| identified.contains(old))
     }
 
     /// The paired items divide both lists into gaps. This pairs the items within each gap: in order if every gap has
@@ -173,19 +161,118 @@ impl ItemPairs<'_> {
     }
 }
 
+/// The fields of all items, before and after the edit.
+struct ListFields {
+    before: Vec<HashSet<ItemField>>,
+    after: Vec<HashSet<ItemField>>,
+    /// The old items that have each value.
+    holders: HashMap<ItemField, Vec<usize>>,
+}
+
+impl ListFields {
+    fn new(before: &[Content], after: &[Content]) -> Self {
+        let [before, after] = [before, after].map(|items| Vec::from_iter(items.iter().map(fields)));
+        let mut holders = HashMap::<_, Vec<usize>>::default();
+        for (old, fields) in before.iter().enumerate() {
+            for field in fields {
+                holders.entry(field.clone()).or_default().push(old);
+            }
+        }
+        Self { before, after, holders }
+    }
+
+    /// Whether no other old item has this `field` of an old item.
+    fn is_unique(&self, field: &ItemField) -> bool {
+        self.holders[field].len() == 1
+    }
+
+    /// Whether the fields that have changed at no position identify the `modified` items. Two items that exchange
+    /// another field, such as a priority, have then not changed places.
+    fn is_edited_in_place(&self, modified: &[usize]) -> bool {
+        if self.before.len() != self.after.len() {
+            return false;
+        }
+        let changes =
+            self.before.iter().zip(&self.after).flat_map(|(old, new)| old.symmetric_difference(new));
+        let changed = HashSet::from_iter(changes.map(|field| &field.path));
+        let identity = |old: usize| {
+            let kept = self.before[old].iter().filter(|field| !changed.contains(&field.path));
+            kept.map(|field| changed.hasher().hash_one(field)).fold(0, u64::wrapping_add)
+        };
+
+        let mut counts = HashMap::<u64, usize>::default();
+        for old in 0..self.before.len() {
+            *counts.entry(identity(old)).or_default() += 1;
+        }
+        modified.iter().all(|old| counts[&identity(*old)] == 1)
+    }
+
+    /// Ignores each field other than a label in which the edit has both removed and added a value. If all levels rise
+    /// by one, an item has the former level of another item by coincidence.
+    fn forget_edited_numbers(&mut self) {
+        let [old, new] = [&self.before, &self.after].map(|items| HashSet::from_iter(items.iter().flatten()));
+        let removed = HashSet::from_iter(old.difference(&new).map(|field| &field.path));
+        let added = new.difference(&old).map(|field| &field.path);
+        let edited = HashSet::from_iter(added.filter(|path| removed.contains(path)).cloned());
+        for fields in &mut self.after {
+            fields.retain(|field| field.is_label || !edited.contains(&field.path));
+        }
+    }
+
+    /// Returns the old items that share an uncommon value with the item at `new`.
+    fn similar_items(&self, new: usize) -> BTreeSet<usize> {
+        let holders = self.after[new].iter().filter_map(|field| self.holders.get(field));
+        holders.filter(|holders| holders.len() <= CANDIDATES_PER_VALUE_MAX).flatten().copied().collect()
+    }
+
+    fn agreement(&self, old: usize, new: usize) -> FieldCount {
+        FieldCount::of(self.before[old].intersection(&self.after[new]))
+    }
+
+    /// Whether an item that looks new between its neighbors is really the item from `old`. A new user must not
+    /// inherit a password for having the role of a removed user, so one shared value is not enough.
+    fn has_moved(&self, old: usize, new: usize) -> bool {
+        let [old, new] = [&self.before[old], &self.after[new]];
+        let kept = FieldCount::of(old.intersection(new).filter(|field| self.is_unique(field)));
+        let lost = FieldCount::of(old.difference(new).filter(|field| self.is_unique(field)));
+        (kept.names, kept.labels) > (lost.names, lost.labels) || (lost.labels == 0 && kept.all > 0)
+    }
+}
+
+/// A number of fields. Labels are compared first, because numbers and flags often coincide.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct FieldCount {
+    labels: usize,
+    /// The labels that are called `name`, `username` and so on.
+    names: usize,
+    all: usize,
+}
+
+impl FieldCount {
+    fn of<'a>(fields: impl Iterator<Item = &'a ItemField>) -> Self {
+        let mut count = Self::default();
+        for field in fields {
+            count.labels += usize::from(field.is_label);
+            count.names += usize::from(field.is_label && field.path.ends_with("name"));
+            count.all += 1;
+        }
+        count
+    }
+}
+
 /// A value at any depth of an item.
-#[derive(PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 struct ItemField {
     path: String,
     value_hash: u64,
     /// Whether the field is a string, or is called `id`.
-    may_be_name: bool,
+    is_label: bool,
 }
 
-/// Returns the fields of `item`, in an order that depends only on their paths. An inner list counts as one field,
-/// because it may be a set, whose positions mean nothing.
-fn fields(item: &Content) -> Vec<ItemField> {
-    let mut fields = Vec::new();
+/// Returns the fields of `item`. An inner list counts as one field, because it may be a set, whose positions mean
+/// nothing.
+fn fields(item: &Content) -> HashSet<ItemField> {
+    let mut fields = HashSet::default();
     let mut open = vec![(String::new(), item)];
     while let Some((path, content)) = open.pop() {
         let has_fields = match content {
@@ -199,62 +286,12 @@ fn fields(item: &Content) -> Vec<ItemField> {
             let children = content.children().unwrap_or_default();
             open.extend(children.into_iter().map(|(name, child)| (format!("{path}/{name}"), child)));
         } else {
-            let may_be_name =
+            let is_label =
                 path.ends_with("/id") || matches!(content, Content::Value(leaf) if leaf.kind == TEXT);
-            fields.push(ItemField { path, value_hash: unordered_hash(content), may_be_name });
+            fields.insert(ItemField { path, value_hash: unordered_hash(content), is_label });
         }
     }
     fields
-}
-
-/// Returns the paths of the fields that identify the items best: those of which the edit keeps the most different
-/// values.
-///
-/// Numbers and flags often coincide, and a new user must not inherit a password for having the level of a removed
-/// user. So a name has a head start of one value and wins a tie, and any other field counts only if the edit has
-/// replaced none of its values.
-fn identifying_paths<'a>(before: &'a [Vec<ItemField>], after: &'a [Vec<ItemField>]) -> Vec<&'a str> {
-    let [before, after] = [before, after].map(|items| {
-        let mut values = HashMap::<&str, HashSet<&ItemField>>::default();
-        for field in items.iter().flatten() {
-            values.entry(&field.path).or_default().insert(field);
-        }
-        values
-    });
-
-    let mut ranks = HashSet::default();
-    for (path, old) in before {
-        let Some(new) = after.get(path) else { continue };
-        let kept = old.intersection(new).count();
-        let may_be_name = old.iter().all(|field| field.may_be_name);
-        if may_be_name || kept == old.len().min(new.len()) {
-            ranks.insert((kept + usize::from(may_be_name), may_be_name, Reverse(path)));
-        }
-    }
-
-    let mut paths = Vec::new();
-    while paths.len() < IDENTIFYING_FIELDS_MAX
-        && let Some(best @ (_, _, Reverse(path))) = ranks.iter().max().copied()
-    {
-        ranks.remove(&best);
-        paths.push(path);
-    }
-    paths
-}
-
-/// Maps the identifying fields of each item to its position. Leaves out the items that these fields do not identify.
-fn unique_items<'a>(
-    items: &'a [Vec<ItemField>],
-    is_identifying: &dyn Fn(&str) -> bool,
-) -> HashMap<Vec<&'a ItemField>, usize> {
-    let mut positions = HashMap::default();
-    for (position, fields) in items.iter().enumerate() {
-        let identity = Vec::from_iter(fields.iter().filter(|field| is_identifying(&field.path)));
-        if !identity.is_empty() {
-            positions.entry(identity).and_modify(|shared| *shared = None).or_insert(Some(position));
-        }
-    }
-    positions.into_iter().filter_map(|(identity, position)| Some((identity, position?))).collect()
 }
 
 /// Groups the ascending `unpaired` positions of a list with this `length` by the number of paired items before them.

@@ -214,3 +214,37 @@ fn an_update_does_not_read_the_settings_once_for_each_item() {
     update.wait().unwrap();
     assert!((1..10).contains(&READS.get()), "{} reads", READS.get());
 }
+
+#[test]
+fn a_password_does_not_follow_a_role_or_a_number() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Server {
+        id: Option<u32>,
+        role: String,
+        url: String,
+        user: Option<String>,
+        #[serde(skip_serializing)]
+        password: Option<String>,
+    }
+    let check = check::<Vec<Server>>;
+    let plain = json!([
+        {"role": "primary", "url": "a", "password": "A"},
+        {"role": "standby", "url": "b", "password": "B"},
+    ]);
+    let with = |field: &str, values: Value| {
+        let mut servers = plain.clone();
+        (0..2).for_each(|n| servers[n][field] = values[n].clone());
+        servers
+    };
+
+    check(plain.clone(), |servers| {
+        let removed = servers.remove(0);
+        servers.push(Server { url: "c".to_owned(), password: None, ..removed });
+    });
+    check(with("id", json!([0, 1])), |servers| servers[0].id = servers.remove(0).id);
+    check(with("user", json!(["x", "y"])), |servers| servers[0].role = servers.remove(0).role);
+    check(plain.clone(), |servers| {
+        servers[1].role = std::mem::replace(&mut servers[0].role, "standby".to_owned());
+        servers[0].url = "c".to_owned();
+    });
+}
