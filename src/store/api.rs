@@ -549,9 +549,10 @@ impl Store {
     ///
     /// If several threads close the store at once, each returns when the store is closed. The exception is a guard's
     /// check, or the edit of a contended update, behind which submitted writes are queued. There, `close` only
-    /// refuses further writes, and the store closes in the background once the queue is empty.
+    /// refuses further writes, and the store closes in the background once the queue is empty. Updates and the
+    /// write that is being checked may then fail with [`Error::Closed`].
     ///
-    /// A member that cannot reach a quorum waits at most two seconds for its writes, which then fail.
+    /// A member that cannot reach a quorum waits up to about two seconds for its writes, which then fail.
     ///
     /// ```
     /// use std::time::Duration;

@@ -185,6 +185,7 @@ impl Store {
             self.0.shutdown.stop_server();
             self.leave_if_configured()
         });
+        self.engine().wait_for_callbacks();
         // If a `close` came first, this reports that the member can no longer leave.
         left.unwrap_or_else(|| self.leave_if_configured())
     }

@@ -9,7 +9,7 @@ use crossbeam_channel::{Sender, bounded, unbounded};
 use spinney::settings::Guard;
 use spinney::{Change, Error, Pending, Store};
 
-use crate::support::{directory, retry_while_locked, small_builder, wait_until};
+use crate::support::{directory, small_builder, wait_until};
 
 /// Gives a call that should block the time to return by mistake.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -81,12 +81,14 @@ fn a_check_that_closes_the_store_refuses_only_later_writes() {
 #[test]
 fn a_check_that_holds_the_last_handle_drops_no_write() {
     let directory = directory();
-    let open = || retry_while_locked(|| small_builder().dir(directory.path()).open()).unwrap();
-    let store = open();
+    let open = || small_builder().dir(directory.path()).open();
+    let store = open().unwrap();
     let queue = GuardedQueue::new(&store, drop);
     drop(store);
     queue.finish();
-    assert_eq!(open().get_as("/app/rate").unwrap(), Some(QUEUED_WRITES));
+    wait_until("the directory reopens with the last write", || {
+        open().is_ok_and(|store| store.get_as("/app/rate").unwrap() == Some(QUEUED_WRITES))
+    });
 }
 
 #[test]
@@ -155,4 +157,34 @@ fn a_healthy_mirror_or_member_waits_for_a_slow_guarded_write() {
             }
         });
     }
+}
+
+#[test]
+fn a_callback_that_has_closed_the_store_can_join_another_closer() {
+    let store = Store::in_memory();
+    let closing = store.clone();
+    let (report, reports) = unbounded();
+    store.put("/quit").value(1).submit().on_done(move |_| {
+        closing.close();
+        report.send(thread::spawn(move || closing.close()).join().is_ok()).unwrap();
+    });
+    assert_eq!(reports.recv_timeout(Duration::from_secs(60)), Ok(true));
+}
+
+#[test]
+#[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
+fn a_mirror_closes_beside_a_writer_that_never_pauses() {
+    let cluster = spinney::testing::Cluster::start(1).unwrap();
+    let mirror = cluster.mirror().unwrap().store();
+    // Writes arrive faster than their results, so some are always in flight.
+    cluster.slow_disk(0, PAUSE);
+    let write = || drop(mirror.put("/a").value(1).submit());
+    write();
+
+    let closing = mirror.clone();
+    let closer = thread::spawn(move || closing.close());
+    wait_until("the mirror closes", || {
+        write();
+        closer.is_finished()
+    });
 }

@@ -32,7 +32,13 @@ struct Fleet {
 
 impl Fleet {
     fn start(timeout: Duration) -> Self {
-        let cluster = start_cluster(3, move |builder| builder.request_timeout(timeout));
+        let cluster = start_cluster(3, move |mut builder| {
+            // Where no call may fail, a pause of the machine must not change the leader.
+            if timeout == LONG_TIMEOUT {
+                builder = builder.election_timeout(Duration::from_secs(2), Duration::from_secs(3));
+            }
+            builder.request_timeout(timeout)
+        });
         let mut mirror = None;
         wait_until("the mirror connects", || {
             mirror = cluster.mirror_with(|connector| connector.request_timeout(timeout)).ok();

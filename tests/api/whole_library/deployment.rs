@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use spinney::testing::Cluster;
-use spinney::{Builder, Store};
+use spinney::{Builder, Error, Store, WalError};
 use tempfile::TempDir;
 
 use super::ledger::Numbers;
-use crate::support::{directory, retry_while_locked, with_small_sizes};
+use crate::support::{directory, wait_until, with_small_sizes};
 
 /// A burst of writes fills a queue of this size.
 const QUEUE_BYTES: usize = 16 << 10;
@@ -89,7 +89,13 @@ impl Deployment {
         let store = match self {
             Self::InMemory => return None,
             Self::OnDisk(directory) => {
-                retry_while_locked(|| configure(Store::builder()).dir(directory.path()).open()).unwrap()
+                // A callback or a check may have dropped the last handle, and the store may still be closing.
+                let open = || configure(Store::builder()).dir(directory.path()).open();
+                let mut opened = None;
+                wait_until("the directory is free", || {
+                    !matches!(opened.insert(open()), Err(Error::Log(WalError::InUse { .. })))
+                });
+                opened.unwrap().unwrap()
             }
             Self::Member(cluster) => cluster.restart(0, false).unwrap(),
             Self::Mirror(cluster) => cluster.store(0),
