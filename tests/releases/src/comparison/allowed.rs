@@ -21,26 +21,43 @@ pub struct Allowed {
 /// Returns the first entry that allows a difference. A program without settings may not differ at all.
 pub fn find(difference: &Difference<'_>) -> Option<&'static Allowed> {
     let settings = difference.script.settings.as_ref()?;
-    let entries = if difference.release < Release::V0_8 { BEFORE_0_8 } else { &[] };
-    entries.iter().find(|allowed| (allowed.applies)(difference, settings))
+    let older = if difference.release < Release::V0_8 { BEFORE_0_8 } else { &[] };
+    BEFORE_0_9.iter().chain(older).find(|allowed| (allowed.applies)(difference, settings))
 }
 
 /// A part of the refusal of an update that would lose a variable.
 const LOST_VARIABLE: &str = "the list would replace the one of the environment";
 
-/// The differences from 0.6 and 0.7. None of them is allowed in a comparison with 0.8.
-const BEFORE_0_8: &[Allowed] = &[
-    // A set has no order, so an update may store the same items at other positions.
+/// The differences from all earlier releases.
+const BEFORE_0_9: &[Allowed] = &[
+    // A set has no order, so an update may store the same items at other positions. That includes an update of
+    // another field, because the program's edit builds the whole value anew.
     Allowed {
         name: "positions in a set",
         applies: |found, settings| {
             settings.part == PartType::Set
-                && found.updates_part()
+                && matches!(found.step(), Step::Update(..))
                 && found.aspect == Aspect::Stored
                 && stored_items(found.old) == stored_items(found.new)
         },
         ends_comparison: true,
     },
+    // Earlier releases edited the wrong stored item, and took the duplicate for data that they had to keep.
+    Allowed {
+        name: "a set with a stored duplicate can be updated",
+        applies: |found, settings| {
+            settings.part == PartType::Set
+                && stored_items(found.old).len() < stored(found.old).count()
+                && says(found.old, "would be read back differently")
+                && has_failed(found.old)
+                && !has_failed(found.new)
+        },
+        ends_comparison: true,
+    },
+];
+
+/// The differences from 0.6 and 0.7. None of them is allowed in a comparison with 0.8.
+const BEFORE_0_8: &[Allowed] = &[
     // 0.7 compared the variables with the wrong items. 0.6 wanted to keep an unknown variable of the replaced item.
     Allowed {
         name: "a variant in a list from variables can be switched",
