@@ -146,6 +146,22 @@ fn saved_snapshots_are_listed_and_opened() {
 }
 
 #[test]
+fn a_large_snapshot_is_fsynced_in_parts_and_fails_with_any_of_them() {
+    let write = |disk: &SimulatedDisk, bytes| {
+        write_snapshot(&arc(disk), &header(), |writer| writer.write_all(&vec![1; bytes]))
+    };
+    let [small, large, failing] = [(); 3].map(|()| SimulatedDisk::new());
+    write(&small, 100).unwrap();
+    write(&large, 6 << 20).unwrap();
+    assert_eq!(large.syncs(), small.syncs() + 1);
+
+    // The last fsync would succeed, although the kernel may have dropped the first part.
+    failing.fail_sync(0);
+    assert!(matches!(write(&failing, 6 << 20), Err(WalError::Io { .. })));
+    assert_eq!(failing.names().unwrap(), Vec::<String>::new());
+}
+
+#[test]
 fn a_failed_snapshot_leaves_no_file() {
     let disk = SimulatedDisk::new();
     disk.set_capacity(Some(10_000));
