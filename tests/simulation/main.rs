@@ -8,7 +8,7 @@
 //! `invariants` lists what must hold, and `checks` verifies it. A run has one thread, and takes all random
 //! numbers from its seed, so a seed that fails does so every time. `sweep` runs many seeds.
 //!
-//! The tests are in `seeds` and `scripted`. A test belongs here if it needs whole members, and a seed decides
+//! The tests are in `seeds`, `scripted` and `distant_members`. A test belongs here if it needs whole members, and a seed decides
 //! everything that happens. `examples/simulate.rs` is the simulator's command line.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
@@ -17,6 +17,7 @@
 mod invariants;
 
 mod checks;
+mod distant_members;
 mod old_copies;
 mod plan;
 mod random;

@@ -28,7 +28,8 @@ pub struct RaftConfig {
     /// Maximum size of the entries in one message, and in one record of the log. A larger entry is sent
     /// alone. Default: 1 MiB.
     pub message_bytes: u64,
-    /// Maximum number of messages with entries in flight to one member. Default: 8.
+    /// Maximum number of messages with entries in flight to one member. Each batch is a message, so with too few,
+    /// a write to distant members waits for an earlier round trip before its own. Default: 64.
     pub inflight_messages: usize,
     /// Maximum size of the entries in flight to one member. One message is always allowed. Default: 8 MiB.
     pub inflight_bytes: u64,
@@ -84,7 +85,7 @@ impl Default for RaftConfig {
             stall_ticks: 350,
             commit_ticks: 525,
             message_bytes: 1 << 20,
-            inflight_messages: 8,
+            inflight_messages: 64,
             inflight_bytes: 8 << 20,
             uncommitted_bytes: 64 << 20,
             cache_bytes: 8 << 20,

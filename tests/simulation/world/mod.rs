@@ -87,7 +87,7 @@ pub(crate) struct World {
     /// Number of connections so far.
     sessions: u64,
     /// Pairs of machines of which the first cannot send to the second.
-    cuts: BTreeSet<(usize, usize)>,
+    pub(crate) cuts: BTreeSet<(usize, usize)>,
     /// Copies of all directories, from several moments.
     old_copies: Vec<[Directory; MACHINES]>,
     pub(crate) backups: Vec<(Timeline, Vec<u8>)>,
