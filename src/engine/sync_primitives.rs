@@ -5,3 +5,5 @@ pub(super) use std::sync::OnceLock;
 pub(super) use std::thread::{Thread, current, park, park_timeout};
 
 pub(super) use parking_lot::{Condvar, Mutex, MutexGuard};
+
+pub(super) use crate::base::os::waiting::lock;

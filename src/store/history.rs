@@ -17,6 +17,7 @@ use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
+use crate::base::os::waiting;
 use crate::error::Error;
 use crate::state::tree::{AttributedTransaction, Command, Operation, Transaction, undo, undo_edits};
 use crate::state::watch::{Filter, UndoableHistory};
@@ -254,7 +255,7 @@ impl Store {
         // A writer applies a change to the tree first, and adds it to the history right afterwards. If the
         // view was taken in between, wait for that writer.
         while recorded.last < view.index() {
-            std::thread::yield_now();
+            waiting::pause();
             recorded = state.undoable_from(from);
         }
         recorded.changes.retain(|effect| effect.change.index() <= view.index());

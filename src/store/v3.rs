@@ -10,6 +10,8 @@ use super::Store;
 use crate::base::model::edit::Author;
 #[cfg(feature = "v3")]
 use crate::base::node::Node;
+#[cfg(feature = "v3")]
+use crate::base::os::waiting;
 use crate::engine::Pending;
 #[cfg(feature = "v3")]
 use crate::engine::SubmitMode;
@@ -170,7 +172,7 @@ impl Store {
         // A writer applies a command to the tree first, and adds it to the history right afterwards. If the
         // view was taken in between, wait for that writer.
         while at < current && self.revisions().last() < current {
-            std::thread::yield_now();
+            waiting::pause();
         }
         Ok(KeysAt::new(self.revisions(), root, at))
     }

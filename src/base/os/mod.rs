@@ -2,7 +2,7 @@
 //!
 //! `calls` provides the system calls that the standard library lacks, mostly for files, and is the only
 //! module that may use `unsafe`. `names` caches the addresses of host names, `sockets` hides a quirk of macOS,
-//! and `threads` starts named threads.
+//! `threads` starts named threads, and `waiting` lets a thread wait without losing time to busy threads.
 
 pub(crate) mod calls;
 #[cfg(feature = "cluster")]
@@ -10,3 +10,4 @@ pub(crate) mod names;
 #[cfg(any(feature = "cluster", feature = "connect"))]
 pub(crate) mod sockets;
 pub(crate) mod threads;
+pub(crate) mod waiting;

@@ -12,6 +12,7 @@ use crossbeam_channel::{Sender, unbounded};
 use parking_lot::Mutex;
 
 use crate::base::os::threads::spawn;
+use crate::base::os::waiting;
 
 /// A callback that is ready to run, because it has already captured the result of its write.
 type Call = Box<dyn FnOnce() + Send>;
@@ -39,7 +40,7 @@ impl Callbacks {
         let mut state = self.state.lock();
         if let CallbackThread::Unused = *state {
             let (sender, calls) = unbounded::<Call>();
-            let run_all = move || calls.iter().for_each(run);
+            let run_all = move || waiting::iter(&calls).for_each(run);
             *state = match spawn("spinney-callback", run_all) {
                 Ok(thread) => {
                     let _ = self.thread_id.set(thread.thread().id());

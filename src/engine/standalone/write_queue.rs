@@ -20,7 +20,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use super::sync_primitives::{Condvar, Mutex, MutexGuard};
+use super::sync_primitives::{Condvar, Mutex, MutexGuard, lock};
 
 /// Combines a lock around the writer `W` with a queue of the items `T` that are waiting to be written.
 pub(super) struct WriteQueue<W, T> {
@@ -60,7 +60,7 @@ impl<W, T> WriteQueue<W, T> {
 
     /// Waits for the writer lock.
     pub(super) fn lock_writer(&self) -> MutexGuard<'_, W> {
-        self.writer.lock()
+        lock(&self.writer)
     }
 
     /// Waits for the writer lock, but not longer than `timeout`.

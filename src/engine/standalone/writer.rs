@@ -23,6 +23,7 @@ use parking_lot::MutexGuard;
 use crate::base::model::codec;
 use crate::base::model::entry::{Entry, EntryId};
 use crate::base::model::ids::Timestamp;
+use crate::base::os::waiting;
 use crate::base::problem::notices;
 #[cfg(feature = "tracing")]
 use crate::base::problem::tracker::ProblemTracker;
@@ -382,7 +383,7 @@ impl StandaloneEngine {
         // poisoned log instead of the disk's error.
         drop(self.queue.lock_writer());
 
-        for job in jobs {
+        for job in waiting::iter(jobs) {
             let done = job.run();
             self.step(&mut self.queue.lock_writer(), ReplicaInput::JobDone(done));
             self.job_finished.notify_all();

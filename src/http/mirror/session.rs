@@ -22,6 +22,7 @@ use super::{authorization, record_refusal, redaction};
 use crate::base::model::event::Change;
 use crate::base::model::ids::{Index, Timestamp, millis};
 use crate::base::model::lineage::Lineage;
+use crate::base::os::waiting;
 use crate::engine::mirror::protocol::{
     self, Changes, HEARTBEAT_BUSY, HEARTBEAT_IDLE, Hello, Image, MemberResponse, Position, Request,
     SentError, ToMember, ToMirror,
@@ -244,7 +245,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         // applying the rest. Yield the CPU once, so that the mirror receives all results together, and its
         // callers' next writes form one batch again.
         if self.requests.take_incomplete_batch() {
-            std::thread::yield_now();
+            waiting::yield_if_cheap();
             let _ = self.requests.poll_finished(task, self.login.permissions());
         }
         Poll::Ready(Ok(()))

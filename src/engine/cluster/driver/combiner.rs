@@ -15,7 +15,7 @@
 //!   events are left.
 //! - If an iteration panics, the state is dropped, so that no thread continues with inconsistent state.
 
-use super::sync_primitives::{AtomicBool, Mutex, MutexGuard, Ordering, fence};
+use super::sync_primitives::{AtomicBool, Mutex, MutexGuard, Ordering, fence, lock};
 
 /// The maximum number of times that a thread handles the queued events before it returns to its own work.
 const ITERATIONS_MAX: usize = 8;
@@ -78,7 +78,7 @@ impl<T> Combiner<T> {
     /// The caller must call [`Combiner::run`] afterwards, to handle the events that were pushed in the
     /// meantime.
     pub(crate) fn wait_and_run(&self, iterate: impl Fn(&mut T) -> bool) -> Option<()> {
-        self.run_iteration(self.state.lock(), &iterate)
+        self.run_iteration(lock(&self.state), &iterate)
     }
 
     fn run_iteration(

@@ -4,3 +4,5 @@
 pub(crate) use std::sync::atomic::{AtomicBool, Ordering, fence};
 
 pub(crate) use parking_lot::{Mutex, MutexGuard};
+
+pub(crate) use crate::base::os::waiting::lock;

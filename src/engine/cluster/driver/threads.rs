@@ -14,6 +14,7 @@ use super::Driver;
 use super::combiner::{Combiner, RunOutcome};
 use super::keepalive::KeepaliveSender;
 use crate::base::os::threads::spawn;
+use crate::base::os::waiting;
 use crate::consensus::net;
 use crate::consensus::voters::Intent;
 use crate::consensus::wal::WalError;
@@ -123,7 +124,7 @@ pub(crate) fn start_threads(member: StartedMember) -> io::Result<Vec<JoinHandle<
     let queue = Arc::clone(&event_queue);
     let sender = Arc::clone(&network);
     threads.push(spawn("spinney-disk", move || {
-        for job in syncs {
+        for job in waiting::iter(&syncs) {
             // This fails only if the member has shut down, and then the result is not needed.
             queue.push(run_sync(job, &*sender));
         }
@@ -131,7 +132,8 @@ pub(crate) fn start_threads(member: StartedMember) -> io::Result<Vec<JoinHandle<
     for _ in 0..JOB_THREADS {
         let jobs = jobs.clone();
         let queue = Arc::clone(&event_queue);
-        threads.push(spawn("spinney-jobs", move || jobs.iter().for_each(|job| run_job(job, &queue)))?);
+        threads
+            .push(spawn("spinney-jobs", move || waiting::iter(&jobs).for_each(|job| run_job(job, &queue)))?);
     }
     let watched = Arc::clone(&state);
     threads.push(spawn("spinney-watch", move || watched.run_catch_up())?);
@@ -160,7 +162,7 @@ fn run_ticks(event_queue: &EventQueue, wake: &Receiver<()>) {
     let mut next_iteration = Some(Duration::MAX);
     while let Some(idle_time_max) = next_iteration {
         let timeout = Clock::until(next_tick.get()).min(idle_time_max);
-        if wake.recv_timeout(timeout) == Err(RecvTimeoutError::Disconnected) {
+        if waiting::recv_timeout(wake, timeout) == Err(RecvTimeoutError::Disconnected) {
             break;
         }
         let is_tick = Clock::until(next_tick.get()).is_zero();

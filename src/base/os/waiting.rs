@@ -1,0 +1,225 @@
+//! Waiting that stays quick while the application keeps all cores busy.
+//!
+//! With a free core, a yield costs less than parking a thread and waking it. But a thread that yields to a busy
+//! thread loses a whole time slice, whereas a parked thread runs soon after it is woken. So this module times its
+//! yields, and does without them for a while after a slow one.
+//!
+//! crossbeam's `recv` and parking_lot's `lock` always yield before they park. Where a write or an event would
+//! wait for those yields, use the functions of this module instead.
+#![allow(clippy::disallowed_methods, reason = "the scheduler runs in real time, and no result depends on it")]
+
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, RecvError, RecvTimeoutError, Select};
+use crossbeam_utils::Backoff;
+use parking_lot::{Mutex, MutexGuard};
+
+/// A yield that takes this long has gone to a busy thread. A round of callers that only submit a write is quicker.
+const SLOW_YIELD_MICROS: u64 = 2_000;
+
+/// After a slow yield, yields stop for this many times its duration. So they take about 5 % of the time at most.
+const BACKOFF_FACTOR: u64 = 20;
+
+/// Limits the effect of a process that was suspended during a yield.
+const BACKOFF_MICROS_MAX: u64 = 1_000_000;
+
+/// The sleep that replaces a yield in a polling loop. It is a fraction of a quick fsync.
+const POLL_INTERVAL: Duration = Duration::from_micros(50);
+
+/// With sleeps in between, this many attempts to lock outlast a quick fsync.
+const LOCK_POLLS: usize = 16;
+
+/// Before it parks, a receiver spins and yields as often as crossbeam's does.
+const RECV_SPINS: usize = 7;
+const RECV_YIELDS: usize = 4;
+
+/// If this many messages have arrived during a yield, the CPU has gone to their sender. That is no loss, because
+/// the sender would have had to wake a parked receiver for each message.
+const BACKLOG_MIN: usize = 8;
+
+/// A write passes several threads. They share one backoff, so that they do not lose a time slice one after another.
+static SHARED: YieldBackoff = YieldBackoff::new();
+
+/// Yields the CPU, unless yields have recently been slow. Returns whether it has yielded.
+pub(crate) fn yield_if_cheap() -> bool {
+    SHARED.try_yield(|| false)
+}
+
+/// Pauses a loop that polls for a short step of another thread.
+pub(crate) fn pause() {
+    if !yield_if_cheap() {
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Like [`Mutex::lock`], for a lock that is often held for as long as a quick fsync.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    for _ in 0..LOCK_POLLS {
+        if let Some(guard) = mutex.try_lock() {
+            return guard;
+        }
+        pause();
+    }
+    mutex.lock()
+}
+
+/// Like [`Receiver::iter`].
+pub(crate) fn iter<T>(receiver: &Receiver<T>) -> impl Iterator<Item = T> {
+    std::iter::from_fn(|| SHARED.recv(receiver).ok())
+}
+
+/// Like [`Receiver::recv_timeout`].
+#[cfg(feature = "cluster")]
+pub(crate) fn recv_timeout<T>(receiver: &Receiver<T>, timeout: Duration) -> Result<T, RecvTimeoutError> {
+    SHARED.recv_timeout(receiver, timeout)
+}
+
+/// Decides from the duration of earlier yields whether a waiting thread may yield.
+pub(crate) struct YieldBackoff {
+    resume_at_micros: AtomicU64,
+}
+
+impl YieldBackoff {
+    pub(crate) const fn new() -> Self {
+        Self { resume_at_micros: AtomicU64::new(0) }
+    }
+
+    /// Like [`Receiver::recv`].
+    pub(crate) fn recv<T>(&self, receiver: &Receiver<T>) -> Result<T, RecvError> {
+        if let Some(message) = self.poll_briefly(receiver) {
+            return Ok(message);
+        }
+        // A `Select` parks without yielding.
+        let mut select = Select::new();
+        select.recv(receiver);
+        select.select().recv(receiver)
+    }
+
+    /// Like [`Receiver::recv_timeout`].
+    pub(crate) fn recv_timeout<T>(
+        &self,
+        receiver: &Receiver<T>,
+        timeout: Duration,
+    ) -> Result<T, RecvTimeoutError> {
+        let began = Instant::now();
+        if !timeout.is_zero()
+            && let Some(message) = self.poll_briefly(receiver)
+        {
+            return Ok(message);
+        }
+        let mut select = Select::new();
+        select.recv(receiver);
+        match select.select_timeout(timeout.saturating_sub(began.elapsed())) {
+            Ok(selected) => Ok(selected.recv(receiver)?),
+            Err(_) => Err(RecvTimeoutError::Timeout),
+        }
+    }
+
+    fn poll_briefly<T>(&self, receiver: &Receiver<T>) -> Option<T> {
+        let spinner = Backoff::new();
+        for attempt in 0..RECV_SPINS + RECV_YIELDS {
+            if let Ok(message) = receiver.try_recv() {
+                return Some(message);
+            }
+            if attempt < RECV_SPINS {
+                spinner.spin();
+            } else if !self.try_yield(|| receiver.len() >= BACKLOG_MIN) {
+                break;
+            }
+        }
+        None
+    }
+
+    /// Yields if that is allowed now, and returns whether it was. A yield that `was_useful` may take any time.
+    fn try_yield(&self, was_useful: impl FnOnce() -> bool) -> bool {
+        let began = now_micros();
+        if !self.allows(began) {
+            return false;
+        }
+        thread::yield_now();
+        if !was_useful() {
+            self.record(began, now_micros());
+        }
+        true
+    }
+
+    fn allows(&self, now_micros: u64) -> bool {
+        now_micros >= self.resume_at_micros.load(Ordering::Relaxed)
+    }
+
+    fn record(&self, began_micros: u64, ended_micros: u64) {
+        let lost = ended_micros.saturating_sub(began_micros);
+        if lost >= SLOW_YIELD_MICROS {
+            let backoff = (BACKOFF_FACTOR * lost).min(BACKOFF_MICROS_MAX);
+            self.resume_at_micros.fetch_max(ended_micros + backoff, Ordering::Relaxed);
+        }
+    }
+}
+
+fn now_micros() -> u64 {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    START.elapsed().as_micros() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::model::random::Random;
+
+    fn without_yields() -> YieldBackoff {
+        YieldBackoff { resume_at_micros: AtomicU64::new(u64::MAX) }
+    }
+
+    #[test]
+    fn slow_yields_take_a_small_share_of_the_time_and_quick_ones_resume() {
+        for seed in 0..20 {
+            let mut random = Random::new(seed);
+            let backoff = YieldBackoff::new();
+            let (mut now, mut lost) = (0, 0);
+            while now < 10_000_000 {
+                if backoff.allows(now) {
+                    let slice = SLOW_YIELD_MICROS + random.below(20_000);
+                    backoff.record(now, now + slice);
+                    now += slice;
+                    lost += slice;
+                }
+                now += 1 + random.below(2_000);
+            }
+            assert!((now / 25..now / 19).contains(&lost), "seed {seed}: {lost} of {now}");
+
+            // The process is suspended for an hour, and the cores are free afterwards.
+            backoff.record(now, now + 3_600_000_000);
+            now += 3_600_000_000 + BACKOFF_MICROS_MAX;
+            for _ in 0..100 {
+                assert!(backoff.allows(now));
+                let took = random.below(SLOW_YIELD_MICROS);
+                backoff.record(now, now + took);
+                now += took;
+            }
+        }
+    }
+
+    #[test]
+    fn a_receiver_gets_each_message_and_then_the_end_with_or_without_yields() {
+        assert!(!without_yields().try_yield(|| unreachable!("it must not yield")));
+        for backoff in [YieldBackoff::new(), without_yields()] {
+            let (sender, receiver) = crossbeam_channel::bounded(1);
+            for timeout in [Duration::ZERO, Duration::from_millis(1)] {
+                assert_eq!(backoff.recv_timeout(&receiver, timeout), Err(RecvTimeoutError::Timeout));
+                sender.send(0).unwrap();
+                assert_eq!(backoff.recv_timeout(&receiver, timeout), Ok(0));
+            }
+
+            thread::spawn(move || (0..20).try_for_each(|number| sender.send(number)));
+            for number in (0..20).step_by(2) {
+                assert_eq!(backoff.recv(&receiver), Ok(number));
+                assert_eq!(backoff.recv_timeout(&receiver, Duration::MAX), Ok(number + 1));
+            }
+            assert_eq!(backoff.recv(&receiver), Err(RecvError));
+            assert_eq!(backoff.recv_timeout(&receiver, Duration::ZERO), Err(RecvTimeoutError::Disconnected));
+        }
+    }
+}
