@@ -8,8 +8,11 @@
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
 mod bare;
+mod busy;
 #[cfg(feature = "cli")]
 mod command;
+#[cfg(feature = "cli")]
+mod distant;
 #[cfg(feature = "cli")]
 mod fleet;
 mod in_process;
@@ -46,6 +49,15 @@ const GROUPS: &[(&str, Group)] = &[
     ("members-catch-up", in_process::catch_up),
     #[cfg(feature = "testing")]
     ("slow-disks", slow_disks::sets),
+    ("busy-latency", busy::latencies),
+    ("busy-throughput", busy::throughput),
+    ("busy-renewals", busy::renewals),
+    #[cfg(feature = "testing")]
+    ("busy-failover", busy::failovers),
+    #[cfg(feature = "cli")]
+    ("distant-put", distant::puts),
+    #[cfg(feature = "cli")]
+    ("distant-killed", distant::failovers),
     #[cfg(feature = "cli")]
     ("servers-put", servers::puts),
     #[cfg(feature = "cli")]

@@ -2,7 +2,8 @@
 //!
 //! Unlike the cluster in `tests/cli/processes`, this one also runs etcd, and builds with earlier versions.
 
-use std::net::SocketAddr;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -39,6 +40,8 @@ struct Member {
     directory: PathBuf,
     clients: SocketAddr,
     peers: SocketAddr,
+    /// The address that the other members dial.
+    advertised: SocketAddr,
     child: Option<Process>,
 }
 
@@ -57,13 +60,22 @@ impl Kind {
 impl Trio {
     /// Starts a new cluster below `directory`. Returns `None` if the program is not installed.
     pub(crate) fn start(kind: Kind, directory: &Path) -> Result<Option<Self>> {
+        Self::start_behind(kind, directory, Ok)
+    }
+
+    /// Like [`Trio::start`], but each member advertises the address that `proxy` returns for its own.
+    pub(crate) fn start_behind(
+        kind: Kind,
+        directory: &Path,
+        mut proxy: impl FnMut(SocketAddr) -> Result<SocketAddr>,
+    ) -> Result<Option<Self>> {
         if kind.command().is_none() {
             return Ok(None);
         }
         let member = |n| {
             let (name, clients, peers) = (format!("n{n}"), free_port()?, free_port()?);
             let directory = directory.join(format!("{kind:?}-{name}"));
-            Ok(Member { name, directory, clients, peers, child: None })
+            Ok(Member { name, directory, clients, peers, advertised: proxy(peers)?, child: None })
         };
         let members = (1..=3).map(member).collect::<Result<_>>()?;
         let mut trio = Self { kind, members };
@@ -75,14 +87,19 @@ impl Trio {
     }
 
     fn open(&mut self, member: usize) -> Result<()> {
-        let each = self.members.iter().map(|member| format!("{}=http://{}", member.name, member.peers));
+        let each = self.members.iter().map(|member| format!("{}=http://{}", member.name, member.advertised));
         let initial_members = each.collect::<Vec<_>>().join(",");
-        let Member { name, directory, clients, peers, child } = &mut self.members[member];
+        let Member { name, directory, clients, peers, advertised, child } = &mut self.members[member];
         let (clients, peers) = (format!("http://{clients}"), format!("http://{peers}"));
         let mut command = self.kind.command().ok_or("the program is not installed")?;
         command.args(["--name", name, "--data-dir"]).arg(directory);
         command.args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients]);
-        command.args(["--listen-peer-urls", &peers, "--initial-advertise-peer-urls", &peers]);
+        command.args([
+            "--listen-peer-urls",
+            &peers,
+            "--initial-advertise-peer-urls",
+            &format!("http://{advertised}"),
+        ]);
         command.args(["--initial-cluster", &initial_members]);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         *child = Some(command.launch());
@@ -124,6 +141,19 @@ impl Trio {
         leader.ok_or_else(|| "there is no leader".into())
     }
 
+    /// Returns the leader's Raft term.
+    pub(crate) fn term(&self) -> Result<u64> {
+        let mut socket = TcpStream::connect(self.members[self.leader()?].clients)?;
+        socket.set_read_timeout(Some(OPERATION_TIMEOUT))?;
+        socket.write_all(&request("GET", "/v2/keys/", ""))?;
+        for line in BufReader::new(socket).lines() {
+            if let Some(term) = line?.to_lowercase().strip_prefix("x-raft-term: ") {
+                return Ok(term.parse()?);
+            }
+        }
+        Err("the response names no term".into())
+    }
+
     /// Kills the leader. Returns the milliseconds until another member has written.
     pub(crate) fn kill_leader(&mut self) -> Result<f64> {
         let leader = self.leader()?;
@@ -132,6 +162,17 @@ impl Trio {
         let took = self.next_write(leader, began)?;
         self.restart(leader)?;
         Ok(took)
+    }
+
+    /// Kills the leader, and restarts it once the others have elected a new one. Returns the terms that this took.
+    pub(crate) fn count_terms_of_failover(&mut self) -> Result<u64> {
+        let leader = self.leader()?;
+        let before = self.term()?;
+        self.kill(leader)?;
+        self.wait_until_caught_up((leader + 1) % 3)?;
+        let terms = self.term()? - before;
+        self.restart(leader)?;
+        Ok(terms)
     }
 
     /// Kills a member, without waiting for it to exit.

@@ -17,6 +17,16 @@ pub(crate) const LEASED_GET: Threshold = AtLeast(1.4);
 pub(crate) const LEADERSHIP_TRANSFER: Threshold = AtMost(15.0);
 pub(crate) const CATCH_UP: Threshold = AtMost(2.5);
 
+// An application that keeps all cores busy.
+pub(crate) const BUSY_SET: Threshold = AtMost(6.0);
+pub(crate) const BUSY_MIRROR_SET: Threshold = AtMost(10.0);
+pub(crate) const BUSY_THROUGHPUT: Threshold = AtLeast(0.2);
+pub(crate) const BUSY_TIMEOUT: Threshold = AtMost(1.5);
+
+// Distant members.
+pub(crate) const DISTANT_PUT: Threshold = AtLeast(0.95);
+pub(crate) const TERMS_PER_FAILOVER: Threshold = AtMost(31.0 / 30.0);
+
 // Three servers beside three etcd. A number in a name counts connections.
 pub(crate) const PUT_1: Threshold = AtLeast(1.1);
 pub(crate) const PUT_16: Threshold = AtLeast(1.5);

@@ -34,8 +34,11 @@ pub(crate) const PAUSE_IN_DELETION: Threshold = AtMost(0.1);
 pub(crate) const PAUSE_IN_SNAPSHOT: Threshold = AtMost(0.4);
 
 // Time of other calls.
+pub(crate) const SET_BESIDE_LARGE_FILE: Threshold = AtMost(0.5);
 pub(crate) const OPEN_SNAPSHOT: Threshold = AtMost(1.5);
 pub(crate) const OPEN_USED: Threshold = AtMost(40.0);
+pub(crate) const OPEN_REWRITTEN: Threshold = AtMost(2.0);
+pub(crate) const OPEN_REWRITTEN_KILLED: Threshold = AtMost(9.0);
 pub(crate) const OPEN_LOG: Threshold = AtMost(3.2);
 pub(crate) const VIEW: Threshold = AtMost(2.0);
 pub(crate) const SET_AFTER_VIEW: Threshold = AtMost(5.0);

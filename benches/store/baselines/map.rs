@@ -13,7 +13,11 @@ pub(crate) struct Map(RwLock<HashMap<String, Arc<[u8]>>>);
 impl Map {
     /// Creates a map with `count` keys.
     pub(crate) fn filled(count: usize) -> Self {
-        Self(RwLock::new((0..count).map(|number| (keys::key(number), Arc::from(VALUE))).collect()))
+        Self::of((0..count).map(keys::key))
+    }
+
+    pub(crate) fn of(keys: impl Iterator<Item = String>) -> Self {
+        Self(RwLock::new(keys.map(|key| (key, Arc::from(VALUE))).collect()))
     }
 
     /// Returns a shared reference to the value.

@@ -33,6 +33,7 @@ use crate::subject::{Pending, Store};
 pub(crate) const GROUPS: &[(&str, Group)] = &[
     // This group comes first, because its times depend on the holes that other groups leave in the heap.
     ("watch", watch::events),
+    ("followed", watch::followed_sets),
     ("entries-change", entries::changes),
     ("entries-wake", entries::wake_ups),
     ("entries-idle", entries::idle),
@@ -51,6 +52,7 @@ pub(crate) const GROUPS: &[(&str, Group)] = &[
     ("memory", memory::a_key),
     ("open", open::a_million),
     ("startup", startup::after_many_writes),
+    ("rewritten", startup::rewritten),
     ("snapshot", snapshot::pauses),
     ("view", view::views),
     ("settings", settings::loads),
@@ -71,6 +73,7 @@ pub(crate) const CHILDREN: &[(&str, Task)] = &[
     ("fill-without-snapshot", open::fill_without_snapshot),
     ("build-map", open::build_map),
     ("open", open::open),
+    ("read-into-map", startup::read_into_map),
     ("open-small", startup::open),
     ("open-without-snapshot", open::open_without_snapshot),
 ];

@@ -42,9 +42,12 @@ pub(super) fn pauses(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         .add(title, Unit::Milliseconds, &during)
         .baseline("the whole snapshot", &took)
         .threshold(thresholds::PAUSE_IN_SNAPSHOT);
-    // A single slow fsync decides each of these baselines, so they vary too much for a threshold.
+    // A single slow fsync decides this baseline, so it varies too much for a threshold.
     table.add(title, Unit::Milliseconds, &during).baseline("without a snapshot", &without);
-    table.add(title, Unit::Milliseconds, &during).baseline("a log while a large file is written", &bare);
+    table
+        .add(title, Unit::Milliseconds, &during)
+        .baseline("a log while a large file is written", &bare)
+        .threshold(thresholds::SET_BESIDE_LARGE_FILE);
     Ok(())
 }
 

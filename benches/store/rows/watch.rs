@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use crate::baselines::{Callbacks, Channels};
 use crate::shared::keys::{Random, VALUE, Values};
 use crate::shared::table::{Table, Unit};
+use crate::shared::throughput::per_second;
 use crate::shared::turns::in_warm_turns;
 use crate::subject::{Store, Watchers};
 use crate::{Bench, Result, thresholds};
@@ -63,6 +64,23 @@ fn events_to(count: usize, label: &str, bench: &Bench<'_>, table: &mut Table) ->
         .threshold(thresholds::WATCH_SCATTERED);
     // This row reveals a change that only moves work from the writer to the watchers.
     table.add(format!("{title}, until all have taken it"), Unit::Nanoseconds, &received);
+    Ok(())
+}
+
+/// Measures a writer whose watchers wait on threads. Each watcher that has parked costs the writer a system call.
+pub(super) fn followed_sets(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let sets = |watchers| {
+        std::thread::scope(|scope| {
+            let store = Store::in_memory();
+            store.watch(KEY, watchers, || {})?.follow(scope);
+            Ok([per_second(&[KEY.to_owned()], 1, bench.slice, 64, || Ok(super::setter(&store)))?])
+        })
+    };
+    let [[alone], [one], [eight]] =
+        in_warm_turns(bench.rounds, [Box::new(|| sets(0)), Box::new(|| sets(1)), Box::new(|| sets(8))])?;
+    for (who, rate) in [("1 waiting watcher", one), ("8 waiting watchers", eight)] {
+        table.add(format!("set in memory, {who}"), Unit::PerSecond, &rate).baseline("no watcher", &alone);
+    }
     Ok(())
 }
 

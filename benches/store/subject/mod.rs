@@ -184,6 +184,13 @@ impl Pending {
 }
 
 impl Watchers {
+    /// Gives each watcher a thread, which waits for events until the store is closed.
+    pub(crate) fn follow<'scope>(self, scope: &'scope std::thread::Scope<'scope, '_>) {
+        for watch in self.0 {
+            scope.spawn(move || while watch.recv().is_ok() {});
+        }
+    }
+
     /// Takes all queued events. Returns their number.
     pub(crate) fn drain(&self) -> usize {
         self.0.iter().map(|watch| watch.try_iter().count()).sum()
