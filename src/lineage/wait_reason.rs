@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::phase::ConflictSighting;
 use super::stop_reason::shell_word;
-use crate::base::options::{CLUSTER_TOKEN, JOINING, PEERS};
+use crate::base::options::{CLUSTER_TOKEN, FORMING, JOINING, PEERS, WAITING_FOR_ALL};
 
 /// Why a member cannot serve yet. The `Display` text also tells the operator what to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,8 +71,9 @@ impl fmt::Display for WaitReason {
             Self::InitialMembers(names) => write!(
                 f,
                 "the data directory was empty: waiting for {} to confirm that this member has lost no data; start all \
-                 members with the same {PEERS} and {CLUSTER_TOKEN}; if one is lost for good, empty this \
-                 directory, which holds no keys, and start with {JOINING}",
+                 members with the same {PEERS} and {CLUSTER_TOKEN}; if one is lost for good and the cluster runs, \
+                 empty this directory, which holds no keys, and start with {JOINING}; only if this cluster never \
+                 had data, a majority can form it: start them with {FORMING}, and without {WAITING_FOR_ALL}",
                 names.join(" and ")
             ),
             Self::NoLeaderToJoin { peer } => write!(

@@ -137,6 +137,12 @@ pub(crate) const PASSWORD: StoreOption = StoreOption::new("password", Secret, MI
 /// [`JOIN`] in the advice to join a cluster. `spinney serve` has one flag for the addresses, and one for joining.
 pub(crate) const JOINING: StoreOption = JOIN.flag("initial-cluster-state existing");
 
+/// [`PEERS`] in the advice to form a new cluster.
+pub(crate) const FORMING: StoreOption = PEERS.flag("initial-cluster-state new");
+
+/// [`WAIT`] in the advice to stop waiting for all initial members.
+pub(crate) const WAITING_FOR_ALL: StoreOption = WAIT.flag("initial-cluster-state auto");
+
 /// [`CERT_FILE`] in the advice to give a mirror a certificate.
 #[cfg(feature = "connect-tls")]
 pub(crate) const CLIENT_CERT: StoreOption =

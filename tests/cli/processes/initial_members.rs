@@ -54,6 +54,23 @@ fn initial_members_wait_for_one_that_does_not_respond() {
 
 #[test]
 #[ignore = "long"]
+fn the_advice_for_a_new_cluster_whose_third_member_never_starts_works() {
+    let mut cluster = Cluster::prepared(3, &[]);
+    cluster.start(0, "auto");
+    cluster.start(1, "auto");
+    let advice = "only if this cluster never had data, a majority can form it: \
+                  start them with --initial-cluster-state new";
+    wait_until("both give the advice", || (0..2).all(|n| cluster.said(n).contains(advice)));
+
+    cluster.kill(0);
+    cluster.kill(1);
+    cluster.start(0, "new");
+    cluster.start(1, "new");
+    wait_until("two of three begin", || cluster.set(0, "/a", "1"));
+}
+
+#[test]
+#[ignore = "long"]
 fn a_waiting_initial_member_can_join_only_with_an_empty_directory() {
     let mut cluster = Cluster::prepared(3, &[]);
     cluster.start(0, "new");
