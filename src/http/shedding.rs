@@ -23,7 +23,8 @@ use super::v2::error::ApiError;
 use crate::base::problem::{HealthProblem, ProblemKind};
 use crate::store::Store;
 
-pub(super) const REASON: &str = "this member has fallen behind because its disk is full, slow or broken, so clients must use another member";
+pub(super) const REASON: &str = "this member has fallen behind because its disk is full, slow or broken, \
+    or because a CPU limit starves it, so clients must use another member";
 
 /// The polling interval. It is short compared with the seconds that a member needs to detect that it is left
 /// behind.
