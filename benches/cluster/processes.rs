@@ -231,8 +231,12 @@ fn writes(address: SocketAddr, timeout: Duration) -> bool {
     written.is_ok_and(|status| matches!(status, 200 | 201))
 }
 
-pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) -> Result<()> {
-    let deadline = Instant::now() + OPERATION_TIMEOUT;
+pub(crate) fn until(what: &str, holds: impl FnMut() -> bool) -> Result<()> {
+    until_within(OPERATION_TIMEOUT, what, holds)
+}
+
+pub(crate) fn until_within(timeout: Duration, what: &str, mut holds: impl FnMut() -> bool) -> Result<()> {
+    let deadline = Instant::now() + timeout;
     while Instant::now() < deadline {
         if holds() {
             return Ok(());

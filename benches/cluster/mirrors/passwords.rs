@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use spinney::Store;
 
 use super::{OWN_DESCRIPTORS, allow_descriptors};
-use crate::processes::{Kind, Trio, until};
+use crate::processes::{Kind, Trio, until_within};
 use crate::shared::load::{Connection, is_healthy};
 use crate::shared::table::{Table, Unit};
 use crate::shared::turns::Series;
@@ -18,6 +18,9 @@ const MIRRORS: usize = 200;
 
 /// The default TTL of a lock.
 const TTL: Duration = Duration::from_secs(10);
+
+/// A mirror may have to wait for the hashes of all other mirrors, which takes over 30 s on a busy machine.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     allow_descriptors(4 * OWN_DESCRIPTORS)?;
@@ -45,7 +48,8 @@ pub(crate) fn measure(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         let began = Instant::now();
         trio.restart_all()?;
         for mirror in &mirrors {
-            until("a mirror is back", || mirror.latest().wait().is_ok()).map_err(|error| {
+            let is_back = || mirror.latest().wait().is_ok();
+            until_within(RETURN_TIMEOUT, "a mirror is back", is_back).map_err(|error| {
                 let healthy = trio.addresses().into_iter().filter(|&address| is_healthy(address)).count();
                 format!(
                     "{error}; {healthy} servers are healthy; the mirror reports {:?}",
