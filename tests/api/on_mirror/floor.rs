@@ -190,3 +190,55 @@ fn a_mirror_starts_long_after_a_replica_has_announced_a_bad_address() {
     (0..30).for_each(|n| drop(member.store.set("/other", n).unwrap()));
     assert_eq!(*start::<Addresses>(&member).unwrap().app.load(), *running.app.load());
 }
+
+/// A length of the watch history that the reports of two mirrors do not fill.
+const WATCHED_CHANGES: usize = 100;
+
+/// Settings that a missing directory does not satisfy.
+#[derive(Deserialize)]
+struct Tenant<Surge> {
+    database: String,
+    surge: Option<Surge>,
+}
+
+/// Lets a running mirror refuse a key with a TTL, makes `other_writes`, and recreates the directory with invalid
+/// content. Then starts a mirror whose type accepts that key, and returns the value that it gets for the key.
+fn surge_after_recreation(other_writes: usize) -> Option<i32> {
+    let member = Member::serve(Store::builder().history(WATCHED_CHANGES).open().unwrap());
+    // The watch history takes writes of the same millisecond for one transaction.
+    let let_time_pass = || {
+        let before = member.store.now();
+        wait_until("the time has advanced", || member.store.now() > before);
+    };
+    member.store.set("/app/database", "deleted").unwrap();
+    let running = start::<Tenant<u32>>(&member).unwrap();
+    running.wait_for_reports(1, false);
+
+    let_time_pass();
+    member.store.put("/app/surge").value("-1").ttl(10 * super::TIMEOUT).send().unwrap();
+    running.wait_for_reports(1, true);
+    for n in 0..other_writes {
+        member.store.set("/other", n.to_string()).unwrap();
+    }
+
+    let_time_pass();
+    member.store.remove("/app").recursive().send().unwrap();
+    member.store.set("/app/comment", "recreated").unwrap();
+
+    let late = start::<Tenant<i32>>(&member).unwrap();
+    assert_eq!(running.app.load().surge, None);
+    assert_eq!(late.app.load().database, "deleted");
+    late.app.load().surge
+}
+
+#[test]
+fn a_mirror_starts_with_only_those_deleted_values_that_are_in_use() {
+    assert_eq!(surge_after_recreation(0), None);
+}
+
+/// An accepted exception, which `docs/reference/guarantees.md` describes. The edit log omits keys with a TTL, so
+/// the states before and after the write of such a key look the same once the watch history has dropped the write.
+#[test]
+fn a_deleted_key_with_a_ttl_counts_as_in_use_once_its_write_has_left_the_watch_history() {
+    assert_eq!(surge_after_recreation(3 * WATCHED_CHANGES), Some(-1));
+}
