@@ -192,7 +192,7 @@ mod cluster {
     use spinney::testing::Cluster;
 
     use super::*;
-    use crate::support::{becomes_true, make_leader, with_small_sizes};
+    use crate::support::{becomes_true, make_leader, now, with_small_sizes};
 
     #[test]
     fn a_rolling_restart_gives_no_false_warning() {
@@ -228,8 +228,11 @@ mod cluster {
     #[ignore = "long"]
     fn the_events_explain_an_election_and_a_truncation() {
         let Some(events) = subscribe_alone() else { return };
-        let steady =
-            |builder: Builder| builder.election_timeout(Duration::from_secs(2), Duration::from_secs(3));
+        let steady = |builder: Builder| {
+            builder
+                .election_timeout(Duration::from_secs(2), Duration::from_secs(3))
+                .request_timeout(Duration::from_secs(60))
+        };
         let cluster = Cluster::start_with(3, steady).unwrap();
         make_leader(&cluster.store(0));
         cluster.store(0).set("/a", "1").unwrap();
@@ -238,6 +241,7 @@ mod cluster {
         }
         events.0.lock().unwrap().clear();
 
+        let isolated_at = now();
         cluster.isolate(&[0]);
         let _lost = cluster.store(0).put("/hidden-key").value("hidden-value").submit();
         wait_for_event(&events, &cluster, 0, "stepped down: no quorum responded");
@@ -246,7 +250,13 @@ mod cluster {
         wait_until("another member leads", || cluster.leader().is_some_and(|leader| leader != 0));
         let leader = cluster.leader().unwrap();
         let voter = 3 - leader;
-        assert!(!events.with("was silent for an election timeout").is_empty());
+
+        // The election timeout counts ticks, which a busy machine delays. The followers may then first close their
+        // connections to the leader, 5 s after its last message.
+        let was_silent = !events.with("was silent for an election timeout").is_empty();
+        let has_timed_out =
+            isolated_at.elapsed() > Duration::from_secs(4) && !events.with("has disconnected").is_empty();
+        assert!(was_silent || has_timed_out, "{:#?}", events.with("DEBUG"));
         for text in ["granted its pre-vote", "requesting votes;", "granted its vote", "became the leader"] {
             wait_for_event(&events, &cluster, leader, text);
         }
