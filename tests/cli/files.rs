@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use crate::history::Proxy;
 use crate::own::{good, on, run, with_services};
-use crate::servers::{Server, etcdctl, signal_process, spinney};
+use crate::servers::{LONG_TIMEOUTS, Server, etcdctl, patient_client, signal_process, spinney};
 use crate::skipped;
 use crate::support::quick_and_long;
 
@@ -79,7 +79,7 @@ fn keys_that_are_not_utf8_are_omitted_with_a_note_and_not_removed() {
     assert!(err.contains("omitted /d/binary: its value is not UTF-8"), "{err}");
     // --prune does not remove keys that the file cannot represent.
     let words = ["--endpoints", &server.url, "import", "--prune", "--yes", "/d", "-"];
-    let (code, out, err) = run(spinney(), &words, "{}");
+    let (code, out, err) = run(patient_client(), &words, "{}");
     assert_eq!((code, err.as_str()), (0, ""), "{out}");
     assert!(out.contains("kept /d/binary, which is not in the file") && out.contains("- /d/plain"), "{out}");
 
@@ -159,7 +159,7 @@ fn a_large_import_takes_several_transactions() {
     let value = "x".repeat(1_400_000);
     let text = format!(r#"{{"1": "{value}", "2": "{value}", "3": "{value}"}}"#);
     let words = ["--endpoints", &server.url, "--total-timeout", "1m", "import", "--yes", "/big", "-"];
-    let (code, out, err) = run(spinney(), &words, &text);
+    let (code, out, err) = run(patient_client(), &words, &text);
     assert_eq!((code, err.as_str()), (0, ""), "{out}");
     assert!(out.contains("\ntoo large for one transaction: the changes take 2 transactions\n"), "{out}");
     assert_eq!(good(&server, &["ls", "/big"]).lines().count(), 3);
@@ -170,7 +170,7 @@ fn a_value_that_is_too_large_is_found_before_the_first_change(bytes: usize) {
     let server = Server::with_default_sizes(&["--value-bytes", "1M"]);
     let text = format!(r#"{{"a": "{}", "b": "{}"}}"#, "x".repeat(1 << 20), "x".repeat(bytes));
     let words = ["--endpoints", &server.url, "--total-timeout", "1m", "import", "--yes", "/big", "-"];
-    let (code, _, err) = run(spinney(), &words, &text);
+    let (code, _, err) = run(patient_client(), &words, &text);
     assert!(code == 4 && err.starts_with("nothing was changed: /big/b: "), "{err}");
     assert!(err.contains("--value-bytes"), "{err}");
 }
@@ -196,7 +196,7 @@ fn an_import_that_exceeds_the_servers_limit_takes_smaller_transactions() {
     let value = "x".repeat(40_000);
     let text = format!(r#"{{"1": "{value}", "2": "{value}", "3": "{value}", "4": "{value}"}}"#);
     let words = ["--endpoints", &server.url, "import", "--yes", "/big", "-"];
-    let (code, out, err) = run(spinney(), &words, &text);
+    let (code, out, err) = run(patient_client(), &words, &text);
     assert_eq!((code, err.as_str()), (0, ""), "{out}");
     assert_eq!(good(&server, &["ls", "/big"]).lines().count(), 4);
 }
@@ -205,7 +205,7 @@ fn an_import_that_exceeds_the_servers_limit_takes_smaller_transactions() {
 fn an_import_names_the_keys_that_it_keeps_or_hides() {
     let server = Server::spinney(&[]);
     let words = ["--endpoints", &server.url, "import", "--yes", "/app", "-"];
-    let import = |text: &str| run(spinney(), &words, text).1;
+    let import = |text: &str| run(patient_client(), &words, text).1;
     import(r#"{"hosts": ["a", "b", "c"]}"#);
     let kept =
         "kept 1 key that is not in the file (/app/hosts/2): use --prune to remove those without a TTL\n";
@@ -233,7 +233,8 @@ fn a_closed_pipe_does_not_prevent_changes() {
     {
         let (reader, writer) = io::pipe().unwrap();
         drop(reader);
-        let ended = spinney().args(["--endpoints", &server.url]).args(words).stdout(writer).status().unwrap();
+        let ended =
+            patient_client().args(["--endpoints", &server.url]).args(words).stdout(writer).status().unwrap();
         assert!(ended.success(), "{words:?}: {ended}");
         assert_eq!(good(&server, &["get", "/app/port"]), port);
     }
@@ -278,12 +279,12 @@ fn invalid_imports_change_nothing() {
         ("{", "not JSON"),
     ] {
         let words = ["--endpoints", &server.url, "import", "--yes", "/app", "-"];
-        let (code, _, err) = run(spinney(), &words, text);
+        let (code, _, err) = run(patient_client(), &words, text);
         assert!(code == 1 && err.contains(why), "{text}: {err}");
     }
     assert_eq!(server.index(), index + 1);
     let words = ["--endpoints", &server.url, "import", "--yes", "--prune", "/app", "-"];
-    let (code, out, err) = run(spinney(), &words, r#"{"db": 1, "name": {"a": 1}}"#);
+    let (code, out, err) = run(patient_client(), &words, r#"{"db": 1, "name": {"a": 1}}"#);
     assert_eq!((code, err.as_str()), (0, ""), "{out}");
     assert_eq!(
         good(&server, &["export", "/app"]),
@@ -298,10 +299,10 @@ fn a_server_without_transactions_needs_one_by_one() {
     good(&server, &["set", "/app/gone", "1"]);
     let words = ["--endpoints", &server.url, "import", "--prune", "--yes", "/app", "-"];
     let text = r#"{"a": 2, "b": {"c": 3}, "d": {}}"#;
-    let (code, _, err) = run(spinney(), &words, text);
+    let (code, _, err) = run(patient_client(), &words, text);
     assert!(code == 4 && err.starts_with("nothing was changed: this server has no transactions"), "{err}");
     assert_eq!(good(&server, &["ls", "--sort", "/app"]), "/app/a\n/app/gone\n");
-    let (code, out, err) = run(spinney(), &[&words[..], &["--one-by-one"]].concat(), text);
+    let (code, out, err) = run(patient_client(), &[&words[..], &["--one-by-one"]].concat(), text);
     assert_eq!((code, err.as_str()), (0, ""), "{out}");
     let exported = "{\n  \"a\": \"2\",\n  \"b\": {\n    \"c\": \"3\"\n  },\n  \"d\": {}\n}\n";
     assert_eq!(good(&server, &["export", "/app"]), exported);
@@ -332,11 +333,16 @@ fn a_data_directory_is_exported_and_imported_without_a_server() {
     assert!(!missing.exists());
 }
 
+/// Returns the words with which an editor's script calls `spinney` at `server`.
+fn client_in_script(server: &Server) -> String {
+    format!("{} {} --endpoints {}", env!("CARGO_BIN_EXE_spinney"), LONG_TIMEOUTS.join(" "), server.url)
+}
+
 /// Returns `spinney` with the shell script `script` as editor.
 fn editor(server: &Server, script: &str) -> Command {
     let path = server.scratch().join("editor.sh");
     fs::write(&path, script).unwrap();
-    let mut command = spinney();
+    let mut command = patient_client();
     command
         .args(["--endpoints", &server.url])
         .env("EDITOR", format!("sh {}", path.display()))
@@ -379,7 +385,7 @@ fn edit_of_a_directory_writes_only_what_the_user_has_changed() {
         editor.env("TMPDIR", server.scratch());
         run(editor, &["edit", "/app"], "")
     };
-    let set = format!("{} --endpoints {} set >/dev/null", env!("CARGO_BIN_EXE_spinney"), server.url);
+    let set = format!("{} set >/dev/null", client_in_script(&server));
     assert_eq!(edit("true").1, "/app is unchanged\n");
 
     let text = "{name: spinney, port: 1, db: [a]}";
@@ -417,7 +423,7 @@ fn edit_of_a_directory_changes_nothing_that_the_user_has_not_seen() {
         good(&server, &["set", key, "old"]);
     }
 
-    let other = format!("{} --endpoints {} >/dev/null", env!("CARGO_BIN_EXE_spinney"), server.url);
+    let other = format!("{} >/dev/null", client_in_script(&server));
     for (meanwhile, text, status, reason) in [
         ("ls", "trial: {b: mine}", 1, "/app/trial exists"),
         ("ls", "db: {brief: mine}", 1, "/app/db/brief exists"),
@@ -445,8 +451,7 @@ fn tree_and_edit_show_a_list_in_the_order_of_its_numbers() {
 #[test]
 fn edit_does_not_overwrite_changes_of_other_clients() {
     let server = with_services();
-    let between =
-        format!("{} --endpoints {} set /app/port 7 >/dev/null", env!("CARGO_BIN_EXE_spinney"), server.url);
+    let between = format!("{} set /app/port 7 >/dev/null", client_in_script(&server));
     let (code, _, err) =
         run(editor(&server, &format!("{between}; echo mine > $1")), &["edit", "/app/port"], "");
     assert!(
@@ -471,7 +476,7 @@ fn edit_keeps_the_ttl() {
 #[test]
 fn edit_without_a_terminal_needs_an_editor() {
     let server = with_services();
-    let mut edit = spinney();
+    let mut edit = patient_client();
     edit.env_remove("VISUAL").env_remove("EDITOR");
     let (code, _, err) = run(edit, &["--endpoints", &server.url, "edit", "/app/port"], "");
     assert!(code == 1 && err.contains("there is no terminal for vi; set $EDITOR"), "{err}");
@@ -483,7 +488,7 @@ fn an_interrupted_import_says_how_far_it_came() {
     let server = Server::spinney(&[]);
     let file = server.scratch().join("many.env");
     fs::write(&file, (0..8_000).map(|key| format!("{key:05}=1\n")).collect::<String>()).unwrap();
-    let mut import = spinney();
+    let mut import = patient_client();
     import.args(["--endpoints", &server.url, "import", "--yes", "--one-by-one", "/app"]).arg(file);
     let import = import.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     assert!((0..1000).any(|_| on(&server, &["get", "/app/00010"]).0 == 0));
@@ -562,7 +567,7 @@ fn all_commands_support_deep_keys() {
     for format in ["json", "toml", "yaml"] {
         let text = good(&server, &["export", "--format", format, "/"]);
         let words = ["--endpoints", &server.url, "import", "--yes", "--format", format, "/copy", "-"];
-        let (code, _, err) = run(spinney(), &words, &text);
+        let (code, _, err) = run(patient_client(), &words, &text);
         assert_eq!((code, err.as_str()), (0, ""), "{format}");
         assert_eq!(good(&server, &["get", &format!("/copy{key}")]), "found\n");
         good(&server, &["rm", "--recursive", "/copy"]);
@@ -576,17 +581,17 @@ fn hidden_keys_are_imported_and_need_a_flag_to_be_removed() {
     good(&server, &["set", "/app/_note", "1"]);
     let words = ["--endpoints", &server.url, "import", "--yes", "--prune", "/app", "-"];
     let text = r#"{"_note": "2", "_new": {"a": "3"}, "b": "4"}"#;
-    let (code, _, err) = run(spinney(), &words, text);
+    let (code, _, err) = run(patient_client(), &words, text);
     assert!(
         code == 4 && err.starts_with("nothing was changed: the directory /app/old is not empty"),
         "{err}"
     );
     assert!(err.contains("--hidden"), "{err}");
-    let (code, out, err) = run(spinney(), &[&words[..], &["--hidden"]].concat(), text);
+    let (code, out, err) = run(patient_client(), &[&words[..], &["--hidden"]].concat(), text);
     assert_eq!((code, err.as_str()), (0, ""), "{out}");
     assert!(out.contains("- /app/_note = \"1\"\n+ /app/_note = \"2\"\n"), "{out}");
     assert_eq!(good(&server, &["get", "/app/_new/a"]), "3\n");
-    let (_, out, _) = run(spinney(), &words, text);
+    let (_, out, _) = run(patient_client(), &words, text);
     assert_eq!(out, "/app already matches the file\n");
 }
 
@@ -610,7 +615,7 @@ fn lists_survive_a_round_trip() {
     let server = Server::spinney(&[]);
     let text = "{\n  \"hosts\": [\n    \"alpha\",\n    \"beta\"\n  ]\n}\n";
     let words = ["--endpoints", &server.url, "import", "--yes", "/app", "-"];
-    assert_eq!(run(spinney(), &words, text).0, 0);
+    assert_eq!(run(patient_client(), &words, text).0, 0);
     assert_eq!(good(&server, &["get", "/app/hosts/1"]), "beta\n");
     assert_eq!(good(&server, &["export", "--lists", "/app"]), text);
     assert!(good(&server, &["export", "/app"]).contains("\"0\": \"alpha\""));

@@ -8,7 +8,7 @@ use spinney::{Node, Store};
 
 use crate::history::serve;
 use crate::own::run;
-use crate::servers::spinney;
+use crate::servers::patient_client;
 use crate::skipped;
 use crate::support::{directory, wait_until};
 use crate::terminal::on_terminal;
@@ -34,7 +34,7 @@ fn a_guard_refuses_a_large_import_before_the_first_change() {
         let large: String = (1..8).map(|n| format!(r#""{n}": "{large}", "#)).collect();
         fs::write(&file, format!(r#"{{{large}"port": "{port}"}}"#)).unwrap();
         let words = ["--endpoints", &url, "import", "/app", file.to_str().unwrap()];
-        run(spinney(), &[&words, flags].concat(), "")
+        run(patient_client(), &[&words, flags].concat(), "")
     };
     for flags in [&[][..], &["--yes"], &["--dry-run"], &["--yes", "--one-by-one"]] {
         let (code, out, err) = import("http", flags);
@@ -60,7 +60,12 @@ fn an_import_adds_the_key_only_to_errors_about_the_size_of_a_value() {
     let (_server, url) = serve(&store);
     let import = |directory: &str, name: &str| {
         let json = format!(r#"{{"port": "80", "name": "{name}"}}"#);
-        run(spinney(), &["--endpoints", &url, "import", directory, "-", "--format", "json", "--yes"], &json).2
+        run(
+            patient_client(),
+            &["--endpoints", &url, "import", directory, "-", "--format", "json", "--yes"],
+            &json,
+        )
+        .2
     };
     let refused = import("/app", "web");
     assert!(refused.starts_with("nothing was changed: Error:  209: "), "{refused}");
@@ -81,7 +86,7 @@ fn the_editor_opens_again_after_a_guard_has_refused_the_value() {
     let script = "#!/bin/sh\nif [ -e \"$0.used\" ]; then echo 8080 > \"$1\"; else echo http > \"$1\"; fi\ntouch \"$0.used\"\n";
     fs::write(&editor, script).unwrap();
     fs::set_permissions(&editor, fs::Permissions::from_mode(0o755)).unwrap();
-    let mut command = spinney();
+    let mut command = patient_client();
     command.env("VISUAL", &editor);
     let words = ["--endpoints", &url, "edit", "/app/port"];
     let Some((shown, code)) = on_terminal(&command, &words, ("[y/N] ", "y\n")) else {
@@ -93,7 +98,7 @@ fn the_editor_opens_again_after_a_guard_has_refused_the_value() {
 
     // Without a terminal, the text is kept.
     fs::remove_file(directory.path().join("editor.used")).unwrap();
-    let mut command = spinney();
+    let mut command = patient_client();
     command.env("VISUAL", &editor).env("TMPDIR", directory.path());
     let (code, _, err) = run(command, &words, "");
     assert!(code == 4 && err.contains("The edited text is in "), "{err}");
@@ -125,7 +130,7 @@ fn set_names_edit_for_a_setting_of_several_keys_and_edit_changes_it() {
     let app = store.settings::<App>("/app").guard().start().wait().unwrap();
     let (_server, url) = serve(&store);
     let names_edit = |key, value| {
-        let (code, _, err) = run(spinney(), &["--endpoints", &url, "set", key, value], "");
+        let (code, _, err) = run(patient_client(), &["--endpoints", &url, "set", key, value], "");
         assert_eq!(code, 4, "{key}: {err}");
         err.contains(&format!("spinney --endpoints {url} edit /app"))
     };
@@ -135,7 +140,7 @@ fn set_names_edit_for_a_setting_of_several_keys_and_edit_changes_it() {
     }
     assert!(!names_edit("/app/port", "8O"));
 
-    let mut edit = spinney();
+    let mut edit = patient_client();
     edit.env(
         "VISUAL",
         "echo '{port: 80, hosts: [b, a], tls: {cert: c, key: k}, storage: {Disk: {path: p}}}' >",

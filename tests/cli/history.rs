@@ -8,7 +8,7 @@ use spinney::Store;
 use spinney::http::{Running, Server as HttpServer};
 
 use crate::own::{good, run};
-use crate::servers::{Server, spinney};
+use crate::servers::{Server, patient_client, spinney};
 use crate::support::addresses::{free_address, listener, unique_host};
 use crate::support::cluster::start_cluster;
 use crate::support::launcher::{Launch as _, Process};
@@ -33,7 +33,7 @@ fn play(page: &str, title: &str, url: &str, masked: impl Fn(&str) -> String) {
     for (command, printed) in transcript(page, title) {
         let words = command.strip_prefix("spinney ").unwrap().split(' ');
         let words: Vec<_> = ["--no-sync", "--endpoints", url].into_iter().chain(words).collect();
-        let (code, out, err) = run(spinney(), &words, "");
+        let (code, out, err) = run(patient_client(), &words, "");
         assert_eq!((code, masked(&out), err.as_str()), (0, masked(&printed), ""), "{command}");
     }
 }
@@ -92,7 +92,7 @@ fn a_history_names_removed_keys_and_ends_with_its_limit() {
     let json = good(&server, &["-o", "json", "history", "/d/b"]);
     assert!(json.starts_with(r#"{"oldest":4,"changes":[{"action":"set","node":{"key":"/d/b""#), "{json}");
     let url = ["--endpoints", server.url.as_str()];
-    let on = |words: &[&str]| run(spinney(), &[&url, words].concat(), "");
+    let on = |words: &[&str]| run(patient_client(), &[&url, words].concat(), "");
     assert_eq!(on(&["history", "/x"]), (0, String::new(), "/x has not changed since index 4\n".to_owned()));
     let (gone, future) = (
         "the history reaches back only to index 4 (--edits or --history-bytes)",
@@ -132,7 +132,7 @@ fn each_writing_command_takes_a_message() {
     for words in commands {
         let message = format!("{} & more", words[0]);
         let words = [&["--endpoints", &server.url], words, &["--message", &message]].concat();
-        let (code, _, err) = run(spinney(), &words, "{\"k\": 1, \"l\": 2}\n");
+        let (code, _, err) = run(patient_client(), &words, "{\"k\": 1, \"l\": 2}\n");
         assert_eq!(code, 0, "{words:?}: {err}");
     }
     let history = without_times(&good(&server, &["history", "/"]));
@@ -170,7 +170,7 @@ fn a_history_needs_the_permission_to_read() {
     }
     server.enable_authentication("bob", "/app/port");
     let on = |words: &[&str]| {
-        run(spinney(), &[&["--endpoints", &server.url, "--username", "bob:bob"], words].concat(), "")
+        run(patient_client(), &[&["--endpoints", &server.url, "--username", "bob:bob"], words].concat(), "")
     };
     let (code, out, err) = on(&["history", "/app/port"]);
     assert_eq!((code, out.lines().count(), err.as_str()), (0, 4, ""), "{out}");
@@ -212,9 +212,9 @@ fn the_transcript_about_the_state_of_settings_is_correct() {
     play("docs/guides/settings.md", "See the active settings of each replica", &url, |text| {
         without_numbers(&text.replace("web-", "n"))
     });
-    let (code, _, err) = run(spinney(), &["--no-sync", "--endpoints", &url, "settings", "/none"], "");
+    let (code, _, err) = run(patient_client(), &["--no-sync", "--endpoints", &url, "settings", "/none"], "");
     assert_eq!((code, err.as_str()), (1, "no member has settings in /none\n"));
-    let (code, out, _) = run(spinney(), &["--no-sync", "--endpoints", &url, "settings", "/"], "");
+    let (code, out, _) = run(patient_client(), &["--no-sync", "--endpoints", &url, "settings", "/"], "");
     assert!(code == 0 && out.starts_with("/app: 2 replicas, refused: /app/limits/free: "), "{out}");
     drop(guarded);
 }
@@ -230,7 +230,8 @@ fn a_deleted_directory_is_exported_as_it_was_at_an_index() {
 
     let export = ["export", "--all", "--at", "5", "/app"];
     assert_eq!(good(&server, &export), then);
-    let (code, _, err) = run(spinney(), &["--endpoints", &server.url, "export", "--at", "6", "/app"], "");
+    let (code, _, err) =
+        run(patient_client(), &["--endpoints", &server.url, "export", "--at", "6", "/app"], "");
     assert!(code != 0 && err.contains("/app did not exist at index 6"), "{err}");
 
     server.kill();

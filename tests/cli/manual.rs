@@ -5,7 +5,7 @@ use std::path::Path;
 
 use spinney::Store;
 
-use crate::servers::{Server, spinney};
+use crate::servers::{Server, patient_client, spinney};
 use crate::support::run::Run as _;
 use crate::support::transcripts::{Shell, transcript};
 
@@ -42,7 +42,7 @@ fn the_transcript_of_the_commands_is_correct() {
 fn the_transcript_of_users_is_correct() {
     let server = Server::spinney(&[]);
     Shell::with_server(server.address()).play(&transcript("docs/operations/security.md", "Users"));
-    let guest = spinney().args(["--endpoints", &server.url, "get", "/app/port"]).run();
+    let guest = patient_client().args(["--endpoints", &server.url, "get", "/app/port"]).run();
     assert!(!guest.status.success(), "a client without a password may read a key");
 }
 

@@ -7,8 +7,9 @@ use spinney::Store;
 
 use crate::history::serve;
 use crate::own::{Outcome, good, on, run, with_services};
-use crate::servers::{Server, spinney};
+use crate::servers::{Server, patient_client, spinney};
 use crate::skipped;
+use crate::support::wait_until;
 
 /// Returns the index of the store without a write.
 fn index_of(server: &Server) -> u64 {
@@ -21,7 +22,7 @@ fn index_of(server: &Server) -> u64 {
 
 fn import(server: &Server, flags: &[&str], key: &str, text: &str) -> Outcome {
     let words = [&["--endpoints", &server.url, "import", "--yes"][..], flags, &[key, "-"]].concat();
-    run(spinney(), &words, text)
+    run(patient_client(), &words, text)
 }
 
 /// Returns the remaining TTL of a key in seconds; 0 if it has none.
@@ -56,6 +57,13 @@ fn keys_keep_their_remaining_ttl() {
 
 #[test]
 fn a_second_import_copies_the_changes_since_the_first() {
+    // If seconds pass between an export and its import, as on a busy machine, the TTLs really differ.
+    wait_until("repeated imports leave equal TTLs alone", repeated_imports_change_only_what_differs);
+}
+
+/// Asserts that a second import copies all changes. Returns whether it has left the unchanged lock alone, and a
+/// third import finds no difference.
+fn repeated_imports_change_only_what_differs() -> bool {
     let (old, new) = (with_services(), Server::spinney(&[]));
     for lock in ["released", "renewed", "kept", "lasting"] {
         good(&old, &["set", "--ttl", "100", &format!("/lock/{lock}"), "me"]);
@@ -68,12 +76,12 @@ fn a_second_import_copies_the_changes_since_the_first() {
 
     let (code, out, err) = import(&new, &["--prune"], "/", &good(&old, &["export", "--all", "/"]));
     assert_eq!((code, err.as_str()), (0, ""), "{out}");
-    assert!(out.contains("- /lock/released = \"me\"") && !out.contains("/lock/kept"), "{out}");
+    assert!(out.contains("- /lock/released = \"me\""), "{out}");
     assert!(ttl(&new, "/lock/renewed") > 800 && ttl(&new, "/lock/lasting") == 0);
     assert_eq!(index_of(&new), index_of(&old));
     let words = ["--endpoints", &new.url, "import", "--dry-run", "--prune", "/", "-"];
-    let compared = run(spinney(), &words, &good(&old, &["export", "--all", "/"]));
-    assert_eq!(compared, (0, "/ already matches the file\n".to_owned(), String::new()));
+    let compared = run(patient_client(), &words, &good(&old, &["export", "--all", "/"]));
+    !out.contains("/lock/kept") && compared == (0, "/ already matches the file\n".to_owned(), String::new())
 }
 
 #[test]
@@ -110,7 +118,7 @@ fn watches_and_in_order_queues_continue_from_the_index_of_the_source() {
 fn a_single_change_raises_the_index_in_the_same_request() {
     let server = Server::spinney(&[]);
     let words = ["--debug", "--endpoints", &server.url, "import", "--yes", "/queue", "-"];
-    let (code, _, requests) = run(spinney(), &words, r#"{"00000000000000000050": "first-job"}"#);
+    let (code, _, requests) = run(patient_client(), &words, r#"{"00000000000000000050": "first-job"}"#);
     assert_eq!(code, 0, "{requests}");
     assert_eq!(index_of(&server), 50);
 
@@ -255,8 +263,13 @@ fn the_last_comparison_counts_the_keys_that_are_left_behind() {
     let export = || on(&old, &["export", "--all", "/"]).1;
     let (code, out, _) = import(&new, &["--prune"], "/", &export());
     assert!(code == 0 && out.contains("\n3 keys of the source are left behind ("), "{out}");
-    let compare =
-        || run(spinney(), &["--endpoints", &new.url, "import", "--dry-run", "--prune", "/", "-"], &export());
+    let compare = || {
+        run(
+            patient_client(),
+            &["--endpoints", &new.url, "import", "--dry-run", "--prune", "/", "-"],
+            &export(),
+        )
+    };
     for (key, left) in keys.into_iter().zip([
         "3 keys of the source are",
         "2 keys of the source are",
@@ -282,7 +295,7 @@ fn an_earlier_export_changes_no_lock_and_no_registration() {
     let (former, gone, staying) =
         (store.lock("/locks/a").ttl(TTL).acquire().wait().unwrap(), register("gone"), register("staying"));
     store.set("/port", 1).unwrap();
-    let (_, text, _) = run(spinney(), &["--endpoints", &url, "export", "--all", "/"], "");
+    let (_, text, _) = run(patient_client(), &["--endpoints", &url, "export", "--all", "/"], "");
     drop((former, gone));
     let (holder, _new) = (store.lock("/locks/a").ttl(TTL).acquire().wait().unwrap(), register("new"));
     let leased = || {
@@ -295,7 +308,7 @@ fn an_earlier_export_changes_no_lock_and_no_registration() {
     let before = leased();
 
     let (code, out, err) =
-        run(spinney(), &["--endpoints", &url, "import", "--yes", "--prune", "/", "-"], &text);
+        run(patient_client(), &["--endpoints", &url, "import", "--yes", "--prune", "/", "-"], &text);
     assert!(code == 0 && out.contains("skipped 4 keys of locks and leases"), "{out}{err}");
     assert_eq!((store.get("/port").unwrap().text(), leased()), (Some("1"), before));
     assert!(holder.is_held());

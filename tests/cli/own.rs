@@ -4,7 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use crate::servers::{Server, spinney};
+use crate::servers::{Server, patient_client, spinney};
 
 /// Exit code, stdout and stderr.
 pub(crate) type Outcome = (i32, String, String);
@@ -246,7 +246,7 @@ fn the_error_of_an_endpoint_without_a_scheme_has_the_url_to_write() {
         (format!("localhost:{port}"), format!("http://localhost:{port}")),
         (format!("http:/{address}"), server.url.clone()),
     ] {
-        let (code, out, err) = run(spinney(), &["--endpoints", &endpoints, "get", "/other"], "");
+        let (code, out, err) = run(patient_client(), &["--endpoints", &endpoints, "get", "/other"], "");
         assert!(code != 0 && out.is_empty(), "{endpoints}: {out}");
         assert!(err.trim_end().ends_with(&format!("; write {meant}")), "{endpoints}: {err}");
     }
@@ -277,7 +277,7 @@ fn the_output_format_works_or_is_explained() {
     assert_eq!(good(&server, &["get", "/app/port"]), "1\n", "a refused command changes nothing");
 
     let words = ["--endpoints", &server.url, "-o", "json", "import", "--yes", "/app", "-"];
-    let (code, _, err) = run(spinney(), &words, r#"{"port": 2}"#);
+    let (code, _, err) = run(patient_client(), &words, r#"{"port": 2}"#);
     assert_eq!((code, err.as_str()), (0, "--output json has no effect on this command\n"));
     let (code, out, err) = run(spinney(), &["completions", "bash", "-o", "file"], "");
     assert_eq!((code, out.as_str()), (1, ""));
@@ -288,7 +288,7 @@ fn the_output_format_works_or_is_explained() {
 fn environment_variables_of_etcdctl_are_used() {
     let server = with_services();
     for name in ["ETCDCTL_ENDPOINTS", "ETCDCTL_ENDPOINT", "ETCDCTL_PEERS"] {
-        let mut command = spinney();
+        let mut command = patient_client();
         command.env(name, &server.url);
         assert_eq!(run(command, &["get", "/other"], "").1, "x\n");
     }
@@ -296,18 +296,18 @@ fn environment_variables_of_etcdctl_are_used() {
     command.env("ETCDCTL_ENDPOINTS", "http://127.0.0.1:1").env("ETCDCTL_PEERS", &server.url);
     assert_eq!(run(command, &["get", "/other"], "").0, 2, "ETCDCTL_ENDPOINTS takes precedence");
     for flag in ["--peers", "-C", "--endpoint"] {
-        assert_eq!(run(spinney(), &[flag, &server.url, "get", "/other"], "").1, "x\n");
+        assert_eq!(run(patient_client(), &[flag, &server.url, "get", "/other"], "").1, "x\n");
     }
     // An empty variable or flag counts as unset.
-    let mut command = spinney();
+    let mut command = patient_client();
     command.env("ETCDCTL_PEERS", &server.url);
     for name in ["ENDPOINTS", "USERNAME", "CA_FILE", "CERT_FILE", "KEY_FILE", "DISCOVERY_SRV"] {
         command.env(format!("ETCDCTL_{name}"), "");
     }
     assert_eq!(run(command, &["get", "/other"], ""), (0, "x\n".to_owned(), String::new()));
     let empty = ["--ca-file", "", "--cert-file=", "--key-file=", "--endpoints", &server.url, "get", "/other"];
-    assert_eq!(run(spinney(), &empty, ""), (0, "x\n".to_owned(), String::new()));
-    let mut command = spinney();
+    assert_eq!(run(patient_client(), &empty, ""), (0, "x\n".to_owned(), String::new()));
+    let mut command = patient_client();
     command.env("ETCDCTL_CA_FILE", "/nonexistent");
     let words = ["--endpoints", &server.url, "--ca-file", "", "get", "/other"];
     let (code, _, error) = run(command, &words, "");
@@ -315,7 +315,7 @@ fn environment_variables_of_etcdctl_are_used() {
 
     let both = format!("http://127.0.0.1:1,{}", server.url);
     assert_eq!(
-        run(spinney(), &["--no-sync", "--endpoints", &both, "get", "/other"], "").1,
+        run(patient_client(), &["--no-sync", "--endpoints", &both, "get", "/other"], "").1,
         "x\n",
         "the second endpoint responds"
     );

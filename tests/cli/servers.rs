@@ -15,6 +15,13 @@ use crate::support::{QUICK_SEGMENT_BYTES, directory, is_long_run};
 /// Flags of a client that wait long enough for a busy machine, where the hash of a password takes seconds.
 pub(crate) const LONG_TIMEOUTS: [&str; 4] = ["--timeout", "30s", "--total-timeout", "30s"];
 
+/// Returns `spinney` with [`LONG_TIMEOUTS`], which later flags override. Use it for commands that talk to a server.
+pub(crate) fn patient_client() -> Command {
+    let mut command = spinney();
+    command.args(LONG_TIMEOUTS);
+    command
+}
+
 /// A server that runs until it is dropped.
 pub(crate) struct Server {
     child: Process,

@@ -13,7 +13,7 @@ use std::process::Stdio;
 use std::thread;
 use std::time::Duration;
 
-use crate::servers::{Server, signal_process, spinney};
+use crate::servers::{Server, patient_client, signal_process, spinney};
 use crate::support::certificates::Authority;
 use crate::support::http_client::Client;
 use crate::support::launcher::Launch as _;
@@ -127,7 +127,7 @@ fn a_restarted_member_ignores_flags_for_the_first_start() {
     let mut server = start(&["--name", "a", "--initial-cluster", "a=http://127.0.0.1:9"]);
     // The first response means that the member has written to its log.
     let url = server.wait_for_url();
-    assert!(spinney().args(["--endpoints", &url, "ls"]).run().status.success());
+    assert!(patient_client().args(["--endpoints", &url, "ls"]).run().status.success());
     signal_process(&server, "TERM");
     assert_eq!(wait_for_exit(&mut server).unwrap().code(), Some(0));
     for flags in [

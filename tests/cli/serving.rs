@@ -2,7 +2,7 @@
 
 use std::process::{Command, Output, Stdio};
 
-use crate::servers::{Server, etcdctl, installed, spinney};
+use crate::servers::{LONG_TIMEOUTS, Server, etcdctl, installed, patient_client, spinney};
 use crate::skipped;
 use crate::support::launcher::Launch as _;
 use crate::support::run::Run as _;
@@ -353,7 +353,7 @@ fn the_v2_api_can_be_turned_off_and_commands_then_say_so() {
             assert!(server.request("GET", path, "").starts_with("HTTP/1.1 404"), "{flag}: {path}");
         }
         for words in [["get", "/a"], ["export", "/"], ["member", "list"], ["user", "list"]] {
-            let said = output(spinney(), &[["--endpoints", &server.url], words].concat());
+            let said = output(patient_client(), &[["--endpoints", &server.url], words].concat());
             assert!(said.contains("this command needs the v2 API"), "{words:?}: {said}");
         }
     }
@@ -569,7 +569,7 @@ fn the_classic_session_with_curl_and_etcdctl() {
     };
     let client = || {
         let mut command = etcdctl().unwrap_or_else(spinney);
-        command.env("ETCDCTL_ENDPOINTS", &server.url);
+        command.env("ETCDCTL_ENDPOINTS", &server.url).args(LONG_TIMEOUTS);
         command
     };
     assert_eq!(output(client(), &["set", "/message1", "Book1"]), "Book1\n");

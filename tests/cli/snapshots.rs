@@ -8,9 +8,9 @@ use std::process::Command;
 use std::thread;
 
 use crate::own::{good, on, run, with_services};
-use crate::servers::{Server, signal_process, spinney};
-use crate::support::directory;
+use crate::servers::{LONG_TIMEOUTS, Server, patient_client, signal_process, spinney};
 use crate::support::run::wait_for_exit;
+use crate::support::{directory, now};
 
 /// Returns the names of the files in a directory.
 fn names(directory: &Path) -> Vec<String> {
@@ -139,7 +139,7 @@ fn a_file_appears_after_it_is_complete() {
     ] {
         let (url, serving) = fake_server(response);
         let words = ["--endpoints", &url, "--no-sync", "snapshot", "save", text(&file)];
-        let (code, out, err) = run(spinney(), &words, "");
+        let (code, out, err) = run(patient_client(), &words, "");
         serving.join().unwrap();
         assert!(code > 0 && out.is_empty() && err.contains(why), "{out}{err}");
         assert!(fs::read(&file).unwrap() == backup, "the old file is unchanged");
@@ -150,7 +150,7 @@ fn a_file_appears_after_it_is_complete() {
     let (url, serving) = fake_server(cut);
     let both = format!("{url},{}", server.url);
     let (code, _, err) =
-        run(spinney(), &["--endpoints", &both, "--no-sync", "snapshot", "save", text(&file)], "");
+        run(patient_client(), &["--endpoints", &both, "--no-sync", "snapshot", "save", text(&file)], "");
     serving.join().unwrap();
     assert_eq!((code, err.as_str()), (0, ""));
     assert_eq!(run(spinney(), &["snapshot", "status", text(&file)], "").0, 0);
@@ -172,7 +172,7 @@ fn a_full_disk_and_missing_permissions_leave_no_file() {
     // The file size limit simulates a full disk.
     let mut shell = Command::new("sh");
     let program = spinney().get_program().to_owned();
-    shell.args(["-c", "trap '' XFSZ; ulimit -f 20; exec \"$0\" \"$@\""]).arg(program);
+    shell.args(["-c", "trap '' XFSZ; ulimit -f 20; exec \"$0\" \"$@\""]).arg(program).args(LONG_TIMEOUTS);
     let words = ["--endpoints", &server.url, "snapshot", "save", text(&file)];
     let (code, _, err) = run(shell, &words, "");
     assert!(code == 1 && err.starts_with(&format!("{}: File too large", text(&file))), "{err}");
@@ -199,9 +199,11 @@ fn one_directory_is_restored_to_a_server() {
     let file = scratch.path().join("a.snap");
     let restore = ["snapshot", "restore", text(&file), "--prefix", "/app"];
     good(&server, &["set", "/app/_hidden/key", "h"]);
+    let started = now();
     good(&server, &["set", "--ttl", "1000", "/app/lock", "me"]);
     server.request("PUT", "/v2/keys/app/binary", "value=%FF%00");
     good(&server, &["snapshot", "save", text(&file)]);
+    let seconds_left_min = 999 - started.elapsed().as_secs();
     let before = good(&server, &["-o", "json", "ls", "-r", "--sort", "-p", "/app"]);
 
     good(&server, &["rm", "--recursive", "/app"]);
@@ -209,7 +211,8 @@ fn one_directory_is_restored_to_a_server() {
     good(&server, &["set", "/app/new", "n"]);
     good(&server, &["set", "/other", "y"]);
     let (code, plan, _) = on(&server, &[&restore[..], &["--dry-run"]].concat());
-    assert!(code == 1 && plan.contains("+ /app/lock = \"me\" (1000 s left)\n"), "{plan}");
+    let is_planned = |seconds: u64| plan.contains(&format!("+ /app/lock = \"me\" ({seconds} s left)\n"));
+    assert!(code == 1 && (seconds_left_min..=1000).any(is_planned), "{plan}");
     let (code, _, err) = on(&server, &restore);
     assert!(code == 1 && err.contains("use --yes to go ahead"), "{err}");
     let done = good(&server, &[&restore[..], &["--yes", "--prune"]].concat());
@@ -236,7 +239,7 @@ fn one_directory_is_restored_to_a_server() {
 fn an_interrupted_save_leaves_no_file() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let scratch = directory();
-    let mut command = spinney();
+    let mut command = patient_client();
     command.args(["--endpoints", &format!("http://{}", listener.local_addr().unwrap()), "--no-sync"]);
     let mut child = command.args(["snapshot", "save"]).arg(scratch.path().join("a.snap")).spawn().unwrap();
     // The server has not responded yet.
@@ -252,7 +255,8 @@ fn a_restore_of_a_directory_leaves_locks_and_registrations_alone() {
     let (store, scratch) = (spinney::Store::in_memory(), directory());
     let (_server, url) = crate::history::serve(&store);
     let file = scratch.path().join("a.snap");
-    let snapshot = |words: &[&str]| run(spinney(), &[&["--endpoints", &url, "snapshot"], words].concat(), "");
+    let snapshot =
+        |words: &[&str]| run(patient_client(), &[&["--endpoints", &url, "snapshot"], words].concat(), "");
     let minute = std::time::Duration::from_secs(60);
     let lock = |key| store.lock(key).ttl(minute).acquire().wait().unwrap();
     let register = |key, value| store.register(key, value, minute).wait().unwrap();
@@ -287,7 +291,7 @@ fn no_restore_export_or_import_makes_a_key_with_a_v3_lease_permanent() {
     let (store, scratch) = (v3::open(spinney::Store::builder()), directory());
     let (_server, url) = crate::history::serve(&store);
     let command = |words: &[&str]| {
-        let (code, out, err) = run(spinney(), &[&["--endpoints", &url], words].concat(), "");
+        let (code, out, err) = run(patient_client(), &[&["--endpoints", &url], words].concat(), "");
         assert_eq!(code, 0, "{words:?}: {out}{err}");
         (out, err)
     };
@@ -330,7 +334,8 @@ fn a_restore_follows_a_file_that_a_leased_key_has_moved() {
     let (store, scratch) = (v3::open(spinney::Store::builder()), directory());
     let (_server, url) = crate::history::serve(&store);
     let file = scratch.path().join("a.snap");
-    let snapshot = |words: &[&str]| run(spinney(), &[&["--endpoints", &url, "snapshot"], words].concat(), "");
+    let snapshot =
+        |words: &[&str]| run(patient_client(), &[&["--endpoints", &url, "snapshot"], words].concat(), "");
     v3::run(&store, grant(1));
     v3::run(
         &store,
@@ -358,14 +363,14 @@ fn a_plain_export_has_all_permanent_v3_keys() {
     v3::run(&source, txn_of(KEYS.map(|key| put(key, key))));
     for format in ["json", "yaml", "toml"] {
         let (code, out, err) =
-            run(spinney(), &["--endpoints", &url, "export", "/app", "--format", format], "");
+            run(patient_client(), &["--endpoints", &url, "export", "/app", "--format", format], "");
         assert_eq!((code, err.as_str()), (0, ""), "{format}");
         let (target, file) =
             (v3::open(spinney::Store::builder()), scratch.path().join(format!("a.{format}")));
         fs::write(&file, out).unwrap();
         let (_server, url) = crate::history::serve(&target);
         let (code, out, err) =
-            run(spinney(), &["--endpoints", &url, "import", "/app", text(&file), "--yes"], "");
+            run(patient_client(), &["--endpoints", &url, "import", "/app", text(&file), "--yes"], "");
         assert!(code == 0 && !out.contains("hidden"), "{format}: {out}{err}");
         assert_eq!(
             KEYS.map(|key| value_and_lease(&target, key)),

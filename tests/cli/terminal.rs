@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::servers::{Server, installed, spinney};
+use crate::servers::{Server, installed, patient_client, spinney};
 use crate::skipped;
 use crate::support::run::Run as _;
 
@@ -22,7 +22,12 @@ pub(crate) fn on_terminal(
     }
     let mut command = Command::new(installed("script")?);
     let program = client.get_program().to_str().unwrap();
-    let line = [&[program], words].concat().iter().map(|word| format!("'{word}' ")).collect::<String>();
+    let flags: Vec<_> = client.get_args().map(|flag| flag.to_str().unwrap()).collect();
+    let line = [&[program][..], &flags[..], words]
+        .concat()
+        .iter()
+        .map(|word| format!("'{word}' "))
+        .collect::<String>();
     command.args(["--quiet", "--return", "--flush", "--command", &line, "/dev/null"]);
     for (name, value) in client.get_envs() {
         match value {
@@ -51,11 +56,13 @@ fn only_terminals_get_colours_unless_no_color_is_set() {
     let server = Server::spinney(&[]);
     server.request("PUT", "/v2/keys/app/port", "value=8080");
     let words = ["--endpoints", &server.url, "tree"];
-    let plain = String::from_utf8(spinney().args(words).run().stdout).unwrap();
+    let plain = String::from_utf8(patient_client().args(words).run().stdout).unwrap();
     assert!(plain.starts_with("/\n└── app/\n    └── port = \"8080\"\n"), "{plain:?}");
-    let Some((coloured, _)) = on_terminal(&spinney(), &words, ("", "")) else { return skipped("script") };
+    let Some((coloured, _)) = on_terminal(&patient_client(), &words, ("", "")) else {
+        return skipped("script");
+    };
     assert!(coloured.contains("\u{1b}[34mapp/\u{1b}[0m"), "{coloured:?}");
-    let mut no_color = spinney();
+    let mut no_color = patient_client();
     no_color.env("NO_COLOR", "1");
     assert_eq!(on_terminal(&no_color, &words, ("", "")).unwrap().0, plain);
 }
@@ -66,12 +73,12 @@ fn an_import_asks_for_confirmation() {
     let file = server.scratch().join("app.json");
     std::fs::write(&file, r#"{"port": 9090}"#).unwrap();
     let words = ["--endpoints", &server.url, "import", "/app", file.to_str().unwrap()];
-    let Some((said, code)) = on_terminal(&spinney(), &words, ("[y/N] ", "n\n")) else {
+    let Some((said, code)) = on_terminal(&patient_client(), &words, ("[y/N] ", "n\n")) else {
         return skipped("script");
     };
     assert!(said.ends_with("\nMake 1 change? [y/N] n\nnothing was changed\n"), "{said:?}");
     assert_eq!(code, Some(1));
-    let (said, code) = on_terminal(&spinney(), &words, ("[y/N] ", "Yes\n")).unwrap();
+    let (said, code) = on_terminal(&patient_client(), &words, ("[y/N] ", "Yes\n")).unwrap();
     assert!(code == Some(0) && said.contains("[y/N] Yes\n1 change made; the index is "), "{said:?}");
 }
 
@@ -124,12 +131,13 @@ fn the_password_prompt_is_that_of_etcdctl() {
 fn control_characters_in_keys_and_values_are_escaped() {
     let server = Server::spinney(&[]);
     server.request("PUT", "/v2/keys/app/%1B%5B2J", "value=a%0Ab%1B%5D52%3Bc%3Bx%07%E2%80%AE");
-    let on =
-        |words: &[&str]| on_terminal(&spinney(), &[&["--endpoints", &server.url], words].concat(), ("", ""));
+    let on = |words: &[&str]| {
+        on_terminal(&patient_client(), &[&["--endpoints", &server.url], words].concat(), ("", ""))
+    };
     let Some((listed, _)) = on(&["ls", "/app"]) else { return skipped("script") };
     assert_eq!(listed, "\"/app/\\x1b[2J\"\n");
     assert!(on(&["tree", "/app"]).unwrap().0.contains(r#""\x1b[2J" = "a\nb\x1b]52;c;x\x07\u202e""#));
     assert_eq!(on(&["get", "/app/\u{1b}[2J"]).unwrap().0, "a\nb\\x1b]52;c;x\\x07\\u202e\n");
-    let piped = spinney().args(["--endpoints", &server.url, "ls", "/app"]).run().stdout;
+    let piped = patient_client().args(["--endpoints", &server.url, "ls", "/app"]).run().stdout;
     assert_eq!(piped, b"/app/\x1b[2J\n");
 }

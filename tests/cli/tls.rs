@@ -11,7 +11,7 @@ use std::thread;
 
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 
-use crate::servers::{Server, clients, spinney};
+use crate::servers::{LONG_TIMEOUTS, Server, clients, spinney};
 use crate::support::certificates::Authority;
 use crate::support::http_client::HANG_TIMEOUT;
 use crate::support::launcher::{Launch as _, Process};
@@ -39,7 +39,7 @@ impl Authority {
         for (flag, name) in files {
             client.arg(flag).arg(self.path(name));
         }
-        let output = client.args(words).run();
+        let output = client.args(LONG_TIMEOUTS).args(words).run();
         let text = [output.stdout, output.stderr].concat();
         (output.status.code(), String::from_utf8(text).unwrap())
     }

@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{ChildStdout, Command, Stdio};
 
-use crate::servers::{Server, clients, servers, signal_process, spinney};
+use crate::servers::{LONG_TIMEOUTS, Server, clients, patient_client, servers, signal_process, spinney};
 use crate::support::launcher::{Launch as _, Process};
 use crate::support::run::Run as _;
 
@@ -15,7 +15,7 @@ struct Watching {
 
 impl Watching {
     fn start(mut client: Command, server: &Server, arguments: &[&str]) -> Self {
-        client.arg("--endpoints").arg(&server.url).args(arguments);
+        client.args(LONG_TIMEOUTS).arg("--endpoints").arg(&server.url).args(arguments);
         let mut child = client.stdin(Stdio::null()).stdout(Stdio::piped()).launch();
         let lines = BufReader::new(child.stdout.take().unwrap());
         Self { child, lines }
@@ -66,7 +66,7 @@ fn a_watch_does_not_continue_in_another_store() {
         server.request("PUT", "/v2/keys/w", &format!("value={number}"));
     }
     let endpoints = format!("{},{}", servers[0].url, servers[1].url);
-    let mut client = spinney();
+    let mut client = patient_client();
     client.args(["--no-sync", "--endpoints", &endpoints, "watch", "-f", "--after-index", &index, "/w"]);
     let mut child = client.stdout(Stdio::piped()).stderr(Stdio::piped()).launch();
     let mut watching = Watching { lines: BufReader::new(child.stdout.take().unwrap()), child };
@@ -110,7 +110,7 @@ fn exec_watch_passes_flags_to_the_program_and_reports_a_missing_one() {
         assert_eq!(watching.line(), "-r\n");
     }
 
-    let mut command = spinney();
+    let mut command = patient_client();
     command.args([
         "--endpoints",
         &server.url,

@@ -11,7 +11,7 @@ use serde_json::Value;
 use spinney::testing::internals::Links;
 use tempfile::TempDir;
 
-use crate::servers::set_sizes_of_run;
+use crate::servers::{patient_client, set_sizes_of_run};
 pub(crate) use crate::support::addresses::url;
 use crate::support::addresses::{free_address, unique_host};
 use crate::support::http_client::{Client, Response};
@@ -281,7 +281,8 @@ impl Cluster {
     /// Runs `spinney` with a member as its only endpoint, and returns its stdout. The command must succeed.
     pub(crate) fn run(&self, member: usize, words: &[&str]) -> String {
         let endpoint = url(self.members[member].clients);
-        let (code, out, err) = outcome(spinney().args(["--endpoints", &endpoint, "--no-sync"]).args(words));
+        let (code, out, err) =
+            outcome(patient_client().args(["--endpoints", &endpoint, "--no-sync"]).args(words));
         assert_eq!(code, Some(0), "{words:?}: {err}");
         out
     }

@@ -1,12 +1,12 @@
 //! `spinney member transfer`, the log of an election, and what a server without a cluster says to changes of its members.
 
-use super::cluster::{Cluster, STEADY_LEADER, json, outcome, spinney, url};
-use crate::servers::Server;
+use super::cluster::{Cluster, STEADY_LEADER, json, outcome, url};
+use crate::servers::{Server, patient_client};
 use crate::support::wait_until;
 
 /// Runs `spinney` with these words at one server. Returns exit code, stdout and stderr.
 fn run(endpoint: &str, words: &[&str]) -> (Option<i32>, String, String) {
-    outcome(spinney().args(["--endpoints", endpoint, "--no-sync"]).args(words))
+    outcome(patient_client().args(["--endpoints", endpoint, "--no-sync"]).args(words))
 }
 
 #[test]

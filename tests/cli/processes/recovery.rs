@@ -1,6 +1,7 @@
 //! Recovery after two of three members are lost for good.
 
 use super::cluster::{Cluster, outcome, spinney};
+use crate::servers::patient_client;
 use crate::support::run::Run as _;
 use crate::support::{is_long_run, wait_until};
 
@@ -80,7 +81,7 @@ fn a_restore_after_a_recovery_has_new_indexes() {
     let mut cluster = Cluster::of_three(&[]);
     let backup = cluster.data(0).with_extension("snap");
     let endpoint = super::cluster::url(cluster.members[0].clients);
-    let saved = spinney().args(["--endpoints", &endpoint, "snapshot", "save"]).arg(&backup).run();
+    let saved = patient_client().args(["--endpoints", &endpoint, "snapshot", "save"]).arg(&backup).run();
     assert!(saved.status.success(), "{saved:?}");
     (0..3).for_each(|member| cluster.kill(member));
     let next_index = |said: &str| said.trim_end().rsplit(' ').next().unwrap().parse::<u64>().unwrap();

@@ -7,6 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 
 use super::cluster::{Cluster, call, json, spinney, url};
+use crate::servers::patient_client;
 use crate::support::addresses::free_address;
 use crate::support::directories::replace_by_copy;
 use crate::support::directory;
@@ -148,7 +149,7 @@ fn the_log_names_the_present_members_if_the_flag_has_others() {
     assert!(!cluster.said(0).contains(IGNORED), "{}", cluster.said(0));
 
     let endpoint = url(cluster.members[0].clients);
-    let added = spinney()
+    let added = patient_client()
         .args(["--endpoints", &endpoint, "--no-sync", "member", "add", "n2", "http://127.0.0.1:1"])
         .run();
     assert!(added.status.success(), "{}", String::from_utf8_lossy(&added.stderr));

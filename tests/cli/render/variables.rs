@@ -2,7 +2,7 @@
 
 use super::{Site, start};
 use crate::own::run;
-use crate::servers::spinney;
+use crate::servers::patient_client;
 
 const VALUES: &str = r#"
 ports: [22, 80, 443, 1, 2, 3, 4, 5, 6, 7, 8]
@@ -46,7 +46,7 @@ const CASES: &[(&str, &str)] = &[
 
 fn import(site: &Site) {
     let import = ["--endpoints", &site.url, "import", "--yes", "--format", "yaml", "/site", "-"];
-    let (code, _, err) = run(spinney(), &import, VALUES);
+    let (code, _, err) = run(patient_client(), &import, VALUES);
     assert_eq!(code, 0, "{err}");
 }
 
@@ -93,7 +93,7 @@ fn a_later_directory_extends_maps_and_replaces_everything_else() {
     for key in ["cores", "ports/0", "locations/%2Fweb", "mode/file"] {
         store.set(format!("/host/{key}"), 9).unwrap();
     }
-    assert_eq!(run(spinney(), &["--endpoints", &site.url, "mkdir", "/host/users"], "").0, 0);
+    assert_eq!(run(patient_client(), &["--endpoints", &site.url, "mkdir", "/host/users"], "").0, 0);
 
     assert_eq!(site.render(&["--vars", "/site", "--vars", "/host"]).0, 0);
     assert_eq!(site.read("out"), "9 -1 [9] [] {'/api': 8080, '/web': 9} {'file': 9}");
