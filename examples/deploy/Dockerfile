@@ -5,6 +5,8 @@ COPY . /src
 RUN cargo install --path /src --root /out --locked --features cli
 
 FROM debian:bookworm-slim
+# The client trusts the system's CAs, and the base image has none.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -rf /var/lib/apt/lists/*
 COPY --from=build /out/bin/ /usr/local/bin/
 RUN install -d -o 1000 -g 1000 /data
 WORKDIR /data

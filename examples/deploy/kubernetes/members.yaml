@@ -23,7 +23,7 @@ spec:
   template:
     metadata: {labels: {app: web}}
     spec:
-      securityContext: {fsGroup: 1000}
+      securityContext: {runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000, seccompProfile: {type: RuntimeDefault}}
       terminationGracePeriodSeconds: 30                         # for your requests, and then for `shutdown`
       topologySpreadConstraints:
         - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor,
@@ -31,12 +31,14 @@ spec:
       containers:
         - name: web
           image: example.com/web:1
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          resources: {requests: {cpu: 100m, memory: 256Mi}}
           env:
             - {name: IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: SPINNEY_STORE, value: "member:/data/store?join=web-members:2380&voters=3&leave_on_stop=true&serve=127.0.0.1:2379"}
             - {name: SPINNEY_STORE_LISTEN, value: "$(IP):2380"}   # with IPv6, "[$(IP)]:2380"
             - {name: SPINNEY_STORE_FOUNDER, valueFrom: {configMapKeyRef: {name: web-first, key: pod}}}
             - {name: SPINNEY_STORE_SECRET_FILE, value: /secret/secret}
-          readinessProbe: {tcpSocket: {port: 8080}}
+          readinessProbe: {tcpSocket: {port: 8080}, timeoutSeconds: 5}
           volumeMounts: [{name: data, mountPath: /data}, {name: secret, mountPath: /secret}]
       volumes: [{name: data, emptyDir: {}}, {name: secret, secret: {secretName: web-members}}]

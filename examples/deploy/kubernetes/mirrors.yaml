@@ -25,20 +25,22 @@ spec:
   template:
     metadata: {labels: {app: spinney}}
     spec:
-      securityContext: {fsGroup: 1000}
+      securityContext: {runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000, seccompProfile: {type: RuntimeDefault}}
       topologySpreadConstraints:
         - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor,
            labelSelector: {matchLabels: {app: spinney}}}
       containers:
         - name: spinney
-          image: example.com/spinney:0.8
+          image: example.com/spinney:0.9
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          resources: {requests: {cpu: 500m, memory: 512Mi}}
           env: [{name: NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]
           command: [spinney, serve, --name=$(NAME), --data-dir=/data/store, --peer-secret-file=/secret/secret,
             "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://$(NAME).spinney:2379",
             "--listen-peer-urls=http://0.0.0.0:2380", "--initial-advertise-peer-urls=http://$(NAME).spinney:2380",
             --initial-cluster-state=auto,
             "--initial-cluster=spinney-0=http://spinney-0.spinney:2380,spinney-1=http://spinney-1.spinney:2380,spinney-2=http://spinney-2.spinney:2380"]
-          readinessProbe: {httpGet: {path: /readyz, port: 2379}}
+          readinessProbe: {httpGet: {path: /readyz, port: 2379}, timeoutSeconds: 5}   # it takes up to 4 s on a slow disk
           livenessProbe: {httpGet: {path: /livez, port: 2379}, timeoutSeconds: 15}
           volumeMounts: [{name: data, mountPath: /data}, {name: secret, mountPath: /secret}]
       volumes: [{name: secret, secret: {secretName: spinney}}]
@@ -54,15 +56,17 @@ spec:
   template:
     metadata: {labels: {app: web}}
     spec:
-      securityContext: {fsGroup: 1000}
+      securityContext: {runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: web
           image: example.com/web:1
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          resources: {requests: {cpu: 100m, memory: 128Mi}}
           env:
             - {name: SPINNEY_STORE, value: "http://spinney-0.spinney:2379,http://spinney-1.spinney:2379,http://spinney-2.spinney:2379?user=web"}
             - {name: SPINNEY_STORE_PASSWORD_FILE, value: /secret/secret}
             - {name: SPINNEY_STORE_PREFIXES, value: "/app,/jobs,/services"}
             - {name: SPINNEY_STORE_CACHE, value: /data/cache}
-          readinessProbe: {tcpSocket: {port: 8080}}
+          readinessProbe: {tcpSocket: {port: 8080}, timeoutSeconds: 5}
           volumeMounts: [{name: data, mountPath: /data}, {name: secret, mountPath: /secret}]
       volumes: [{name: data, emptyDir: {}}, {name: secret, secret: {secretName: web}}]

@@ -9,12 +9,15 @@ spec:
   template:
     metadata: {labels: {app: web}}
     spec:
-      securityContext: {fsGroup: 1000}
+      securityContext: {runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: web
           image: example.com/web:1
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          resources: {requests: {cpu: 100m, memory: 256Mi}}
           env:
             - {name: SPINNEY_STORE, value: "dir:/data/store?serve=127.0.0.1:2379"}
+          readinessProbe: {tcpSocket: {port: 8080}, timeoutSeconds: 5}
           volumeMounts: [{name: data, mountPath: /data}]
   volumeClaimTemplates:
     - {metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 15Gi}}}}
