@@ -225,8 +225,11 @@ impl ListFields {
         holders.filter(|holders| holders.len() <= CANDIDATES_PER_VALUE_MAX).flatten().copied().collect()
     }
 
-    fn agreement(&self, old: usize, new: usize) -> FieldCount {
-        FieldCount::of(self.before[old].intersection(&self.after[new]))
+    /// Ranks a pair. A name that sets the old item apart outweighs all other fields.
+    fn agreement(&self, old: usize, new: usize) -> (usize, FieldCount) {
+        let shared = || self.before[old].intersection(&self.after[new]);
+        let unique = FieldCount::of(shared().filter(|field| self.is_unique(field)));
+        (unique.names, FieldCount::of(shared()))
     }
 
     /// Whether an item that looks new between its neighbors is really the item from `old`. A new user must not
@@ -245,6 +248,8 @@ struct FieldCount {
     labels: usize,
     /// The labels that are called `name`, `username` and so on.
     names: usize,
+    /// The labels that are called `id`. They only break ties, because an edit may renumber its items.
+    ids: usize,
     all: usize,
 }
 
@@ -253,7 +258,9 @@ impl FieldCount {
         let mut count = Self::default();
         for field in fields {
             count.labels += usize::from(field.is_label);
-            count.names += usize::from(field.is_label && field.path.ends_with("name"));
+            count.names +=
+                usize::from(field.is_label && ["name", "Name"].iter().any(|end| field.path.ends_with(end)));
+            count.ids += usize::from(field.path.ends_with("/id"));
             count.all += 1;
         }
         count

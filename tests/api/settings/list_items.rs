@@ -248,3 +248,31 @@ fn a_password_does_not_follow_a_role_or_a_number() {
         servers[0].url = "c".to_owned();
     });
 }
+
+#[test]
+fn a_password_stays_with_an_unchanged_name_or_id() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Server {
+        id: u32,
+        short_name: String,
+        host: String,
+        region: String,
+        #[serde(default, skip_serializing)]
+        password: String,
+    }
+    let server =
+        |id, host| json!({"id": id, "shortName": "a", "host": host, "region": "eu", "password": host});
+
+    // The second server takes over the host of the first.
+    check::<Vec<Server>>(json!([server(1, "one"), server(2, "two")]), |servers| {
+        servers[0].host = servers.remove(0).host;
+    });
+    // A server moves away, and a new one takes its place.
+    check::<Vec<Server>>(json!([server(1, "one")]), |servers| {
+        servers.push(Server { id: 2, short_name: "b".into(), password: String::new(), ..servers[0].clone() });
+        servers[0].id = 3;
+        servers[0].host = "two".into();
+        servers[0].region = "us".into();
+    });
+}
