@@ -60,7 +60,7 @@ fn run_command(store: &Store, words: &[&str]) -> Result<()> {
         ["watch", key] => {
             let watch = store.watch(key).recursive().start()?;
             // The thread exits when the store is closed.
-            std::thread::spawn(move || watch.iter().for_each(|event| println!("\n{event:?}")));
+            std::thread::spawn(move || watch.into_iter().for_each(|event| println!("\n{event:?}")));
         }
         ["members"] => {
             for member in store.cluster().map(|cluster| cluster.members()).unwrap_or_default() {

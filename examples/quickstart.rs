@@ -29,7 +29,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     // A key with a TTL expires by itself, and watchers get an event.
     store.put("/app/session").value("short").ttl(Duration::from_millis(200)).send()?;
-    for event in &watch {
+    while let Ok(event) = watch.recv() {
         if let Event::Change(change) = event {
             println!("ttl    {} {}", change.action, change.key());
             if change.action == Action::Expire {

@@ -254,9 +254,11 @@ impl Store {
         let mut recorded = state.undoable_from(from);
         // A writer applies a change to the tree first, and adds it to the history right afterwards. If the
         // view was taken in between, wait for that writer.
-        while recorded.last < view.index() {
-            waiting::pause();
-            recorded = state.undoable_from(from);
+        if recorded.last < view.index() {
+            waiting::poll_until(|| {
+                recorded = state.undoable_from(from);
+                recorded.last >= view.index()
+            });
         }
         recorded.changes.retain(|effect| effect.change.index() <= view.index());
         (view, recorded)

@@ -171,9 +171,7 @@ impl Store {
 
         // A writer applies a command to the tree first, and adds it to the history right afterwards. If the
         // view was taken in between, wait for that writer.
-        while at < current && self.revisions().last() < current {
-            waiting::pause();
-        }
+        waiting::poll_until(|| at == current || self.revisions().last() >= current);
         Ok(KeysAt::new(self.revisions(), root, at))
     }
 }

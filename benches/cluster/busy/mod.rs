@@ -16,6 +16,9 @@ use crate::shared::turns::{Series, in_turns};
 use crate::{Bench, Result, thresholds};
 use application::{BusyCores, latency};
 
+/// The library needs up to this long to notice that the cores are free again.
+const COOL_DOWN: Duration = Duration::from_secs(1);
+
 const KEY: &str = "/key";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -58,6 +61,8 @@ pub(crate) fn latencies(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     add("guarded submit", 1, thresholds::BUSY_SET, &|| {
         Ok(store.put("/guarded/key").value(VALUE).submit().wait().map(drop)?)
     })?;
+
+    add("guarded set, 2 callers", 2, thresholds::BUSY_SET, &|| members::set(&store, "/guarded/key"))?;
 
     let members = Members::start(bench.scratch)?;
     let leader = members.leader()?;
@@ -114,7 +119,7 @@ pub(crate) fn renewals(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     table
         .add("busy cores: used part of a lock's TTL of 2 s", Unit::Milliseconds, &busy)
         .baseline("an idle process", &idle)
-        .threshold(thresholds::BUSY_TIMEOUT);
+        .threshold(thresholds::BUSY_RENEWAL);
     Ok(())
 }
 
@@ -142,8 +147,11 @@ pub(crate) fn failovers(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
 /// Runs `measure` alternately beside busy threads and without them.
 fn busy_and_idle(bench: &Bench<'_>, measure: impl Fn() -> Result<f64>) -> Result<[Series; 2]> {
     let busy = || {
-        let _busy = BusyCores::start()?;
-        Ok([measure()?])
+        let busy = BusyCores::start()?;
+        let value = measure()?;
+        drop(busy);
+        std::thread::sleep(COOL_DOWN);
+        Ok([value])
     };
     let [[busy], [idle]] = in_turns(bench.rounds, [Box::new(busy), Box::new(|| Ok([measure()?]))])?;
     Ok([busy, idle])

@@ -1,5 +1,7 @@
 //! Writes to a store in memory.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use super::{fill, setter, ttl_setter};
 use crate::baselines::TwoMaps;
 use crate::shared::keys::{self, Values};
@@ -50,6 +52,33 @@ fn sets_of(
     table
         .add(format!("set with a TTL in memory, {label} keys"), Unit::PerSecond, &sets_with_ttl)
         .baseline("two maps and a list", &replaces);
+    Ok(())
+}
+
+/// Measures a writer beside threads that read without a pause. Each write first lets in the readers that wait.
+pub(super) fn sets_beside_readers(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let keys = keys::shuffled(1_000);
+    let store = Store::in_memory();
+    fill(&store, keys.len())?;
+
+    let sets = |readers| {
+        let is_done = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            for _ in 0..readers {
+                scope.spawn(|| while !is_done.load(Ordering::Relaxed) && store.get(&keys[0]).is_ok() {});
+            }
+            let rate = per_second(&keys, 1, bench.slice, 1, || Ok(setter(&store)));
+            is_done.store(true, Ordering::Relaxed);
+            Ok([rate?])
+        })
+    };
+    let [[alone], [one], [four]] =
+        in_warm_turns(bench.rounds, [Box::new(|| sets(0)), Box::new(|| sets(1)), Box::new(|| sets(4))])?;
+    for (who, rate) in [("1 reader", one), ("4 readers", four)] {
+        table
+            .add(format!("set in memory beside {who}"), Unit::PerSecond, &rate)
+            .baseline("no reader", &alone);
+    }
     Ok(())
 }
 

@@ -42,6 +42,7 @@ pub(crate) const GROUPS: &[(&str, Group)] = &[
     ("device", durable::device_bytes),
     ("process", process::sets),
     ("in-memory", in_memory::sets),
+    ("contended", in_memory::sets_beside_readers),
     #[cfg(feature = "v3")]
     ("revisions", in_memory::sets_with_v3),
     ("get", get::gets),

@@ -32,8 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_micros(50);
 /// With sleeps in between, this many attempts to lock outlast a quick fsync.
 const LOCK_POLLS: usize = 16;
 
-/// Before it parks, a receiver spins and yields as often as crossbeam's does.
-const RECV_SPINS: usize = 7;
+/// As in crossbeam, a thread first spins for a few microseconds, and a receiver then yields before it parks.
+const SPINS: usize = 7;
 const RECV_YIELDS: usize = 4;
 
 /// If this many messages have arrived during a yield, the CPU has gone to their sender. That is no loss, because
@@ -48,22 +48,43 @@ pub(crate) fn yield_if_cheap() -> bool {
     SHARED.try_yield(|| false)
 }
 
-/// Pauses a loop that polls for a short step of another thread.
-pub(crate) fn pause() {
-    if !yield_if_cheap() {
-        thread::sleep(POLL_INTERVAL);
+/// Waits for a short step of another thread, which sends no notification.
+#[inline]
+pub(crate) fn poll_until(mut is_done: impl FnMut() -> bool) {
+    let spinner = Backoff::new();
+    let mut spins = 0;
+    while !is_done() {
+        if spins < SPINS {
+            spins += 1;
+            spinner.spin();
+        } else {
+            pause();
+        }
     }
 }
 
-/// Like [`Mutex::lock`], for a lock that is often held for as long as a quick fsync.
+/// Like [`Mutex::lock`], for a lock that is held during an fsync.
+#[inline]
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    poll_lock(|| mutex.try_lock()).unwrap_or_else(|| mutex.lock())
+}
+
+/// Repeats `try_lock` for about as long as a quick fsync takes. After that, the caller should block: beside a slower
+/// fsync, a lost time slice matters less.
+pub(crate) fn poll_lock<Guard>(try_lock: impl Fn() -> Option<Guard>) -> Option<Guard> {
     for _ in 0..LOCK_POLLS {
-        if let Some(guard) = mutex.try_lock() {
-            return guard;
+        if let Some(guard) = try_lock() {
+            return Some(guard);
         }
         pause();
     }
-    mutex.lock()
+    None
+}
+
+fn pause() {
+    if !yield_if_cheap() {
+        thread::sleep(POLL_INTERVAL);
+    }
 }
 
 /// Like [`Receiver::iter`].
@@ -120,11 +141,11 @@ impl YieldBackoff {
 
     fn poll_briefly<T>(&self, receiver: &Receiver<T>) -> Option<T> {
         let spinner = Backoff::new();
-        for attempt in 0..RECV_SPINS + RECV_YIELDS {
+        for attempt in 0..SPINS + RECV_YIELDS {
             if let Ok(message) = receiver.try_recv() {
                 return Some(message);
             }
-            if attempt < RECV_SPINS {
+            if attempt < SPINS {
                 spinner.spin();
             } else if !self.try_yield(|| receiver.len() >= BACKLOG_MIN) {
                 break;
