@@ -7,7 +7,11 @@
 //! All settings of a store share the [`observer`] and the [`scheduler`], which have one thread each, and exist only
 //! while some settings have files. Each instance of settings has its own inbox and [`reader`].
 
+#[cfg(any(target_os = "linux", target_os = "android"))]
+mod linux;
 mod observer;
+#[cfg(not(any(target_os = "linux", target_os = "android")))]
+mod portable;
 mod reader;
 mod scheduler;
 #[cfg(test)]
@@ -20,7 +24,11 @@ use parking_lot::Mutex;
 use crate::base::os::calls::Process;
 use crate::error::Error;
 use crate::store::{Service, Store};
+#[cfg(any(target_os = "linux", target_os = "android"))]
+use linux::new_watcher;
 use observer::PathObserver;
+#[cfg(not(any(target_os = "linux", target_os = "android")))]
+use portable::new_watcher;
 use reader::FileReader;
 pub(crate) use reader::{FileText, WatchedFile};
 use scheduler::Scheduler;
@@ -51,8 +59,7 @@ impl FileService {
         if let Some(shared) = current.upgrade() {
             return Ok(shared);
         }
-        let observer =
-            PathObserver::new(Box::new(|handler| Ok(Box::new(notify::recommended_watcher(handler)?))));
+        let observer = PathObserver::new(Box::new(new_watcher));
         let shared = Arc::new(SharedWatcher { observer, scheduler: Scheduler::start()? });
         *current = Arc::downgrade(&shared);
         Ok(shared)
@@ -74,7 +81,7 @@ impl FileWatcher {
 
 impl Drop for FileWatcher {
     fn drop(&mut self) {
-        // Removing a watch waits for the observer's thread, which a forked child does not have.
+        // A forked child shares the watches of its parent, and lacks the observer's thread.
         if !self.process.is_current() {
             std::mem::forget(Arc::clone(&self.reader));
         }

@@ -1,42 +1,31 @@
 //! The watcher on a system that refuses watches, or only lists them.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 use crossbeam_channel::{Receiver, unbounded};
-use notify::event::{AccessKind, AccessMode};
-use notify::{EventKind, RecursiveMode, Watcher};
 
-use super::observer::{Coverage, FileActivity, NewWatcher};
+use super::observer::{Coverage, NewWatcher, WatchScope, Watcher};
 use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Lists each path as often as it was added, as FSEvents does. Refuses directories called `closed`, and sends no events.
+/// Lists each path as often as it was added. Refuses directories called `closed`, and sends no events.
 #[derive(Clone, Default)]
 struct ListingWatcher(Arc<Mutex<Vec<PathBuf>>>);
 
 impl Watcher for ListingWatcher {
-    fn new<F: notify::EventHandler>(_: F, _: notify::Config) -> notify::Result<Self> {
-        Ok(Self::default())
-    }
-
-    fn watch(&mut self, path: &Path, _: RecursiveMode) -> notify::Result<()> {
+    fn watch(&mut self, path: &Path, _: WatchScope) -> io::Result<()> {
         if path.ends_with("closed") {
-            return Err(notify::Error::generic("permission denied"));
+            return Err(io::ErrorKind::PermissionDenied.into());
         }
         self.0.lock().push(path.to_owned());
         Ok(())
     }
 
-    fn unwatch(&mut self, path: &Path) -> notify::Result<()> {
+    fn unwatch(&mut self, path: &Path) {
         self.0.lock().retain(|other| other != path);
-        Ok(())
-    }
-
-    fn kind() -> notify::WatcherKind {
-        notify::WatcherKind::NullWatcher
     }
 }
 
@@ -60,7 +49,7 @@ fn follow(shared: Arc<SharedWatcher>, file: WatchedFile) -> (Arc<Mutex<FileReade
 fn a_file_is_polled_if_the_system_has_no_watcher_left() {
     let directory = tempfile::tempdir().unwrap();
     let [path, draft] = ["app", "draft"].map(|name| directory.path().join(name));
-    let shared = shared_watcher(Box::new(|_| Err(notify::Error::generic("too many open files"))));
+    let shared = shared_watcher(Box::new(|_| Err(io::Error::other("too many open files"))));
     let (_reader, texts) = follow(shared, WatchedFile::open(path.clone()));
 
     fs::write(&draft, "1").unwrap();
@@ -123,12 +112,4 @@ fn each_path_is_watched_once_and_only_while_a_file_needs_it() {
         shared.observer.forget(file);
         assert_eq!(watcher.0.lock().len(), left);
     }
-}
-
-#[test]
-fn a_read_does_not_cause_the_next_one() {
-    let activity = |access| FileActivity::of(EventKind::Access(access));
-    assert_eq!(activity(AccessKind::Open(AccessMode::Any)), None);
-    assert_eq!(activity(AccessKind::Close(AccessMode::Read)), None);
-    assert_eq!(activity(AccessKind::Close(AccessMode::Write)), Some(FileActivity::Closed));
 }
