@@ -51,6 +51,10 @@ pub struct Status {
     /// Current problems despite which the store works. For example, other users can read the data directory, a
     /// registration or an edit of settings is refused, or a job fails or takes longer than its period.
     pub warnings: Vec<String>,
+    /// How many of the `warnings` the gauge `spinney_warnings` counts.
+    #[cfg(feature = "http")]
+    #[serde(skip)]
+    pub(crate) alerting_warnings: usize,
 }
 
 /// Serializes an id as a string, because some formats and parsers cannot represent such large integers.
@@ -114,6 +118,8 @@ impl Status {
             mirror: engine.mirror().map(|mirror| super::MirrorStatus::of(mirror)),
             problems: texts(false),
             warnings: texts(true),
+            #[cfg(feature = "http")]
+            alerting_warnings: problems.iter().filter(|problem| problem.kind.is_alerting_warning()).count(),
         }
     }
 }

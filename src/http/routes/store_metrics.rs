@@ -104,7 +104,7 @@ fn write_store(text: &mut MetricsText, context: &ApiContext, status: &Status) {
     text.gauge(
         "spinney_warnings",
         "Problems despite which the store works, such as a failing job.",
-        status.warnings.len(),
+        status.alerting_warnings,
     );
     text.gauge("spinney_applied_index", "Log position up to which entries are applied.", applied);
     text.gauge("spinney_term", "Raft term of the entry that was applied last.", term);
