@@ -51,6 +51,21 @@ pub(crate) fn list_in(content: &Content) -> Option<Content> {
     parse(text).ok()?.into_content()
 }
 
+/// Formats `items` as a JSON list of strings.
+pub(crate) fn list_of<'a>(items: impl Iterator<Item = &'a str>) -> String {
+    let quote = |item: &str| {
+        let mut text = String::from('"');
+        for character in item.chars() {
+            match character {
+                '"' | '\\' | ..' ' => text += &format!("\\u{:04x}", u32::from(character)),
+                _ => text.push(character),
+            }
+        }
+        text + "\""
+    };
+    format!("[{}]", Vec::from_iter(items.map(quote)).join(","))
+}
+
 /// Recursive parser. Each method returns `None` for invalid JSON.
 struct JsonParser<'a> {
     text: &'a str,

@@ -51,6 +51,21 @@ impl SettingsType {
         if cfg!(panic = "unwind") { (self.trace)(path) } else { Shape::default() }
     }
 
+    /// Returns the beginning of `path` that is known to contain no name from inside a secret.
+    pub(crate) fn public_part(self, path: &str) -> &str {
+        let names = Vec::from_iter(key::parts(path));
+        let mut end = 0;
+        for (depth, name) in names.iter().enumerate() {
+            match self.shape_for_report(&names[..depth]).kind {
+                ShapeKind::Struct(_) | ShapeKind::Enum(_) | ShapeKind::Map | ShapeKind::List => {}
+                ShapeKind::Flattened if self.field_id(&path[..end], name).is_some() => {}
+                _ => break,
+            }
+            end += 1 + name.len();
+        }
+        &path[..end]
+    }
+
     /// Identifies the field that `name` sets in the struct at `path`. A field and its aliases have the same
     /// id. Returns `None` unless the struct itself has such a field, so also for a field behind `flatten`.
     pub(super) fn field_id(self, path: &str, name: &str) -> Option<u64> {

@@ -194,3 +194,104 @@ fn the_settings_of_a_store_share_one_watcher_that_ends_with_them() {
         wait_until("the watcher ends", || instances() == 0 && threads() == 0);
     }
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn each_name_of_a_file_waits_for_the_writer() {
+    let (data, store) = (directory(), Store::in_memory());
+    let [path, link] = ["app", "link"].map(|name| data.path().join(name));
+    let _first = start(&store, &path);
+    fs::hard_link(&path, &link).unwrap();
+    let second = with_file(&store, &link).start().wait().unwrap();
+
+    let mut writer = File::create(&path).unwrap();
+    writer.write_all(rate(2).as_bytes()).unwrap();
+    wait_until("the writer is a problem", || second.problem().is_some());
+    assert_eq!(second.load()["rate"], 1);
+    drop(writer);
+    wait_for(&second, 2);
+}
+
+#[cfg(all(target_os = "linux", feature = "client"))]
+#[test]
+fn an_edit_applies_once_descriptors_are_available_again() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+    if !crate::support::in_own_process() {
+        return;
+    }
+    let (data, store) = (directory(), Store::in_memory());
+    let [path, next] = ["app", "next"].map(|name| data.path().join(name));
+    let app = start(&store, &path);
+    fs::write(&next, rate(2)).unwrap();
+
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: Some(0), ..limit }).unwrap();
+    fs::rename(&next, &path).unwrap();
+    wait_until("the file is unreadable", || app.problem().is_some());
+    setrlimit(Resource::Nofile, limit).unwrap();
+    wait_for(&app, 2);
+}
+
+/// Returns the event mask of each inotify watch of this process.
+#[cfg(target_os = "linux")]
+fn watch_masks() -> Vec<u32> {
+    let descriptors = fs::read_dir("/proc/self/fdinfo").unwrap();
+    let text = String::from_iter(descriptors.filter_map(|entry| fs::read_to_string(entry.ok()?.path()).ok()));
+    let masks = text.split_whitespace().filter_map(|word| word.strip_prefix("mask:"));
+    masks.map(|mask| u32::from_str_radix(mask, 16).unwrap()).collect()
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn neither_reads_nor_a_log_further_up_cause_events() {
+    if crate::support::in_own_process() {
+        let (data, store) = (directory(), Store::in_memory());
+        let _app = start(&store, &data.path().join("app"));
+        let watches_for = |events: u32| watch_masks().into_iter().filter(|mask| mask & events != 0).count();
+        assert_eq!(watches_for(libc::IN_OPEN | libc::IN_ACCESS | libc::IN_CLOSE_NOWRITE), 0);
+        assert_eq!(watches_for(libc::IN_MODIFY), 2, "only the file and its directory need writes");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_polled_file_needs_no_watch() {
+    if crate::support::in_own_process() {
+        let (data, store) = (directory(), Store::in_memory());
+        let path = data.path().join("app");
+        replace(&path, &rate(1));
+        let app = with_file(&store, &path).poll_files().start().wait().unwrap();
+        replace(&path, &rate(2));
+        wait_for(&app, 2);
+        assert!(watch_masks().is_empty());
+    }
+}
+
+#[test]
+fn the_tenants_of_one_file_share_a_few_threads() {
+    const TENANTS: usize = 100;
+    let (data, store) = (directory(), Store::in_memory());
+    let path = data.path().join("app");
+    replace(&path, &rate(1));
+    let (sender, threads) = crossbeam_channel::unbounded();
+    let parse_and_tell = move |text: &str| {
+        if text == rate(2) {
+            let _ = sender.send(std::thread::current().id());
+        }
+        parse(text)
+    };
+    let tenants = Vec::from_iter((0..TENANTS).map(|number| {
+        store
+            .settings(format!("/tenants/{number}"))
+            .file(&path, parse_and_tell.clone())
+            .start()
+            .wait()
+            .unwrap()
+    }));
+
+    replace(&path, &rate(2));
+    tenants.iter().for_each(|tenant| wait_for(tenant, 2));
+    // On a busy machine, idle threads may end and be replaced meanwhile.
+    assert!(threads.try_iter().collect::<std::collections::HashSet<_>>().len() < TENANTS / 2);
+}

@@ -30,6 +30,11 @@ impl Api {
         serde_json::from_str(&response.text()).unwrap()
     }
 
+    #[cfg(feature = "settings-file")]
+    pub(super) fn metrics(&self) -> String {
+        Client::new(self.0.addresses()[0]).unwrap().call("GET", "/metrics", None).unwrap().text()
+    }
+
     /// Returns each key below `/app` with its origins, as `path=origin`.
     fn origins(&self) -> Vec<String> {
         let line = |(key, origins): (&String, &Value)| {

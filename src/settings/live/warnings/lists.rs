@@ -21,11 +21,12 @@ pub(super) fn replaced_lists(reader: &SettingsReader, active: &ValueInfo) -> Vec
             "add what is missing"
         };
         for key in replaced_by(reader, active, upper) {
-            let source = upper.name_at(&key);
+            let shown = without_secret_names(reader, active, key.clone());
+            // The name of a variable repeats the names in its key.
+            let source = if shown == key { upper.name_at(&key) } else { upper.name() };
             warnings.push(format!(
-                "the list {} has only the items and fields from {source}, and none from the layers below; \
+                "the list {shown} has only the items and fields from {source}, and none from the layers below; \
                  {advice}, or write the list as JSON if it is complete",
-                without_secret_names(reader, active, key),
             ));
         }
     }
@@ -69,7 +70,7 @@ fn replaced_by(reader: &SettingsReader, active: &ValueInfo, upper: &LayerValues)
 }
 
 /// Returns the part of `content` at `path`, which may be spelt as in a variable, and its real names.
-fn find<'a>(mut content: &'a Content, path: &'a str) -> Option<(Vec<&'a str>, &'a Content)> {
+pub(super) fn find<'a>(mut content: &'a Content, path: &'a str) -> Option<(Vec<&'a str>, &'a Content)> {
     let mut names = Vec::new();
     for mut name in key::parts(path) {
         if !content.contains(name) {
@@ -83,6 +84,9 @@ fn find<'a>(mut content: &'a Content, path: &'a str) -> Option<(Vec<&'a str>, &'
 
 /// Whether each of the `items` of `layer` seems to change the item with its number in the list `lower`, or to
 /// follow the last item.
+///
+/// Over three servers with a host and a password, `1/password` alone looks like an edit. `0/host` together with
+/// `0/password` does not, because that is a complete list of one server.
 fn looks_like_edit(layer: Layer, items: &Children, lower: &Content) -> bool {
     if !items.contains_key("0") {
         let follows_item = |number: usize| lower.contains(&number.saturating_sub(1).to_string());

@@ -14,6 +14,7 @@ use super::value::ValueInfo;
 use crate::base::model::key::{self, Key};
 use crate::base::problem::{ProblemKind, ProblemSlot, notices};
 use crate::settings::convert::shape::ShapeKind;
+use crate::settings::layers::stack::path_of;
 use crate::settings::reports::keys::KeyReport;
 use crate::store::Store;
 
@@ -25,6 +26,8 @@ const LISTED_MAX: usize = 16;
 pub(super) struct Warnings {
     /// The active value may be wrong. These warnings are also part of the store's status.
     doubts: Vec<String>,
+    /// Like `doubts`, but a correct program can cause these warnings, so they fire no alert.
+    guesses: Vec<String>,
     /// These warnings are only printed, because unknown keys are normal during a deploy.
     misspellings: Vec<String>,
 }
@@ -33,11 +36,27 @@ impl Warnings {
     /// Examines the `active` value, whose keys are in `report`. This runs the type's `Deserialize` code, so do
     /// not hold a lock.
     pub(super) fn find(reader: &SettingsReader, active: &ValueInfo, report: &KeyReport) -> Self {
-        let mut doubts = variants::changed_variants(reader, active);
-        doubts.extend(lists::replaced_lists(reader, active));
+        let (mut doubts, mut guesses) = variants::changed_variants(reader, active);
         doubts.extend(names::unmatched_variables(reader, active));
-        Self { doubts, misspellings: names::misspelt_keys(reader, active, report) }
+        guesses.extend(lists::replaced_lists(reader, active));
+        guesses.extend(names::doubled_map_keys(reader, active));
+        #[cfg(feature = "settings-file")]
+        guesses.extend(blank_files(active));
+        Self { doubts, guesses, misspellings: names::misspelt_keys(reader, active, report) }
     }
+}
+
+/// Warns about each required file that is blank, as after a failed `command > file`.
+#[cfg(feature = "settings-file")]
+fn blank_files(active: &ValueInfo) -> impl Iterator<Item = String> {
+    let files = active.merged.stack().iter().filter(|values| values.is_blank_but_required());
+    files.take(LISTED_MAX).map(|file| {
+        format!(
+            "{} is blank, so only the defaults and the other layers apply; restore its content, or write a \
+             comment or an empty map into it",
+            file.name(),
+        )
+    })
 }
 
 /// Warns about the first value that `keep_types` would read differently. This costs several reads of the
@@ -68,24 +87,33 @@ pub(super) fn refused_edit(source: &str, key: &Key) -> String {
 /// Prints each warning when it begins, and keeps the store's status up to date.
 pub(super) struct WarningReporter {
     doubts: ProblemSlot,
+    guesses: ProblemSlot,
     /// The printed lines that still apply.
     printed: Mutex<Vec<String>>,
 }
 
 impl WarningReporter {
     pub(super) fn new(store: &Store) -> Self {
-        Self { doubts: store.engine().problem_slot(ProblemKind::SettingsDoubtful), printed: Mutex::default() }
+        Self {
+            doubts: store.engine().problem_slot(ProblemKind::SettingsDoubtful),
+            guesses: store.engine().problem_slot(ProblemKind::SettingsUnusual),
+            printed: Mutex::default(),
+        }
     }
 
     /// Replaces the earlier warnings. The `refusals` are only printed, because the status has their reasons.
     pub(super) fn report(&self, warnings: &Warnings, lost_type: Option<&String>, refusals: &[String]) {
         let mut lines = Vec::from_iter(warnings.doubts.iter().chain(lost_type).map(|line| printable(line)));
-        if lines.is_empty() {
-            self.doubts.end();
-        } else {
-            self.doubts.post(lines.join(". "));
+        let guesses = Vec::from_iter(warnings.guesses.iter().map(|line| printable(line)));
+        for (slot, lines) in [(&self.doubts, &lines), (&self.guesses, &guesses)] {
+            if lines.is_empty() {
+                slot.end();
+            } else {
+                slot.post(lines.join(". "));
+            }
         }
 
+        lines.extend(guesses);
         lines.extend(refusals.iter().chain(&warnings.misspellings).map(|line| printable(line)));
         let mut printed = self.printed.lock();
         for (position, line) in lines.iter().enumerate() {
@@ -113,13 +141,14 @@ fn printable(line: &str) -> String {
 /// Shortens a `key` that leads into a secret, because the names inside a secret are secret too.
 ///
 /// Under `flatten`, `tag` and `untagged`, only the value around a secret is known. The names of that value's
-/// own fields are shown.
+/// own fields are shown, unless they may be the keys of a map.
 fn without_secret_names(reader: &SettingsReader, active: &ValueInfo, key: Key) -> Key {
     let Some(secret) = active.secrets.iter().filter(|secret| key.is_below(secret)).min() else { return key };
-    let path = Vec::from_iter(key::parts(key::below(secret, active.node.key()).unwrap_or_default()));
-    if !cfg!(panic = "unwind") || reader.settings_type.shape_for_report(&path).kind == ShapeKind::Secret {
+    let path = path_of(secret, active.node.key());
+    let field = key.parts().nth(secret.parts().count()).unwrap_or_default();
+    let kind = reader.settings_type.shape_for_report(&Vec::from_iter(key::parts(&path))).kind;
+    if !cfg!(panic = "unwind") || kind == ShapeKind::Secret || active.merged.may_be_map_key(&path, field) {
         return secret.clone();
     }
-    let field = key.parts().nth(secret.parts().count()).unwrap_or_default();
     secret.join(field).unwrap_or_else(|_| secret.clone())
 }

@@ -6,9 +6,16 @@ use crate::settings::layers::variant_change::{Inheritance, VariantChange};
 use crate::settings::live::reader::SettingsReader;
 use crate::settings::live::value::ValueInfo;
 
-pub(super) fn changed_variants(reader: &SettingsReader, active: &ValueInfo) -> Vec<String> {
-    let changes = active.merged.variant_changes().iter().take(LISTED_MAX);
-    changes.filter_map(|change| describe(reader, active, change)).collect()
+/// Returns the warnings about what is known to happen, and the guesses about what version 0.6 may have done.
+pub(super) fn changed_variants(reader: &SettingsReader, active: &ValueInfo) -> (Vec<String>, Vec<String>) {
+    let mut doubts = Vec::new();
+    let mut guesses = Vec::new();
+    for change in active.merged.variant_changes().iter().take(LISTED_MAX) {
+        let is_known = change.inheritance == Some(Inheritance::Kept) || change.is_alias;
+        let warnings = if is_known { &mut doubts } else { &mut guesses };
+        warnings.extend(describe(reader, active, change));
+    }
+    (doubts, guesses)
 }
 
 fn describe(reader: &SettingsReader, active: &ValueInfo, change: &VariantChange) -> Option<String> {

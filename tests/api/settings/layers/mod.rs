@@ -7,6 +7,7 @@ mod enums;
 mod files;
 #[cfg(feature = "settings-file")]
 mod first_values;
+mod given_variables;
 #[cfg(feature = "settings-file")]
 mod kept_types;
 #[cfg(feature = "settings-file")]

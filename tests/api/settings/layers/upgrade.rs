@@ -78,6 +78,19 @@ impl Program {
         wait_until("the warnings have ended", || self.warnings().is_empty());
     }
 
+    /// Also checks that a guess about version 0.6 fires no alert.
+    #[track_caller]
+    fn assert_warns(&self, warning: &str) {
+        assert_contains(self.warnings(), warning);
+        #[cfg(feature = "http")]
+        if self.warnings().contains("as it would in") {
+            assert_contains(
+                crate::settings::keys::Api::start(&self.store).metrics(),
+                "\nspinney_warnings 0\n",
+            );
+        }
+    }
+
     fn warnings(&self) -> String {
         self.store.status().warnings.concat()
     }
@@ -89,7 +102,7 @@ impl Program {
             let live = self.start::<Listen>().unwrap();
             assert_eq!(*live.load(), *expected);
             match warning {
-                Some(warning) => assert_contains(self.warnings(), warning),
+                Some(warning) => self.assert_warns(warning),
                 None => assert_eq!(self.warnings(), ""),
             }
             self.stop(live);

@@ -1,5 +1,6 @@
 //! Warnings about settings: each names its source, its key and the way out, and is printed once.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crossbeam_channel::Receiver;
@@ -230,4 +231,139 @@ fn a_start_that_fails_on_a_stored_key_names_the_commands_for_its_repair() {
     store.set("/app/workers", "many").unwrap();
     let error = store.settings::<Shop>("/app").start().wait().unwrap_err();
     assert_contains(&error, "`spinney set --data-dir DIR KEY VALUE` or `spinney rm --data-dir DIR KEY`");
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Gateway {
+    log_file: String,
+    auth: Option<Auth>,
+    realms: BTreeMap<String, Auth>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Auth {
+    required: bool,
+    read_timeout: u32,
+}
+
+#[test]
+fn only_a_name_that_is_close_to_a_whole_path_gets_a_hint() {
+    if !in_own_process() {
+        return;
+    }
+    let notices = Notices::collect();
+    let program = Program::new(json!({"config_file": "of another program"}));
+    let start = |prefix: &str, name: &str| {
+        let settings = program.settings::<Gateway>().environment(prefix).match_variables();
+        settings.variables([(name, "hunter")]).start().wait().unwrap();
+    };
+
+    let mut typos = vec![
+        ("AUTH_RED_TIMEOT".to_owned(), "auth/readTimeout"),
+        ("REALMS_EU_WEST_REQUIRDE".to_owned(), "realms/eu_west/required"),
+    ];
+    let name = "AUTH_REQUIRED";
+    typos.extend((0..name.len()).map(|at| ([&name[..at], &name[at + 1..]].concat(), "auth/required")));
+    for (typo, path) in typos {
+        for prefix in ["APP_", "APP"] {
+            start(prefix, &format!("APP_{typo}"));
+            notices.assert_printed(&[&format!("APP_{typo} is ignored; did you mean /app/{path}?")]);
+        }
+    }
+
+    for name in ["APP_CONFIG_FILE", "APP_AUTH_WRITE_TIMEOUT", "APP_AUTH_REQIRD", "APP_AUTH_X"] {
+        start("APP_", name);
+    }
+    start("", "LOG_FILES");
+    notices.assert_printed(&[]);
+}
+
+#[test]
+fn a_typo_below_a_capitalized_enum_key_gets_a_hint() {
+    #[derive(PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+    enum Realm {
+        Staff,
+    }
+    if in_own_process() {
+        let notices = Notices::collect();
+        let program = Program::new(json!({"Staff": {"required": false}}));
+        let settings = program.settings::<BTreeMap<Realm, Auth>>().environment("APP_");
+        settings.variables([("APP_STAFF__REQUIRD", "true")]).start().wait().unwrap();
+        notices.assert_printed(&["did you mean /app/Staff/required?"]);
+    }
+}
+
+#[test]
+fn a_variable_that_respells_the_key_of_a_map_is_a_warning() {
+    let program = Program::new(json!({"regions": {"euWest": {}, "us-east": {}}}));
+    let start = |name: &str| {
+        let settings = program.settings::<Shop>().environment("SHOP_").match_variables();
+        settings.variables([(name, "a")]).start().wait().unwrap()
+    };
+    let _right =
+        ["SHOP_REGIONS_EUWEST_HOST", "SHOP_REGIONS_US_EAST_HOST", "SHOP_REGIONS_NEW_HOST"].map(start);
+    assert_eq!(program.warnings(), "");
+
+    let _wrong = start("SHOP_REGIONS_EU_WEST_HOST");
+    assert_contains(
+        program.warnings(),
+        "eu_west instead of setting /app/regions/euWest; spell that key as EUWEST",
+    );
+}
+
+#[test]
+fn a_blank_file_is_a_warning_if_it_is_required() {
+    let program = Program::new(json!({}));
+    program.files.write(0, "\n");
+    let settings = || program.store.settings::<Shop>("/app");
+    let parse = str::parse::<toml::Table>;
+    let _optional = settings().optional_file(program.files.path(0), parse).start().wait().unwrap();
+    assert_eq!(program.warnings(), "");
+
+    let _required = settings().file(program.files.path(0), parse).start().wait().unwrap();
+    assert_contains(program.warnings(), "is blank");
+    program.files.write(0, "# The defaults are fine.");
+    wait_until("the warning ends", || program.warnings().is_empty());
+}
+
+#[test]
+fn no_message_shows_a_key_of_a_secret_map() {
+    type Tokens = Secret<BTreeMap<String, Value>>;
+    #[derive(Deserialize)]
+    struct Flattened {
+        #[serde(flatten)]
+        _tokens: Tokens,
+    }
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Untagged {
+        Tokens(#[allow(dead_code, reason = "the type is only read")] Tokens),
+    }
+    fn check<T: serde::de::DeserializeOwned + Send + Sync + 'static>() {
+        let program = Program::new(json!({"tokens": {"hunter": 1}}));
+        let _live = program.settings::<BTreeMap<String, T>>().start().wait().unwrap();
+        assert_contains(program.warnings(), "/app/tokens from the file");
+        program.files.write(0, json!({"tokens": {"hunter": [null]}}));
+        wait_until("the file is refused", || program.warnings().contains("a list cannot contain"));
+        assert!(!program.warnings().contains("hunter"), "{}", program.warnings());
+    }
+    check::<Tokens>();
+    check::<Flattened>();
+    check::<Untagged>();
+}
+
+#[cfg(feature = "http")]
+#[test]
+fn a_guess_fires_no_alert() {
+    let program = Program::new(three_servers());
+    let api = crate::settings::keys::Api::start(&program.store);
+    let live = program.settings::<Shop>().start().wait().unwrap();
+    program.set(&live, "servers/0/host", "z").unwrap();
+    assert_contains(program.warnings(), "the list /app/servers");
+    assert_contains(api.metrics(), "\nspinney_warnings 0\n");
+
+    program.set(&live, "workers", "many").unwrap_err();
+    wait_until("a refusal is counted", || api.metrics().contains("\nspinney_warnings 1\n"));
 }

@@ -1,0 +1,115 @@
+//! `variables` and `list_separator`, and variables that lead into maps.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use spinney::settings::{Origin, Secret};
+use spinney::{SettingsBuilder, Store};
+
+use super::assert_contains;
+use crate::settings::variables::has_variables;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct App {
+    title: String,
+    known_hosts: Vec<String>,
+    ports: Option<BTreeSet<u16>>,
+    tokens: Secret<Vec<String>>,
+    groups: BTreeMap<String, Vec<String>>,
+    quotas: BTreeMap<String, BTreeMap<String, u32>>,
+    plans: BTreeMap<Tier, Plan>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Tier {
+    FreeTrial,
+}
+
+#[derive(Debug, Deserialize)]
+struct Plan {
+    max_size: u32,
+}
+
+fn settings<T: DeserializeOwned + Send + Sync + 'static>(variables: &[(&str, &str)]) -> SettingsBuilder<T> {
+    Store::in_memory().settings("/app").environment("APP").variables(variables.iter().copied()).keep_open()
+}
+
+#[test]
+fn given_variables_replace_those_of_the_process_and_the_last_value_counts() {
+    if has_variables(&[("APP__PORTS", "[1]")]) {
+        let variables = [("APP__TITLE", "a"), ("APP__TITLE", "b"), ("POD__TOKENS", r#"["c"]"#)];
+        let app = settings::<App>(&variables).environment_defaults("POD").start().wait().unwrap().load();
+        assert_eq!((&*app.title, &app.ports, app.tokens.expose().len()), ("b", &None, 1));
+    }
+}
+
+#[test]
+fn only_lists_are_split() {
+    let variables =
+        ["APP_TITLE", "APP_KNOWN_HOSTS", "APP_PORTS", "APP_TOKENS", "APP_GROUPS_A"].map(|name| (name, "1,2"));
+    let settings = || settings::<App>(&variables).match_variables().keep_types();
+    let app = settings().list_separator(",").start().wait().unwrap().load();
+    assert_eq!((&*app.title, &app.ports), ("1,2", &Some([1, 2].into())));
+    for list in [&app.known_hosts, app.tokens.expose(), &app.groups["a"]] {
+        assert_eq!(*list, ["1", "2"]);
+    }
+
+    assert_contains(settings().start().wait().unwrap_err(), "not a list");
+    assert_contains(settings().list_separator("").start().wait().unwrap_err(), "it is empty");
+}
+
+#[test]
+fn any_text_but_a_json_list_is_split() {
+    for (text, expected) in [
+        ("007", &["007"][..]),
+        (" a, b,", &["a", "b"]),
+        (",", &[]),
+        (r#"["a,b", ""]"#, &["a,b", ""]),
+        ("[::1]:80,[::2]", &["[::1]:80", "[::2]"]),
+        ("\"ä\",b\\\nc", &["\"ä\"", "b\\\nc"]),
+    ] {
+        let settings = settings::<App>(&[("APP__KNOWNHOSTS", text)]).list_separator(",");
+        let app = settings.defaults(json!({"knownHosts": ["x", "y", "z"]})).start().wait().unwrap();
+        assert_eq!(app.load().known_hosts, expected);
+    }
+}
+
+#[test]
+fn a_flattened_list_needs_json() {
+    #[derive(Debug, Deserialize)]
+    struct Outer {
+        own: Vec<u8>,
+        #[serde(flatten)]
+        app: App,
+    }
+    let start =
+        |ports| settings::<Outer>(&[("APP__OWN", "1,2"), ("APP__PORTS", ports)]).list_separator(",").start();
+    start("1,2").wait().unwrap_err();
+    let outer = start("[1]").wait().unwrap().load();
+    assert_eq!((outer.own.len(), &outer.app.ports), (2, &Some([1].into())));
+}
+
+#[test]
+fn one_underscore_leads_into_a_map_with_enum_keys() {
+    let app =
+        settings::<App>(&[("APP_PLANS_FREE_TRIAL_MAX_SIZE", "8")]).match_variables().start().wait().unwrap();
+    assert_eq!(app.load().plans[&Tier::FreeTrial].max_size, 8);
+}
+
+#[test]
+fn a_variable_that_cannot_reach_into_a_map_is_unknown() {
+    let reaching = [("APP_GROUPS_B__0", "x"), ("APP_GROUPS_C_2", "[]"), ("APP_QUOTAS_B__DISK", "1")];
+    for prefix in ["APP", "APP_"] {
+        for (name, path) in [("APP_GROUPS_A_0", "groups_a_0"), ("APP_QUOTAS_A_DISK", "quotas_a_disk")] {
+            let settings = settings::<App>(&[&reaching[..], &[(name, "1")]].concat()).environment(prefix);
+            let app = settings.match_variables().start().wait().unwrap();
+            assert_eq!(app.unknown(), [&*format!("/app/{path}")]);
+            assert_eq!(app.origin(path), Origin::Environment(name.to_owned()));
+            assert_eq!((app.load().groups.len(), app.load().quotas.len()), (2, 1));
+        }
+    }
+}
