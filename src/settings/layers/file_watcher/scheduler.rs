@@ -133,12 +133,13 @@ impl ReaderPool {
         let has_free_thread = queue.busy_threads + queue.due.len() < queue.threads;
         if !has_free_thread && queue.threads < THREADS_MAX {
             let pool = Arc::clone(self);
-            if spawn("spinney-reload", move || pool.work()).is_err() {
+            if spawn("spinney-reload", move || pool.work()).is_ok() {
+                queue.threads += 1;
+            } else if queue.threads == 0 {
                 // Delaying the other readers is better than missing an edit.
                 drop(queue);
                 return inbox.run_reader();
             }
-            queue.threads += 1;
         }
         queue.due.push_back(inbox);
         self.has_work.notify_one();
@@ -192,9 +193,9 @@ impl Inbox {
         !self.signals.is_empty()
     }
 
-    /// Waits for events, and marks them as seen. Returns false if none comes within `limit`.
-    pub(super) fn take_events(&self, limit: Duration) -> bool {
-        self.signals.recv_timeout(limit).is_ok()
+    /// Marks all events as seen.
+    pub(super) fn clear_events(&self) {
+        let _ = self.signals.try_recv();
     }
 
     fn schedule(self: &Arc<Self>) {

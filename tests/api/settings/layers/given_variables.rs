@@ -113,3 +113,41 @@ fn a_variable_that_cannot_reach_into_a_map_is_unknown() {
         }
     }
 }
+
+#[test]
+fn a_faulty_json_list_is_not_split() {
+    for text in [r#"["a","b",]"#, r#"[ "a""#, "['a']"] {
+        settings::<App>(&[("APP__KNOWNHOSTS", text)]).list_separator(",").start().wait().unwrap_err();
+    }
+}
+
+/// These are the values of 0.8.
+#[test]
+fn a_validated_map_key_ends_at_two_underscores() {
+    /// Begins with a letter, and does not contain `FORBIDDEN`.
+    #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+    #[serde(try_from = "String")]
+    struct Name<const FORBIDDEN: char>(String);
+
+    impl<const FORBIDDEN: char> TryFrom<String> for Name<FORBIDDEN> {
+        type Error = &'static str;
+
+        fn try_from(name: String) -> Result<Self, Self::Error> {
+            let is_valid = name.starts_with(char::is_alphabetic) && !name.contains(FORBIDDEN);
+            if is_valid { Ok(Self(name)) } else { Err("invalid name") }
+        }
+    }
+
+    #[derive(Debug, Deserialize)]
+    struct Regions {
+        pools: BTreeMap<Name<'-'>, Plan>,
+        zones: BTreeMap<Name<'_'>, Plan>,
+    }
+
+    let variables = [("APP_POOLS_EU_MAX_SIZE", "2"), ("APP_ZONES_EU_WEST__MAX_SIZE", "2")];
+    let defaults = json!({"pools": {"eu": {"max_size": 1}}, "zones": {"eu-west": {"max_size": 1}}});
+    let regions =
+        settings::<Regions>(&variables).defaults(defaults).match_variables().start().wait().unwrap().load();
+    let sizes = regions.pools.values().chain(regions.zones.values()).map(|plan| plan.max_size);
+    assert_eq!(Vec::from_iter(sizes), [1, 2]);
+}

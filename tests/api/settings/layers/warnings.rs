@@ -237,6 +237,9 @@ fn a_start_that_fails_on_a_stored_key_names_the_commands_for_its_repair() {
 #[serde(default)]
 struct Gateway {
     log_file: String,
+    users: Vec<String>,
+    #[serde(rename = "apiTokens")]
+    tokens: Secret<BTreeMap<String, String>>,
     auth: Option<Auth>,
     realms: BTreeMap<String, Auth>,
 }
@@ -276,8 +279,40 @@ fn only_a_name_that_is_close_to_a_whole_path_gets_a_hint() {
     for name in ["APP_CONFIG_FILE", "APP_AUTH_WRITE_TIMEOUT", "APP_AUTH_REQIRD", "APP_AUTH_X"] {
         start("APP_", name);
     }
-    start("", "LOG_FILES");
+    start("", "USER");
     notices.assert_printed(&[]);
+
+    start("", "AUTH_REQUIRD");
+    notices.assert_printed(&["did you mean /app/auth/required?"]);
+}
+
+#[test]
+fn an_ignored_variable_is_named_without_the_key_of_a_secret_map() {
+    if !in_own_process() {
+        return;
+    }
+    let notices = Notices::collect();
+    let program = Program::new(json!({}));
+    for (name, expected) in [
+        ("APP_API_TOKENS__HUNTER", "APP_API_TOKENS__… does not set /app/apiTokens;"),
+        ("APP__API_TOKNES__HUNTER", "APP__API_TOKNES__… is ignored; did you mean /app/apiTokens?"),
+    ] {
+        program.settings::<Gateway>().environment("APP").variables([(name, "a")]).start().wait().unwrap();
+        notices.assert_printed(&[expected]);
+    }
+}
+
+#[test]
+fn a_variable_that_hides_those_of_its_items_is_a_warning() {
+    if in_own_process() {
+        let notices = Notices::collect();
+        let program = Program::new(json!({}));
+        let settings = program.settings::<Gateway>().environment("APP_").match_variables();
+        let live =
+            settings.variables([("APP_USERS", r#"["a"]"#), ("APP_USERS_0", "b")]).start().wait().unwrap();
+        assert_eq!(live.load().users, ["a"]);
+        notices.assert_printed(&["APP_USERS sets a whole list"]);
+    }
 }
 
 #[test]
