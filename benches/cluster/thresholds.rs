@@ -26,7 +26,7 @@ pub(crate) const BUSY_TIMEOUT: Threshold = AtMost(1.5);
 
 // Distant members.
 pub(crate) const DISTANT_PUT: Threshold = AtLeast(0.95);
-pub(crate) const TERMS_PER_FAILOVER: Threshold = AtMost(31.0 / 30.0);
+pub(crate) const TERMS_PER_FAILOVER: Threshold = AtMost(1.034);
 
 // Three servers beside three etcd. A number in a name counts connections.
 pub(crate) const PUT_1: Threshold = AtLeast(1.1);

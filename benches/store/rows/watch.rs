@@ -70,16 +70,24 @@ fn events_to(count: usize, label: &str, bench: &Bench<'_>, table: &mut Table) ->
 /// Measures a writer whose watchers wait on threads. Each watcher that has parked costs the writer a system call.
 pub(super) fn followed_sets(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let sets = |watchers| {
-        std::thread::scope(|scope| {
-            let store = Store::in_memory();
-            store.watch(KEY, watchers, || {})?.follow(scope);
-            Ok([per_second(&[KEY.to_owned()], 1, bench.slice, 64, || Ok(super::setter(&store)))?])
-        })
+        let store = Store::in_memory();
+        let threads = store.watch(KEY, watchers, || {})?.follow();
+        let began = Instant::now();
+        let rate = per_second(&[KEY.to_owned()], 1, bench.slice, 64, || Ok(super::setter(&store)))?;
+        drop(store);
+
+        let mut events = 0;
+        for thread in threads {
+            events += thread.join().map_err(|_| "a watcher has panicked")?;
+        }
+        Ok([rate, events as f64 / watchers as f64 / began.elapsed().as_secs_f64()])
     };
-    let [[alone], [one], [eight]] =
+    let [[alone, _], one, eight] =
         in_warm_turns(bench.rounds, [Box::new(|| sets(0)), Box::new(|| sets(1)), Box::new(|| sets(8))])?;
-    for (who, rate) in [("1 waiting watcher", one), ("8 waiting watchers", eight)] {
-        table.add(format!("set in memory, {who}"), Unit::PerSecond, &rate).baseline("no watcher", &alone);
+    for (who, [sets, events]) in [("1 waiting watcher", one), ("8 waiting watchers", eight)] {
+        table.add(format!("set in memory, {who}"), Unit::PerSecond, &sets).baseline("no watcher", &alone);
+        // A watcher that falls behind the history skips events, which leaves more CPU time to the writer.
+        table.add(format!("events per watcher, {who}"), Unit::PerSecond, &events).baseline("sets", &sets);
     }
     Ok(())
 }

@@ -184,11 +184,9 @@ impl Pending {
 }
 
 impl Watchers {
-    /// Gives each watcher a thread, which waits for events until the store is closed.
-    pub(crate) fn follow<'scope>(self, scope: &'scope std::thread::Scope<'scope, '_>) {
-        for watch in self.0 {
-            scope.spawn(move || while watch.recv().is_ok() {});
-        }
+    /// Gives each watcher a thread, which waits for events until the store is closed, and returns their number.
+    pub(crate) fn follow(self) -> Vec<std::thread::JoinHandle<usize>> {
+        self.0.into_iter().map(|watch| std::thread::spawn(|| watch.into_iter().count())).collect()
     }
 
     /// Takes all queued events. Returns their number.
