@@ -103,7 +103,7 @@ step_newest() {
     # These tests reach most dependencies. Cargo builds the CLI with them.
     timeout 20m cargo test --locked --quiet --all-features --test http
     # Settings recognise some of serde's errors by their wording.
-    timeout 20m cargo test --locked --quiet --all-features --lib --test api settings::
+    timeout 20m cargo test --locked --quiet --all-features --lib --test api -- settings:: typed::
     try_program "$CARGO_TARGET_DIR/debug/spinney"
 }
 

@@ -7,8 +7,9 @@ use super::client::{ClusterClient, ResponseNode};
 use super::context::CommandContext;
 use super::failure::CommandFailure;
 use super::terminal;
-use crate::settings::{Outline, REDACTED};
+use crate::settings::Outline;
 use crate::store::Store;
+use crate::typed::secret::REDACTED;
 
 /// The set of keys whose values are redacted in the output. The default mask redacts nothing.
 #[derive(Default)]

@@ -12,9 +12,9 @@ use crate::base::node::Node;
 pub use crate::cli::plain_files::{Document, read_file, write_file, write_variables};
 use crate::error::Error;
 use crate::http::EventDecoder;
-use crate::settings;
 use crate::tls::certificate::Certificate;
 use crate::tls::{certificate, pem};
+use crate::typed::convert::de;
 
 /// Deserializes `text` as `T`, in the way that typed settings read the value of a key.
 ///
@@ -23,7 +23,7 @@ use crate::tls::{certificate, pem};
 /// The text does not fit the type.
 pub fn read_setting<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
     let key = Key::parse("/setting").expect("the name is a key");
-    settings::read(&Node::file(key, Index::new(1), Index::new(1), None, text.as_bytes().into()))
+    de::read(&Node::file(key, Index::new(1), Index::new(1), None, text.as_bytes().into()))
 }
 
 /// Formats a duration as the settings store it.

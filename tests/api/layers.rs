@@ -10,6 +10,7 @@ const LAYERS: &[&[&str]] = &[
     &["testing", "store_url"],
     &["http"],
     &["settings", "locks", "dial", "compat", "backup", "cluster", "traffic"],
+    &["typed"],
     &["store"],
     &["engine"],
     &["engine::mirror::protocol", "lineage"],
@@ -156,6 +157,27 @@ fn imports_within_the_cluster_engine_point_down() {
                 && let Some(row) = row_of(module)
             {
                 assert!(row >= own_row, "{file} imports {module}, which is above it");
+            }
+        }
+    }
+}
+
+/// The modules of `src/settings/` from the top down, as in the list in its `mod.rs`.
+const SETTINGS_MODULES: &[&str] = &["live", "guard", "edit", "reports", "reader", "layers"];
+
+#[test]
+fn imports_within_settings_point_down() {
+    let row_of = |module: &str| SETTINGS_MODULES.iter().position(|listed| *listed == module);
+
+    for (file, code) in sources() {
+        let ["settings", own_module, ..] = module_path(&file)[..] else { continue };
+        let Some(own_row) = row_of(own_module) else { panic!("add {own_module} to SETTINGS_MODULES") };
+
+        for import in imports(&file, &code) {
+            if let ["settings", name, ..] = import[..] {
+                // An item that is in no row comes from `mod.rs`, which is above all.
+                let is_allowed = row_of(name).is_some_and(|row| row >= own_row);
+                assert!(is_allowed, "{file} imports settings::{name}, which is above it");
             }
         }
     }

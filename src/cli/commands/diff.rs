@@ -14,7 +14,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
 use crate::cli::secrets::SecretMask;
 use crate::cli::terminal;
-use crate::settings::REDACTED;
+use crate::typed::secret::REDACTED;
 
 /// Number of unchanged lines that are shown before and after a change, as in `diff -u`.
 const CONTEXT_LINES: usize = 3;

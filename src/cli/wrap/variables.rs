@@ -14,7 +14,8 @@ use std::process::Command;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::cli::terminal;
-use crate::settings::{is_variable_for, variable_key};
+use crate::settings::variable_key;
+use crate::typed::convert::source::is_variable_for;
 
 /// Maximum size of `NAME=VALUE` on Linux.
 const VARIABLE_BYTES_MAX: usize = (128 << 10) - 1;

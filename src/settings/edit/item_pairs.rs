@@ -18,8 +18,8 @@ use std::hash::BuildHasher as _;
 use foldhash::{HashMap, HashSet};
 
 use crate::base::collections::sort;
-use crate::settings::convert::content::{Content, unordered_hash};
-use crate::settings::convert::ser::TEXT;
+use crate::typed::convert::content::{Content, unordered_hash};
+use crate::typed::convert::ser::TEXT;
 
 /// Maximum number of old items that a new item is compared with because they share one value. A more common value
 /// says little about an item, and following it would take quadratic time.

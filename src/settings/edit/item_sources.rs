@@ -12,7 +12,7 @@ use std::hash::BuildHasher as _;
 
 use foldhash::{HashMap, HashSet};
 
-use crate::settings::convert::content::Content;
+use crate::typed::convert::content::Content;
 
 /// Number of copies of an item that reveal a `HashSet` in it. Two copies have the same order about half of the time
 /// at worst, so all of them practically never do.

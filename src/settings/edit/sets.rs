@@ -6,7 +6,7 @@
 
 use foldhash::HashMap;
 
-use crate::settings::convert::content::{Children, Content};
+use crate::typed::convert::content::{Children, Content};
 
 /// What an update knows about one key.
 #[derive(Clone, Copy)]

@@ -12,9 +12,9 @@ use super::stack::{Stack, path_of};
 use super::stack_nodes::StackNodes;
 use crate::base::collections::sort;
 use crate::base::model::key::Key;
-use crate::settings::convert::source::Layers;
-use crate::settings::convert::trial::{Marker, Trial, TypeUse};
-use crate::settings::convert::value_types::{KeptTypes, ValueTypes};
+use crate::typed::convert::source::Layers;
+use crate::typed::convert::trial::{Marker, Trial, TypeUse};
+use crate::typed::convert::value_types::{KeptTypes, ValueTypes};
 
 /// Maximum number of values that [`key_with_lost_type`] tries. Each costs up to two reads.
 const CANDIDATES_MAX: usize = 16;

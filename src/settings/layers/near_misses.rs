@@ -8,7 +8,7 @@ use super::settings_type::SettingsType;
 use super::variable_names::{NAME_BYTES_MAX, SEPARATOR, child_name, level_ends};
 use crate::base::model::key;
 use crate::base::model::spelling::edit_distance;
-use crate::settings::convert::shape::ShapeKind;
+use crate::typed::convert::shape::ShapeKind;
 
 /// More slips than this make another word, such as `write_timeout` beside `read_timeout`.
 const SLIPS_MAX: usize = 2;

@@ -5,10 +5,10 @@ use super::stack::LayerValues;
 use crate::base::model::key::{self, Key};
 use crate::base::model::spelling::nearest;
 use crate::error::Error;
-use crate::settings::convert::content::{self, Content};
-use crate::settings::convert::names;
-use crate::settings::convert::ser::WriteError;
-use crate::settings::convert::shape::ShapeKind;
+use crate::typed::convert::content::{self, Content};
+use crate::typed::convert::names;
+use crate::typed::convert::ser::WriteError;
+use crate::typed::convert::shape::ShapeKind;
 
 /// The arguments of one call of `override_value`.
 pub(crate) struct Override {

@@ -1,15 +1,21 @@
 //! [`SettingsType`]: the Rust type of settings, for code that is not generic.
 
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::de::DeserializeOwned;
 
 use crate::base::model::key;
-use crate::settings::convert::de::{self, Deserialized};
-use crate::settings::convert::read_error::ReadError;
-use crate::settings::convert::shape::{self, Shape, ShapeKind};
-use crate::settings::convert::source::Layers;
-use crate::settings::live::value::AnyValue;
+use crate::typed::convert::de::{self, Deserialized};
+use crate::typed::convert::read_error::ReadError;
+use crate::typed::convert::shape::{self, Shape, ShapeKind};
+use crate::typed::convert::source::Layers;
+
+/// A value of the type that was passed to [`Store::settings`](crate::Store::settings).
+pub(crate) type AnyValue = Box<dyn Any + Send + Sync>;
+
+/// Why a downcast cannot fail.
+pub(crate) const SAME_TYPE: &str = "a builder and its handles have the same type of settings";
 
 /// A name that no struct has as a field.
 pub(super) const UNKNOWN_NAME: &str = "?";

@@ -5,11 +5,11 @@ use super::settings_type::SettingsType;
 use super::stack::Stack;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::settings::convert::content::{self, Content};
-use crate::settings::convert::shape::ShapeKind;
-use crate::settings::convert::source::{KeyLayers, Layer, Layers};
-use crate::settings::convert::value_types::ValueTypes;
-use crate::settings::live::directory;
+use crate::typed::convert::content::{self, Content};
+use crate::typed::convert::shape::ShapeKind;
+use crate::typed::convert::source::{KeyLayers, Layer, Layers};
+use crate::typed::convert::value_types::ValueTypes;
+use crate::typed::directory;
 
 /// Owns what [`Layers`] borrows.
 pub(super) struct StackNodes {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::base::collections::SmallMap;
 use crate::base::model::key;
-use crate::settings::convert::source::Layer;
+use crate::typed::convert::source::Layer;
 
 /// A change of the variant that deserves a warning.
 #[derive(Clone)]

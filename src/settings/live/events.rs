@@ -2,8 +2,8 @@
 
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
-use crate::settings::Problem;
-use crate::settings::edit::first_values::WHOLE_VALUE_PATH;
+use crate::base::model::settings_problem::Problem;
+use crate::settings::reader::first_values::WHOLE_VALUE_PATH;
 use crate::settings::reports::keys::KeyReport;
 
 /// Logs that the values which `directory` had at `index` are active now.

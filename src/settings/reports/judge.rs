@@ -8,6 +8,7 @@ use super::fleet::history::{DirectoryEdit, DirectoryHistory};
 use super::fleet::{Fleet, Liveness};
 use super::keys::key_and_ancestors;
 use super::mirror_reporter;
+use super::overview::Overview;
 use super::record::RECORDS_DIR;
 use super::verdict::{RefusalReason, Verdict};
 use crate::base::collections::sort;
@@ -15,10 +16,9 @@ use crate::base::model::edit::Edit;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::error::Error;
-use crate::settings::Overview;
-use crate::settings::convert::names;
 use crate::state::watch::Watch;
 use crate::store::{Store, View};
+use crate::typed::convert::names;
 
 /// The replicas that a verdict counts: all that are not known to have stopped.
 const COUNTED_LIVENESS: &[Liveness] = &[Liveness::Running, Liveness::Unknown];

@@ -1,7 +1,5 @@
-//! Lets an application see which edits the other replicas have applied ([`Live::members`]), and wait until
-//! all have applied a given edit ([`Live::applied`]).
-
-use std::sync::Arc;
+//! Reads from the reports which edits the replicas have applied, and waits until all have applied a given
+//! edit. Only a member or a single store has these reports.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,13 +8,12 @@ use super::record::{self, SettingsRecord, StoredRecord};
 use super::summary::MirrorSummary;
 use crate::base::model::ids::{Index, MemberId};
 use crate::base::model::key::Key;
+use crate::base::model::settings_problem::Problem;
 use crate::error::Error;
-use crate::settings::Problem;
-use crate::settings::live::handle::Live;
-use crate::settings::live::shared::SharedSettings;
-use crate::store::{Store, Waiter, WeakStore};
+use crate::store::Store;
 
-/// The status of settings on one member, or on all mirrors of one member, from [`Live::members`].
+/// The status of settings on one member, or on all mirrors of one member, from
+/// [`Live::members`](crate::Live::members).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Applied {
@@ -44,91 +41,9 @@ pub(crate) fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 
-impl<T: Send + Sync + 'static> Live<T> {
-    /// Returns the status of the settings: one row for each member that uses them, and one row for each
-    /// member's mirrors.
-    ///
-    /// On a mirror, this call blocks for one round trip to its member.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Closed`] if the store is closed. On a mirror, [`Error::Unavailable`] if no member responds.
-    ///
-    /// ```
-    /// let store = spinney::Store::in_memory();
-    /// let index = store.set("/workers", 4)?.index();
-    /// let workers = store.settings::<u32>("/workers").start().wait()?;
-    /// workers.applied(index).wait()?;
-    /// let members = workers.members()?;
-    /// assert!(members.len() == 1 && members[0].index >= index && members[0].problem.is_none());
-    /// # Ok::<(), spinney::Error>(())
-    /// ```
-    pub fn members(&self) -> Result<Vec<Applied>, Error> {
-        self.members_async().wait()
-    }
-
-    /// Like [`Live::members`], but can be awaited.
-    pub fn members_async(&self) -> Waiter<Vec<Applied>> {
-        fetch_members(self.shared.store.clone(), self.shared.dir.clone())
-    }
-
-    /// Waits until all reachable members that follow the settings have applied the change at `index`.
-    ///
-    /// A member stops following the settings when its application drops the last [`Live`]. If a member
-    /// reports nothing for 30 seconds, this call stops waiting, on the assumption that the member has failed
-    /// or runs a version of the application without these settings.
-    ///
-    /// So a member that is merely very slow may still use a stale value when this call returns. The same goes
-    /// for a running member that the cluster has forgotten and that has rejoined: such a member is awaited
-    /// again only after it has applied an edit.
-    ///
-    /// The call also waits for the mirrors of those members. A member publishes its mirrors' status at most
-    /// five times per second, so a mirror is missed just after it has started, and while it switches to
-    /// another member.
-    ///
-    /// If an application has started several settings for the same directory, all of them must have applied
-    /// the change. A member reports that with a write, so the call also waits while the store is full.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Refused`] as soon as a member refuses the change. The error contains the member's name and
-    /// its reason.
-    pub fn applied(&self, index: Index) -> Waiter<()> {
-        self.shared.applied(index)
-    }
-}
-
-impl SharedSettings {
-    fn applied(self: &Arc<Self>, index: Index) -> Waiter<()> {
-        let shared = Arc::clone(self);
-        Waiter::new(async move {
-            let store = shared.store.upgrade().ok_or(Error::Closed)?;
-            #[cfg(feature = "connect")]
-            if let Some(mirror) = store.engine().mirror() {
-                return super::mirror_requests::applied(&store, mirror, &shared, index).await;
-            }
-            applied(store, shared.dir.clone(), index).await
-        })
-    }
-}
-
-/// Implements [`Live::members_async`]. A mirror sends a request to its member, because it does not receive
-/// the reports of other replicas.
-fn fetch_members(store: WeakStore, dir: Key) -> Waiter<Vec<Applied>> {
-    Waiter::new(async move {
-        let store = store.upgrade().ok_or(Error::Closed)?;
-        #[cfg(feature = "connect")]
-        if let Some(mirror) = store.engine().mirror() {
-            let states = mirror.member_states(dir).await?;
-            return Ok(states.into_iter().map(Applied::from).collect());
-        }
-        Ok(members(&store, &dir))
-    })
-}
-
 /// Waits until all reachable replicas of `dir` have applied the change `index`. This implements
-/// [`Live::applied`] on a member. Fails if a replica refuses the change, and stops waiting for another
-/// replica that stays silent for 30 seconds.
+/// [`Live::applied`](crate::Live::applied) on a member. Fails if a replica refuses the change, and stops
+/// waiting for another replica that stays silent for 30 seconds.
 pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), Error> {
     let watch = store.watch(record::directory_of(&dir)).recursive().start()?;
 

@@ -25,12 +25,12 @@ use crate::base::model::codec;
 use crate::base::model::event::Change;
 use crate::base::model::ids::{Index, MemberId};
 use crate::base::model::key::Key;
+use crate::base::model::settings_problem::Problem;
 use crate::base::os::threads::spawn;
 use crate::base::problem::{ProblemKind, ProblemSlot};
 use crate::engine::mirror::protocol::{Hello, Prefixes, Report, ReportedSettings};
 use crate::engine::{Moment, Pending};
 use crate::error::Error;
-use crate::settings::Problem;
 use crate::store::{Service, Store, block_on};
 
 /// The minimum interval between two rounds. Without it, frequent reports could push all other changes out of

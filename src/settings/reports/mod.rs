@@ -6,7 +6,8 @@
 //!
 //! # Writing reports
 //!
-//! - A member writes its own report, called a *settings record* ([`record`]).
+//! - A member writes its own report, called a *settings record* ([`record`]). The record also lists the
+//!   [`inheritances`] of enum variants.
 //! - A mirror sends its report to its member (`mirror_reporter`). The member collects the reports in memory
 //!   (`tally`), and writes one *summary* for all its mirrors ([`summary`]).
 //! - Both kinds include a *key report*, which lists the keys that the replica reads, ignores or treats as
@@ -14,21 +15,22 @@
 //!
 //! # Reading reports
 //!
-//! - [`members`] lets an application list the replicas, and wait until they have applied an edit.
-//!   `mirror_requests` does the same on a mirror.
+//! - [`members`] lists the replicas, and waits until they have applied an edit.
+//!   `mirror_requests` responds to a mirror's requests for that list and for saved states.
 //! - `judge` computes the *verdict* on an edit: how many replicas have applied it, refused it, or not
 //!   responded. `verdict` defines the result.
 //! - `overview` shows an administrator where each value comes from.
 //! - `outline` finds the directories that hold settings, and the keys whose values must be masked.
 
 pub(super) mod fleet;
+pub(super) mod inheritances;
 #[cfg(feature = "http")]
 pub(super) mod judge;
 pub(super) mod keys;
 pub(super) mod members;
 #[cfg(feature = "http")]
 pub(super) mod mirror_reporter;
-#[cfg(any(feature = "connect", feature = "http"))]
+#[cfg(feature = "http")]
 pub(super) mod mirror_requests;
 #[cfg(any(feature = "http", feature = "client"))]
 pub(super) mod outline;

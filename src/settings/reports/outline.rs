@@ -9,9 +9,9 @@ use super::record::{RECORDS_DIR, StoredRecord};
 use super::summary::MirrorSummary;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
-use crate::settings::convert::names;
-use crate::settings::convert::source::is_variable_for;
 use crate::store::View;
+use crate::typed::convert::names;
+use crate::typed::convert::source::is_variable_for;
 
 /// The settings directories and secret keys at, above and below one key. It includes settings whose replicas
 /// have all stopped.

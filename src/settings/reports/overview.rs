@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::keys::LocalKey;
+use super::members::Applied;
 use crate::base::model::key::Key;
-use crate::settings::Applied;
 #[cfg(feature = "http")]
 use {
     super::{

@@ -18,8 +18,8 @@ use crate::base::model::codec;
 use crate::base::model::ids::{Index, MemberId};
 use crate::base::model::key::{self, Key};
 use crate::base::model::settings_fallback::SettingsProgress;
+use crate::base::model::settings_problem::Problem;
 use crate::base::node::Node;
-use crate::settings::Problem;
 use crate::store::{Store, View};
 
 /// The name of a summary's node is this prefix, followed by the member's id.

@@ -17,7 +17,7 @@ use crate::base::collections::sort;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::SettingsProgress;
-use crate::settings::Problem;
+use crate::base::model::settings_problem::Problem;
 
 /// If a mirror has neither applied nor refused an edit after this long, its member leaves it out of the
 /// published summary, so that nobody keeps waiting for it. An unresponsive member is given the same time.

@@ -4,10 +4,11 @@
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::SettingsProgress;
-use crate::settings::Problem;
+use crate::settings::reader::SettingsReader;
 use crate::settings::reports::fleet::history::DirectoryHistory;
 use crate::settings::reports::fleet::{ReplicaGroup, copies, high_water_mark};
 use crate::settings::reports::summary::MirrorCounts;
+use crate::settings::{Problem, Secret};
 use crate::store::Store;
 
 fn dir() -> Key {
@@ -101,4 +102,10 @@ fn a_directory_gets_a_mark_if_its_only_known_edit_is_a_later_deletion() {
     store.remove("/a").recursive().submit().wait().unwrap();
     high_water_mark::submit(&store, &dir(), applied).unwrap().wait().unwrap();
     assert_eq!(high_water_mark::read(&store.view(), &dir()), Some(applied));
+}
+
+#[test]
+fn the_recorded_name_of_a_secret_is_that_of_earlier_versions() {
+    let reader = SettingsReader::new::<Secret<u32>>();
+    assert_eq!(reader.recorded_type_name(), "spinney::settings::secret::Secret<u32>");
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::wrappers::DebounceFlags;
 use crate::cli::args::values::duration;
-use crate::settings::parse_bool;
+use crate::typed::convert::scalar::parse_bool;
 
 /// Maximum number of files that one process renders. Each file needs two file descriptors while it is
 /// replaced, and some systems allow a process only 256.

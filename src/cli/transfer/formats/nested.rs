@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cli::output::count;
 use crate::cli::terminal::list;
 use crate::cli::transfer::document::{Document, FormatError, below, children_of};
-use crate::settings::{decode_name, encode_name};
 use crate::state::tree::v3::ESCAPE;
+use crate::typed::convert::names::{decode as decode_name, encode as encode_name};
 
 /// A value parsed from JSON, TOML or YAML, before it is converted into keys. The parsers limit the nesting
 /// depth, so it is safe to recurse over it.

@@ -12,7 +12,8 @@ use crate::cli::output::count;
 use crate::cli::terminal::{self, list};
 use crate::cli::transfer::document::{Children, Document, FormatError, add, name};
 use crate::cli::transfer::stored::{StoredContent, StoredNode};
-use crate::settings::{is_variable_for, variable_key};
+use crate::settings::variable_key;
+use crate::typed::convert::source::is_variable_for;
 
 /// The start of the comment line in which `export` records the prefix of the variables, so that `import` can
 /// read the file without `--env-prefix`.

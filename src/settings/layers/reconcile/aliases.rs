@@ -8,9 +8,9 @@
 
 use super::inspector::{Inspector, NameSet};
 use crate::base::model::key;
-use crate::settings::convert::source::Layer;
-use crate::settings::convert::trial::Marker;
 use crate::settings::layers::stack::Stack;
+use crate::typed::convert::source::Layer;
+use crate::typed::convert::trial::Marker;
 
 /// Handles the fields that the struct at `path` reads itself.
 pub(super) fn follow(inspector: &mut Inspector<'_>, path: &str, layers: &[Layer]) {

@@ -7,10 +7,10 @@
 //! Merged by key, this would be `Disk`, and the file would be ignored.
 
 use super::inspector::{Inspector, NameSet, TrialOutcome};
-use crate::settings::convert::read_error::ErrorClue;
-use crate::settings::convert::rejection::ExpectedKind;
-use crate::settings::convert::source::Layer;
-use crate::settings::convert::trial::Marker;
+use crate::typed::convert::read_error::ErrorClue;
+use crate::typed::convert::rejection::ExpectedKind;
+use crate::typed::convert::source::Layer;
+use crate::typed::convert::trial::Marker;
 
 /// Whether an untagged enum in `upper` replaces the enum in `lower`. A stored key or a variable is a single
 /// value, so it is taken for an edit of the variant in a file.

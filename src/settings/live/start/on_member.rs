@@ -5,11 +5,10 @@ use super::plan::{ReplicaKind, plan};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::{FallbackPlan, FallbackRequest, SavedState};
-use crate::base::node::Node;
 use crate::settings::reports::fleet::history::{DirectoryHistory, file_at, files};
-use crate::settings::reports::fleet::{Fleet, copies, high_water_mark};
+use crate::settings::reports::fleet::{Fleet, high_water_mark};
 use crate::settings::reports::keys::{FIRST_VALUE, KeyReport};
-use crate::settings::reports::record::{self, StoredRecord};
+use crate::settings::reports::record;
 use crate::settings::reports::summary::MirrorSummary;
 use crate::store::Store;
 
@@ -93,23 +92,9 @@ pub(in crate::settings) fn plan_with(
 
 /// Whether the state `saved` has a key that is missing when the edit log rebuilds that state.
 fn has_unlogged_key(store: &Store, dir: &Key, saved: &SavedState) -> bool {
-    let (Some(whole), Ok(rebuilt)) = (load_saved(store, dir, saved), store.get_at(dir, saved.index)) else {
+    let (Some(whole), Ok(rebuilt)) = (record::load_saved(store, dir, saved), store.get_at(dir, saved.index))
+    else {
         return false;
     };
     files(&whole).any(|file| rebuilt.as_ref().is_none_or(|rebuilt| file_at(rebuilt, file.key()).is_none()))
-}
-
-/// Loads an earlier state of `dir`. `saved` says where the state is stored: in a member's settings record, or
-/// in a copy. Returns `None` if it has since been replaced or deleted, or if a value that the record omits is
-/// lost.
-pub(crate) fn load_saved(store: &Store, dir: &Key, saved: &SavedState) -> Option<Node> {
-    let Some(name) = &saved.record else {
-        return copies::load(&store.view(), dir, saved.index);
-    };
-    let records = store.get(record::directory_of(dir)).ok()?;
-    let record = StoredRecord::decode(records.child(name)?)?.record;
-    if record.index != saved.index || !record.has_values() {
-        return None;
-    }
-    record.node(store, dir)
 }

@@ -11,10 +11,10 @@ use crate::base::node::Node;
 use crate::engine::MirrorEngine;
 use crate::engine::mirror::protocol::{MemberSettingsState, REASON_CHARS_MAX};
 use crate::error::Error;
-use crate::settings::live::directory;
 use crate::settings::reports::fleet::history::DirectoryHistory;
 use crate::settings::reports::fleet::{Fleet, Liveness, ReplicaGroup};
 use crate::store::Store;
+use crate::typed::directory;
 
 /// Requests a fallback plan from the mirror's member.
 pub(super) async fn request_plan(

@@ -9,7 +9,7 @@ use crate::base::model::ids::Index;
 use crate::base::model::settings_fallback::{
     Candidate, FallbackPlan, FallbackRequest, SettingsProgress, StateSource,
 };
-use crate::settings::Problem;
+use crate::base::model::settings_problem::Problem;
 use crate::settings::reports::fleet::history::{DirectoryEdit, DirectoryHistory};
 use crate::settings::reports::fleet::{Fleet, Liveness};
 

@@ -14,20 +14,23 @@ use crate::base::model::key::{self, Key};
 use crate::base::model::settings_fallback::{
     Candidate, FallbackPlan, FallbackRequest, SettingsProgress, StateSource,
 };
+use crate::base::model::settings_problem::Problem;
 use crate::base::node::Node;
 use crate::engine::{Clock, KeyRefusal};
 use crate::error::Error;
-use crate::settings::convert::content;
-use crate::settings::edit::first_values::field_record::{FIELD_RECORD_NAME, FieldRecord, RecordedField};
-use crate::settings::edit::first_values::{FirstValues, MissingRecordPolicy, WHOLE_VALUE_PATH, is_within};
-use crate::settings::live::directory;
-use crate::settings::live::reader::SettingsReader;
+use crate::settings::layers::merge::Origin;
+use crate::settings::layers::stack::is_within;
 use crate::settings::live::shared::StartingValue;
-use crate::settings::live::value::CheckedValue;
+use crate::settings::reader::SettingsReader;
+use crate::settings::reader::first_values::field_record::{FIELD_RECORD_NAME, FieldRecord, RecordedField};
+use crate::settings::reader::first_values::{FirstValues, MissingRecordPolicy, WHOLE_VALUE_PATH};
+use crate::settings::reader::value::CheckedValue;
 use crate::settings::reports::fleet::history::{file_at, files};
-use crate::settings::{Origin, Problem};
+use crate::settings::reports::record;
 use crate::state::tree::is_permanent;
 use crate::store::{Store, View};
+use crate::typed::convert::content;
+use crate::typed::directory;
 
 /// Maximum time to wait for the running replicas to report on a state that this replica cannot read. Their
 /// reports decide whether this replica may fall back.
@@ -238,7 +241,7 @@ impl StartSearch<'_> {
                 if let Some(mirror) = self.store.engine().mirror() {
                     return on_mirror::load_saved(mirror, self.dir, saved).await;
                 }
-                Ok(on_member::load_saved(self.store, self.dir, saved))
+                Ok(record::load_saved(self.store, self.dir, saved))
             }
         }
     }
@@ -355,7 +358,7 @@ impl StartSearch<'_> {
             record.fields.entry(WHOLE_VALUE_PATH.to_owned()).or_default();
         }
         if was_used {
-            record.types.insert(self.reader.type_name.to_owned());
+            record.types.insert(self.reader.recorded_type_name());
         }
         Ok(record)
     }

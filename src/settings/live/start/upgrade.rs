@@ -9,33 +9,26 @@
 //! ```
 //!
 //! Only the settings record of the last run tells the two apart, because it lists the origin of each key. The
-//! first start after the upgrade examines that record, and all later records carry the result:
-//!
-//! ```text
-//!   /_spinney/variants-1                 this record lists its inheritances, in format 1
-//!   /_spinney/variants-1/kept/ID         ID is a decimal `FieldId`
-//!   /_spinney/variants-1/unknown/ID
-//! ```
-//! These are hidden directories among the record's values, which earlier versions ignore. The settings
-//! themselves are not rewritten, because an inherited field may be a secret, or differ between replicas.
+//! first start after the upgrade examines that record, and all later records carry the result, in the
+//! format of [`inheritances`](crate::settings::reports::inheritances). The settings themselves are not
+//! rewritten, because an inherited field may be a secret, or differ between replicas.
 
 use std::sync::Arc;
 
 use crate::base::collections::{SmallMap, sort};
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
-use crate::settings::convert::content::{self, Content};
-use crate::settings::convert::source::Layer;
 use crate::settings::layers::environment::stands_for;
 use crate::settings::layers::merge::MergedLayers;
 use crate::settings::layers::variant_change::{FieldId, Inheritance, Inheritances, VariantChange};
-use crate::settings::live::directory;
-use crate::settings::live::reader::SettingsReader;
+use crate::settings::reader::SettingsReader;
+use crate::settings::reports::inheritances::listed_in;
 use crate::settings::reports::keys::{FIRST_VALUE, KeyReport};
 use crate::settings::reports::record::{self, SettingsRecord};
 use crate::store::Store;
-
-const LIST_NAME: &str = "/_spinney/variants-1";
+use crate::typed::convert::content::{self, Content};
+use crate::typed::convert::source::Layer;
+use crate::typed::directory;
 
 /// What a run has done with each field that two variants share. `None` means that it was not inherited.
 type Verdicts = Vec<(FieldId, Option<Inheritance>)>;
@@ -56,36 +49,6 @@ pub(super) fn restore_inheritances(store: &Store, dir: &Key, reader: &SettingsRe
     }
 }
 
-/// Returns the entries with which a settings record lists the inheritances in `merged`.
-pub(crate) fn record_entries(merged: &MergedLayers) -> Vec<Key> {
-    let mut entries = vec![Key::from_canonical(LIST_NAME)];
-    let Inheritances::Listed(list) = &merged.stack().rules.inheritances else { return entries };
-    for (id, inheritance) in list.iter() {
-        let name = match inheritance {
-            Inheritance::Kept => "kept",
-            Inheritance::Unknown => "unknown",
-        };
-        entries.push(Key::from_canonical(&format!("{LIST_NAME}/{name}/{id}")));
-    }
-    entries
-}
-
-/// Whether a start would read other values without `record`.
-pub(crate) fn keeps_inherited_fields(record: &SettingsRecord) -> bool {
-    listed_in(record).into_iter().flatten().any(|(_, verdict)| verdict == Some(Inheritance::Kept))
-}
-
-/// The inverse of [`record_entries`]. Returns `None` for a record of version 0.7 or earlier.
-fn listed_in(record: &SettingsRecord) -> Option<Verdicts> {
-    record.entries().find(|entry| **entry == LIST_NAME)?;
-    let verdict = |entry: &Key| {
-        let (name, id) = key::below(entry, LIST_NAME)?.split_once('/')?;
-        let inheritance = if name == "kept" { Inheritance::Kept } else { Inheritance::Unknown };
-        Some((id.parse().ok()?, Some(inheritance)))
-    };
-    Some(record.entries().filter_map(verdict).collect())
-}
-
 /// The replica's own record decides. The other records help a member that is new, or has missed an edit.
 fn from_records(store: &Store, dir: &Key, reader: &SettingsReader, own_record: &str) -> Verdicts {
     let mut records = record::read_all(store, dir);
@@ -97,7 +60,7 @@ fn from_records(store: &Store, dir: &Key, reader: &SettingsReader, own_record: &
     let mut verdicts = Verdicts::new();
     for stored in records {
         if let Some(listed) = listed_in(&stored.record) {
-            verdicts.extend(listed);
+            verdicts.extend(listed.into_iter().map(|(id, inheritance)| (id, Some(inheritance))));
             break;
         }
         let report = KeyReport::decode_all(stored.record.keys()).next().unwrap_or_default();

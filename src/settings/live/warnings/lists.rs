@@ -2,14 +2,14 @@
 
 use super::{LISTED_MAX, without_secret_names};
 use crate::base::model::key::{self, Key};
-use crate::settings::convert::content::{self, Children, Content};
-use crate::settings::convert::json;
-use crate::settings::convert::shape::ShapeKind;
-use crate::settings::convert::source::{Layer, is_variable_for};
 use crate::settings::layers::overlay::edits_single_items;
 use crate::settings::layers::stack::LayerValues;
-use crate::settings::live::reader::SettingsReader;
-use crate::settings::live::value::ValueInfo;
+use crate::settings::reader::SettingsReader;
+use crate::settings::reader::value::ValueInfo;
+use crate::typed::convert::content::{self, Children, Content};
+use crate::typed::convert::json;
+use crate::typed::convert::shape::ShapeKind;
+use crate::typed::convert::source::{Layer, is_variable_for};
 
 pub(super) fn replaced_lists(reader: &SettingsReader, active: &ValueInfo) -> Vec<String> {
     let stack = active.merged.stack();

@@ -9,14 +9,14 @@ mod variants;
 
 use parking_lot::Mutex;
 
-use super::reader::SettingsReader;
-use super::value::ValueInfo;
 use crate::base::model::key::{self, Key};
 use crate::base::problem::{ProblemKind, ProblemSlot, notices};
-use crate::settings::convert::shape::ShapeKind;
 use crate::settings::layers::stack::path_of;
+use crate::settings::reader::SettingsReader;
+use crate::settings::reader::value::ValueInfo;
 use crate::settings::reports::keys::KeyReport;
 use crate::store::Store;
+use crate::typed::convert::shape::ShapeKind;
 
 /// Maximum number of warnings of one kind, and of keys in one warning. Further mistakes are reported once
 /// these are corrected.

@@ -1,10 +1,10 @@
 //! Warns about fields that a variant takes from another variant, or may have lost unintentionally.
 
 use super::{LISTED_MAX, without_secret_names};
-use crate::settings::convert::content;
 use crate::settings::layers::variant_change::{Inheritance, VariantChange};
-use crate::settings::live::reader::SettingsReader;
-use crate::settings::live::value::ValueInfo;
+use crate::settings::reader::SettingsReader;
+use crate::settings::reader::value::ValueInfo;
+use crate::typed::convert::content;
 
 /// Returns the warnings about what is known to happen, and the guesses about what version 0.6 may have done.
 pub(super) fn changed_variants(reader: &SettingsReader, active: &ValueInfo) -> (Vec<String>, Vec<String>) {

@@ -22,13 +22,13 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::engine::Pending;
-use crate::settings::convert::names;
-use crate::settings::live::directory;
-use crate::settings::reports::record::REPORT_TTL;
+#[cfg(feature = "http")]
+use crate::error::Error;
+use crate::settings::reports::record::{self, REPORT_TTL};
 use crate::state::tree::Value;
 use crate::store::{Store, View};
-#[cfg(feature = "http")]
-use {crate::error::Error, crate::settings::reports::record};
+use crate::typed::convert::names;
+use crate::typed::directory;
 
 /// The directory that holds all copies.
 pub(super) const COPIES_DIR: &str = "/_spinney/copies";
@@ -102,7 +102,7 @@ pub(crate) fn save(store: &Store, dir: &Key, history: &DirectoryHistory, kept: I
     let from = history.previous_edit(kept).map_or(history.last_earlier_write, |edit| edit.index);
     let Ok(content) = store.get_at(dir, edit.previous) else { return Ok(()) };
     let until = edit.previous.max(kept);
-    let entries: Entries = content.as_ref().map(directory::entries).unwrap_or_default();
+    let entries: Entries = content.as_ref().map(record::entries_of).unwrap_or_default();
     submit(store, dir, IndexRange { from, until }, entries).map_or(Ok(()), |write| write.wait().map(drop))
 }
 
@@ -112,7 +112,7 @@ pub(crate) fn save_own(store: &Store, content: &Node, index: Index) {
     if store.get(key_of(content.key(), index)).is_ok_and(|copy| copy.deadline().is_none()) {
         return;
     }
-    drop(submit(store, content.key(), IndexRange { from: index, until: index }, directory::entries(content)));
+    drop(submit(store, content.key(), IndexRange { from: index, until: index }, record::entries_of(content)));
 }
 
 /// Submits the write of a copy, which also clears any TTL from [`discard`]. Returns `None` if the copy would

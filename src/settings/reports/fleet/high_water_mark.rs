@@ -19,8 +19,8 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::engine::Pending;
 use crate::error::Error;
-use crate::settings::convert::names;
 use crate::store::{Store, View};
+use crate::typed::convert::names;
 
 /// The directory that holds one mark per settings directory.
 pub(crate) const HIGH_WATER_MARKS_DIR: &str = "/_spinney/applied";

@@ -16,10 +16,10 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::engine::Pending;
-use crate::settings::convert::names;
-use crate::settings::live::start::upgrade::keeps_inherited_fields;
+use crate::settings::reports::inheritances::keeps_inherited_fields;
 use crate::settings::reports::record::{RECORDS_DIR, StoredRecord};
 use crate::store::{Store, WeakStore};
+use crate::typed::convert::names;
 
 /// How long the last good values of a deleted directory are kept after its last replica has stopped. If the
 /// deletion was an accident, a restart of that replica must still find them.

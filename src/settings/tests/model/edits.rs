@@ -7,11 +7,11 @@ use super::applications::{HOST_OF_THE_FILE, Version};
 use super::world::{Process, REPLICAS, SERVERS, WATCHED_CHANGES, World, dir};
 use crate::base::model::ids::Index;
 use crate::base::node::Node;
-use crate::settings::live::directory;
 use crate::settings::reports::fleet::ReplicaGroup;
-use crate::settings::reports::judge;
 use crate::settings::reports::verdict::Verdict;
+use crate::settings::reports::{judge, record};
 use crate::store::Transaction;
+use crate::typed::directory;
 
 /// One transaction: paths below the directory, each with its new value or with `None` to delete it.
 type Edit = Vec<(&'static str, Option<String>)>;
@@ -189,7 +189,7 @@ impl World<'_> {
             application.accepts(&after) || !application.accepts(&before),
             "the guard lets good content become bad"
         );
-        let restores_active = directory::entries(&after) == directory::entries(&active.content);
+        let restores_active = record::entries_of(&after) == record::entries_of(&active.content);
         if before.descendant("hosts/0").is_some()
             && !restores_active
             && let Ok(result) = application.load(&after, Index::default())
@@ -285,7 +285,7 @@ impl World<'_> {
             self.add_state("reverted");
         }
         assert!(
-            directory::entries(&self.content()) == directory::entries(before),
+            record::entries_of(&self.content()) == record::entries_of(before),
             "another state is restored"
         );
         self.reached.insert("an edit is reverted");

@@ -6,10 +6,11 @@ use super::world::{Process, World, dir};
 use crate::base::model::settings_fallback::{FallbackRequest, SettingsProgress};
 use crate::base::node::Node;
 use crate::settings::Problem;
-use crate::settings::live::directory;
 use crate::settings::live::start::plan::ReplicaKind;
 use crate::settings::live::start::{newer_recorded_index, on_member, on_mirror};
 use crate::settings::reports::fleet::high_water_mark;
+use crate::settings::reports::record;
+use crate::typed::directory;
 
 impl World<'_> {
     /// Restarts a replica with a random version of the application, as a deploy or a rollback does.
@@ -164,7 +165,7 @@ impl World<'_> {
     /// `state`. `state` may be a later state than the replica's, because the deletion of a key leaves no
     /// trace once the history has dropped it.
     fn is_reported_as_running(&self, state: usize, starting: usize) -> bool {
-        let entries = |state: usize| directory::entries(&self.states[state].1);
+        let entries = |state: usize| record::entries_of(&self.states[state].1);
         let has_all =
             |used: usize| used <= state && entries(state).iter().all(|it| entries(used).contains(it));
         self.replicas.iter().enumerate().any(|(number, replica)| {
@@ -177,8 +178,8 @@ impl World<'_> {
     /// Asserts that the content of `active` equals what the directory really contained in the state numbered
     /// `state`.
     fn check_content(&mut self, active: &Active, state: usize) {
-        let expected = directory::entries(&self.states[state].1);
-        let actual = directory::entries(&active.content);
+        let expected = record::entries_of(&self.states[state].1);
+        let actual = record::entries_of(&active.content);
         if !self.can_rebuild(state) {
             self.reached.insert("a start takes a state that the history has lost");
             let password = |content: &Node| content.child("password").map(|node| node.value().to_vec());

@@ -10,12 +10,12 @@ use crate::base::model::random::Random;
 use crate::base::model::settings_fallback::SettingsProgress;
 use crate::base::node::Node;
 use crate::settings::Problem;
-use crate::settings::live::directory;
 use crate::settings::reports::fleet::{Fleet, Liveness, ReplicaGroup, copies, high_water_mark};
 use crate::settings::reports::mirror_reporter::{self, MirrorWrites};
 use crate::settings::reports::record::{self, StoredRecord};
 use crate::settings::reports::tally::{MirrorReport, Tally};
 use crate::store::Store;
+use crate::typed::directory;
 
 pub(super) const REPLICAS: usize = 5;
 

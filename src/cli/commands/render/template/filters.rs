@@ -12,7 +12,7 @@ use serde_json::Value as Json;
 
 use super::strict::{FilterInput, add_filter};
 use super::{Result, invalid};
-use crate::settings::{parse_bool, parse_float};
+use crate::typed::convert::scalar::{float as parse_float, parse_bool};
 
 pub(super) fn install(environment: &mut Environment<'static>) {
     for (name, input, filter) in [

@@ -12,7 +12,7 @@ use minijinja::{Environment, ErrorKind, State};
 use super::strict::{call_builtin, check_complete, check_defined};
 use super::variables::as_map;
 use super::{Result, TemplateWarnings, invalid};
-use crate::settings::{parse_bool, parse_float};
+use crate::typed::convert::scalar::{float as parse_float, parse_bool};
 
 /// The template function that replaces the operators: `a < b <= c` becomes `_compare(a, '<', b, '<=', c)`.
 pub(super) const COMPARE: &str = "_compare";

@@ -8,7 +8,7 @@ use minijinja::{Environment, State, filters};
 
 use super::TemplateWarnings;
 use super::strict::{FilterInput, add_filter, attribute_filter, call_builtin, check_defined};
-use crate::settings::parse_bool;
+use crate::typed::convert::scalar::parse_bool;
 
 /// The template function `_condition(value)`, and the test of the same name.
 pub(super) const CONDITION: &str = "_condition";

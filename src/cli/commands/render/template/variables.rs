@@ -14,7 +14,7 @@ use crate::base::node::Node;
 use crate::base::node::list::item_rank;
 use crate::cli::commands::render::source::KeyReader;
 use crate::cli::terminal;
-use crate::settings::decode_name;
+use crate::typed::convert::names::decode as decode_name;
 
 /// Returns the name and the value of each variable. Warns about template code in the variables that are `used`.
 pub(super) fn read(

@@ -12,8 +12,8 @@ use super::{names, scalar};
 use crate::base::model::duration;
 use crate::base::model::key::Key;
 use crate::error::Error;
-use crate::settings::secret;
-use crate::settings::secret::REDACTED;
+use crate::typed::secret;
+use crate::typed::secret::REDACTED;
 
 /// The [`Leaf::kind`] of a string.
 pub(crate) const TEXT: &str = "text";

@@ -4,7 +4,7 @@
 /// is read as a list.
 macro_rules! forward_similar_types {
     () => {
-        $crate::settings::convert::forward::forward_similar_types!(except identifier);
+        $crate::typed::convert::forward::forward_similar_types!(except identifier);
 
         fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             self.deserialize_str(visitor)
@@ -46,7 +46,7 @@ macro_rules! forward_similar_types {
 /// deserializer returned by `self.scalar()`, which the implementing type must provide.
 macro_rules! forward_scalars {
     () => {
-        $crate::settings::convert::forward::forward_scalars! {
+        $crate::typed::convert::forward::forward_scalars! {
             deserialize_bool deserialize_char deserialize_str
             deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
             deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128

@@ -17,7 +17,7 @@ use super::names;
 use super::read_error::{Names, ReadError, Result};
 use super::rejection::ExpectedKind;
 use super::scalar::{self, Scalar};
-use crate::settings::secret;
+use crate::typed::secret;
 
 /// The error that ends each trace.
 const END_OF_TRACE: &str = "no value is there: the type is only asked for its keys";

@@ -10,7 +10,7 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::{self, Node};
 use crate::error::Error;
-use crate::settings::live::directory;
+use crate::typed::directory;
 
 /// The index of each node that is built from a [`Content`]. Index 0 would mark a directory as missing.
 const BUILT_INDEX: Index = Index::new(1);

@@ -4,11 +4,11 @@
 //! of the directory, and reads the copy again. The copy is only examined: it never becomes the value of any
 //! settings.
 
-use super::content::{Children, Content};
+use super::SettingsReader;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::engine::KeyRefusal;
-use crate::settings::live::reader::SettingsReader;
+use crate::typed::convert::content::{Children, Content};
 
 /// Maximum number of keys that are replaced in the scratch copy. Each replacement deserializes the whole
 /// directory again, while a write is waiting to be validated.

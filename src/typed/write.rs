@@ -5,17 +5,19 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::plan::ROUND_TRIP_ERROR;
+use super::convert::content::{self, Content};
+use super::convert::{de, ser};
+use super::secret::{REDACTED, REDACTED_ERROR};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::node::leased::is_leased;
 use crate::engine::VERSION_WITH_UNCHANGED;
 use crate::error::Error;
-use crate::settings::convert::content::{self, Content};
-use crate::settings::convert::{de, ser};
-use crate::settings::secret::{REDACTED, REDACTED_ERROR};
 use crate::store::{Store, Transaction, View, parse};
+
+/// The error message for a value that would deserialize to something other than what was written.
+pub(crate) const ROUND_TRIP_ERROR: &str = "this value would be read back differently from how it was written";
 
 impl Transaction<'_> {
     /// Replaces the content of the directory or file `dir` with `value`. Only the differences are written, so
@@ -122,7 +124,7 @@ impl Transaction<'_> {
 }
 
 /// If `path` is `Some`, returns [`Error::Refused`] for that path below `dir`. Otherwise returns `Ok`.
-pub(super) fn refuse_at(dir: &Key, path: Option<String>, reason: &str) -> Result<(), Error> {
+pub(crate) fn refuse_at(dir: &Key, path: Option<String>, reason: &str) -> Result<(), Error> {
     let Some(path) = path else { return Ok(()) };
     Err(Error::Refused { key: content::below(dir, &path)?, reason: reason.to_owned() })
 }

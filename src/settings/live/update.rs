@@ -8,20 +8,20 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use super::plan::SettingsEdit;
-use super::write::{ConflictScope, DirectoryDiff};
+use super::handle::Live;
+use super::shared::SharedSettings;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
+use crate::base::model::settings_problem::Problem;
 use crate::engine::{Clock, Deadline, KeyRefusal, SubmitMode};
 use crate::error::Error;
-use crate::settings::Problem;
-use crate::settings::convert::content::Content;
-use crate::settings::convert::ser::{self, WriteError};
-use crate::settings::live::directory;
-use crate::settings::live::handle::Live;
-use crate::settings::live::shared::SharedSettings;
-use crate::settings::live::value::{AnyValue, SAME_TYPE};
+use crate::settings::edit::plan::SettingsEdit;
+use crate::settings::layers::settings_type::{AnyValue, SAME_TYPE};
 use crate::store::{Store, Transaction, View, Waiter};
+use crate::typed::convert::content::Content;
+use crate::typed::convert::ser::{self, WriteError};
+use crate::typed::directory;
+use crate::typed::write::{ConflictScope, DirectoryDiff};
 
 /// Maximum number of optimistic attempts at an update. If each attempt conflicts with another write, the
 /// update blocks the other writers on this member until it is done.

@@ -1,5 +1,13 @@
 //! [`SettingsReader`]: merges a directory with the other layers, deserializes it, and runs the application's
 //! checks.
+//!
+//! - [`value`] holds the result, with what was learned while it was read.
+//! - [`first_values`] decides which fields get their first values.
+//! - [`bad_keys`] lists all the keys that the type cannot read.
+
+pub(super) mod bad_keys;
+pub(super) mod first_values;
+pub(super) mod value;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -7,36 +15,35 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
-use super::value::{self, AnyValue, CheckedValue, ValueInfo, ValueSlot, ValueVersion};
+use super::layers::environment::{IgnoredCause, IgnoredVariable};
+#[cfg(feature = "settings-file")]
+use super::layers::file::Files;
+use super::layers::merge::MergedLayers;
+use super::layers::settings_type::{AnyValue, SettingsType, panic_message};
+use super::layers::stack::Stack;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
+use crate::base::model::settings_problem::Problem;
 use crate::base::node::Node;
 use crate::engine::KeyRefusal;
-use crate::settings::Problem;
-use crate::settings::convert::de::Deserialized;
-use crate::settings::edit::first_values::FirstValues;
-use crate::settings::layers::environment::{IgnoredCause, IgnoredVariable};
-#[cfg(feature = "settings-file")]
-use crate::settings::layers::file::Files;
-use crate::settings::layers::merge::MergedLayers;
-use crate::settings::layers::settings_type::{SettingsType, panic_message};
-use crate::settings::layers::stack::Stack;
+use crate::typed::convert::de::Deserialized;
+use first_values::FirstValues;
+use value::{CheckedValue, ValueInfo, ValueSlot, ValueVersion};
 
 /// Turns the content of a settings directory into a validated value of the application's type.
 pub(crate) struct SettingsReader {
-    /// The name of the type, which the field record of first values contains.
-    pub(crate) type_name: &'static str,
+    type_name: &'static str,
     pub(crate) settings_type: SettingsType,
-    pub(super) new_slot: fn(CheckedValue) -> Arc<dyn ValueSlot>,
+    pub(crate) new_slot: fn(CheckedValue) -> Arc<dyn ValueSlot>,
     pub(crate) checks: Vec<Arc<Check>>,
     /// The layers besides the store, with the version of the files that was accepted last.
     stack: Mutex<Stack>,
     #[cfg(feature = "settings-file")]
-    pub(super) files: Files,
+    pub(crate) files: Files,
     /// Whether the application reads files or environment defaults, even if this process has none.
     pub(crate) has_files_or_default_variables: bool,
     pub(crate) first_values: Option<Arc<FirstValues>>,
-    pub(super) ignored_variables: Vec<IgnoredVariable>,
+    pub(crate) ignored_variables: Vec<IgnoredVariable>,
 }
 
 /// A validation function of the application. Its error is the reason for rejecting the value.
@@ -44,7 +51,7 @@ type Check = dyn Fn(&AnyValue) -> Result<(), String> + Send + Sync;
 
 impl SettingsReader {
     /// Returns a reader for the type `T`, without checks, and with the store as its only layer.
-    pub(super) fn new<T: DeserializeOwned + Send + Sync + 'static>() -> Self {
+    pub(crate) fn new<T: DeserializeOwned + Send + Sync + 'static>() -> Self {
         Self {
             type_name: std::any::type_name::<T>(),
             settings_type: SettingsType::of::<T>(),
@@ -57,6 +64,13 @@ impl SettingsReader {
             first_values: None,
             ignored_variables: Vec::new(),
         }
+    }
+
+    /// Returns the name of the type, as the field record of first values contains it.
+    ///
+    /// Versions of the library compare these names, so `Secret` keeps the path that it had up to version 0.8.
+    pub(crate) fn recorded_type_name(&self) -> String {
+        self.type_name.replace("spinney::typed::secret::", "spinney::settings::secret::")
     }
 
     pub(crate) fn stack(&self) -> Stack {

@@ -5,20 +5,21 @@
 //! not silently replace an edited value.
 
 use super::field_record::{FIELD_RECORD_NAME, FieldRecord};
-use super::{FirstValues, WHOLE_VALUE_PATH, is_within};
+use super::{FirstValues, WHOLE_VALUE_PATH};
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::base::node::leased::is_leased;
 use crate::engine::KeyRefusal;
 use crate::error::Error;
-use crate::settings::convert::content::{self, Children, Content};
-use crate::settings::convert::source::{Layer, Source, is_variable_for};
-use crate::settings::edit::write::{ConflictScope, DirectoryDiff};
 use crate::settings::layers::merge::MergedLayers;
-use crate::settings::live::directory;
-use crate::settings::live::reader::SettingsReader;
-use crate::settings::live::value::AnyValue;
+use crate::settings::layers::settings_type::AnyValue;
+use crate::settings::layers::stack::is_within;
+use crate::settings::reader::SettingsReader;
 use crate::store::{Store, Transaction, View};
+use crate::typed::convert::content::{self, Children, Content};
+use crate::typed::convert::source::{Layer, Source, is_variable_for};
+use crate::typed::directory;
+use crate::typed::write::{ConflictScope, DirectoryDiff};
 
 /// How many old keys, and how many new keys, an error message names.
 const NAMED_KEYS_MAX: usize = 8;
@@ -170,7 +171,7 @@ impl FirstValuesPlanner<'_> {
     /// fields then only look new, and the application has to keep running with the keys as they are.
     fn may_be_another_application(&self) -> bool {
         self.record.is_inherited()
-            && !self.record.types.contains(self.reader.type_name)
+            && !self.record.types.contains(&self.reader.recorded_type_name())
             && self.read(&Content::of(self.stored)).is_ok()
     }
 
@@ -318,7 +319,7 @@ impl FirstValuesPlanner<'_> {
 
         let mut types = self.record.types.clone();
         if self.record.is_inherited() {
-            types.insert(self.reader.type_name.to_owned());
+            types.insert(self.reader.recorded_type_name());
         }
         FieldRecord { fields, is_reconstructed: false, types }
     }

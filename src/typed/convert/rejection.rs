@@ -118,7 +118,7 @@ impl ExpectedKind {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::settings::convert::shape::trace;
+    use crate::typed::convert::shape::trace;
 
     #[test]
     fn no_rejection_is_kept_outside_a_pass() {

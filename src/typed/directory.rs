@@ -4,7 +4,6 @@
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::settings::edit::first_values::field_record::FIELD_RECORD_NAME;
 use crate::state::tree::{AdvanceIndex, Command, PutCommand, PutMode, Tree, Value};
 
 /// Builds the directory `dir` by writing `entries` in order. An entry with a value is a file, and one with
@@ -59,14 +58,4 @@ pub(crate) fn empty(dir: &Key) -> Node {
 /// Whether `node` is the placeholder from [`empty`], rather than a directory that really exists.
 pub(crate) fn is_missing(node: &Node) -> bool {
     node.is_dir() && node.created() == Index::default() && !node.key().is_root()
-}
-
-/// Lists `node` and its descendants. Of the hidden nodes, only the field record of first values is included.
-/// A file is paired with its value, and a directory with `None`.
-pub(crate) fn entries(node: &Node) -> Vec<(Key, Option<Value>)> {
-    let entry = |node: &Node| {
-        let value = if node.is_dir() { None } else { Some(Value::new(node.value())) };
-        (node.key().clone(), value)
-    };
-    std::iter::once(node).chain(node.descendants()).chain(node.child(FIELD_RECORD_NAME)).map(entry).collect()
 }

@@ -6,7 +6,7 @@ use serde::de::{Deserializer, Error as _, Unexpected, Visitor};
 use super::forward::{forward_scalars, forward_similar_types};
 use super::read_error::{Names, ReadError, Result};
 use super::scalar::Scalar;
-use crate::settings::secret;
+use crate::typed::secret;
 
 /// A probe is encoded as the character with the code point `FIRST_CODE_POINT + number`. This is the start of
 /// Unicode's two private use planes.

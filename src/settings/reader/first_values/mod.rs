@@ -22,20 +22,21 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::plan::ROUND_TRIP_ERROR;
-use super::write::refuse_at;
+use super::SettingsReader;
+use super::value::ValueInfo;
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::engine::KeyRefusal;
 use crate::error::Error;
-use crate::settings::convert::content::{self, Content};
-use crate::settings::convert::shape::ShapeKind;
-use crate::settings::convert::source::Layer;
-use crate::settings::convert::{de, ser};
-use crate::settings::live::directory;
-use crate::settings::live::reader::SettingsReader;
-use crate::settings::live::value::{AnyValue, SAME_TYPE, ValueInfo};
+use crate::settings::layers::settings_type::{AnyValue, SAME_TYPE};
+use crate::settings::layers::stack::is_within;
+use crate::typed::convert::content::{self, Content};
+use crate::typed::convert::shape::ShapeKind;
+use crate::typed::convert::source::Layer;
+use crate::typed::convert::{de, ser};
+use crate::typed::directory;
+use crate::typed::write::{ROUND_TRIP_ERROR, refuse_at};
 use field_record::{FIELD_RECORD_NAME, FieldRecord};
 use plan::{FirstValuesPlan, FirstValuesPlanner, without};
 
@@ -259,11 +260,6 @@ impl SettingsReader {
         };
         if stays { None } else { Some(record_policy.record) }
     }
-}
-
-/// Whether `path` is `outer`, or lies below it.
-pub(crate) fn is_within(path: &str, outer: &str) -> bool {
-    path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// Removes the fields that are empty secrets, as `Secret::default()` is. Such a value only fills a field of

@@ -30,9 +30,9 @@ use crate::base::collections::sort;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
-use crate::settings::live::directory;
-use crate::settings::secret;
 use crate::store::{Store, View};
+use crate::typed::directory;
+use crate::typed::secret;
 
 /// Maximum depth of directories, so that no content of the store can overflow the stack.
 pub(crate) const DEPTH_MAX: usize = 100;

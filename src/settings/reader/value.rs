@@ -9,19 +9,11 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-use super::start::upgrade;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::settings::Problem;
 use crate::settings::layers::merge::MergedLayers;
-use crate::settings::reports::record::SettingsRecord;
-
-/// A value of the type that was passed to [`Store::settings`](crate::Store::settings).
-pub(crate) type AnyValue = Box<dyn Any + Send + Sync>;
-
-/// Why a downcast cannot fail.
-pub(crate) const SAME_TYPE: &str = "a builder and its handles have the same type of settings";
+use crate::settings::layers::settings_type::{AnyValue, SAME_TYPE};
 
 /// Identifies a version of the settings by the store index and the number of reloads of the settings file at
 /// which it was read. Versions are ordered by `index` first.
@@ -48,22 +40,13 @@ pub(crate) struct ValueInfo {
     pub(crate) merged: MergedLayers,
     /// The keys in the store, the file and the environment that the type does not use.
     pub(crate) unknown: Vec<Key>,
-    /// The keys that are known not to be secret. Only their values may be copied into the [`SettingsRecord`]
+    /// The keys that are known not to be secret. Only their values may be copied into the settings record
     /// that this member publishes in the store.
-    pub(super) plain: HashSet<Key>,
+    pub(crate) plain: HashSet<Key>,
     /// The keys that the type has read as secrets.
     pub(crate) secrets: HashSet<Key>,
     /// Whether serde has read any value without saying which type it expects.
-    pub(super) has_untyped_read: bool,
-}
-
-impl ValueInfo {
-    /// Builds the settings record of a member that runs with this value. `problem` is the member's reason for
-    /// refusing a newer edit.
-    pub(crate) fn record(&self, problem: Option<Problem>, has_guard: bool) -> SettingsRecord {
-        SettingsRecord::new(&self.node, &self.plain, self.version.index, problem, has_guard)
-            .with_hidden_entries(upgrade::record_entries(&self.merged))
-    }
+    pub(crate) has_untyped_read: bool,
 }
 
 /// Holds the value that the application currently sees. It is always a [`TypedSlot`].
@@ -74,12 +57,12 @@ pub(crate) trait ValueSlot: Any + Send + Sync {
 }
 
 /// Keeps the value with its type, so that [`Live::load`](crate::Live::load) needs no downcast.
-pub(super) type TypedSlot<T> = ArcSwap<TypedValue<T>>;
+pub(crate) type TypedSlot<T> = ArcSwap<TypedValue<T>>;
 
 /// A [`CheckedValue`] with its type.
-pub(super) struct TypedValue<T> {
-    pub(super) value: T,
-    pub(super) info: Arc<ValueInfo>,
+pub(crate) struct TypedValue<T> {
+    pub(crate) value: T,
+    pub(crate) info: Arc<ValueInfo>,
 }
 
 impl<T: 'static> TypedValue<T> {
@@ -89,7 +72,7 @@ impl<T: 'static> TypedValue<T> {
 }
 
 /// Creates the slot for settings of the type `T`.
-pub(super) fn new_slot<T: Send + Sync + 'static>(first: CheckedValue) -> Arc<dyn ValueSlot> {
+pub(crate) fn new_slot<T: Send + Sync + 'static>(first: CheckedValue) -> Arc<dyn ValueSlot> {
     Arc::new(TypedSlot::<T>::from_pointee(TypedValue::new(first)))
 }
 

@@ -13,7 +13,7 @@ use super::value_types::ValueTypes;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::base::node::list::sort_items;
-use crate::settings::live::directory;
+use crate::typed::directory;
 
 /// The sources that settings are read from, each as a tree of nodes.
 #[derive(Clone, Copy)]

@@ -12,22 +12,20 @@
 //!   `value_types.rs` supplies the types that values have in their file.
 //! - Writing: `ser.rs` serializes a value into the in-memory tree of `content.rs`. `names.rs` escapes map
 //!   keys that are not valid node names.
-//! - Diagnostics: `shape.rs` asks a type what it expects at a path, and `bad_keys.rs` lists all the keys that
-//!   a type cannot read.
+//! - Diagnostics: `shape.rs` asks a type what it expects at a path.
 
-pub(super) mod bad_keys;
-pub(super) mod content;
-pub(super) mod de;
+pub(crate) mod content;
+pub(crate) mod de;
 mod forward;
 mod hints;
-pub(super) mod json;
-pub(super) mod names;
+pub(crate) mod json;
+pub(crate) mod names;
 mod probe;
-pub(super) mod read_error;
-pub(super) mod rejection;
-pub(super) mod scalar;
-pub(super) mod ser;
-pub(super) mod shape;
-pub(super) mod source;
-pub(super) mod trial;
-pub(super) mod value_types;
+pub(crate) mod read_error;
+pub(crate) mod rejection;
+pub(crate) mod scalar;
+pub(crate) mod ser;
+pub(crate) mod shape;
+pub(crate) mod source;
+pub(crate) mod trial;
+pub(crate) mod value_types;

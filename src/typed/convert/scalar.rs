@@ -12,7 +12,7 @@ use super::read_error::{Names, ReadError, Result};
 use super::rejection::ExpectedKind;
 use crate::base::model::duration;
 use crate::error::excerpt;
-use crate::settings::secret::{REDACTED, REDACTED_ERROR};
+use crate::typed::secret::{REDACTED, REDACTED_ERROR};
 
 /// Text that is parsed as whatever type the caller asks for: a number, a string, a duration and so on.
 #[derive(Debug)]
