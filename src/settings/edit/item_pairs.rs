@@ -18,8 +18,7 @@ use std::hash::BuildHasher as _;
 use foldhash::{HashMap, HashSet};
 
 use crate::base::collections::sort;
-use crate::typed::convert::content::{Content, unordered_hash};
-use crate::typed::convert::ser::TEXT;
+use crate::typed::convert::content::{Content, LeafKind, unordered_hash};
 
 /// Maximum number of old items that a new item is compared with because they share one value. A more common value
 /// says little about an item, and following it would take quadratic time.
@@ -293,8 +292,8 @@ fn fields(item: &Content) -> HashSet<ItemField> {
             let children = content.children().unwrap_or_default();
             open.extend(children.into_iter().map(|(name, child)| (format!("{path}/{name}"), child)));
         } else {
-            let is_label =
-                path.ends_with("/id") || matches!(content, Content::Value(leaf) if leaf.kind == TEXT);
+            let is_label = path.ends_with("/id")
+                || matches!(content, Content::Value(leaf) if leaf.kind == LeafKind::Text);
             fields.insert(ItemField { path, value_hash: unordered_hash(content), is_label });
         }
     }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher as _;
 
 use super::de::DEPTH_MAX;
-use super::ser::{TEXT, VARIANT};
 use super::source::is_variable_for;
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
@@ -41,9 +40,7 @@ pub(crate) enum Content {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Leaf {
     pub(crate) bytes: Vec<u8>,
-    /// The name of the serialized type, which distinguishes the number 80 from the string `"80"`. It is empty
-    /// if the type is not known.
-    pub(crate) kind: &'static str,
+    pub(crate) kind: LeafKind,
     /// Whether the value is in a [`Secret`](crate::settings::Secret).
     pub(crate) is_secret: bool,
 }
@@ -51,14 +48,41 @@ pub(crate) struct Leaf {
 impl Leaf {
     /// Returns false if the value is known to be a number, a bool or the like.
     pub(crate) fn may_be_text(&self) -> bool {
-        matches!(self.kind, "" | TEXT | VARIANT)
+        matches!(self.kind, LeafKind::Unknown | LeafKind::Text | LeafKind::Variant)
     }
+}
+
+/// The type that a [`Leaf`] was serialized from, which distinguishes the number 80 from the string `"80"`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum LeafKind {
+    /// The value has no Rust type, for example because it was read from the store.
+    Unknown,
+    Text,
+    /// The name of a unit variant.
+    Variant,
+    Char,
+    Bytes,
+    Unit,
+    Duration,
+    Bool,
+    I8,
+    I16,
+    I32,
+    I64,
+    I128,
+    U8,
+    U16,
+    U32,
+    U64,
+    U128,
+    F32,
+    F64,
 }
 
 impl Content {
     /// Wraps `bytes` as a single value without a Rust type, such as one that was read from the store.
     pub(crate) fn untyped(bytes: impl Into<Vec<u8>>) -> Self {
-        Self::Value(Leaf { bytes: bytes.into(), kind: "", is_secret: false })
+        Self::Value(Leaf { bytes: bytes.into(), kind: LeafKind::Unknown, is_secret: false })
     }
 
     /// Copies `node` and its descendants, except hidden keys, whose names start with `_`. Directories nested

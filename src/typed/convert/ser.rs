@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::ser::{self, Error as _, Serialize, Serializer};
 
-use super::content::{self, Children, Content, Leaf};
+use super::content::{self, Children, Content, Leaf, LeafKind};
 use super::read_error::Name;
 use super::{names, scalar};
 use crate::base::model::duration;
@@ -14,12 +14,6 @@ use crate::base::model::key::Key;
 use crate::error::Error;
 use crate::typed::secret;
 use crate::typed::secret::REDACTED;
-
-/// The [`Leaf::kind`] of a string.
-pub(crate) const TEXT: &str = "text";
-
-/// The [`Leaf::kind`] of a unit variant.
-pub(super) const VARIANT: &str = "variant";
 
 /// Precedes the name of each field in [`ContentSerializer::MarkingFields`]. No encoded name begins with it.
 const FIELD_MARK: char = '_';
@@ -169,11 +163,11 @@ impl ContentSerializer {
         })
     }
 
-    fn value(self, kind: &'static str, bytes: Vec<u8>) -> WriteResult {
+    fn value(self, kind: LeafKind, bytes: Vec<u8>) -> WriteResult {
         Ok(Content::Value(Leaf { bytes, kind, is_secret: false }))
     }
 
-    fn text(self, kind: &'static str, text: impl Display) -> WriteResult {
+    fn text(self, kind: LeafKind, text: impl Display) -> WriteResult {
         self.value(kind, text.to_string().into_bytes())
     }
 
@@ -218,9 +212,9 @@ fn below_variant(variant: Option<&str>, error: WriteError) -> WriteError {
 }
 
 macro_rules! texts {
-    ($($method:ident $type:ty)*) => {$(
+    ($($method:ident($type:ty) => $kind:ident,)*) => {$(
         fn $method(self, value: $type) -> WriteResult {
-            self.text(stringify!($type), value)
+            self.text(LeafKind::$kind, value)
         }
     )*};
 }
@@ -237,18 +231,28 @@ impl Serializer for ContentSerializer {
     type SerializeStructVariant = MapSerializer;
 
     texts! {
-        serialize_bool bool serialize_char char
-        serialize_i8 i8 serialize_i16 i16 serialize_i32 i32 serialize_i64 i64 serialize_i128 i128
-        serialize_u8 u8 serialize_u16 u16 serialize_u32 u32 serialize_u64 u64 serialize_u128 u128
-        serialize_f32 f32 serialize_f64 f64
+        serialize_bool(bool) => Bool,
+        serialize_char(char) => Char,
+        serialize_i8(i8) => I8,
+        serialize_i16(i16) => I16,
+        serialize_i32(i32) => I32,
+        serialize_i64(i64) => I64,
+        serialize_i128(i128) => I128,
+        serialize_u8(u8) => U8,
+        serialize_u16(u16) => U16,
+        serialize_u32(u32) => U32,
+        serialize_u64(u64) => U64,
+        serialize_u128(u128) => U128,
+        serialize_f32(f32) => F32,
+        serialize_f64(f64) => F64,
     }
 
     fn serialize_str(self, value: &str) -> WriteResult {
-        self.text(TEXT, value)
+        self.text(LeafKind::Text, value)
     }
 
     fn serialize_bytes(self, value: &[u8]) -> WriteResult {
-        self.value("bytes", value.to_vec())
+        self.value(LeafKind::Bytes, value.to_vec())
     }
 
     fn serialize_none(self) -> WriteResult {
@@ -266,16 +270,16 @@ impl Serializer for ContentSerializer {
         match self {
             Self::Untyped => self.serialize_none(),
             Self::File => Ok(Content::Null),
-            Self::Typed | Self::MarkingFields => self.text("unit", ""),
+            Self::Typed | Self::MarkingFields => self.text(LeafKind::Unit, ""),
         }
     }
 
     fn serialize_unit_struct(self, _: Name) -> WriteResult {
-        self.text("unit", "")
+        self.text(LeafKind::Unit, "")
     }
 
     fn serialize_unit_variant(self, _: Name, _: u32, variant: Name) -> WriteResult {
-        self.text(VARIANT, variant)
+        self.text(LeafKind::Variant, variant)
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> WriteResult {
@@ -402,7 +406,9 @@ impl MapSerializer {
 
     fn finish(self) -> WriteResult {
         if scalar::is_duration(self.name, &self.fields) {
-            return self.serializer.text("duration", duration::format(self.duration().unwrap_or_default()));
+            return self
+                .serializer
+                .text(LeafKind::Duration, duration::format(self.duration().unwrap_or_default()));
         }
         in_variant(self.variant, Content::Directory(self.entries))
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashSet};
 use serde::de::{Deserializer as _, Visitor};
 
-use super::content::{Content, Leaf};
+use super::content::{Content, Leaf, LeafKind};
 use super::read_error::Result;
 use super::scalar::{self, Scalar};
 use super::source::{KeyLayers, Source};
@@ -121,8 +121,8 @@ impl ValueTypes {
             Content::Value(leaf) if !is_list && Look::of(std::str::from_utf8(&leaf.bytes).ok()?)? == look => {
                 Some(match leaf.kind {
                     _ if is_text(leaf) => ValueType::Plain,
-                    "i8" | "i16" | "i32" | "i64" => ValueType::Signed,
-                    "f32" | "f64" => ValueType::Float,
+                    LeafKind::I8 | LeafKind::I16 | LeafKind::I32 | LeafKind::I64 => ValueType::Signed,
+                    LeafKind::F32 | LeafKind::F64 => ValueType::Float,
                     _ => ValueType::Typed,
                 })
             }
@@ -147,7 +147,7 @@ impl ValueTypes {
 }
 
 fn is_text(leaf: &Leaf) -> bool {
-    leaf.may_be_text() || matches!(leaf.kind, "char" | "bytes")
+    leaf.may_be_text() || matches!(leaf.kind, LeafKind::Char | LeafKind::Bytes)
 }
 
 /// What a text could be, besides a string.
