@@ -89,7 +89,7 @@ fn show_keys(out: &mut impl io::Write, found: &Overview) -> io::Result<()> {
     for (key, origins) in &found.keys {
         write!(out, "{:width$}", terminal::name(key))?;
         for (origin, list) in origins {
-            write!(out, "  {}", terminal::name(origin))?;
+            write!(out, "  {}", terminal::name(origin.name()))?;
 
             // Name the replicas only if some of them take the value from elsewhere.
             if list.iter().map(|group| group.mirrors.max(1)).sum::<u64>() < total {

@@ -8,6 +8,7 @@ use super::fleet::history::{DirectoryEdit, DirectoryHistory};
 use super::fleet::{Fleet, Liveness};
 use super::keys::key_and_ancestors;
 use super::mirror_reporter;
+use super::origin::ReportedOrigin;
 use super::overview::Overview;
 use super::record::RECORDS_DIR;
 use super::verdict::{RefusalReason, Verdict};
@@ -240,8 +241,10 @@ fn add_warnings(verdict: &mut Verdict, edits: &[DirectoryEdit], overview: &Overv
 
     for (key, origins) in &overview.keys {
         // Each entry stands for that many mirrors, or for one member if `mirrors` is 0.
-        let overriding =
-            ["environment", "override"].into_iter().filter_map(|origin| origins.get(origin)).flatten();
+        let overriding = [ReportedOrigin::Environment, ReportedOrigin::Override]
+            .into_iter()
+            .filter_map(|origin| origins.get(&origin))
+            .flatten();
         let count = overriding.map(|entry| entry.mirrors.max(1)).sum();
         if count > 0 && view.get(key).is_ok() && edits.iter().any(|edit| edit.touches(key)) {
             verdict.overridden.insert(key.clone(), count);
@@ -261,7 +264,7 @@ fn add_warnings(verdict: &mut Verdict, edits: &[DirectoryEdit], overview: &Overv
     };
     let mut items = BTreeSet::new();
     for (key, origins) in &overview.keys {
-        if origins.contains_key("file")
+        if origins.contains_key(&ReportedOrigin::File)
             && let Some(item) = key_and_ancestors(key).find(is_deleted_item)
         {
             items.insert(item);

@@ -11,7 +11,7 @@
 //! - A mirror sends its report to its member (`mirror_reporter`). The member collects the reports in memory
 //!   (`tally`), and writes one *summary* for all its mirrors ([`summary`]).
 //! - Both kinds include a *key report*, which lists the keys that the replica reads, ignores or treats as
-//!   secret ([`keys`]).
+//!   secret ([`keys`]), and the [`origin`] of each value.
 //!
 //! # Reading reports
 //!
@@ -32,6 +32,7 @@ pub(super) mod members;
 pub(super) mod mirror_reporter;
 #[cfg(feature = "http")]
 pub(super) mod mirror_requests;
+pub(super) mod origin;
 #[cfg(any(feature = "http", feature = "client"))]
 pub(super) mod outline;
 #[cfg(any(feature = "http", feature = "client"))]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::keys::LocalKey;
 use super::members::Applied;
+use super::origin::ReportedOrigin;
 use crate::base::model::key::Key;
 #[cfg(feature = "http")]
 use {
@@ -23,7 +24,7 @@ pub(crate) struct Overview {
     pub(crate) members: Vec<Applied>,
     /// For each key, the sources that its value comes from (such as `store` or `file`), and the replicas that
     /// use each source.
-    pub(crate) keys: BTreeMap<Key, BTreeMap<String, Vec<Replicas>>>,
+    pub(crate) keys: BTreeMap<Key, BTreeMap<ReportedOrigin, Vec<Replicas>>>,
     /// The keys in the store that no replica reads, each with the most similar key that a replica does read,
     /// if any.
     pub(crate) unknown: BTreeMap<Key, Option<Key>>,

@@ -1,12 +1,14 @@
-//! Pins the stored encodings of high-water marks, copies and counts, because later versions have to read
-//! them, and tests their size limits.
+//! Pins the stored encodings of high-water marks, copies, counts and names, because later versions have to
+//! read them, and tests their size limits.
 
+use crate::base::model::codec;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::SettingsProgress;
 use crate::settings::reader::SettingsReader;
 use crate::settings::reports::fleet::history::DirectoryHistory;
 use crate::settings::reports::fleet::{ReplicaGroup, copies, high_water_mark};
+use crate::settings::reports::origin::ReportedOrigin;
 use crate::settings::reports::summary::MirrorCounts;
 use crate::settings::{Problem, Secret};
 use crate::store::Store;
@@ -108,4 +110,22 @@ fn a_directory_gets_a_mark_if_its_only_known_edit_is_a_later_deletion() {
 fn the_recorded_name_of_a_secret_is_that_of_earlier_versions() {
     let reader = SettingsReader::new::<Secret<u32>>();
     assert_eq!(reader.recorded_type_name(), "spinney::settings::secret::Secret<u32>");
+}
+
+#[test]
+fn an_origin_is_stored_as_its_name_even_if_it_is_unknown() {
+    for (origin, name) in [
+        (ReportedOrigin::Default, "default"),
+        (ReportedOrigin::File, "file"),
+        (ReportedOrigin::EnvironmentDefault, "environment-default"),
+        (ReportedOrigin::FirstValue, "first-value"),
+        (ReportedOrigin::Store, "store"),
+        (ReportedOrigin::Environment, "environment"),
+        (ReportedOrigin::Override, "override"),
+        (ReportedOrigin::Unknown("vault".to_owned()), "vault"),
+    ] {
+        let bytes = codec::encode(&name);
+        assert_eq!(codec::encode(&origin), bytes, "{name}");
+        assert!(codec::decode::<ReportedOrigin>(&bytes).unwrap() == origin, "{name}");
+    }
 }

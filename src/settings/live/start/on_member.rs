@@ -7,7 +7,8 @@ use crate::base::model::key::Key;
 use crate::base::model::settings_fallback::{FallbackPlan, FallbackRequest, SavedState};
 use crate::settings::reports::fleet::history::{DirectoryHistory, file_at, files};
 use crate::settings::reports::fleet::{Fleet, high_water_mark};
-use crate::settings::reports::keys::{FIRST_VALUE, KeyReport};
+use crate::settings::reports::keys::KeyReport;
+use crate::settings::reports::origin::ReportedOrigin;
 use crate::settings::reports::record;
 use crate::settings::reports::summary::MirrorSummary;
 use crate::store::Store;
@@ -63,7 +64,8 @@ pub(super) fn is_single_process(store: &Store, dir: &Key) -> bool {
 /// Whether a replica has reported that it reads a first value of `dir` from memory.
 fn uses_first_values(store: &Store, dir: &Key) -> bool {
     let has_one = |bytes: &[u8]| {
-        KeyReport::decode_all(bytes).any(|report| report.origins.values().any(|origin| origin == FIRST_VALUE))
+        KeyReport::decode_all(bytes)
+            .any(|report| report.origins.values().any(|origin| *origin == ReportedOrigin::FirstValue))
     };
     let summaries = MirrorSummary::read_all(store, dir);
     summaries.iter().flat_map(|(_, summary)| &summary.keys).any(|(_, bytes)| has_one(bytes))

@@ -23,7 +23,8 @@ use crate::settings::layers::merge::MergedLayers;
 use crate::settings::layers::variant_change::{FieldId, Inheritance, Inheritances, VariantChange};
 use crate::settings::reader::SettingsReader;
 use crate::settings::reports::inheritances::listed_in;
-use crate::settings::reports::keys::{FIRST_VALUE, KeyReport};
+use crate::settings::reports::keys::KeyReport;
+use crate::settings::reports::origin::ReportedOrigin;
 use crate::settings::reports::record::{self, SettingsRecord};
 use crate::store::Store;
 use crate::typed::convert::content::{self, Content};
@@ -140,10 +141,10 @@ fn from_report(reader: &SettingsReader, state: &Node, report: &KeyReport) -> Ver
 
 /// A variant has inherited a field if `report` has its tag from a new layer, and the field from an old layer.
 fn from_origins(report: &KeyReport, dir: &Key, change: &VariantChange) -> Option<Inheritance> {
-    let is_old = |origin: &str| match origin {
-        "file" => true,
-        "environment-default" => Layer::EnvironmentDefault < change.new_layer,
-        "store" | FIRST_VALUE => Layer::Store < change.new_layer,
+    let is_old = |origin: &ReportedOrigin| match origin {
+        ReportedOrigin::File => true,
+        ReportedOrigin::EnvironmentDefault => Layer::EnvironmentDefault < change.new_layer,
+        ReportedOrigin::Store | ReportedOrigin::FirstValue => Layer::Store < change.new_layer,
         _ => false,
     };
     let has_old_origin = |key: &Key| {
@@ -181,7 +182,9 @@ fn has_file_changed(mixed: &MergedLayers, report: &KeyReport, change: &VariantCh
     let files = mixed.stack().only(Layer::is_file).overlay();
 
     let has_lost_key = report.origins.iter().any(|(key, origin)| {
-        origin == "file" && key.is_below(&parent) && !files.contains(key::below(key, dir).unwrap_or_default())
+        *origin == ReportedOrigin::File
+            && key.is_below(&parent)
+            && !files.contains(key::below(key, dir).unwrap_or_default())
     });
     let is_listed = |key: Key| {
         let mut listed = report.origins.keys().chain(report.unknown_local.keys().map(|ignored| &ignored.key));
@@ -204,7 +207,7 @@ fn needs_inheritance(
     let Ok(without_fields) = merge(reader, state, Inheritances::None).read() else { return true };
     with_fields
         .difference(&without_fields.secrets)
-        .any(|secret| report.origins.get(secret).is_some_and(|origin| origin != "default"))
+        .any(|secret| report.origins.get(secret).is_some_and(|origin| *origin != ReportedOrigin::Default))
 }
 
 fn merge(reader: &SettingsReader, state: &Node, inheritances: Inheritances) -> MergedLayers {
