@@ -31,18 +31,48 @@ use crate::typed::convert::content::{self, Content};
 use crate::typed::convert::source::Layer;
 use crate::typed::directory;
 
-/// What a run has done with each field that two variants share. `None` means that it was not inherited.
-type Verdicts = Vec<(FieldId, Option<Inheritance>)>;
+/// What a run has done with a field that two variants share.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Finding {
+    Inherited,
+    NotInherited,
+    /// The run has left no record, or its record does not tell.
+    Unknown,
+}
+
+impl Finding {
+    /// Returns the exception that the merge has to make for the field, if any.
+    fn inheritance(self) -> Option<Inheritance> {
+        match self {
+            Self::Inherited => Some(Inheritance::Kept),
+            Self::NotInherited => None,
+            Self::Unknown => Some(Inheritance::Unknown),
+        }
+    }
+}
+
+impl From<Inheritance> for Finding {
+    fn from(inheritance: Inheritance) -> Self {
+        match inheritance {
+            Inheritance::Kept => Self::Inherited,
+            Inheritance::Unknown => Self::Unknown,
+        }
+    }
+}
+
+type Findings = Vec<(FieldId, Finding)>;
 
 /// Tells `reader` which variants have inherited fields in the last run. `own_record` is the key of this
 /// replica's settings record.
 pub(super) fn restore_inheritances(store: &Store, dir: &Key, reader: &SettingsReader, own_record: &str) {
-    let verdicts = if store.engine().is_mirror() {
+    let findings = if store.engine().is_mirror() {
         without_record(store, dir, reader)
     } else {
         from_records(store, dir, reader, own_record)
     };
-    let list = SmallMap::from_iter(verdicts.into_iter().filter_map(|(id, verdict)| Some((id, verdict?))));
+    let list = SmallMap::from_iter(
+        findings.into_iter().filter_map(|(id, finding)| Some((id, finding.inheritance()?))),
+    );
     if !list.is_empty() {
         let mut stack = reader.stack();
         stack.rules.inheritances = Inheritances::Listed(Arc::new(list));
@@ -51,33 +81,33 @@ pub(super) fn restore_inheritances(store: &Store, dir: &Key, reader: &SettingsRe
 }
 
 /// The replica's own record decides. The other records help a member that is new, or has missed an edit.
-fn from_records(store: &Store, dir: &Key, reader: &SettingsReader, own_record: &str) -> Verdicts {
+fn from_records(store: &Store, dir: &Key, reader: &SettingsReader, own_record: &str) -> Findings {
     let mut records = record::read_all(store, dir);
     if let Some(own) = records.iter().position(|stored| *stored.node.key() == own_record) {
         records[..=own].rotate_right(1);
     }
 
     let is_upgrade = records.first().is_some_and(|stored| listed_in(&stored.record).is_none());
-    let mut verdicts = Verdicts::new();
+    let mut findings = Findings::new();
     for stored in records {
         if let Some(listed) = listed_in(&stored.record) {
-            verdicts.extend(listed.into_iter().map(|(id, inheritance)| (id, Some(inheritance))));
+            findings.extend(listed.into_iter().map(|(id, inheritance)| (id, Finding::from(inheritance))));
             break;
         }
         let report = KeyReport::decode_all(stored.record.keys()).next().unwrap_or_default();
         if let Some(state) = state_of(store, dir, stored.record) {
-            verdicts.extend(from_report(reader, &state, &report));
+            findings.extend(from_report(reader, &state, &report));
         }
     }
     if is_upgrade {
         // No record covers an edit after the last run.
-        verdicts.extend(without_record(store, dir, reader));
+        findings.extend(without_record(store, dir, reader));
     }
 
-    // The sort is stable, so the first verdict on each field stays.
-    sort::by_key(&mut verdicts, |(id, _)| *id);
-    verdicts.dedup_by_key(|(id, _)| *id);
-    verdicts
+    // The sort is stable, so the first finding on each field stays.
+    sort::by_key(&mut findings, |(id, _)| *id);
+    findings.dedup_by_key(|(id, _)| *id);
+    findings
 }
 
 /// Returns the directory that the author of `record` ran with. Later edits prove nothing about that run.
@@ -98,49 +128,49 @@ fn state_of(store: &Store, dir: &Key, record: SettingsRecord) -> Option<Node> {
 }
 
 /// Without a record, any current variant may have been chosen for version 0.6.
-fn without_record(store: &Store, dir: &Key, reader: &SettingsReader) -> Verdicts {
+fn without_record(store: &Store, dir: &Key, reader: &SettingsReader) -> Findings {
     let mixed = merge(reader, &directory::find(store.view().root(), dir), Inheritances::AllKept);
     let changes = mixed.variant_changes().iter().filter(|change| change.inheritance.is_some());
-    changes.flat_map(|change| for_all_fields(change, Some(Inheritance::Unknown))).collect()
+    changes.flat_map(|change| for_all_fields(change, Finding::Unknown)).collect()
 }
 
-fn for_all_fields(change: &VariantChange, verdict: Option<Inheritance>) -> Verdicts {
-    change.fields.iter().map(|field| (change.id.field(field), verdict)).collect()
+fn for_all_fields(change: &VariantChange, finding: Finding) -> Findings {
+    change.fields.iter().map(|field| (change.id.field(field), finding)).collect()
 }
 
 /// Examines a run of version 0.7 or earlier, which has read `state` and published `report`.
-fn from_report(reader: &SettingsReader, state: &Node, report: &KeyReport) -> Verdicts {
+fn from_report(reader: &SettingsReader, state: &Node, report: &KeyReport) -> Findings {
     let mixed = merge(reader, state, Inheritances::AllKept);
-    let mut verdicts = Verdicts::new();
+    let mut findings = Findings::new();
     for change in mixed.variant_changes().iter().filter(|change| change.inheritance.is_some()) {
-        let verdict = from_origins(report, state.key(), change);
+        let finding = from_origins(report, state.key(), change);
         // The run may have taken its fields from an earlier file with the same variant.
-        if verdict.is_none() || !has_file_changed(&mixed, report, change) {
-            verdicts.extend(for_all_fields(change, verdict));
+        if finding == Finding::NotInherited || !has_file_changed(&mixed, report, change) {
+            findings.extend(for_all_fields(change, finding));
         }
     }
 
     // A run has one rule for all its enums, so the listed enums speak for those that the report hides.
-    let has = |verdict| verdicts.iter().any(|(_, other)| *other == verdict);
-    if !has(Some(Inheritance::Unknown)) {
-        return verdicts;
+    let has = |finding| findings.iter().any(|(_, other)| *other == finding);
+    if !has(Finding::Unknown) {
+        return findings;
     }
-    let of_run = match (has(Some(Inheritance::Kept)), has(None)) {
-        (true, false) => Some(Inheritance::Kept),
-        (false, true) => None,
-        (false, false) if needs_inheritance(reader, state, &mixed, report) => Some(Inheritance::Kept),
-        _ => Some(Inheritance::Unknown),
+    let of_run = match (has(Finding::Inherited), has(Finding::NotInherited)) {
+        (true, false) => Finding::Inherited,
+        (false, true) => Finding::NotInherited,
+        (false, false) if needs_inheritance(reader, state, &mixed, report) => Finding::Inherited,
+        _ => Finding::Unknown,
     };
-    for (_, verdict) in &mut verdicts {
-        if *verdict == Some(Inheritance::Unknown) {
-            *verdict = of_run;
+    for (_, finding) in &mut findings {
+        if *finding == Finding::Unknown {
+            *finding = of_run;
         }
     }
-    verdicts
+    findings
 }
 
 /// A variant has inherited a field if `report` has its tag from a new layer, and the field from an old layer.
-fn from_origins(report: &KeyReport, dir: &Key, change: &VariantChange) -> Option<Inheritance> {
+fn from_origins(report: &KeyReport, dir: &Key, change: &VariantChange) -> Finding {
     let is_old = |origin: &ReportedOrigin| match origin {
         ReportedOrigin::File => true,
         ReportedOrigin::EnvironmentDefault => Layer::EnvironmentDefault < change.new_layer,
@@ -162,15 +192,16 @@ fn from_origins(report: &KeyReport, dir: &Key, change: &VariantChange) -> Option
             && report.origins.keys().any(|listed| listed.len() < key.len() && stands_for(listed, key))
     };
 
-    if has_old_origin(&content::below(dir, &change.tag).ok()?) {
-        return None;
+    let Ok(tag) = content::below(dir, &change.tag) else { return Finding::NotInherited };
+    if has_old_origin(&tag) {
+        return Finding::NotInherited;
     }
     let fields = Vec::from_iter(change.fields.iter().filter_map(|path| content::below(dir, path).ok()));
     if fields.iter().any(has_old_origin) {
-        return Some(Inheritance::Kept);
+        return Finding::Inherited;
     }
     let is_incomplete = report.is_truncated || report.origins.is_empty() || fields.iter().any(is_hidden);
-    is_incomplete.then_some(Inheritance::Unknown)
+    if is_incomplete { Finding::Unknown } else { Finding::NotInherited }
 }
 
 /// Whether the files have other keys beside the tag than they had for `report`. A record does not mention an edit
