@@ -150,7 +150,8 @@ impl Tree {
     pub(crate) fn build_path_index(&mut self) {
         if self.path_index.is_none() {
             self.update_derived(usize::MAX);
-            self.path_index = Some(PathIndex::of(self.root(), self.files));
+            let files = self.root().descendants_with_hidden().filter(|node| !node.is_dir());
+            self.path_index = Some(PathIndex::of(files.cloned().collect()));
         }
     }
 

@@ -7,7 +7,6 @@ use std::hash::{Hash, Hasher};
 
 use foldhash::fast::RandomState;
 
-use crate::base::model::event::PREFETCH_BATCH_SIZE;
 use crate::base::node::Node;
 
 /// A hash set of all files, looked up by path. It shares the nodes with the tree, so it costs one pointer per
@@ -21,21 +20,12 @@ pub(super) struct PathIndex(HashSet<NodeByKey, RandomState>);
 struct NodeByKey(Node);
 
 impl PathIndex {
-    /// Creates the index of all files below `root`. `files` is their number.
-    pub(super) fn of(root: &Node, files: usize) -> Self {
-        let mut index = HashSet::with_capacity_and_hasher(files, RandomState::default());
-
-        // In a large table, each insertion misses the CPU cache. These misses overlap only if no atomic
-        // operation comes between them, so clone a group of nodes first, and then insert the whole group.
-        let mut group = Vec::with_capacity(PREFETCH_BATCH_SIZE);
-        for file in root.descendants_with_hidden().filter(|node| !node.is_dir()) {
-            group.push(NodeByKey(file.clone()));
-            if group.len() == PREFETCH_BATCH_SIZE {
-                index.extend(group.drain(..));
-            }
-        }
-        index.extend(group);
-        Self(index)
+    /// Creates the index of `files`.
+    ///
+    /// In a large table, each insertion misses the CPU cache. These misses overlap only if no atomic operation
+    /// comes between them, which is why the caller clones all nodes first.
+    pub(super) fn of(files: Vec<Node>) -> Self {
+        Self(files.into_iter().map(NodeByKey).collect())
     }
 
     #[inline]
