@@ -65,7 +65,11 @@ pub(super) fn sets_beside_readers(bench: &Bench<'_>, table: &mut Table) -> Resul
         let is_done = AtomicBool::new(false);
         std::thread::scope(|scope| {
             for _ in 0..readers {
-                scope.spawn(|| while !is_done.load(Ordering::Relaxed) && store.get(&keys[0]).is_ok() {});
+                scope.spawn(|| {
+                    while !is_done.load(Ordering::Relaxed) {
+                        store.get(&keys[0]).expect("the key exists");
+                    }
+                });
             }
             let rate = per_second(&keys, 1, bench.slice, 1, || Ok(setter(&store)));
             is_done.store(true, Ordering::Relaxed);
