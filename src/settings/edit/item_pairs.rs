@@ -224,11 +224,15 @@ impl ListFields {
         holders.filter(|holders| holders.len() <= CANDIDATES_PER_VALUE_MAX).flatten().copied().collect()
     }
 
-    /// Ranks a pair. A name that sets the old item apart outweighs all other fields.
-    fn agreement(&self, old: usize, new: usize) -> (usize, FieldCount) {
+    /// Ranks a pair. The item's own name outweighs all other fields, if it sets the old item apart. A field such as
+    /// `hostname` names something else, which another item may take over.
+    fn agreement(&self, old: usize, new: usize) -> (bool, FieldCount) {
+        const OWN_NAMES: [&str; 3] = ["/name", "/username", "/user_name"];
+
+        let is_own_name =
+            |field: &ItemField| OWN_NAMES.iter().any(|name| field.path.eq_ignore_ascii_case(name));
         let shared = || self.before[old].intersection(&self.after[new]);
-        let unique = FieldCount::of(shared().filter(|field| self.is_unique(field)));
-        (unique.names, FieldCount::of(shared()))
+        (shared().any(|field| is_own_name(field) && self.is_unique(field)), FieldCount::of(shared()))
     }
 
     /// Whether an item that looks new between its neighbors is really the item from `old`. A new user must not
@@ -247,9 +251,9 @@ struct FieldCount {
     labels: usize,
     /// The labels that are called `name`, `username` and so on.
     names: usize,
+    all: usize,
     /// The labels that are called `id`. They only break ties, because an edit may renumber its items.
     ids: usize,
-    all: usize,
 }
 
 impl FieldCount {

@@ -255,14 +255,14 @@ fn a_password_stays_with_an_unchanged_name_or_id() {
     #[serde(rename_all = "camelCase")]
     struct Server {
         id: u32,
-        short_name: String,
+        user_name: String,
         host: String,
         region: String,
         #[serde(default, skip_serializing)]
         password: String,
     }
     let server =
-        |id, host| json!({"id": id, "shortName": "a", "host": host, "region": "eu", "password": host});
+        |id, host| json!({"id": id, "userName": "a", "host": host, "region": "eu", "password": host});
 
     // The second server takes over the host of the first.
     check::<Vec<Server>>(json!([server(1, "one"), server(2, "two")]), |servers| {
@@ -270,9 +270,31 @@ fn a_password_stays_with_an_unchanged_name_or_id() {
     });
     // A server moves away, and a new one takes its place.
     check::<Vec<Server>>(json!([server(1, "one")]), |servers| {
-        servers.push(Server { id: 2, short_name: "b".into(), password: String::new(), ..servers[0].clone() });
+        servers.push(Server { id: 2, user_name: "b".into(), password: String::new(), ..servers[0].clone() });
         servers[0].id = 3;
         servers[0].host = "two".into();
         servers[0].region = "us".into();
+    });
+}
+
+#[test]
+fn a_password_follows_neither_a_reused_id_nor_a_hostname() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Login {
+        id: u32,
+        user: String,
+        hostname: String,
+        port: u16,
+        #[serde(default, skip_serializing)]
+        password: String,
+    }
+    let login =
+        |id, user, host| json!({"id": id, "user": user, "hostname": host, "port": id, "password": user});
+
+    check::<Vec<Login>>(json!([login(1, "a", "one"), login(2, "b", "one")]), |logins| {
+        logins[0].id = logins.remove(0).id;
+    });
+    check::<Vec<Login>>(json!([login(1, "a", "one"), login(2, "b", "two")]), |logins| {
+        logins[0].hostname = logins.remove(0).hostname;
     });
 }
