@@ -294,7 +294,7 @@ fn an_ignored_variable_is_named_without_the_key_of_a_secret_map() {
     let notices = Notices::collect();
     let program = Program::new(json!({}));
     for (name, expected) in [
-        ("APP_API_TOKENS__HUNTER", "APP_API_TOKENS__… does not set /app/apiTokens;"),
+        ("APP_API_TOKENS__API_TOKEN1", "APP_API_TOKENS__… does not set /app/apiTokens;"),
         ("APP__API_TOKNES__HUNTER", "APP__API_TOKNES__… is ignored; did you mean /app/apiTokens?"),
     ] {
         program.settings::<Gateway>().environment("APP").variables([(name, "a")]).start().wait().unwrap();
