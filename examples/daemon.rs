@@ -19,7 +19,8 @@ use std::net::TcpListener;
 use std::thread;
 
 use serde::{Deserialize, Serialize};
-use spinney::{Live, Store};
+use spinney::Store;
+use spinney::settings::Live;
 
 #[derive(Serialize, Deserialize)]
 struct Config {
