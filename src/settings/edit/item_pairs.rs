@@ -249,9 +249,9 @@ impl ListFields {
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct FieldCount {
     labels: usize,
-    /// The labels that are called `name`, `username` and so on.
-    names: usize,
     all: usize,
+    /// The labels that are called `name`, `hostname` and so on.
+    names: usize,
     /// The labels that are called `id`. They only break ties, because an edit may renumber its items.
     ids: usize,
 }

@@ -297,4 +297,8 @@ fn a_password_follows_neither_a_reused_id_nor_a_hostname() {
     check::<Vec<Login>>(json!([login(1, "a", "one"), login(2, "b", "two")]), |logins| {
         logins[0].hostname = logins.remove(0).hostname;
     });
+    check::<Vec<Login>>(json!([login(1, "a", "one"), login(2, "b", "two")]), |logins| {
+        logins[0].hostname = logins.remove(0).hostname;
+        logins[0].id = 3;
+    });
 }
