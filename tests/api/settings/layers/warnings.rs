@@ -249,6 +249,7 @@ struct Gateway {
 struct Auth {
     required: bool,
     read_timeout: u32,
+    tokens: Secret<BTreeMap<String, String>>,
 }
 
 #[test]
@@ -303,6 +304,14 @@ fn an_ignored_variable_is_named_without_the_key_of_a_secret_map() {
 }
 
 #[test]
+fn a_warning_about_the_key_of_a_map_shows_no_key_of_a_secret_below_it() {
+    let program = Program::new(json!({"realms": {"euWest": {}}}));
+    let settings = program.settings::<Gateway>().environment("APP_").match_variables();
+    let _live = settings.variables([("APP_REALMS_EU_WEST_TOKENS__HUNTER", "a")]).start().wait().unwrap();
+    assert_contains(program.warnings(), "APP_REALMS_EU_WEST_TOKENS__… adds the key eu_west");
+}
+
+#[test]
 fn a_variable_that_hides_those_of_its_items_is_a_warning() {
     if in_own_process() {
         let notices = Notices::collect();
@@ -324,9 +333,14 @@ fn a_typo_below_a_capitalized_enum_key_gets_a_hint() {
     if in_own_process() {
         let notices = Notices::collect();
         let program = Program::new(json!({"Staff": {"required": false}}));
-        let settings = program.settings::<BTreeMap<Realm, Auth>>().environment("APP_");
-        settings.variables([("APP_STAFF__REQUIRD", "true")]).start().wait().unwrap();
-        notices.assert_printed(&["did you mean /app/Staff/required?"]);
+        for (name, expected) in [
+            ("APP_STAFF__REQUIRD", "APP_STAFF__REQUIRD is ignored; did you mean /app/Staff/required?"),
+            ("APP_STAFF__TOKNS__HUNTER", "APP_STAFF__TOKNS__… is ignored; did you mean /app/Staff/tokens?"),
+        ] {
+            let settings = program.settings::<BTreeMap<Realm, Auth>>().environment("APP_");
+            settings.variables([(name, "true")]).start().wait().unwrap();
+            notices.assert_printed(&[expected]);
+        }
     }
 }
 
