@@ -19,7 +19,7 @@ pub(crate) const CATCH_UP: Threshold = AtMost(2.5);
 
 // An application that keeps all cores busy.
 pub(crate) const BUSY_SET: Threshold = AtMost(6.0);
-pub(crate) const BUSY_MIRROR_SET: Threshold = AtMost(10.0);
+pub(crate) const BUSY_REMOTE_SET: Threshold = AtMost(10.0);
 pub(crate) const BUSY_THROUGHPUT: Threshold = AtLeast(0.2);
 pub(crate) const BUSY_RENEWAL: Threshold = AtMost(1.05);
 pub(crate) const BUSY_TIMEOUT: Threshold = AtMost(1.5);

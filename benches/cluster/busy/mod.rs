@@ -56,6 +56,18 @@ pub(crate) fn latencies(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
         let _write = store.put(KEY).value(VALUE).submit();
         Ok(watch.recv_timeout(TIMEOUT).map(drop)?)
     })?;
+    drop(watch);
+
+    let awaited = Arc::new(Mutex::new(Arc::new(OnceLock::new())));
+    let slot = Arc::clone(&awaited);
+    let _subscription = store.watch(KEY).start()?.on_event(move |event| drop(slot.lock().set(event)))?;
+    add("submit, until the callback of a watch", 1, thresholds::BUSY_SET, &|| {
+        let event = Arc::new(OnceLock::new());
+        *awaited.lock() = Arc::clone(&event);
+        let _write = store.put(KEY).value(VALUE).submit();
+        event.wait();
+        Ok(())
+    })?;
 
     let _guard = store.guard("/guarded", |_| Ok(())).wait()?;
     add("guarded submit", 1, thresholds::BUSY_SET, &|| {
@@ -70,10 +82,22 @@ pub(crate) fn latencies(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
 
     #[cfg(all(feature = "http", feature = "connect"))]
     {
+        use crate::shared::load;
+
         let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
         let server = spinney::http::Server::new(leader.clone()).listen(listener).start()?;
+        let connection = Mutex::new(load::Connection::new(server.addresses()[0])?);
+        let put = load::put(0);
+        add("replicated PUT over HTTP", 1, thresholds::BUSY_REMOTE_SET, &|| match connection
+            .lock()
+            .call(&put)?
+        {
+            200 | 201 => Ok(()),
+            status => Err(format!("status {status}").into()),
+        })?;
+
         let mirror = Store::connect([format!("http://{}", server.addresses()[0])])?;
-        add("replicated set by a mirror", 1, thresholds::BUSY_MIRROR_SET, &|| members::set(&mirror, KEY))?;
+        add("replicated set by a mirror", 1, thresholds::BUSY_REMOTE_SET, &|| members::set(&mirror, KEY))?;
     }
     Ok(())
 }
