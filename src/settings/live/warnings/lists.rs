@@ -23,7 +23,7 @@ pub(super) fn replaced_lists(reader: &SettingsReader, active: &ValueInfo) -> Vec
         for key in replaced_by(reader, active, upper) {
             let shown = without_secret_names(reader, active, key.clone());
             // The name of a variable repeats the names in its key.
-            let source = if shown == key { upper.name_at(&key) } else { upper.name() };
+            let source = if shown == key { upper.name_at(reader.settings_type, &key) } else { upper.name() };
             warnings.push(format!(
                 "the list {shown} has only the items and fields from {source}, and none from the layers below; \
                  {advice}, or write the list as JSON if it is complete",

@@ -312,6 +312,32 @@ fn a_warning_about_the_key_of_a_map_shows_no_key_of_a_secret_below_it() {
 }
 
 #[test]
+fn an_error_names_a_variable_without_the_key_of_a_secret_map() {
+    #[derive(Debug, Deserialize)]
+    #[allow(dead_code, reason = "the type is only read")]
+    struct Service {
+        url: String,
+        tokens: Option<Secret<BTreeMap<String, u32>>>,
+    }
+    let error = |file: Value, value: &str| {
+        let program = Program::new(file);
+        let settings = program.settings::<BTreeMap<String, Service>>().environment("APP_").match_variables();
+        let settings = settings.variables([("APP_A_TOKENS__HUNTER", value)]).check(|_| Err("refused"));
+        settings.start().wait().unwrap_err().to_string()
+    };
+    for error in [
+        error(json!({"a": {"url": "u"}}), "no number"),
+        error(json!({"a": {"url": "u", "tokens": {"other": "no number"}}}), "1"),
+        // The field `url` is missing, and then the check fails.
+        error(json!({}), "1"),
+        error(json!({"a": {"url": "u"}}), "1"),
+    ] {
+        assert_contains(&error, "variable APP_A_TOKENS__…");
+        assert!(!error.to_lowercase().contains("hunter"), "{error}");
+    }
+}
+
+#[test]
 fn a_variable_that_hides_those_of_its_items_is_a_warning() {
     if in_own_process() {
         let notices = Notices::collect();
