@@ -59,7 +59,7 @@ fn only_lists_are_split() {
     }
 
     assert_contains(settings().start().wait().unwrap_err(), "not a list");
-    assert_contains(settings().list_separator("").start().wait().unwrap_err(), "it is empty");
+    assert_contains(settings().list_separator("").start().wait().unwrap_err(), "`list_separator` is empty");
 }
 
 #[test]
