@@ -60,13 +60,19 @@ pub(crate) fn latencies(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
 
     let awaited = Arc::new(Mutex::new(Arc::new(OnceLock::new())));
     let slot = Arc::clone(&awaited);
-    let _subscription = store.watch(KEY).start()?.on_event(move |event| drop(slot.lock().set(event)))?;
+    let report = move |_| drop(slot.lock().set(Ok(())));
+    let _subscription = store.watch(KEY).start()?.on_event(report)?;
     add("submit, until the callback of a watch", 1, thresholds::BUSY_SET, &|| {
-        let event = Arc::new(OnceLock::new());
-        *awaited.lock() = Arc::clone(&event);
-        let _write = store.put(KEY).value(VALUE).submit();
-        event.wait();
-        Ok(())
+        let result = Arc::new(OnceLock::new());
+        let sender = Arc::clone(&result);
+        *awaited.lock() = Arc::clone(&result);
+        // A write that fails has no event.
+        store.put(KEY).value(VALUE).submit().on_done(move |written| {
+            if let Err(error) = written {
+                drop(sender.set(Err(error.to_string())));
+            }
+        });
+        Ok(result.wait().clone()?)
     })?;
 
     let _guard = store.guard("/guarded", |_| Ok(())).wait()?;
