@@ -76,6 +76,7 @@ impl World {
         machine.permanent_faults.clear();
         machine.side = 0;
         machine.sync_ticks = 0;
+        machine.are_jobs_stalled = false;
         machine.delay_ticks = 0;
         machine.bytes_per_tick = None;
         machine.clock.stops_for_ticks = 0;

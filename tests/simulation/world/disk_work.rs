@@ -94,6 +94,9 @@ impl World {
     }
 
     fn is_due(&self, at: usize, work: &DiskWork) -> bool {
+        if self.machines[at].are_jobs_stalled && matches!(work.kind, WorkKind::Job(_)) {
+            return false;
+        }
         let syncs = work.syncs();
         let ticks = if self.is_chaotic { work.ticks } else { work.ticks.min(syncs) };
         self.oracle.now - work.began >= ticks.max(self.machines[at].sync_ticks.saturating_mul(syncs))

@@ -109,6 +109,8 @@ pub(crate) struct Machine {
     pub(crate) bytes_per_tick: Option<usize>,
     /// Minimum duration of an fsync.
     pub(crate) sync_ticks: u64,
+    /// Whether background jobs, such as the creation of a segment, make no progress although fsyncs of the log do.
+    pub(crate) are_jobs_stalled: bool,
     /// The size of its disk, while the disk is made full.
     pub(crate) capacity: Option<u64>,
     /// Whether an fsync was made to fail since the last process exited.
