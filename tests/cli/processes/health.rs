@@ -4,7 +4,7 @@ use std::fs;
 
 use super::cluster::{Cluster, STEADY_LEADER, json, spinney, url};
 use super::encryption::with_certificates;
-use crate::servers::Server;
+use crate::servers::{Server, patient_client};
 use crate::support::certificates::Authority;
 use crate::support::run::Run as _;
 use crate::support::wait_until;
@@ -35,22 +35,26 @@ fn a_member_whose_directory_was_removed_says_so_and_leads_no_more() {
     wait_until("it is not healthy", || !cluster.is_healthy(lost));
     let health = json(&cluster.request(lost, "GET", "/health", None).unwrap());
     assert!(health["health"] == "false" && health["reason"].as_str().unwrap().contains(why), "{health}");
-    let write = cluster.request(lost, "PUT", "/v2/keys/a", Some("value=1")).unwrap();
-    assert!(
-        write.head.status == 500 && json(&write)["cause"].as_str().unwrap().contains(why),
-        "{}",
-        write.text()
-    );
+
+    // A second after the others have committed without it, the member sheds its clients instead of failing their writes.
+    let write = cluster.request(lost, "PUT", "/v2/keys/a", Some("value=1"));
+    let endpoint = url(cluster.members[lost].clients);
+    let refused = patient_client().args(["--endpoints", &endpoint, "--no-sync", "set", "/a", "1"]).run();
+    let err = String::from_utf8(refused.stderr).unwrap();
+    let sheds = err.contains("this member has fallen behind");
+    assert!(refused.status.code() == Some(4) && (err.contains(why) || sheds), "{err}");
+    match write {
+        Ok(write) => {
+            let cause = json(&write)["cause"].to_string();
+            assert!(write.head.status == 500 && cause.contains(why), "{}", write.text());
+        }
+        Err(error) => assert!(sheds, "{error}"),
+    }
 
     let rest: Vec<_> = all.into_iter().filter(|&member| member != lost).collect();
     wait_until("another member leads", || cluster.set(rest[0], "/a", "1"));
     let (code, out) = cluster_health(&cluster, &rest);
     assert!(code == Some(5) && out.contains(why) && out.ends_with("cluster is degraded\n"), "{out}");
-
-    let endpoint = url(cluster.members[lost].clients);
-    let refused = spinney().args(["--endpoints", &endpoint, "--no-sync", "set", "/a", "1"]).run();
-    let err = String::from_utf8(refused.stderr).unwrap();
-    assert!(refused.status.code() == Some(4) && err.contains(why), "{err}");
 }
 
 #[test]
