@@ -32,8 +32,8 @@ const POLL_INTERVAL: Duration = Duration::from_micros(50);
 /// With sleeps in between, this many attempts to lock outlast a quick fsync.
 const LOCK_POLLS: usize = 16;
 
-/// As in crossbeam, a thread first spins for a few microseconds, and a receiver then yields before it parks.
-const SPINS: usize = 7;
+/// As in crossbeam, a receiver first spins for a few microseconds, and then yields before it parks.
+const RECV_SPINS: usize = 7;
 const RECV_YIELDS: usize = 4;
 
 /// If this many messages have arrived during a yield, the CPU has gone to their sender. That is no loss, because
@@ -51,14 +51,16 @@ pub(crate) fn yield_if_cheap() -> bool {
 /// Waits for a short step of another thread, which sends no notification.
 #[inline]
 pub(crate) fn poll_until(mut is_done: impl FnMut() -> bool) {
-    let spinner = Backoff::new();
-    let mut spins = 0;
+    let mut spinning_since = None;
     while !is_done() {
-        if spins < SPINS {
-            spins += 1;
-            spinner.spin();
+        if yield_if_cheap() {
+            continue;
+        }
+        // On a core of its own, the other thread needs only microseconds. So spin for as long as a sleep would take.
+        if spinning_since.get_or_insert_with(Instant::now).elapsed() < POLL_INTERVAL {
+            std::hint::spin_loop();
         } else {
-            pause();
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }
@@ -76,15 +78,11 @@ pub(crate) fn poll_lock<Guard>(try_lock: impl Fn() -> Option<Guard>) -> Option<G
         if let Some(guard) = try_lock() {
             return Some(guard);
         }
-        pause();
+        if !yield_if_cheap() {
+            thread::sleep(POLL_INTERVAL);
+        }
     }
     None
-}
-
-fn pause() {
-    if !yield_if_cheap() {
-        thread::sleep(POLL_INTERVAL);
-    }
 }
 
 /// Like [`Receiver::iter`].
@@ -141,11 +139,11 @@ impl YieldBackoff {
 
     fn poll_briefly<T>(&self, receiver: &Receiver<T>) -> Option<T> {
         let spinner = Backoff::new();
-        for attempt in 0..SPINS + RECV_YIELDS {
+        for attempt in 0..RECV_SPINS + RECV_YIELDS {
             if let Ok(message) = receiver.try_recv() {
                 return Some(message);
             }
-            if attempt < SPINS {
+            if attempt < RECV_SPINS {
                 spinner.spin();
             } else if !self.try_yield(|| receiver.len() >= BACKLOG_MIN) {
                 break;
