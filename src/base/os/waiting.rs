@@ -26,7 +26,7 @@ const BACKOFF_FACTOR: u64 = 20;
 /// Limits the effect of a process that was suspended during a yield.
 const BACKOFF_MICROS_MAX: u64 = 1_000_000;
 
-/// The sleep that replaces a yield in a polling loop. It is a fraction of a quick fsync.
+/// The sleep that replaces a yield in a polling loop, and the longest spin. It is a fraction of a quick fsync.
 const POLL_INTERVAL: Duration = Duration::from_micros(50);
 
 /// With sleeps in between, this many attempts to lock outlast a quick fsync.
@@ -56,7 +56,7 @@ pub(crate) fn poll_until(mut is_done: impl FnMut() -> bool) {
         if yield_if_cheap() {
             continue;
         }
-        // On a core of its own, the other thread needs only microseconds. So spin for as long as a sleep would take.
+        // On a core of its own, the other thread needs only microseconds, so a short spin saves the sleep.
         if spinning_since.get_or_insert_with(Instant::now).elapsed() < POLL_INTERVAL {
             std::hint::spin_loop();
         } else {
