@@ -2,14 +2,14 @@
 //!
 //! With a free core, a yield costs less than parking a thread and waking it. But a thread that yields to a busy
 //! thread loses a whole time slice, whereas a parked thread runs soon after it is woken. So this module times its
-//! yields, and does without them for a while after a slow one.
+//! yields, and does without them for a while if many are slow.
 //!
 //! crossbeam's `recv` and parking_lot's `lock` always yield before they park. Where a write or an event would
 //! wait for those yields, use the functions of this module instead.
 #![allow(clippy::disallowed_methods, reason = "the scheduler runs in real time, and no result depends on it")]
 
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,11 @@ use parking_lot::{Mutex, MutexGuard};
 /// A yield that takes this long has gone to a busy thread. A round of callers that only submit a write is quicker.
 const SLOW_YIELD_MICROS: u64 = 2_000;
 
-/// After a slow yield, yields stop for this many times its duration. So they take about 5 % of the time at most.
+/// A slow yield starts a backoff only if this many of the last 32 were slow. Beside busy threads, about a third are.
+/// If our own servers saturate the cores, about one in twenty is, and the batches that yields form still pay.
+const SLOW_YIELDS_MIN: u32 = 8;
+
+/// A backoff lasts this many times as long as its slow yield. So about 5 % of the time is lost to busy threads.
 const BACKOFF_FACTOR: u64 = 20;
 
 /// Limits the effect of a process that was suspended during a yield.
@@ -99,11 +103,14 @@ pub(crate) fn recv_timeout<T>(receiver: &Receiver<T>, timeout: Duration) -> Resu
 /// Decides from the duration of earlier yields whether a waiting thread may yield.
 pub(crate) struct YieldBackoff {
     resume_at_micros: AtomicU64,
+    /// One bit for each of the last 32 yields, which is set if the yield was slow.
+    slow_yields: AtomicU32,
 }
 
 impl YieldBackoff {
     pub(crate) const fn new() -> Self {
-        Self { resume_at_micros: AtomicU64::new(0) }
+        // Assume busy cores at first, so that a new watch loses one time slice instead of several.
+        Self { resume_at_micros: AtomicU64::new(0), slow_yields: AtomicU32::new(u32::MAX) }
     }
 
     /// Like [`Receiver::recv`].
@@ -171,7 +178,13 @@ impl YieldBackoff {
 
     fn record(&self, began_micros: u64, ended_micros: u64) {
         let lost = ended_micros.saturating_sub(began_micros);
-        if lost >= SLOW_YIELD_MICROS {
+        let is_slow = lost >= SLOW_YIELD_MICROS;
+
+        // Two threads can overwrite each other's bit, which only loses a sample.
+        let slow_yields = (self.slow_yields.load(Ordering::Relaxed) << 1) | u32::from(is_slow);
+        self.slow_yields.store(slow_yields, Ordering::Relaxed);
+
+        if is_slow && slow_yields.count_ones() >= SLOW_YIELDS_MIN {
             let backoff = (BACKOFF_FACTOR * lost).min(BACKOFF_MICROS_MAX);
             self.resume_at_micros.fetch_max(ended_micros + backoff, Ordering::Relaxed);
         }
@@ -189,7 +202,7 @@ mod tests {
     use crate::base::model::random::Random;
 
     fn without_yields() -> YieldBackoff {
-        YieldBackoff { resume_at_micros: AtomicU64::new(u64::MAX) }
+        YieldBackoff { resume_at_micros: AtomicU64::new(u64::MAX), ..YieldBackoff::new() }
     }
 
     #[test]
@@ -219,6 +232,28 @@ mod tests {
                 now += took;
             }
         }
+    }
+
+    #[test]
+    fn only_frequent_slow_yields_start_a_backoff() {
+        let backoff = YieldBackoff::new();
+        let mut now = 0;
+        // Makes every `period`-th of 60 yields slow. Returns the number of yields before the first backoff.
+        let mut yield_with = |period: u32| {
+            (1..=60).position(|number| {
+                let began = now;
+                now += if number % period == 0 { SLOW_YIELD_MICROS } else { 10 };
+                backoff.record(began, now);
+                !backoff.allows(now)
+            })
+        };
+
+        for _ in 0..10 {
+            assert_eq!(yield_with(30), None);
+        }
+        assert_eq!(yield_with(10), None);
+        let before_backoff = yield_with(3).expect("busy threads start a backoff");
+        assert!(before_backoff < 24, "{before_backoff}");
     }
 
     #[test]
