@@ -24,7 +24,7 @@ const SLOW_YIELD_MICROS: u64 = 2_000;
 /// If our own servers saturate the cores, about one in twenty is, and the batches that yields form still pay.
 const SLOW_YIELDS_MIN: u32 = 8;
 
-/// A backoff lasts this many times as long as its slow yield. So about 5 % of the time is lost to busy threads.
+/// A backoff lasts this many times as long as its slow yield. While backoffs repeat, yields take 5 % of the time.
 const BACKOFF_FACTOR: u64 = 20;
 
 /// Limits the effect of a process that was suspended during a yield.
@@ -180,7 +180,7 @@ impl YieldBackoff {
         let lost = ended_micros.saturating_sub(began_micros);
         let is_slow = lost >= SLOW_YIELD_MICROS;
 
-        // Two threads can overwrite each other's bit, which only loses a sample.
+        // Threads can overwrite each other's bits, which only loses some samples.
         let slow_yields = (self.slow_yields.load(Ordering::Relaxed) << 1) | u32::from(is_slow);
         self.slow_yields.store(slow_yields, Ordering::Relaxed);
 
