@@ -186,9 +186,10 @@ const BEFORE_0_8: &[Allowed] = &[
         name: "a new variant inherits no fields",
         applies: |found, settings| {
             let cannot_read = *found.step() == Step::Start && has_failed(found.old);
+            // After a later bad edit, both versions fall back, but this version only as far as the refused edit.
             let applies_refused_edit = found.has_fallen_back()
                 && !has_failed(found.new)
-                && found.new.get(Aspect::Problems)[0].is_null();
+                && (!has_problem(found.new) || found.has_refused_variant());
             found.dates_from_0_7
                 && (found.check == Check::SameProgram
                     || found.has_never_started
@@ -240,7 +241,19 @@ impl Difference<'_> {
 
     /// Whether the earlier release has just started with its last good values.
     fn has_fallen_back(&self) -> bool {
-        *self.step() == Step::Start && !self.old.get(Aspect::Problems)[0].is_null()
+        *self.step() == Step::Start && has_problem(self.old)
+    }
+
+    /// Whether this version has another variant than the earlier release, and that variant was stored after
+    /// the last edit that the earlier release accepted.
+    fn has_refused_variant(&self) -> bool {
+        let running = self.baseline.iter().filter(|observation| !observation.get(Aspect::Values).is_null());
+        let refusals = running.rev().take_while(|observation| has_problem(observation));
+        let refused_keys = BTreeSet::from_iter(refusals.flat_map(stored));
+
+        let [old, new] = [self.old, self.new]
+            .map(|observation| BTreeSet::from_iter(leaves(DIR, &observation.get(Aspect::Values)[0])));
+        new.difference(&old).any(|(key, text)| key.ends_with("/kind") && refused_keys.contains(&(key, text)))
     }
 
     fn has_same_values(&self) -> bool {
@@ -310,6 +323,10 @@ impl Difference<'_> {
 
 fn has_failed(observation: &Observation) -> bool {
     observation.get(Aspect::Result).get("error").is_some()
+}
+
+fn has_problem(observation: &Observation) -> bool {
+    !observation.get(Aspect::Problems)[0].is_null()
 }
 
 fn says(observation: &Observation, text: &str) -> bool {

@@ -102,6 +102,7 @@ impl<'a> Baseline<'a> {
                     release,
                     check,
                     script: self.script,
+                    baseline: &self.observations,
                     steps,
                     aspect,
                     old,
@@ -137,6 +138,8 @@ pub struct Difference<'a> {
     pub check: Check,
     /// The script of the baseline. In an upgrade, `steps` have followed that script.
     pub script: &'a Script,
+    /// What the earlier release has observed after each step of `script`.
+    pub baseline: &'a [Observation],
     pub steps: &'a [Step],
     pub aspect: Aspect,
     pub old: &'a Observation,

@@ -161,7 +161,7 @@ impl Generator {
     }
 }
 
-/// Returns scripts in which an update switches the variant of a lower layer. 0.6 and 0.7 store
+/// Returns scripts in which an edit switches the variant of a lower layer. 0.6 and 0.7 store
 /// the same keys for different values here, and few seeds do so on a cluster or a mirror.
 pub fn variant_switches() -> Vec<(String, Script)> {
     let http = json!({"kind": "Http", "allow": "staff"});
@@ -199,6 +199,14 @@ pub fn variant_switches() -> Vec<(String, Script)> {
     let script =
         Script { deployment: Deployment::Standalone, settings, steps: vec![Step::Open, Step::Start, update] };
     scripts.push(("the switch in a list from variables".to_owned(), script));
+
+    // 0.6 refuses `Off`, which inherits `with`. For later versions, `Off` is the last good value.
+    let files = vec![json!({"kind": "Tcp", "with": {"host": "db", "port": 80, "tls": true}})];
+    let settings = Some(Settings { part: PartType::Adjacent, files, ..Settings::default() });
+    let set_tag = |text: &str| Step::Write(Write::Set("/part/kind".to_owned(), text.to_owned()));
+    let steps = vec![Step::Open, Step::Start, set_tag("Off"), set_tag("bad")];
+    let script = Script { deployment: Deployment::Standalone, settings, steps };
+    scripts.push(("the switch before a bad edit".to_owned(), script));
     scripts
 }
 
