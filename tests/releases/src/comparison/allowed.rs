@@ -187,9 +187,10 @@ const BEFORE_0_8: &[Allowed] = &[
         applies: |found, settings| {
             let cannot_read = *found.step() == Step::Start && has_failed(found.old);
             // After a later bad edit, both versions fall back, but this version only as far as the refused edit.
+            let falls_back_less = settings.part == PartType::Adjacent && found.has_refused_variant();
             let applies_refused_edit = found.has_fallen_back()
                 && !has_failed(found.new)
-                && (!has_problem(found.new) || found.has_refused_variant());
+                && (!has_problem(found.new) || falls_back_less);
             found.dates_from_0_7
                 && (found.check == Check::SameProgram
                     || found.has_never_started
@@ -247,9 +248,9 @@ impl Difference<'_> {
     /// Whether this version has another variant than the earlier release, and that variant was stored after
     /// the last edit that the earlier release accepted.
     fn has_refused_variant(&self) -> bool {
-        let running = self.baseline.iter().filter(|observation| !observation.get(Aspect::Values).is_null());
-        let refusals = running.rev().take_while(|observation| has_problem(observation));
-        let refused_keys = BTreeSet::from_iter(refusals.flat_map(stored));
+        let is_accepted = |state: &Observation| !state.get(Aspect::Values).is_null() && !has_problem(state);
+        let later_states = self.baseline.iter().rev().take_while(|state| !is_accepted(state));
+        let refused_keys = BTreeSet::from_iter(later_states.flat_map(stored));
 
         let [old, new] = [self.old, self.new]
             .map(|observation| BTreeSet::from_iter(leaves(DIR, &observation.get(Aspect::Values)[0])));
