@@ -380,6 +380,22 @@ fn a_member_that_loses_power_while_it_rejoins_is_the_old_one_or_the_new_one_with
     panic!("the member never rejoins");
 }
 
+/// Peers learn the boot id as soon as the member has rejoined, and then refuse a lower one.
+#[test]
+fn a_member_that_loses_power_right_after_it_rejoins_starts_with_a_higher_boot_id() {
+    for seed in 0..20 {
+        let mut replicas = Replicas::alone(options());
+        replicas.write(LEADER, 1);
+        replicas.step(LEADER, ReplicaInput::Retire);
+        let it = replicas.member(LEADER);
+        it.replica.rejoin(MemberId::new(1 << 40), seed, &mut Vec::new());
+
+        let disk = Arc::new(it.disk.durable());
+        let reopened = Replica::open(disk, options(), it.replica.identity(), StartMode::Join, !seed).unwrap();
+        assert!(reopened.raft().boot() > it.replica.raft().boot(), "seed {seed}");
+    }
+}
+
 #[test]
 fn an_old_copy_stops_when_it_applies_a_write_of_a_later_start() {
     let (mut replicas, [second, _]) = three_voters();

@@ -81,6 +81,7 @@ impl World {
         }
         if is_new || facts.identity != before.identity {
             self.check_identity(before, &facts);
+            self.check_boot_id(at);
         }
         if facts.has_leader && (!before.has_leader || facts.index != before.index) {
             self.check_leader(&facts, !before.has_leader);
@@ -165,6 +166,14 @@ impl World {
             );
             self.oracle.reach(CoveragePoint::TookReservedId);
         }
+    }
+
+    /// Checks that a member has stored its boot id, which peers learn from its first handshake.
+    fn check_boot_id(&self, at: usize) {
+        let Some(log) = self.machines[at].durable_log() else { return };
+        let stored = log.hard_state().map(|it| it.boot);
+        let current = self.process(at).replica(|it| it.raft().boot());
+        check_eq!(promises_are_durable, stored, current, "the boot id of m{at} is not durable");
     }
 
     /// Checks that a member agrees with the leader that it is connected to.
