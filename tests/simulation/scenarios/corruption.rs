@@ -34,11 +34,7 @@ impl World {
     }
 
     pub(super) fn corrupt(&mut self, at: usize, fault: Fault) {
-        // An initial member that has received nothing yet needs the responses of all others: see
-        // src/consensus/raft/bootstrap.rs.
-        let is_empty =
-            |at: usize| self.machines[at].durable_log().is_none_or(|log| log.last() == EntryId::default());
-        if (0..self.options.initial_members).any(|other| other != at && is_empty(other)) {
+        if (0..self.options.initial_members).any(|other| other != at && !self.has_caught_up_once(other)) {
             return;
         }
 
@@ -54,6 +50,14 @@ impl World {
         } else {
             self.corrupt_between_processes(at, fault);
         }
+    }
+
+    /// Whether an initial member counts towards a quorum. Until then the cluster cannot spare another member: see
+    /// "Forming a cluster" in docs/reference/guarantees.md.
+    fn has_caught_up_once(&self, at: usize) -> bool {
+        let Some(log) = self.machines[at].durable_log() else { return false };
+        let required = log.hard_state().unwrap_or_default().min_log_position.last;
+        log.last() != EntryId::default() && log.last() >= required
     }
 
     fn note_corruption(&mut self, at: usize, fault: Fault) {
