@@ -34,7 +34,7 @@ impl World {
     }
 
     pub(super) fn corrupt(&mut self, at: usize, fault: Fault) {
-        if (0..self.options.initial_members).any(|other| other != at && !self.has_caught_up_once(other)) {
+        if !self.can_spare(at) {
             return;
         }
 
@@ -52,12 +52,18 @@ impl World {
         }
     }
 
-    /// Whether an initial member counts towards a quorum. Until then the cluster cannot spare another member: see
-    /// "Forming a cluster" in docs/reference/guarantees.md.
-    fn has_caught_up_once(&self, at: usize) -> bool {
-        let Some(log) = self.machines[at].durable_log() else { return false };
-        let required = log.hard_state().unwrap_or_default().min_log_position.last;
-        log.last() != EntryId::default() && log.last() >= required
+    /// Whether the other initial members can elect a leader without the `victim`. A member that has started late may
+    /// need it: see "Forming a cluster" in docs/reference/guarantees.md.
+    fn can_spare(&self, victim: usize) -> bool {
+        let mut newest = EntryId::default();
+        let mut required = EntryId::default();
+        for other in (0..self.options.initial_members).filter(|other| *other != victim) {
+            let log = self.machines[other].durable_log();
+            let Some(log) = log.filter(|log| log.last() != EntryId::default()) else { return false };
+            newest = newest.max(log.last());
+            required = required.max(log.hard_state().unwrap_or_default().min_log_position.last);
+        }
+        newest >= required
     }
 
     fn note_corruption(&mut self, at: usize, fault: Fault) {
