@@ -225,6 +225,14 @@ fn stop_decision(own: &OwnState, config: &JoinConfig, probe: &Probe) -> Option<S
         None if is_running_original(&own.profile, peer) => return stop_now(StopKind::RunsElsewhere),
         None if knows_lost_boot(own, peer) => return stop_now(StopKind::LostData),
         None => return None,
+        // Peers accept only the latest process of a member, so this start would displace the process that serves.
+        Some(Conflict::Diverged)
+            if is_running_original(&own.profile, peer)
+                && peer.phase.has_leader()
+                && own.has_cluster_leader() =>
+        {
+            return stop_now(StopKind::RunsElsewhere);
+        }
         Some(Conflict::Supersedes) if is_starting && own.is_unused_restore && peer.phase.has_leader() => {
             return Some(StopDecision::Now(StopReason::former_cluster_serves(config, data, probe)));
         }

@@ -254,6 +254,23 @@ fn a_member_continues_if_it_has_a_leader_or_has_heard_of_one() {
     });
 }
 
+/// Other clusters number their members alike, and a stray copy without a leader must not keep a member out.
+#[test]
+fn a_member_whose_cluster_has_a_leader_yields_to_a_diverged_copy_only_if_that_copy_serves() {
+    let data = all_data();
+    let mut starting = Member::new(1, &data[0], Phase::Starting, Options::Peers);
+    starting.state.profile.addresses.clear();
+    starting.state.is_leader_reported = true;
+    for other in all_members(1, &[RUNNING, &[Phase::Stopped]].concat()) {
+        let is_same_log = other.data.summary == data[0].summary;
+        let is_diverged_log = other.data.summary == data[1].summary;
+        let must_yield = is_same_log && other.phase() != Phase::Stopped
+            || is_diverged_log && matches!(other.phase(), Phase::Serving | Phase::Electing);
+        let stop = starting.stop_for(&other, &ProbeSource::Outgoing(Target::at("m1")));
+        assert_eq!(stop, must_yield.then_some(StopKind::RunsElsewhere), "{other:?}");
+    }
+}
+
 #[test]
 fn diverged_members_without_a_leader_wait_and_name_each_other() {
     let data = all_data();
