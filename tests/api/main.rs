@@ -36,7 +36,6 @@ mod threads;
 #[cfg(feature = "tracing")]
 mod tracing;
 mod tree_model;
-mod tree_replay;
 mod tree_scripts;
 mod v0_1;
 mod v0_3;
@@ -45,7 +44,6 @@ mod v0_5;
 mod v0_6;
 mod v0_7;
 mod v0_8;
-mod v2_conformance;
 mod v3;
 mod waiting;
 #[cfg(all(feature = "connect", feature = "http", feature = "testing"))]

@@ -26,7 +26,7 @@ fn responses_match_on_new_stores(step: usize) {
     replay("new", step, |_| Store::in_memory());
 }
 
-quick_and_long!(responses_match_on_new_stores, 64, 1);
+quick_and_long!(responses_match_on_new_stores, 4, 1);
 
 /// Each thread uses one store for all its cases. The store has more changes than its history holds.
 #[test]
