@@ -1,4 +1,4 @@
-//! Benchmark of the store. The baselines are small programs for the same job: a file, a map, a timer wheel.
+//! Benchmark of the store. The baselines are small programs for the same job: a file, a map, a channel.
 //!
 //! Run it with `cargo bench --bench store`. [`shared::harness`] describes the options, and [`shared::table`] the output.
 //!

@@ -24,8 +24,6 @@ pub(crate) const GET_2_BESIDE_1: Threshold = AtLeast(1.1);
 pub(crate) const WATCH_BESIDE_CALLBACKS: Threshold = AtMost(4.0);
 pub(crate) const WATCH_BESIDE_CHANNELS: Threshold = AtMost(2.6);
 pub(crate) const WATCH_SCATTERED: Threshold = AtMost(4.5);
-pub(crate) const TIMER_BESIDE_WHEEL: Threshold = AtMost(2.2);
-pub(crate) const TIMER_BESIDE_HEAP: Threshold = AtMost(0.4);
 pub(crate) const EXPIRY_DELAY: Threshold = AtMost(25.0);
 
 // The longest pause of a caller, as a share of the long operation that runs meanwhile.

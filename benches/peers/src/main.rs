@@ -1,5 +1,4 @@
-//! Compares Spinney with other embedded stores, and with another Raft implementation. All do the same work,
-//! in turns.
+//! Compares Spinney with other embedded stores. All do the same work, in turns.
 //!
 //! ```text
 //!   cargo run --release                         100,000 keys, some minutes
@@ -7,7 +6,6 @@
 //!   cargo run --release -- --keys 1000000       with a million keys
 //!   cargo run --release -- redb spinney         only these, and the baseline `raw`
 //!   cargo run --release -- --dir /mnt/disk      on another disk than the one of the build directory
-//!   cargo run --release -- cluster              three members, compared with raft-rs: see [`cluster`]
 //!   cargo run --release -- watch                subscriptions, compared with sled: see [`watch`]
 //!   cargo run --release -- settings             a config file, compared with figment: see [`settings`]
 //!   cargo run --release -- table                a typed table, compared with redb and sled: see [`table`]
@@ -31,10 +29,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
-#[path = "../../cluster/bare.rs"]
-mod bare;
 mod child;
-mod cluster;
 mod contestants;
 #[allow(dead_code, reason = "shared with benches/cluster")]
 #[path = "../../cluster/members.rs"]
@@ -52,8 +47,6 @@ mod shared {
     pub(crate) mod wake_up;
 }
 mod table;
-#[path = "../../cluster/usage.rs"]
-mod usage;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -82,7 +75,6 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let outcome = match arguments.first().map(String::as_str) {
         Some(child::FLAG) => child::run(&arguments[1..]),
-        Some(cluster::NAME) => cluster::compare(&arguments[1..]),
         Some(watch::NAME) => watch::compare(),
         Some(settings::NAME) => settings::compare(),
         Some(table::NAME) => table::compare(),

@@ -14,14 +14,12 @@ mod process;
 mod settings;
 mod snapshot;
 mod startup;
-mod ttl;
 mod view;
 mod watch;
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-pub(crate) use ttl::Timers;
 
 use crate::Result;
 use crate::child::Task;
@@ -46,7 +44,6 @@ pub(crate) const GROUPS: &[(&str, Group)] = &[
     #[cfg(feature = "v3")]
     ("revisions", in_memory::sets_with_v3),
     ("get", get::gets),
-    ("ttl", ttl::timers),
     ("expiry", expiry::lateness),
     ("crowd-expires", crowd::expiries),
     ("crowd-deleted", crowd::deletion),

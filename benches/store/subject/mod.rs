@@ -8,12 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 pub(crate) use crowds::Queue;
-use spinney::internals::tree::wheel::{TimerId, Wheel};
 use spinney::{Action, Change, Event, Timestamp};
 pub(crate) use spinney::{Durability, View};
 
 use crate::Result;
-use crate::rows::Timers;
 
 /// An open store.
 pub(crate) struct Store(spinney::Store);
@@ -230,37 +228,4 @@ impl LogClock {
     fn instant_of(&self, moment: Timestamp) -> Instant {
         self.begin + moment.since(self.millisecond)
     }
-}
-
-/// The tree's timer wheel, whose timers have a number like those of the baselines.
-struct TimerWheel {
-    wheel: Wheel<u32>,
-    ids: Vec<TimerId>,
-    due: Vec<(Timestamp, u32)>,
-}
-
-impl Timers for TimerWheel {
-    fn insert(&mut self, timer: u32, deadline: u64) {
-        self.ids.push(self.wheel.insert(deadline.into(), timer));
-    }
-
-    fn move_to(&mut self, timer: u32, deadline: u64) {
-        self.wheel.reschedule(self.ids[timer as usize], deadline.into());
-    }
-
-    fn expire(&mut self, now: u64) -> usize {
-        self.due.clear();
-        let mut budget = usize::MAX;
-        while self.wheel.take_due(now.into(), &mut budget, &mut self.due) {}
-        self.due.len()
-    }
-
-    fn entries(&self) -> usize {
-        self.wheel.len()
-    }
-}
-
-/// Creates a timer wheel of the tree. It is not part of the public API, but of the hidden module `internals`.
-pub(crate) fn timer_wheel() -> impl Timers {
-    TimerWheel { wheel: Wheel::new(Timestamp::default()), ids: Vec::new(), due: Vec::new() }
 }
