@@ -114,12 +114,30 @@ step_clients() {
     timeout 20m cargo test --manifest-path tests/clients/Cargo.toml ${keep_going:+--no-fail-fast}
 }
 
-# The same from all versions before the previous one.
+# The web page works in Chromium.
+step_page() {
+    install_page_tools || return 0
+    if ! command -v "${CHROMIUM:-chromium-headless-shell}" >/dev/null && ! apt_install chromium-headless-shell &&
+        ! command -v chromium >/dev/null && ! apt_install chromium; then
+        require_in_ci "chromium is not installed, so the web page is not tested"
+        return
+    fi
+    step_build_long_tests
+    SPINNEY_PROGRAM=$built/spinney timeout 20m npm --prefix tests/ui test
+}
+
+# Clusters of all versions before the previous one are upgraded while clients write.
 step_older_upgrades() {
     local version
     for version in "${earlier_versions[@]:0:${#earlier_versions[@]}-1}"; do
         test_upgrade_from "$version"
     done
+}
+
+# A program observes the same with this version as with the previous one, also on that version's data.
+step_comparison() {
+    has_history || return 0
+    timeout 20m tests/releases/run
 }
 
 # The same with all versions from 0.6 on, for the seeds of CI and for fresh ones.

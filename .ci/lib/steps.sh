@@ -107,20 +107,6 @@ step_upgrades() {
     test_upgrade_from "${earlier_versions[-1]}"
 }
 
-# The comparison with the previous version compiles, and passes Clippy.
-step_build_comparison() {
-    has_history || return 0
-    tests/releases/run --prepare
-    cargo build --quiet --manifest-path tests/releases/Cargo.toml
-    cargo clippy --quiet --manifest-path tests/releases/Cargo.toml -- -D warnings
-}
-
-# A program observes the same with this version as with the previous one, also on that version's data.
-step_comparison() {
-    has_history || return 0
-    timeout 20m tests/releases/run
-}
-
 # The examples run.
 step_examples() {
     step_build_long_tests
@@ -150,18 +136,6 @@ step_page_lints() {
     npm --prefix tests/ui run lint
 }
 
-# The web page works in Chromium.
-step_page() {
-    install_page_tools || return 0
-    if ! command -v "${CHROMIUM:-chromium-headless-shell}" >/dev/null && ! apt_install chromium-headless-shell &&
-        ! command -v chromium >/dev/null && ! apt_install chromium; then
-        require_in_ci "chromium is not installed, so the web page is not tested"
-        return
-    fi
-    step_build_long_tests
-    SPINNEY_PROGRAM=$built/spinney timeout 20m npm --prefix tests/ui test
-}
-
 # The demo that README.md names compiles with the default features.
 step_build_demo() {
     readme_has 'cargo run --manifest-path examples/demo/Cargo.toml'
@@ -176,13 +150,16 @@ step_demo() {
     timeout 20 "$CARGO_TARGET_DIR/debug/demo"
 }
 
-# Clippy passes on the benches beside other databases, and on the fuzz targets.
+# Clippy passes on the benches beside other databases, the fuzz targets and the comparison with the previous version.
 step_packages() {
     share_versions benches/peers
     cargo clippy --quiet --manifest-path benches/peers/Cargo.toml -- -D warnings
     share_versions fuzz
     # Lints link nothing, so libFuzzer need not be compiled. tests/fuzz_corpora.rs replays the corpora.
     CUSTOM_LIBFUZZER_PATH=/none/libfuzzer.a cargo clippy --quiet --manifest-path fuzz/Cargo.toml -- -D warnings
+    has_history || return 0
+    tests/releases/run --prepare
+    cargo clippy --quiet --manifest-path tests/releases/Cargo.toml -- -D warnings
 }
 
 # Starts the CLI `$1` as a server, runs two commands, and stops it.
