@@ -62,7 +62,7 @@ pub(crate) use cluster::{host, join_protocol};
 pub use config::Durability;
 pub(crate) use config::StoreConfig;
 pub(crate) use dispatch::Engine;
-pub(crate) use guards::{GuardedDirectory, KeyRefusal, VERSION_WITH_UNCHANGED};
+pub(crate) use guards::{GuardedDirectory, KeyRefusal};
 #[cfg(feature = "connect")]
 pub(crate) use mirror::client::{Address, Credentials, MirrorConfig, MirrorEngine};
 pub(crate) use offline::backup::{BackupSummary, read_backup, restore, verify_backup, verify_directory};

@@ -88,7 +88,7 @@ impl Limits<'_> {
     /// Checks the key and the values in each operation of a command.
     #[cfg(feature = "http")]
     pub(super) fn operations(self, command: &Command) -> Result<(), Error> {
-        use crate::state::tree::{OperationRef, PutMode};
+        use crate::state::tree::OperationRef;
 
         if let Command::Attributed(attributed) = command {
             self.note(attributed.attribution.note.as_deref().unwrap_or_default())?;
@@ -96,11 +96,7 @@ impl Limits<'_> {
         command.operations().try_for_each(|operation| match operation {
             OperationRef::Put(put) => {
                 self.key(&put.key)?;
-                let condition = match &put.mode {
-                    PutMode::Swap(condition) => Some(condition),
-                    _ => None,
-                };
-                self.values(&put.value.0, condition)
+                self.values(&put.value.0, put.mode.condition())
             }
             OperationRef::CreateInOrder(create) => {
                 self.key_in_order(&create.directory)?;

@@ -12,8 +12,8 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::node::leased::is_leased;
-use crate::engine::VERSION_WITH_UNCHANGED;
 use crate::error::Error;
+use crate::state::tree::VERSION_WITH_UNCHANGED;
 use crate::store::{Store, Transaction, View, parse};
 
 /// The error message for a value that would deserialize to something other than what was written.

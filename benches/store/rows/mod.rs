@@ -20,7 +20,6 @@ mod watch;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-
 use crate::Result;
 use crate::child::Task;
 use crate::shared::harness::Group;

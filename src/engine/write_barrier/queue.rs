@@ -21,7 +21,7 @@ use super::key_set::KeySet;
 use crate::base::model::key::Key;
 use crate::engine::shared::Deadline;
 use crate::engine::write_scope::may_change_content;
-use crate::state::tree::{Check, Command, Expect, OperationRef};
+use crate::state::tree::{Command, Expect, OperationRef};
 
 /// A lease is not renewed while its own put waits. Even the shortest lease outlasts this delay.
 const FIRST_TIMEOUT: Duration = Duration::from_millis(500);
@@ -239,7 +239,7 @@ impl KeysInUse {
                 _ => self.changed.insert(operation.key()),
             }
         }
-        for check in checks(command) {
+        for check in command.checks() {
             match check.expect {
                 Expect::Index(_) => self.compared.insert(&check.key),
                 Expect::Unchanged { .. } => self.compared.insert_subtree(&check.key),
@@ -252,10 +252,6 @@ impl KeysInUse {
     fn are_related_to(&self, renewal: &Command) -> bool {
         let mut renewed = renewal.operations().map(OperationRef::key);
         renewed.any(|key| self.changed.overlaps(key) || self.compared.overlaps(key))
-            || checks(renewal).iter().any(|check| self.changed.overlaps(&check.key))
+            || renewal.checks().iter().any(|check| self.changed.overlaps(&check.key))
     }
-}
-
-fn checks(command: &Command) -> &[Check] {
-    command.transaction().map_or(&[], |transaction| &transaction.checks)
 }

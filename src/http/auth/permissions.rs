@@ -13,12 +13,13 @@ use crate::base::model::event::Change;
 use crate::base::model::key::Key;
 use crate::base::node::{Content, Node};
 use crate::compat::key_encoding;
-use crate::engine::VERSION_WITH_UNCHANGED;
 use crate::error::{Error, excerpt};
 #[cfg(feature = "v3")]
 use crate::state::tree::v3::KeyRange;
 use crate::state::tree::v3::OWN_VALUE;
-use crate::state::tree::{Check, Command, Delete, Expect, OperationRef, PutCommand, PutMode};
+use crate::state::tree::{
+    Check, Command, Delete, Expect, OperationRef, PutCommand, PutMode, VERSION_WITH_UNCHANGED,
+};
 use crate::store::Store;
 
 /// A user name is truncated to this many characters when it is recorded as the author of an edit. A longer
@@ -525,15 +526,9 @@ fn owner_of(key: &str) -> &str {
 }
 
 fn keys_compared_by_value(command: &Command) -> impl Iterator<Item = &Key> {
-    let checks = command.transaction().into_iter().flat_map(|transaction| &transaction.checks);
-    let in_checks = checks.filter(|check| matches!(check.expect, Expect::Value(_))).map(|check| &check.key);
-
-    let comparing = command.operations().filter(|operation| match operation {
-        OperationRef::Put(PutCommand { mode: PutMode::Swap(condition), .. })
-        | OperationRef::Delete(Delete { condition: Some(condition), .. }) => condition.value.is_some(),
-        _ => false,
-    });
-    in_checks.chain(comparing.map(OperationRef::key))
+    let checks = command.checks().iter().filter(|check| check.expect.compares_value());
+    let operations = command.operations().filter(|operation| operation.compares_value());
+    checks.map(|check| &check.key).chain(operations.map(OperationRef::key))
 }
 
 /// Whether `operation` creates a key below its own, or may set the TTL of a directory, with which all keys in

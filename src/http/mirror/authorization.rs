@@ -9,7 +9,7 @@ use crate::compat::key_encoding;
 use crate::engine::mirror::protocol::{MirrorCall, Prefixes};
 use crate::error::{Error, excerpt};
 use crate::http::auth::{Access, EffectivePermissions};
-use crate::state::tree::{Check, Command, Expect, OperationRef};
+use crate::state::tree::{Check, Command, OperationRef};
 
 /// Checks that the user may read every key within `prefixes`. Partial access is refused, because keys that
 /// were filtered out would look to the mirror as if they did not exist.
@@ -88,12 +88,7 @@ fn check_command(permissions: &EffectivePermissions, command: &Command) -> Resul
         return Err(Error::Unauthorized { reason: "the user may not write any key".to_owned() });
     }
 
-    if let Some(transaction) = command.transaction() {
-        for condition in &transaction.checks {
-            check_condition(permissions, condition)?;
-        }
-    }
-    Ok(())
+    command.checks().iter().try_for_each(|condition| check_condition(permissions, condition))
 }
 
 /// Checks that the user may use a condition in a transaction, which requires write or read access to its key.
@@ -101,20 +96,15 @@ fn check_command(permissions: &EffectivePermissions, command: &Command) -> Resul
 /// Read access is enough, because a condition reveals no more than a read. Guards, which validate edits to a
 /// directory, rely on this: they add a condition on the whole directory to a write of a single key.
 fn check_condition(permissions: &EffectivePermissions, Check { key, expect }: &Check) -> Result<(), Error> {
-    let (write, read) = match expect {
-        // This condition counts the nodes below its key, which for `/` would include the internal
-        // `/_spinney`.
-        Expect::Unchanged { .. } if key.is_root() => {
-            return Err(Error::InvalidRequest {
-                reason: "a mirror can check only directories below `/` for changes",
-            });
-        }
-        Expect::Unchanged { .. } => (Access::WriteAll, Access::ReadAll),
-        Expect::Present | Expect::Absent | Expect::Value(_) | Expect::Index(_) => {
-            (Access::Write, Access::Read)
-        }
-    };
-    check_key(permissions, key, write).or_else(|_| check_key(permissions, key, read))
+    // Such a condition counts the nodes below its key, which for `/` would include the internal `/_spinney`.
+    let is_recursive = expect.is_recursive();
+    if is_recursive && key.is_root() {
+        return Err(Error::InvalidRequest {
+            reason: "a mirror can check only directories below `/` for changes",
+        });
+    }
+    let check = |is_write| check_key(permissions, key, Access::new(is_write, is_recursive));
+    check(true).or_else(|_| check(false))
 }
 
 /// Checks that the user has `access` to `key`.
@@ -152,8 +142,8 @@ mod tests {
     use crate::base::model::ids::{Index, Timestamp};
     use crate::engine::mirror::protocol::SentError;
     use crate::state::tree::{
-        AdvanceIndex, Condition, CreateInOrder, Delete, Operation, PutCommand, PutMode, Transaction, Tree,
-        Value,
+        AdvanceIndex, Condition, CreateInOrder, Delete, Expect, Operation, PutCommand, PutMode, Transaction,
+        Tree, Value,
     };
 
     /// Keys for random commands. The last two contain private-use characters, and would be mistaken for

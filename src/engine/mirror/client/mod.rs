@@ -69,7 +69,7 @@ use crate::engine::shared::{Deadline, Shared};
 use crate::engine::{Clock, LogStats, StoreConfig};
 use crate::error::Error;
 use crate::state::replica::{StateMachine, WriteResult};
-use crate::state::tree::{Command, EditLog, Expect, Tree};
+use crate::state::tree::{Command, EditLog, Tree};
 use crate::state::watch::{CatchUp, History, Watch, WatchRequest};
 use connection::{Connection, Socket};
 use next_batch::NextBatch;
@@ -355,11 +355,9 @@ impl MirrorEngine {
     ) -> Queued {
         // An `Unchanged` condition contains a number of nodes that the caller has counted in the local tree.
         // That number is only correct for keys that are mirrored.
-        if let Some(transaction) = command.transaction() {
-            for check in &transaction.checks {
-                if matches!(check.expect, Expect::Unchanged { .. }) {
-                    self.config.prefixes.check(&check.key)?;
-                }
+        for check in command.checks() {
+            if check.expect.is_recursive() {
+                self.config.prefixes.check(&check.key)?;
             }
         }
 

@@ -11,6 +11,8 @@ use serde::de::{
     self, Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Unexpected, Visitor,
 };
 
+use crate::http::auth::Access;
+
 /// An error message that quotes an unknown field name truncates the name to this many characters.
 const SHOWN_CHARACTERS_MAX: usize = 64;
 
@@ -42,6 +44,33 @@ pub(super) enum TxnAction {
         dir: bool,
         recursive: bool,
     },
+}
+
+impl TxnAction {
+    /// Returns the access to the path of its key that the action needs.
+    pub(super) fn path_access(&self) -> Access {
+        match self {
+            Self::Unchanged(_) | Self::Remove { recursive: true, .. } => Access::WriteAll,
+            Self::Check { .. }
+            | Self::Set { .. }
+            | Self::Mkdir { .. }
+            | Self::Remove { recursive: false, .. } => Access::Write,
+        }
+    }
+
+    /// Returns the further access that the action needs by the rules of etcd's v3 API: to the file at its key, or, if
+    /// the access is recursive, to the content of that directory.
+    pub(super) fn v3_access(&self) -> Option<Access> {
+        match self {
+            Self::Check { value: Some(_), index: _, absent: _ } => Some(Access::Read),
+            Self::Set { .. } => Some(Access::Write),
+            Self::Mkdir { ttl: Some(_) } => Some(Access::WriteAll),
+            Self::Check { value: None, index: _, absent: _ }
+            | Self::Unchanged(_)
+            | Self::Mkdir { ttl: None }
+            | Self::Remove { .. } => None,
+        }
+    }
 }
 
 /// The top-level fields of a transaction request, other than `checks` and `operations`.

@@ -282,10 +282,7 @@ fn kind_of(command: &Command) -> RequestKind {
 
 fn condition_of(command: &Command) -> Option<&Condition> {
     match command {
-        Command::Put(put) => match &put.mode {
-            PutMode::Swap(condition) => Some(condition),
-            _ => None,
-        },
+        Command::Put(put) => put.mode.condition(),
         Command::Delete(delete) => delete.condition.as_ref(),
         _ => None,
     }
