@@ -35,6 +35,7 @@ mod ids;
 #[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) mod mirror;
 mod offline;
+mod required_version;
 mod result;
 mod shared;
 mod standalone;
@@ -75,7 +76,7 @@ pub use result::pending::{Outcome, Pending};
 pub(crate) use shared::{Deadline, SubmitMode};
 pub(crate) use standalone::StandaloneEngine;
 pub(crate) use stats::{LatencyHistogram, LogStats};
-pub(crate) use timers::TimerHandle;
+pub(crate) use timers::{TimerHandle, TimerThread};
 pub(crate) use write_scope::OWN_DIRECTORY;
 
 /// The approximate memory that a queued write uses in addition to its payload. This is more than the overhead

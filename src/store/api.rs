@@ -60,6 +60,8 @@ use crate::error::Error;
 /// | [Open from the environment or a URL](#open-from-the-environment-or-a-url) | [`from_env`](Self::from_env), [`open_url`](Self::open_url) |
 /// | [Open a store](#open-a-store) | [`open`](Self::open), [`in_memory`](Self::in_memory), [`builder`](Self::builder), `connect` |
 /// | [Read, write and watch keys](#read-write-and-watch-keys) | [`get`](Self::get), [`get_as`](Self::get_as), [`set`](Self::set), [`watch`](Self::watch) |
+/// | [Use a directory as a map](#use-a-directory-as-a-map) | [`table`](Self::table), [`table_with`](Self::table_with) |
+/// | [Change several entries together](#change-several-entries-together) | [`transact`](Self::transact) |
 /// | [Watch keys as a type](#watch-keys-as-a-type) | [`watch_entries`](Self::watch_entries), [`watch_entry`](Self::watch_entry) |
 /// | [Typed settings](#typed-settings) | [`settings`](Self::settings) |
 /// | [Locks, jobs and registrations](#locks-jobs-and-registrations) | [`lock`](Self::lock), [`job`](Self::job), [`announce`](Self::announce) |
@@ -646,7 +648,7 @@ impl Store {
 
 // Checks that the request builders share.
 impl Store {
-    pub(super) fn limits(&self) -> Limits<'_> {
+    pub(crate) fn limits(&self) -> Limits<'_> {
         Limits(self.engine().config())
     }
 

@@ -15,7 +15,7 @@ pub(crate) const IN_ORDER_NAME_BYTES: usize = 21;
 /// Size limits of one store. A request that exceeds a limit fails with [`Error::TooLarge`], which names the
 /// option to raise.
 #[derive(Clone, Copy)]
-pub(super) struct Limits<'a>(pub(super) &'a StoreConfig);
+pub(crate) struct Limits<'a>(pub(super) &'a StoreConfig);
 
 impl Limits<'_> {
     /// Checks the length of a key that a write may create.
@@ -53,7 +53,12 @@ impl Limits<'_> {
     /// Checks the encoded size of a whole transaction. Its operations were checked one by one when they were
     /// added.
     pub(super) fn transaction(self, command: &Command) -> Result<(), Error> {
-        check("transaction", codec::encoded_len(command), self.0.transaction_bytes, TRANSACTION_BYTES)
+        self.transaction_bytes(codec::encoded_len(command))
+    }
+
+    /// Like [`Limits::transaction`], for a transaction that is still growing, and has these `bytes` so far.
+    pub(crate) fn transaction_bytes(self, bytes: usize) -> Result<(), Error> {
+        check("transaction", bytes, self.0.transaction_bytes, TRANSACTION_BYTES)
     }
 
     /// Checks the sizes in a write of etcd's v3 API. `key_bytes` applies to the path under which the tree
@@ -72,7 +77,7 @@ impl Limits<'_> {
             // A single put is also sent as a transaction. Exempt it from `transaction_bytes`, because
             // `value_bytes` may allow a larger value.
             if txn.compares.len() + txn.writes().count() > 1 {
-                check("transaction", bytes, self.0.transaction_bytes, TRANSACTION_BYTES)?;
+                self.transaction_bytes(bytes)?;
             }
         }
         check("request", bytes, self.0.record_bytes_max(), SEGMENT_BYTES)

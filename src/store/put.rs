@@ -44,6 +44,7 @@ struct Options {
     refresh: bool,
     in_order: bool,
     keeps_lease: bool,
+    keeps_deadline: bool,
     exists: Option<bool>,
     condition: Condition,
 }
@@ -51,6 +52,10 @@ struct Options {
 impl<'a> Put<'a> {
     pub(super) fn new(store: &'a Store, key: &str) -> Self {
         Self { store, key: parse(key), options: Options::default() }
+    }
+
+    pub(super) fn with_key(store: &'a Store, key: Key) -> Self {
+        Self { store, key: Ok(key), options: Options::default() }
     }
 
     /// Sets the value to write. Without this call, the file becomes empty, even if it had a value before. To
@@ -95,6 +100,12 @@ impl<'a> Put<'a> {
     /// a condition.
     pub(crate) fn keep_lease(mut self) -> Self {
         self.options.keeps_lease = true;
+        self
+    }
+
+    /// Gives the node the deadline that its key had before the transaction.
+    pub(crate) fn keep_deadline(mut self) -> Self {
+        self.options.keeps_deadline = true;
         self
     }
 
@@ -162,7 +173,8 @@ impl<'a> Put<'a> {
             return Err(Error::InvalidRequest { reason });
         }
 
-        let Options { value, ttl, dir, refresh, in_order, keeps_lease, exists, condition } = options;
+        let Options { value, ttl, dir, refresh, in_order, keeps_lease, keeps_deadline, exists, condition } =
+            options;
         let value = value.unwrap_or_default();
         let ttl_ms = ttl.map(ttl_millis);
         if in_order {
@@ -176,6 +188,7 @@ impl<'a> Put<'a> {
             // keeps the node's `created` index.
             None if refresh => PutMode::Update,
             None if keeps_lease => PutMode::KeepLease,
+            None if keeps_deadline => PutMode::KeepDeadline,
             None => PutMode::Set,
             Some(true) => PutMode::Update,
             Some(false) => PutMode::Create,

@@ -159,7 +159,7 @@ impl Store {
 }
 
 /// Wraps the application's `read`, so that its errors name the entry's key.
-pub(super) fn custom_reader<T, E: fmt::Display>(
+fn custom_reader<T, E: fmt::Display>(
     read: impl Fn(&Node) -> Result<T, E> + Send + Sync + 'static,
 ) -> Arc<ReadEntry<T>> {
     Arc::new(move |node| {

@@ -120,13 +120,10 @@ pub(crate) fn capture_notices() {
     spinney::set_notice_handler(|line| eprintln!("spinney: {line}"));
 }
 
-/// Returns the seeds that a test should run. `SPINNEY_SEED` overrides the first seed of `default`, and `SPINNEY_SEEDS`
-/// overrides the number of seeds.
+/// Like [`sizes::seeds`], and captures the notices of the seeded test.
 pub(crate) fn seeds(default: Range<u64>) -> Range<u64> {
     capture_notices();
-    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a whole number"));
-    let first = number("SPINNEY_SEED").unwrap_or(default.start);
-    first..first + number("SPINNEY_SEEDS").unwrap_or(default.end - default.start)
+    sizes::seeds(default)
 }
 
 /// Runs `test` with each seed, on a few threads. For tests that wait most of the time.

@@ -1,5 +1,5 @@
 //! Logs the problems of a server: one line when a problem begins, and one when it is resolved. Also logs a
-//! jump of the wall clock, the write that prevents a downgrade to 0.3, and a store that authentication has
+//! jump of the wall clock, the writes that prevent a downgrade, and a store that authentication has
 //! left open to guests.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -8,6 +8,7 @@ use super::log;
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::ProblemKind;
 use crate::base::problem::tracker::{ProblemEvent, ProblemTracker};
+use crate::state::tree::VERSION_WITH_KEPT_DEADLINES;
 use crate::store::Store;
 
 /// For this long after a member of a cluster starts, only urgent problems are logged, because the other
@@ -34,7 +35,16 @@ pub(super) async fn until_log_fails(store: &Store) -> String {
     let mut tracker = ProblemTracker::default();
     let mut was_open = false;
     let mut could_downgrade = !store.engine().tree().is_grace_enabled();
+    let keeps_deadlines = || store.engine().required_version() >= VERSION_WITH_KEPT_DEADLINES;
+    let mut kept_deadlines = keeps_deadlines();
     loop {
+        if !kept_deadlines && keeps_deadlines() {
+            kept_deadlines = true;
+            log(
+                "note: a program has updated an entry through `Table::with_ttl`; from now on, going back to Spinney 0.9 \
+                 or earlier needs the restore of a backup",
+            );
+        }
         if could_downgrade && is_downgrade_blocked(store) {
             could_downgrade = false;
             log(

@@ -42,7 +42,8 @@ pub const VERSION_MIN: u16 = 1;
 ///   describes the sender's data. It is a message of its own, because earlier versions refuse a handshake
 ///   whose reserved bytes are not zero. Also grace periods for registrations and v3 leases.
 /// - 7: Members report a stalled disk, and leaders that they cannot commit.
-pub const VERSION_MAX: u16 = 7;
+/// - 8: A put can keep the deadline of its key.
+pub const VERSION_MAX: u16 = 8;
 
 /// The encoded length of a [`Hello`] or a [`Challenge`], the first two messages of a handshake.
 pub const GREETING_BYTES: usize = 128;

@@ -40,9 +40,9 @@
 //!
 //! ## Older members
 //!
-//! A member closes the connection if it receives a request that it does not know. `RequestTracker::send` in
-//! `client/requests.rs` therefore lists the requests that version 1 of the protocol lacks, and fails them
-//! with `Error::NotUpgraded` if the member speaks that version. Add your request to the list.
+//! A member closes the connection if it receives a request that it does not know. `MemberVersions::check` in
+//! `client/requests.rs` therefore fails such a request with `Error::NotUpgraded`. A new kind of command needs nothing
+//! more, because members report the version that their cluster supports. Add any other request to that function.
 //!
 //! That is enough only while the version in `protocol::UPGRADE` is unreleased. After its release, a new
 //! request needs a new version. Offer it in `client/connection.rs` and accept it in `src/http/mirror/mod.rs`,

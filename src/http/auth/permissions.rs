@@ -536,7 +536,7 @@ fn keys_compared_by_value(command: &Command) -> impl Iterator<Item = &Key> {
 fn reaches_below(operation: OperationRef<'_>) -> bool {
     match operation {
         OperationRef::CreateInOrder(_) => true,
-        OperationRef::Put(put) => put.ttl_ms.is_some() && (put.dir || put.mode == PutMode::Update),
+        OperationRef::Put(put) => operation.may_set_deadline() && (put.dir || put.mode == PutMode::Update),
         OperationRef::Delete(_) => false,
     }
 }
@@ -548,7 +548,7 @@ fn conditions_to_spare_key(operation: OperationRef<'_>, node: Option<&Node>) -> 
     match operation {
         _ if owner_of(key) != key.as_str() => return None,
         // A directory with a TTL would take its own value with it, even one that is written later.
-        OperationRef::Put(put) if !put.dir || put.ttl_ms.is_some() => return None,
+        OperationRef::Put(put) if !put.dir || operation.may_set_deadline() => return None,
         OperationRef::Put(PutCommand { mode: PutMode::Create, .. }) | OperationRef::CreateInOrder(_) => {
             return Some(Vec::new());
         }

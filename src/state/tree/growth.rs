@@ -160,7 +160,11 @@ impl<'a> DryRun<'a> {
     }
 
     fn put(&mut self, PutCommand { key, mode, value, dir, refresh, .. }: &'a PutCommand) {
-        let may_create = *mode == PutMode::Create || (*mode == PutMode::Set && !refresh);
+        let writes_new_node = match mode {
+            PutMode::Set | PutMode::Create | PutMode::KeepDeadline => true,
+            PutMode::Update | PutMode::Swap(_) | PutMode::KeepLease => false,
+        };
+        let may_create = *mode == PutMode::Create || (writes_new_node && !refresh);
         let Some(above) = key::parent(key) else { return };
         let name = key.name();
         let directory = if may_create { Some(self.create_directories(above)) } else { self.find(above) };
@@ -177,7 +181,7 @@ impl<'a> DryRun<'a> {
             KeyState::NewDirectory | KeyState::Missing => (0, 0),
         };
 
-        let (slot, value_bytes) = if *dir && matches!(mode, PutMode::Set | PutMode::Create) {
+        let (slot, value_bytes) = if *dir && writes_new_node {
             (KeyState::NewDirectory, 0)
         } else {
             let value_bytes = if *refresh { kept_bytes } else { value.0.len() };
@@ -280,7 +284,7 @@ mod tests {
         let value = || select(&[0, 0, 1, 50, 1_000][..]).prop_map(|len| Value::new(vec![0; len]));
         let rarely = || proptest::bool::weighted(0.25);
         let swap = PutMode::Swap(Condition::default());
-        let mode = select(vec![PutMode::Set, PutMode::Set, PutMode::Create, PutMode::Update, swap]);
+        let mode = select(vec![PutMode::Set, PutMode::KeepDeadline, PutMode::Create, PutMode::Update, swap]);
         prop_oneof![
             6 => (key(), mode, value(), rarely(), rarely()).prop_map(|(key, mode, value, dir, refresh)| {
                 Operation::Put(PutCommand { key, mode, value, ttl_ms: refresh.then_some(1_000), dir, refresh })
@@ -340,7 +344,7 @@ mod tests {
             // Leave out puts that may replace a file by a directory, because `measured_growth` cannot tell them
             // from a deletion that is followed by a creation.
             let may_replace_file =
-                |operation: &Operation| matches!(operation, Operation::Put(PutCommand { mode: PutMode::Set, dir: true, .. }));
+                |operation: &Operation| matches!(operation, Operation::Put(PutCommand { mode: PutMode::Set | PutMode::KeepDeadline, dir: true, .. }));
             let tree = tree_after(before);
             let transaction = successful(&tree, operations.into_iter().filter(|one| !may_replace_file(one)).collect());
             let estimate = growth(tree.root(), transaction.iter(), usize::MAX);

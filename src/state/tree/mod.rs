@@ -70,8 +70,8 @@ pub(crate) use command::OperationRef;
 pub use command::{
     ADVANCED_INDEX_MAX, AdvanceIndex, AttributedTransaction, Check, Command, Condition, CreateInOrder,
     Delete, Expect, Operation, PutCommand, PutMode, Transaction, VERSION_WITH_ATTRIBUTION,
-    VERSION_WITH_GRACE, VERSION_WITH_KEPT_LEASES, VERSION_WITH_LINEAGE, VERSION_WITH_UNCHANGED,
-    VERSION_WITH_V3, Value,
+    VERSION_WITH_GRACE, VERSION_WITH_KEPT_DEADLINES, VERSION_WITH_KEPT_LEASES, VERSION_WITH_LINEAGE,
+    VERSION_WITH_UNCHANGED, VERSION_WITH_V3, Value,
 };
 pub(crate) use edit_log::is_permanent;
 pub use edit_log::{EditLimits, EditLog, is_edit};
@@ -102,7 +102,7 @@ pub struct Tree {
     protected: ProtectedFiles,
     attachments: v3::Attachments,
     /// While a transaction with several operations runs, the root from before it began. It is used to roll
-    /// back, and to work out which v3 keys the transaction has changed.
+    /// back, to keep deadlines, and to work out which v3 keys the transaction has changed.
     root_before: Option<Node>,
     /// Nodes whose timers have fired, but which have not been removed yet. They are all removed before the
     /// next command runs.

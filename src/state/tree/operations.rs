@@ -23,7 +23,7 @@ struct NewNode {
 impl Tree {
     pub(super) fn put(&mut self, put: PutCommand) -> Result<Effect, TreeError> {
         match put.mode {
-            PutMode::Set => self.set(put),
+            PutMode::Set | PutMode::KeepDeadline => self.set(put),
             PutMode::Create => self.create(put),
             PutMode::Update => self.update(put),
             PutMode::Swap(ref condition) => {
@@ -43,7 +43,10 @@ impl Tree {
         if put.refresh {
             value = Value::new(self.get(&put.key)?.value());
         }
-        let deadline = self.deadline(put.ttl_ms);
+        let deadline = match put.mode {
+            PutMode::KeepDeadline => self.deadline_before_transaction(&put.key),
+            _ => self.deadline(put.ttl_ms),
+        };
         let previous = self.present_node(&put.key)?;
         if let Some(directory) = previous.as_ref().filter(|node| node.is_dir()) {
             return Err(TreeError::NotAFile { key: directory.key().clone(), index: self.index });
@@ -51,6 +54,10 @@ impl Tree {
 
         let new = NewNode { key: put.key, value, deadline, dir: put.dir };
         Ok(self.write_new(new, Action::Set, previous, put.refresh))
+    }
+
+    fn deadline_before_transaction(&self, key: &Key) -> Option<Timestamp> {
+        self.root_before.as_ref().unwrap_or(self.root()).descendant(key)?.deadline()
     }
 
     fn create(&mut self, put: PutCommand) -> Result<Effect, TreeError> {

@@ -130,7 +130,8 @@ pub(crate) fn preview(
     transaction: Transaction,
     mut on_effect: impl FnMut(Effect),
 ) -> Result<Node, TreeError> {
-    let mut scratch = Tree::scratch(root, index, time);
+    let mut scratch = Tree::scratch(root.clone(), index, time);
+    scratch.root_before = Some(root);
     for check in &transaction.checks {
         scratch.check(check)?;
     }

@@ -9,6 +9,9 @@ use std::borrow::Cow;
 /// is encoded as `%25`.
 const EMPTY: &str = "%";
 
+/// The length of an escape such as `%2F`.
+pub(crate) const ESCAPE_BYTES: usize = 3;
+
 /// Decodes the name of a node into a map key. Anything that is not valid percent-encoding is left unchanged.
 pub(crate) fn decode(name: &str) -> Cow<'_, str> {
     if !name.contains('%') {
@@ -21,12 +24,9 @@ pub(crate) fn decode(name: &str) -> Cow<'_, str> {
     let mut bytes = Vec::with_capacity(name.len());
     let mut rest = name.as_bytes();
     while let Some((&first, after)) = rest.split_first() {
-        if first == b'%'
-            && let Some(digits) = after.first_chunk()
-            && let Some(decoded) = byte(*digits)
-        {
+        if let Some(decoded) = leading_escape(rest) {
             bytes.push(decoded);
-            rest = &after[2..];
+            rest = &rest[ESCAPE_BYTES..];
         } else {
             bytes.push(first);
             rest = after;
@@ -67,9 +67,10 @@ pub(crate) fn encode_all(name: &str) -> String {
     Vec::from_iter(decode(name).bytes().map(|byte| format!("%{byte:02X}"))).concat()
 }
 
-/// Returns the byte that two hexadecimal digits stand for.
-fn byte(digits: [u8; 2]) -> Option<u8> {
-    let [high, low] = digits.map(|digit| char::from(digit).to_digit(16));
+/// Returns the byte that the escape at the start of `text` stands for, if there is one.
+pub(crate) fn leading_escape(text: &[u8]) -> Option<u8> {
+    let [b'%', high, low, ..] = *text else { return None };
+    let [high, low] = [high, low].map(|digit| char::from(digit).to_digit(16));
     u8::try_from(high? * 16 + low?).ok()
 }
 

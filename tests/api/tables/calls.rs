@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use spinney::settings::Secret;
-use spinney::{Error, KEY_PARTS_MAX, Store};
+use spinney::{Error, KEY_PARTS_MAX, Node, Store};
 
 use super::{Counter, DIR, Format, counter, increment};
 use crate::any_store;
@@ -158,6 +158,60 @@ fn bad_keys_of_other_writers_harm_no_entry() {
     table.insert("bad", &3).wait().unwrap();
     assert_eq!(table.get("bad").unwrap(), Some(3));
     assert_eq!(Vec::from_iter(earlier.map(Result::ok)), [Some(("a b".to_owned(), 1)), None, None]);
+}
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Switches {
+    is_on: bool,
+    hosts: Vec<String>,
+}
+
+fn from_toml(node: &Node) -> Result<Switches, String> {
+    toml::from_slice(node.value()).map_err(|error| error.to_string())
+}
+
+#[test]
+fn a_directory_is_not_read_as_an_empty_value() {
+    let store = any_store();
+    let table = store.table_with(DIR, from_toml, toml::to_string).unwrap();
+    store.txn().set("/routes/fields/is_on", true).put("/routes/empty", |put| put.dir()).commit().unwrap();
+
+    for name in ["fields", "empty"] {
+        let error = table.get(name).unwrap_err();
+        assert!(
+            matches!(error, Error::Unreadable { .. }) && error.to_string().contains("directory"),
+            "{error}"
+        );
+        assert!(matches!(table.update(name, |_| ()).wait(), Err(Error::Unreadable { .. })));
+    }
+    assert_eq!(table.iter().unwrap().filter(Result::is_err).count(), 2);
+    assert!(table.watch().unwrap().recv().unwrap().iter().all(|entry| entry.value.is_err()));
+
+    table.insert("fields", &Switches::default()).wait().unwrap();
+    assert_eq!(table.get("fields").unwrap(), Some(Switches::default()));
+}
+
+#[test]
+fn a_reader_that_understands_directories_also_reads_those_with_its_defaults() {
+    let store = any_store();
+    let read = |node: &Node| {
+        if node.is_dir() { node.deserialize().map_err(|error| error.to_string()) } else { from_toml(node) }
+    };
+    let table = store.table_with(DIR, read, toml::to_string).unwrap();
+    for is_on in [false, true] {
+        let switches = Switches { is_on, hosts: Vec::new() };
+        store.table(DIR).unwrap().insert("a", &switches).wait().unwrap();
+        assert_eq!(table.get("a").unwrap(), Some(switches));
+    }
+
+    let read = |node: &Node| match node.is_dir() {
+        true => node.deserialize::<Vec<String>>(),
+        false => Ok(node.text().unwrap_or_default().lines().map(str::to_owned).collect()),
+    };
+    let lists = store.table_with("/lists", read, |hosts| Ok::<_, String>(hosts.join("\n"))).unwrap();
+    store.put("/lists/empty").dir().send().unwrap();
+    assert_eq!(lists.get("empty").unwrap(), Some(Vec::new()));
 }
 
 #[test]

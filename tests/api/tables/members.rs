@@ -7,10 +7,10 @@ use std::time::Duration;
 use spinney::testing::{Cluster, Mirror};
 use spinney::{Error, Store};
 
-use super::Format;
 use super::calls::contend;
 use super::model::{TableModel, guard_for_seed, is_outage};
-use crate::support::cluster::{restart, start_cluster, wait_for_leader};
+use super::{DIR, Format, HOUR, counter, deadline, increment};
+use crate::support::cluster::{restart, restart_without_the_last, start_cluster, wait_for_leader};
 use crate::support::{Random, quick_and_long, run_seeds_in_parallel, seeds, wait_until};
 
 /// Timeout that only a failure can reach.
@@ -24,6 +24,9 @@ const MIRROR: usize = 3;
 
 /// Directory of the list to which all stores append, under the name `""`.
 const JOURNAL: &str = "/journal";
+
+/// Directory of the table that has the position of each token in the journal.
+const POSITIONS: &str = "/positions";
 
 struct Fleet {
     mirror: Mirror,
@@ -75,6 +78,28 @@ quick_and_long!(no_call_fails_on_lagging_stores, 1, 8);
 fn contended_writes_all_succeed() {
     let fleet = Fleet::start(LONG_TIMEOUT);
     contend(&fleet.stores());
+}
+
+/// The two members that restart never learn the version of the third.
+#[test]
+fn after_the_first_kept_deadline_an_update_needs_only_a_quorum() {
+    let cluster = start_cluster(3, |builder| builder);
+    let open = |store: &Store| Format::Json.open(store, DIR).with_ttl(HOUR);
+    let update_through = |store: &Store| {
+        wait_until("the entry is updated", || open(store).update("a", increment).wait().is_ok());
+        deadline(store, &open(store), "a")
+    };
+    wait_until("the entry is inserted", || open(&cluster.store(0)).insert("a", &counter(1)).wait().is_ok());
+    let first = update_through(&cluster.store(0));
+
+    restart_without_the_last(&cluster);
+    assert_eq!(update_through(&cluster.store(1)), first);
+    let mut mirror = None;
+    wait_until("the mirror connects", || {
+        mirror = cluster.mirror().ok();
+        mirror.is_some()
+    });
+    assert_eq!(update_through(&mirror.unwrap().store()), first);
 }
 
 fn a_table_is_a_map_under_kills_and_partitions((count, rounds): (u64, u64)) {
@@ -134,7 +159,7 @@ fn run_with_faults(seed: u64, rounds: u64) {
     }
 }
 
-/// An update that appends a unique `token` to the journal, and returns the token's position.
+/// A transaction that appends a unique `token` to the journal, and returns the token's position.
 struct Append {
     token: String,
     result: Result<usize, Error>,
@@ -142,17 +167,23 @@ struct Append {
 
 fn append_until_failure(seed: u64, store: &Store, writer: &str) -> Vec<Append> {
     let journal = Format::of_seed(seed).open::<Vec<String>>(store, JOURNAL);
+    let positions = Format::of_seed(seed).open::<usize>(store, POSITIONS);
     let mut appends = Vec::new();
     for number in 0..4 {
         let token = format!("{writer}.{number}");
-        let appended = token.clone();
-        let update = journal.update("", move |tokens| {
-            let tokens = tokens.get_or_insert_default();
-            tokens.push(appended.clone());
-            tokens.len() - 1
+        let append = store.transact(|txn| {
+            let position = txn.update(&journal, "", |tokens| {
+                let tokens = tokens.get_or_insert_default();
+                tokens.push(token.clone());
+                tokens.len() - 1
+            })?;
+            // Even a run that is going to conflict sees both tables at one index.
+            assert_eq!(txn.range(&positions, ..)?.count(), position, "seed {seed}");
+            txn.insert(&positions, &token, &position)?;
+            Ok(position)
         });
 
-        let result = update.wait();
+        let result = append.wait();
         let has_failed = result.is_err();
         appends.push(Append { token, result });
         if has_failed {
@@ -162,7 +193,7 @@ fn append_until_failure(seed: u64, store: &Store, writer: &str) -> Vec<Append> {
     appends
 }
 
-/// Checks that no update was lost, applied twice, or applied although its error denies that.
+/// Checks that no append was lost, applied twice, or applied although its error denies that.
 fn check_journal(seed: u64, store: &Store, appends: &[Append]) {
     let tokens: Vec<String> = Format::of_seed(seed).open(store, JOURNAL).get("").unwrap().unwrap_or_default();
     assert_eq!(BTreeSet::from_iter(&tokens).len(), tokens.len(), "seed {seed}: {tokens:?}");

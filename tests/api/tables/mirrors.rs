@@ -6,7 +6,7 @@ use serde_json::json;
 use spinney::http::{Running, Server};
 use spinney::{Connector, Error, Store};
 
-use super::{Counter, DIR, Format, counter, increment};
+use super::{Counter, DIR, Format, HOUR, counter, deadline, increment};
 use crate::support::addresses::listener;
 use crate::support::http_client::Client;
 
@@ -108,4 +108,41 @@ fn an_update_removes_an_entry_that_was_renewed() {
         entry.take()
     });
     assert_eq!(update.wait().unwrap(), Some(1));
+}
+
+#[test]
+fn an_update_keeps_a_renewal_that_the_mirror_has_not_received() {
+    let member = Store::in_memory();
+    let (_server, connector) = serve(&member);
+    let mirror = connector.mirror(DIR).connect().unwrap();
+
+    for format in Format::ALL {
+        let table = format.open(&mirror, DIR).with_ttl(HOUR);
+        table.insert("a", &counter(1)).wait().unwrap();
+        let renewed = member.put("/routes/a").ttl(2 * HOUR).refresh().send().unwrap();
+        assert_eq!(table.update("a", increment).wait().unwrap(), 2);
+        assert_eq!(deadline(&member, &table, "a"), renewed.node.deadline());
+    }
+}
+
+#[test]
+fn a_transaction_may_read_what_its_user_cannot_write() {
+    let member = Store::in_memory();
+    let (_server, mirror) = mirror_as_user(&member, &["/routes/own/*"]);
+    Format::Fields.open(&member, DIR).insert("other", &counter(7)).wait().unwrap();
+    let table = Format::Fields.open::<Counter>(&mirror, DIR).with_ttl(HOUR);
+
+    let add_to = |names: &[&str]| {
+        let add = mirror.transact(|txn| {
+            let other = txn.get(&table, "other")?.unwrap().count + txn.range(&table, "z"..)?.count() as u32;
+            names.iter().try_for_each(|name| {
+                txn.update(&table, name, |entry| entry.get_or_insert_default().count += other)
+            })
+        });
+        add.wait()
+    };
+    add_to(&["own"]).unwrap();
+    add_to(&["own"]).unwrap();
+    assert!(matches!(add_to(&["own", "other"]), Err(Error::Unauthorized { .. })));
+    assert_eq!(table.get("own").unwrap(), Some(counter(14)));
 }

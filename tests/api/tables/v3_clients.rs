@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use spinney::http::Server;
 use spinney::{Error, Store};
 
-use super::{Counter, DIR, counter, increment};
+use super::{Counter, DIR, HOUR, counter, increment};
 use crate::support::addresses::listener;
 use crate::support::v3;
 use crate::support::v3_client::{Client, b64, items, number, text};
@@ -42,6 +42,11 @@ fn a_watcher_sees_one_revision_per_write_and_no_deletion_of_a_field_that_stays()
         assert_eq!(next_events(), [format!("{key}/count 2"), format!("{key}/note deleted")]);
         table.update(name, increment).wait().unwrap();
         assert_eq!(next_events(), [format!("{key}/count 3")]);
+        let expiring = table.with_ttl(HOUR);
+        expiring.insert(name, &counter(4)).wait().unwrap();
+        assert_eq!(next_events(), [format!("{key}/count 4")]);
+        expiring.update(name, increment).wait().unwrap();
+        assert_eq!(next_events(), [format!("{key}/count 5")]);
         table.remove(name).wait().unwrap();
         assert_eq!(next_events(), [format!("{key}/count deleted")]);
     }
@@ -56,6 +61,7 @@ fn insert_detaches_a_lease_and_update_refuses_to() {
     let table = store.table(DIR).unwrap();
     assert_eq!(table.get("a/b").unwrap(), Some(counter(1)));
     assert!(matches!(table.update("a/b", increment).wait(), Err(Error::Refused { .. })));
+    assert!(matches!(table.with_ttl(HOUR).update("a/b", increment).wait(), Err(Error::Refused { .. })));
 
     table.insert("a/b", &counter(2)).wait().unwrap();
     v3::run(&store, v3::revoke(1));

@@ -3,6 +3,9 @@
 use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
+
+use spinney::{Error, Store, TableTransaction};
 
 use super::cluster::{Cluster, call, spinney, url};
 use super::counters::{self, COUNTERS};
@@ -92,14 +95,76 @@ fn an_upgrade_alone_allows_a_downgrade_to_the_previous_version() {
     }
 }
 
+/// A program of this version uses tables through a mirror, while its servers are upgraded from a version before 0.10.
+///
+/// Needs that version in `SPINNEY_OLD_PROGRAM`.
+#[test]
+#[ignore = "long"]
+fn only_an_update_that_keeps_a_deadline_needs_all_members_upgraded() {
+    let Some(old) = std::env::var_os("SPINNEY_OLD_PROGRAM") else {
+        eprintln!("skipped: SPINNEY_OLD_PROGRAM names no earlier version");
+        return;
+    };
+    let mut cluster = Cluster::of_version(old.as_ref());
+    // Uses each new call through `member`, and returns the result of the update that keeps a deadline.
+    let use_tables = |cluster: &Cluster, member: usize, updates: bool| {
+        let connector = Store::connector([url(cluster.members[member].clients)]);
+        let store = connector.request_timeout(Duration::from_secs(60)).connect().unwrap();
+        let lists = store.table::<Vec<u8>>("/lists").unwrap();
+        let logins = store.table::<Vec<u8>>("/logins").unwrap().with_ttl(Duration::from_secs(3_600));
+        let append = |list: &mut Option<Vec<u8>>| list.get_or_insert_default().push(1);
+        let write = |txn: &mut TableTransaction| {
+            txn.update(&lists, "a", append)?;
+            txn.insert(&logins, "a", &vec![0])
+        };
+        wait_until("a transaction commits", || store.transact(write).wait().is_ok());
+        if updates { logins.update("a", append).wait() } else { Ok(()) }
+    };
+
+    for upgraded in 0..3 {
+        for member in 0..3 {
+            let refused = use_tables(&cluster, member, true);
+            assert!(
+                matches!(refused, Err(Error::NotUpgraded { .. })),
+                "{upgraded} are upgraded: {refused:?}"
+            );
+        }
+        switch(&mut cluster, upgraded, None);
+    }
+    use_tables(&cluster, 0, false).unwrap();
+    switch(&mut cluster, 2, Some(&old));
+    use_tables(&cluster, 2, false).unwrap();
+
+    switch(&mut cluster, 2, None);
+    wait_until("the update is applied", || use_tables(&cluster, 0, true).is_ok());
+    wait_until("the server logs it", || cluster.said(0).contains("going back to Spinney 0.9"));
+
+    // The earlier version can take no further part, and does the directory no harm.
+    wait_until("the update has reached the member", || cluster.value(2, "/logins/a/1").is_some());
+    cluster.kill(2);
+    cluster.members[2].program = Some(old.into());
+    cluster.start(2, "new");
+    cluster.set(0, "/after", "1");
+    assert!(!cluster.is_healthy(2) || cluster.value(2, "/after").is_none(), "{}", cluster.said(2));
+    cluster.kill(2);
+    cluster.members[2].program = None;
+    cluster.start(2, "new");
+    wait_until("the member serves again", || use_tables(&cluster, 2, true).is_ok());
+}
+
+/// Restarts a member with `program`. `None` is this version.
+fn switch(cluster: &mut Cluster, member: usize, program: Option<&OsStr>) {
+    cluster.stop(member);
+    cluster.members[member].program = program.map(PathBuf::from);
+    cluster.start(member, "new");
+    cluster.wait_until_healthy();
+    cluster.wait_until_no_problems(member);
+}
+
 /// Restarts one member after the other with `program`. `None` is this version.
 fn switch_all(cluster: &mut Cluster, program: Option<&OsStr>) {
     for member in 0..3 {
-        cluster.stop(member);
-        cluster.members[member].program = program.map(PathBuf::from);
-        cluster.start(member, "new");
-        cluster.wait_until_healthy();
-        cluster.wait_until_no_problems(member);
+        switch(cluster, member, program);
 
         let upgraded = cluster.members.iter().filter(|member| member.program.is_none()).count();
         wait_until("the list shows the progress", || {

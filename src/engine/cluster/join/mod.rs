@@ -40,7 +40,7 @@ use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::net::JoinRequest;
 use crate::consensus::raft::{Change, LeaderError, LeaderResponse, Request};
 use crate::state::replica::ReplicaInput;
-use crate::state::tree::{VERSION_WITH_GRACE, VERSION_WITH_V3};
+use crate::state::tree::{VERSION_WITH_GRACE, VERSION_WITH_KEPT_DEADLINES, VERSION_WITH_V3};
 pub(super) use client::Rejoin;
 use own_entry::{BACKOFF_TICKS_MAX, OwnEntry, propose_first_entry};
 pub(super) use own_entry::{Demotion, is_demoted};
@@ -61,6 +61,9 @@ const TOO_OLD_FOR_LINEAGE: &str = "the cluster was created by version 0.4 or lat
 
 /// The message that refuses a joining server that is older than 0.4, if the cluster has enabled grace periods.
 const TOO_OLD_FOR_GRACE: &str = "the cluster keeps registrations and leases through outages, which the version of the new member cannot do: upgrade it to 0.4 or later";
+
+/// The message that refuses a joining server that is older than 0.10, if a write has kept the deadline of its key.
+const TOO_OLD_FOR_KEPT_DEADLINES: &str = "the cluster has updated entries of a table with a TTL, which the version of the new member cannot do: upgrade it to 0.10 or later";
 
 /// Number of ticks in which a new member must connect: 20 s. It has to create its log first, perhaps on a
 /// slow disk.
@@ -209,8 +212,11 @@ impl JoinState {
         if connection.version() < VERSION_WITH_GRACE && local.replica.state().tree().is_grace_enabled() {
             return refuse(connection, TOO_OLD_FOR_GRACE.to_owned());
         }
-        if connection.version() < local.required_version() {
-            return refuse(connection, TOO_OLD_FOR_LINEAGE.to_owned());
+        let required_version = local.required_version();
+        if connection.version() < required_version {
+            let keeps_deadlines = required_version >= VERSION_WITH_KEPT_DEADLINES;
+            let why = if keeps_deadlines { TOO_OLD_FOR_KEPT_DEADLINES } else { TOO_OLD_FOR_LINEAGE };
+            return refuse(connection, why.to_owned());
         }
 
         let raft = local.replica.raft();

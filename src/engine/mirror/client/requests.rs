@@ -16,9 +16,11 @@ use std::time::Duration;
 
 use crate::base::model::codec;
 use crate::base::model::ids::Timestamp;
-use crate::engine::mirror::protocol::{self, CallOutput, MemberResponse, MirrorCall, Request, ToMember};
+use crate::engine::mirror::protocol::{
+    self, CallOutput, MemberResponse, MirrorCall, Request, ToMember, Welcome,
+};
 use crate::error::Error;
-use crate::state::tree::OperationRef;
+use crate::state::tree::{OperationRef, VERSION_WITH_GRACE, VERSION_WITH_V3};
 
 /// Limits on the number and the total size of sent requests that are still unanswered. A member is willing to
 /// read at least this much, so the socket does not fill up.
@@ -85,9 +87,48 @@ pub(super) struct SendContext<'a> {
     pub(super) log_time: Timestamp,
     /// True if new writes must be held back, because a write of a broken connection could still be applied.
     pub(super) holds_writes: bool,
-    /// The member's name if it supports only version 1 of the protocol, and `None` otherwise. Newer kinds of
-    /// request must not be sent to such a member, because it would close the connection.
-    pub(super) old_member: Option<&'a str>,
+    pub(super) member: MemberVersions<'a>,
+}
+
+/// What a member can decode. It closes the connection if it receives any other request.
+pub(super) struct MemberVersions<'a> {
+    pub(super) welcome: &'a Welcome,
+    /// Whether the member knows only version 1 of the mirror's protocol.
+    pub(super) is_old_member: bool,
+    /// The version that the member has reported last: see [`Changes::version`](protocol::Changes::version).
+    pub(super) common_version: u16,
+}
+
+impl MemberVersions<'_> {
+    /// Fails with [`Error::NotUpgraded`] unless the member is known to decode `call`.
+    fn check(&self, call: &MirrorCall) -> Result<(), Error> {
+        let name = &self.welcome.member;
+        match call {
+            MirrorCall::Write(command) => {
+                // The common version can be lower than the member's own, which each release of the mirror's protocol
+                // implies. The member checks its peers itself.
+                let implied_version = if self.is_old_member { VERSION_WITH_V3 } else { VERSION_WITH_GRACE };
+                if command.protocol_version() <= self.common_version.max(implied_version) {
+                    return Ok(());
+                }
+                let is_standalone = self.welcome.election_timeout_ms == 0;
+                let member = if is_standalone { name.clone() } else { format!("{name} or one of its peers") };
+                Err(Error::NotUpgraded { member })
+            }
+            MirrorCall::Fallback(_) | MirrorCall::SavedState(..) if self.is_old_member => {
+                Err(Error::NotUpgraded { member: name.clone() })
+            }
+            MirrorCall::Latest
+            | MirrorCall::Node(_)
+            | MirrorCall::Revert(..)
+            | MirrorCall::Members(_)
+            | MirrorCall::Applied(..)
+            | MirrorCall::Edits(_)
+            | MirrorCall::NodeAt(..)
+            | MirrorCall::Fallback(_)
+            | MirrorCall::SavedState(..) => Ok(()),
+        }
+    }
 }
 
 /// Whether `call` only renews TTLs.
@@ -208,10 +249,7 @@ impl<T> RequestTracker<T> {
             if actual > limit {
                 let error = Error::TooLarge { what: "write", actual, limit, setting: "transaction_bytes" };
                 self.complete(entry.caller, Err(error));
-            } else if let Some(member) = context.old_member
-                && matches!(entry.call, MirrorCall::Fallback(_) | MirrorCall::SavedState(..))
-            {
-                let error = Error::NotUpgraded { member: member.to_owned() };
+            } else if let Err(error) = context.member.check(&entry.call) {
                 self.complete(entry.caller, Err(error));
             } else if entry.deadline <= now {
                 self.fail(entry.caller, false, Error::TimedOut);

@@ -30,7 +30,7 @@ use std::time::Duration;
 use super::Address;
 use super::failure_detector::FailureDetector;
 use super::provenance::Provenance;
-use super::requests::{FENCE_MARGIN, RequestTracker, SendContext};
+use super::requests::{FENCE_MARGIN, MemberVersions, RequestTracker, SendContext};
 use super::search::{ConnectError, EndpointSearch, RunningAttempt, Urgency};
 use crate::base::model::ids::{Timestamp, millis};
 use crate::base::model::key::Key;
@@ -719,9 +719,13 @@ impl<T> Session<T> {
 
         let frame_bytes_max = FRAME_BYTES_MAX.min(link.welcome.frame_bytes_max as usize);
         let holds_writes = self.fence.is_some();
-        let old_member = if link.is_old_member { Some(link.welcome.member.as_str()) } else { None };
+        let member = MemberVersions {
+            welcome: &link.welcome,
+            is_old_member: link.is_old_member,
+            common_version: self.version.unwrap_or_default(),
+        };
         let outbox = &mut link.outbox;
-        self.requests.send(now, SendContext { outbox, frame_bytes_max, log_time, holds_writes, old_member });
+        self.requests.send(now, SendContext { outbox, frame_bytes_max, log_time, holds_writes, member });
         if self.requests.awaits_response() {
             link.detector.expect(now);
         }

@@ -1,0 +1,143 @@
+//! [`EntryCodec`]: converts between the values of a table and the nodes that store them.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::refused;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::error::Error;
+use crate::store::IntoValue;
+use crate::typed::convert::content::{self, Content};
+use crate::typed::convert::ser;
+use crate::typed::entries::ReadEntry;
+use crate::typed::secret;
+
+/// The format of a table's values.
+pub(super) struct EntryCodec<T> {
+    read: Arc<ReadEntry<T>>,
+    write: Box<WriteEntry<T>>,
+    /// What the user can do about a value that this format cannot store.
+    advice: &'static str,
+}
+
+type WriteEntry<T> = dyn Fn(&Key, &T) -> Result<Content, Error> + Send + Sync;
+
+impl<T> EntryCodec<T> {
+    /// The format of [`Store::table`](crate::Store::table), with one key per field.
+    pub(super) fn fields() -> Self
+    where
+        T: Serialize + DeserializeOwned,
+    {
+        Self {
+            read: Arc::new(|node| node.deserialize()),
+            write: Box::new(|key, value| ser::content(value).map_err(|error| error.refusal(key))),
+            advice: "for values that do not fit one key per field, use `Store::table_with` and JSON",
+        }
+    }
+
+    /// The format of [`Store::table_with`](crate::Store::table_with), with one value per entry.
+    pub(super) fn custom<V: IntoValue, R: fmt::Display, W: fmt::Display>(
+        read: impl Fn(&Node) -> Result<T, R> + Send + Sync + 'static,
+        write: impl Fn(&T) -> Result<V, W> + Send + Sync + 'static,
+    ) -> Self {
+        let write = Arc::new(move |key: &Key, value: &T| match secret::exposed(|| write(value)) {
+            Ok(bytes) => Ok(Content::untyped(bytes.into_value())),
+            Err(error) => Err(refused(key, error)),
+        });
+
+        let write_back = Arc::clone(&write);
+        let read_entry = move |node: &Node| {
+            let value = read(node).map_err(|error| unreadable(node, error))?;
+            // `T` need not be `PartialEq`, so results are compared by their encodings.
+            let encoding_of = |other: &Node| write_back(node.key(), &read(other).ok()?).ok();
+            if node.is_dir() && ignores_children(node, &encoding_of) {
+                let reason = "this entry is a directory, but the table stores each entry as one value: \
+                    replace it with `Table::insert`, or with `spinney import --entries --prune`";
+                return Err(unreadable(node, reason));
+            }
+            Ok(value)
+        };
+
+        Self {
+            read: Arc::new(read_entry),
+            write: Box::new(move |key, value| write(key, value)),
+            advice: "change the value, or give `Store::table_with` a format that preserves it \
+                (for fractions, serde_json needs its feature `float_roundtrip`)",
+        }
+    }
+
+    pub(super) fn reader(&self) -> Arc<ReadEntry<T>> {
+        Arc::clone(&self.read)
+    }
+
+    pub(super) fn decode(&self, entry: Option<&Node>) -> Result<Option<T>, Error> {
+        entry.map(&*self.read).transpose()
+    }
+}
+
+impl<T: PartialEq> EntryCodec<T> {
+    pub(super) fn encode(&self, key: &Key, value: &T) -> Result<Content, Error> {
+        (self.write)(key, value).map_err(|error| self.with_advice(error))
+    }
+
+    /// Fails unless `content`, which is the encoding of `value`, reads back as an equal value.
+    pub(super) fn verify(&self, key: &Key, value: &T, content: &Content) -> Result<(), Error> {
+        if content.existing().is_none() {
+            return Err(refused(key, "an entry cannot be `None`: use `Table::remove`"));
+        }
+        let read = (self.read)(&content.to_node(key)).map_err(|error| self.with_advice(error))?;
+        if read == *value {
+            return Ok(());
+        }
+
+        // Encode the other value, too, in order to name the field that differs.
+        let reason = "this value would not be equal when it is read back";
+        Err(match content.difference(&self.encode(key, &read)?) {
+            Some(path) => self.with_advice(refused(&content::below(key, &path)?, reason)),
+            None => refused(
+                key,
+                format!("{reason}; avoid NaN, `Some(None)`, and data in fields that serde skips"),
+            ),
+        })
+    }
+
+    /// Turns an error of `read` or `write` into the refusal of a write.
+    fn with_advice(&self, error: Error) -> Error {
+        match error {
+            Error::Refused { key, reason } | Error::Unreadable { key, reason } => {
+                Error::Refused { key, reason: format!("{reason}; {}", self.advice) }
+            }
+            error => error,
+        }
+    }
+}
+
+/// Whether the application's reader has taken the directory `entry` for an empty value, which is what
+/// [`Node::value`] returns for it. `result_of` returns what the reader makes of a node.
+fn ignores_children(entry: &Node, result_of: &dyn Fn(&Node) -> Option<Content>) -> bool {
+    let Some(result) = result_of(entry) else { return false };
+    let has_same_result = |other: Content| result_of(&other.to_node(entry.key())).as_ref() == Some(&result);
+
+    // A reader that understands directories can also find its defaults there. It would notice other children, though.
+    has_same_result(Content::untyped([])) && has_same_result(altered(Content::of(entry)))
+}
+
+/// Returns `content` with other values, and with an item in each empty directory.
+fn altered(content: Content) -> Content {
+    match content {
+        Content::Directory(children) if children.is_empty() => Content::numbered([Content::untyped("1")]),
+        Content::Directory(children) => {
+            Content::directory(children.into_iter().map(|(name, child)| (name, altered(child))))
+        }
+        Content::Value(leaf) => Content::untyped([&leaf.bytes[..], b"1"].concat()),
+        other => other,
+    }
+}
+
+fn unreadable(entry: &Node, reason: impl fmt::Display) -> Error {
+    Error::Unreadable { key: entry.key().clone(), reason: reason.to_string() }
+}

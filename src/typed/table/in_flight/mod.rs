@@ -1,0 +1,165 @@
+//! [`WritesInFlight`]: keeps an insert that has to be sent again from undoing a later write of its entry.
+//!
+//! The log has no operation that replaces both a file and a directory, and one could not be added without ruling out a
+//! downgrade for every program with a table. So an insert has to expect a [`Shape`], and fails if it finds another.
+//!
+//! ```text
+//!   start ─► Sent ──────────────────────────────────────────────► Done
+//!             ▲  └─► WrongShape ── a later write has been applied ──┘
+//!             └──────────┘ no later write is in flight
+//! ```
+//! An insert expects what the previous write of its entry leaves, so only another writer can prove it wrong. If a later
+//! write has then replaced the entry, the insert counts as applied just before that write.
+//!
+//! This module uses no thread, clock or store.
+
+use std::collections::{HashMap, VecDeque};
+use std::task::{Poll, Waker};
+
+use foldhash::fast::RandomState;
+
+use crate::base::model::key::Key;
+use crate::error::Error;
+
+/// What is at the key of an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shape {
+    Missing,
+    File,
+    Directory,
+}
+
+/// What has become of a write.
+#[derive(Debug)]
+pub(super) enum WriteOutcome {
+    /// The write has taken effect. Only a removal tells whether the entry has existed.
+    Applied {
+        has_existed: bool,
+    },
+    /// The insert has changed nothing, because it has found this shape.
+    WrongShape(Shape),
+    Failed(Error),
+}
+
+/// The inserts and removals of one store that have started, and whose callers have not ended them.
+#[derive(Default)]
+pub(super) struct WritesInFlight {
+    /// The writes of each entry, in the order of their numbers. No queue is empty.
+    by_entry: HashMap<Key, EntryWrites, RandomState>,
+    last_number: u64,
+}
+
+/// What a write learns from the others when it starts.
+pub(super) struct StartedWrite {
+    pub(super) number: u64,
+    /// What the earlier writes will leave, or `None` if the local tree has all of them.
+    pub(super) expected: Option<Shape>,
+    /// Whether the store has no other write in flight, to any entry.
+    pub(super) is_alone: bool,
+}
+
+#[derive(Default)]
+struct EntryWrites {
+    writes: VecDeque<EntryWrite>,
+    /// Whether any write has found a wrong shape. Until then, no write waits for another.
+    had_wrong_shape: bool,
+}
+
+struct EntryWrite {
+    number: u64,
+    leaves: Shape,
+    /// `None` while the write is with the engine.
+    outcome: Option<WriteOutcome>,
+    waker: Option<Waker>,
+}
+
+impl WritesInFlight {
+    /// Adds a write that `leaves` this shape at `key`. The caller sends it, and finally calls [`WritesInFlight::end`].
+    pub(super) fn start(&mut self, key: &Key, leaves: Shape) -> StartedWrite {
+        let is_alone = self.by_entry.is_empty();
+        let writes = &mut self.by_entry.entry(key.clone()).or_default().writes;
+        let expected = writes.iter().rfind(|write| write.outcome.is_none()).map(|write| write.leaves);
+
+        self.last_number += 1;
+        writes.push_back(EntryWrite { number: self.last_number, leaves, outcome: None, waker: None });
+        StartedWrite { number: self.last_number, expected, is_alone }
+    }
+
+    /// Records the engine's response to a write. Returns the tasks to wake.
+    pub(super) fn complete(&mut self, key: &Key, number: u64, mut outcome: WriteOutcome) -> Wakers {
+        let Some(entry) = self.by_entry.get_mut(key) else { return Wakers::default() };
+        let mut wakers = Wakers::default();
+        for earlier in entry.waiting_before(number) {
+            if let WriteOutcome::Applied { has_existed } = &mut outcome {
+                earlier.outcome = Some(WriteOutcome::Applied { has_existed: *has_existed });
+                *has_existed = true;
+            }
+            wakers.earlier.extend(earlier.waker.take());
+        }
+
+        entry.had_wrong_shape |= matches!(outcome, WriteOutcome::WrongShape(_));
+        if let Some(position) = entry.position(number) {
+            entry.writes[position].outcome = Some(outcome);
+            wakers.own = entry.writes[position].waker.take();
+        }
+        wakers
+    }
+
+    /// Takes the outcome of a write. After [`WriteOutcome::WrongShape`], the caller sends the write again.
+    pub(super) fn poll(&mut self, key: &Key, number: u64, waker: &Waker) -> Poll<WriteOutcome> {
+        let entry = self.by_entry.get_mut(key).expect("the write has not ended");
+        let position = entry.position(number).expect("the write has not ended");
+
+        let would_overtake = matches!(entry.writes[position].outcome, Some(WriteOutcome::WrongShape(_)))
+            && entry.writes.range(position + 1..).any(|later| later.outcome.is_none());
+        let write = &mut entry.writes[position];
+        if !would_overtake && let Some(outcome) = write.outcome.take() {
+            return Poll::Ready(outcome);
+        }
+        write.waker = Some(waker.clone());
+        Poll::Pending
+    }
+
+    /// Forgets a write, whether or not it has completed. Returns the tasks to wake.
+    pub(super) fn end(&mut self, key: &Key, number: u64) -> Wakers {
+        let mut wakers = Wakers::default();
+        let Some(entry) = self.by_entry.get_mut(key) else { return wakers };
+        wakers.earlier.extend(entry.waiting_before(number).filter_map(|earlier| earlier.waker.take()));
+        wakers.own = entry.position(number).and_then(|position| entry.writes.remove(position)?.waker);
+
+        if entry.writes.is_empty() {
+            self.by_entry.remove(key);
+        }
+        wakers
+    }
+}
+
+impl EntryWrites {
+    fn position(&self, number: u64) -> Option<usize> {
+        self.writes.binary_search_by_key(&number, |write| write.number).ok()
+    }
+
+    /// Iterates over the inserts before the write `number` that have found a wrong shape.
+    fn waiting_before(&mut self, number: u64) -> impl Iterator<Item = &mut EntryWrite> {
+        let end = if self.had_wrong_shape { number } else { 0 };
+        let earlier = self.writes.iter_mut().take_while(move |write| write.number < end);
+        earlier.filter(|write| matches!(write.outcome, Some(WriteOutcome::WrongShape(_))))
+    }
+}
+
+/// Tasks to wake once the caller has released its lock, because a waker runs the application's code.
+#[derive(Default)]
+#[must_use]
+pub(super) struct Wakers {
+    earlier: Vec<Waker>,
+    own: Option<Waker>,
+}
+
+impl Wakers {
+    pub(super) fn wake(self) {
+        self.earlier.into_iter().chain(self.own).for_each(Waker::wake);
+    }
+}
+
+#[cfg(test)]
+mod tests;
