@@ -1,11 +1,12 @@
-//! `export` and `import` of a table with odd names.
+//! `export` and `import` of tables with odd names.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use spinney::{Store, Table};
 
-use crate::own::{good, run};
+use crate::own::{Outcome, good, run};
 use crate::servers::{LONG_TIMEOUTS, Server, spinney};
 
 const NAMES: &[&str] = &[
@@ -41,9 +42,7 @@ fn an_export_and_an_import_keep_each_name_and_value() {
         for format in ["json", "yaml", "toml"] {
             let copy = &format!("/copy-{number}-{format}");
             let text = good(&server, &["export", "--format", format, "/original"]);
-            let mut command = spinney();
-            command.args(LONG_TIMEOUTS).args(["--endpoints", &server.url]);
-            let (code, _, err) = run(command, &["import", "--yes", "--format", format, copy, "-"], &text);
+            let (code, _, err) = import(&server, &["--format", format, copy], &text);
             assert_eq!(code, 0, "{text}\n{err}");
 
             store.latest().wait().unwrap();
@@ -51,4 +50,60 @@ fn an_export_and_an_import_keep_each_name_and_value() {
             assert_eq!(imported, expected, "{text}\n{err}");
         }
     }
+}
+
+#[test]
+fn entries_keep_their_names_and_types_in_each_format() {
+    let server = Server::spinney(&[]);
+    let store = Store::connector([&server.url]).request_timeout(Duration::from_secs(60)).connect().unwrap();
+    let open = |dir: &str| -> Table<Value> {
+        store.table_with(dir, |node| serde_json::from_slice(node.value()), serde_json::to_vec).unwrap()
+    };
+
+    for format in ["json", "yaml", "toml"] {
+        let mut values = vec![json!({"z": 1, "a/b": [true, "true", -1.5, {}], "": []}), json!("7"), json!(7)];
+        if format != "toml" {
+            values.extend([json!(null), json!([null, u64::MAX])]);
+        }
+        let names = NAMES.iter().chain(&["00000000000000999999"]).map(|name| (*name).to_owned());
+        let expected = BTreeMap::from_iter(names.zip(values.into_iter().cycle()));
+        let (original, copy) = (&format!("/original-{format}"), &format!("/copy-{format}"));
+        let table = open(original);
+        let fill = store
+            .transact(|txn| expected.iter().try_for_each(|(name, value)| txn.insert(&table, name, value)));
+        fill.wait().unwrap();
+
+        let text = good(&server, &["export", "--entries", "--format", format, original]);
+        let (code, _, err) = import(&server, &["--entries", "--format", format, copy], &text);
+        assert_eq!(code, 0, "{text}\n{err}");
+        assert!(store.latest().wait().unwrap().index().get() < 999_999, "a name is no index");
+        assert_eq!(BTreeMap::from_iter(open(copy).iter().unwrap().map(Result::unwrap)), expected, "{text}");
+
+        if format == "json" {
+            assert_eq!(serde_json::from_str::<BTreeMap<String, Value>>(&text).unwrap(), expected);
+            let (_, out, _) = import(&server, &["--entries", original], &text);
+            assert!(out.contains("already matches"), "{out}");
+        }
+    }
+}
+
+#[test]
+fn an_import_over_json_values_points_to_entries() {
+    let server = Server::spinney(&[]);
+    good(&server, &["set", "/flags/search", r#"{"percent":10}"#]);
+    let file = r#"{"search": {"percent": 25}}"#;
+
+    let (code, _, err) = import(&server, &["/flags"], file);
+    assert!(code != 0 && err.contains("use --entries"), "{err}");
+    let (code, out, _) = import(&server, &["--prune", "/flags"], file);
+    assert!(code == 0 && out.contains("1 JSON value becomes a directory (/flags/search)"), "{out}");
+
+    assert_eq!(import(&server, &["--entries", "--prune", "/flags"], file).0, 0);
+    assert_eq!(good(&server, &["get", "/flags/search"]), "{\"percent\":25}\n");
+}
+
+fn import(server: &Server, words: &[&str], text: &str) -> Outcome {
+    let mut command = spinney();
+    command.args(LONG_TIMEOUTS).args(["--endpoints", &server.url, "import", "--yes"]);
+    run(command, &[words, &["-"]].concat(), text)
 }

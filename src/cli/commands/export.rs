@@ -57,7 +57,7 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Comma
     for note in &notes {
         eprintln!("{note}");
     }
-    omitted.report();
+    omitted.report(if export.entries { "--all instead of --entries" } else { "--all" });
     if export.with_ttl && !export.all && !metadata.ttl.is_empty() {
         let keys = count(metadata.ttl.len(), "key", "keys");
         eprintln!(
@@ -98,6 +98,11 @@ fn format_file(
     document: &Document,
     metadata: &Metadata,
 ) -> Result<(String, Vec<String>), FormatError> {
+    if export.entries
+        && let Document::Directory(children) = document
+    {
+        return Ok((formats::write_entries(children, export.format)?, Vec::new()));
+    }
     let metadata = if export.all { Some(metadata) } else { None };
 
     // A .env file is flat, so subdirectories require names such as `PREFIX__DB__URL`.
@@ -253,21 +258,21 @@ impl Exporter<'_> {
 }
 
 impl OmittedKeys {
-    /// Prints the omitted keys to stderr.
-    fn report(&self) {
+    /// Prints the omitted keys to stderr, and the `flag` that would include them.
+    fn report(&self, flag: &str) {
         for (key, reason) in &self.not_representable {
             eprintln!("omitted {}: {reason}", terminal::name(key));
         }
         if self.with_ttl > 0 {
             let keys = count(self.with_ttl, "key", "keys");
-            eprintln!("omitted {keys} with a TTL; use --all to include such keys");
+            eprintln!("omitted {keys} with a TTL; use {flag} to include such keys");
         }
         if self.leased > 0 {
             eprintln!("omitted {} with a lease of the v3 API", count(self.leased, "key", "keys"));
         }
         if !self.hidden.is_empty() {
             let keys = count(self.hidden.len(), "hidden key", "hidden keys");
-            eprintln!("omitted {keys} ({}); use --all to include them", list(&self.hidden));
+            eprintln!("omitted {keys} ({}); use {flag} to include them", list(&self.hidden));
         }
     }
 }

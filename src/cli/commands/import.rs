@@ -48,6 +48,8 @@ pub(super) struct ImportSource {
     /// Whether the names in the file take the spelling of matching keys in the store. This is needed for
     /// names derived from environment variables, which have lost their original case.
     pub(super) adapts_names: bool,
+    /// Whether the keys are the entries of a table. A number in their names is then no index.
+    pub(super) has_entries: bool,
 }
 
 pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), CommandFailure> {
@@ -81,8 +83,18 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Comma
     let Metadata { index, omitted, renewed, .. } = metadata.unwrap_or_default();
     let omitted = omitted.iter().map(|path| absolute(&key, path)).collect();
     let renewed = renewed.iter().map(|path| absolute(&key, path)).collect();
-    let source =
-        ImportSource { ttls, index, lists, notes, incompleteness, scope, omitted, renewed, adapts_names };
+    let source = ImportSource {
+        ttls,
+        index,
+        lists,
+        notes,
+        incompleteness,
+        scope,
+        omitted,
+        renewed,
+        adapts_names,
+        has_entries: import.entries,
+    };
     import_source(context, &mut backend, &key, &import.file, wanted, source, &import.mode)
 }
 
@@ -107,6 +119,7 @@ pub(super) fn import_source(
         omitted,
         renewed,
         adapts_names,
+        has_entries,
     } = source;
     let ImportMode { prune, yes, dry_run, one_by_one, hidden, complete } = *mode;
 
@@ -139,7 +152,8 @@ pub(super) fn import_source(
 
     // The store's index must reach the index of the source, and any index in the name of an in-order key.
     // `to` is `None` if it is high enough already.
-    let to = source_index.max(last_created_in_order(&wanted)).filter(|to| *to > index);
+    let in_order_index = if has_entries { None } else { last_created_in_order(&wanted) };
+    let to = source_index.max(in_order_index).filter(|to| *to > index);
 
     // Show the plan to the user.
     let options = ApplyOptions { one_by_one, with_hidden: hidden };
@@ -154,6 +168,7 @@ pub(super) fn import_source(
         }
         plan.show(&mut out, &mask)?;
         plan.show_kept(&mut out, key, prune)?;
+        plan.show_replaced_json(&mut out)?;
         show_left_behind(&mut out, &left_behind)?;
         match to {
             Some(to) => writeln!(out, "the index changes from {index} to {to}, as in the source")?,
@@ -289,7 +304,11 @@ fn read(import: &Import, key: &str) -> Result<FileContent, CommandFailure> {
         fs::read(path)
     };
     let text = formats::decode(bytes.map_err(|error| failed(error.to_string()))?, format).map_err(failed)?;
-    let selection = Selection { document: import.document, env_prefix: import.env_prefix.as_deref() };
+    let selection = Selection {
+        document: import.document,
+        env_prefix: import.env_prefix.as_deref(),
+        as_entries: import.entries,
+    };
     formats::read_selected(&text, format, key, selection).map_err(|error| failed(error.at(key)))
 }
 

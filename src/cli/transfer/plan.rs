@@ -85,6 +85,8 @@ pub(crate) struct ImportPlan {
     /// Keys that differ between the file and the store, but are skipped because they belong to a lock or a
     /// lease.
     pub(crate) leased: Vec<String>,
+    /// Stored JSON objects and lists that become directories, and are then unreadable for a table of JSON values.
+    replaced_json: Vec<String>,
     rules: ImportRules,
 }
 
@@ -305,10 +307,19 @@ impl ImportPlan {
     fn remove_replaced(&mut self, key: &str, node: &StoredNode) -> Result<(), String> {
         let (stored, wanted) = if node.is_dir() { ("directory", "value") } else { ("value", "directory") };
         let key = terminal::name(key);
+        // A backup or a full export says exactly how each key is to be stored.
+        let may_be_entry = self.rules.ttls.is_none() && holds_json(node);
         if !self.rules.prunes(&node.key) {
-            return Err(format!(
-                "{key} is a {stored}, but a {wanted} in the file; use --prune to replace it"
-            ));
+            let advice = if may_be_entry {
+                "the value is JSON, as in a table: use --entries to store each top-level item of the file as one JSON \
+                 value, or --prune to replace the value by a directory"
+            } else {
+                "use --prune to replace it"
+            };
+            return Err(format!("{key} is a {stored}, but a {wanted} in the file; {advice}"));
+        }
+        if may_be_entry {
+            self.replaced_json.push(node.key.clone());
         }
         if !self.remove_or_keep(node) {
             return Err(format!(
@@ -435,6 +446,20 @@ impl ImportPlan {
         Ok(())
     }
 
+    /// Warns if the import would make the entries of a table unreadable.
+    pub(crate) fn show_replaced_json(&self, out: &mut impl Write) -> io::Result<()> {
+        if self.replaced_json.is_empty() {
+            return Ok(());
+        }
+        let number = count(
+            self.replaced_json.len(),
+            "JSON value becomes a directory",
+            "JSON values become directories",
+        );
+        let keys = list(&self.replaced_json);
+        writeln!(out, "{number} ({keys}): for a table of JSON values, use --entries")
+    }
+
     /// Prints the keys that the import leaves alone although they differ from the file, and the reasons. Also
     /// warns about new keys that will be hidden from listings.
     pub(crate) fn show_kept(&self, out: &mut impl Write, key: &str, prune: bool) -> io::Result<()> {
@@ -479,6 +504,13 @@ impl ImportPlan {
         }
         Ok(())
     }
+}
+
+/// Whether `node` is a file with a JSON object or list.
+fn holds_json(node: &StoredNode) -> bool {
+    let value = node.value().trim_ascii_start();
+    matches!(value.first(), Some(b'{' | b'['))
+        && serde_json::from_slice::<serde::de::IgnoredAny>(value).is_ok()
 }
 
 /// Moves the values to be imported (`wanted`) between `KEY` and `KEY/_%value`, to match where the store

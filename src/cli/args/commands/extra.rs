@@ -142,6 +142,9 @@ pub(crate) struct Export {
     /// Write a directory with the keys 0, 1, 2 and so on as a list
     #[arg(long)]
     pub(crate) lists: bool,
+    /// For a table of JSON values: write each value as the data that it holds, under its decoded name
+    #[arg(long, conflicts_with_all = ["all", "lists", "env_prefix"])]
+    pub(crate) entries: bool,
     /// Include keys with a TTL, hidden keys, the remaining TTLs and the index, so that `import` can continue
     /// from there
     #[arg(long)]
@@ -183,6 +186,9 @@ pub(crate) struct Import {
     /// In a .env file: read PREFIX__DB__URL as the key db/url, and omit other variables [default: as exported]
     #[arg(long, value_name = "PREFIX", value_parser = env_prefix)]
     pub(crate) env_prefix: Option<String>,
+    /// For a table of JSON values: store each top-level item of the file as one JSON value, under its encoded name
+    #[arg(long, conflicts_with = "env_prefix")]
+    pub(crate) entries: bool,
     #[command(flatten)]
     pub(crate) mode: ImportMode,
     /// Write to this data directory instead of a server; created if missing; no server may have it open

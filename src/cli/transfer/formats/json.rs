@@ -18,6 +18,25 @@ pub(super) fn read(
     text: &str,
     converter: &mut Converter,
 ) -> Result<(Document, Option<Metadata>), FormatError> {
+    let whole = check_syntax(text)?;
+    if !whole.get().starts_with('{') {
+        return Ok((converter.document(node(whole, 0)?)?, None));
+    }
+
+    let Fields(mut fields) = parse(whole.get())?;
+    let comments: Vec<_> = fields.extract_if(.., |(name, _)| name == metadata::FIELD).collect();
+    let metadata = comments.iter().map(|(_, comment)| comment.get()).find(|comment| comment.starts_with('{'));
+    let document = converter.document(directory(fields, 0)?)?;
+    let metadata = metadata.map(metadata::parse).transpose()?;
+    Ok((document, metadata))
+}
+
+/// Parses JSON without comments, in which no field has a special meaning.
+pub(super) fn parse_value(text: &str) -> Result<ParsedNode, FormatError> {
+    node(check_syntax(text)?, 0)
+}
+
+fn check_syntax(text: &str) -> Result<&RawValue, FormatError> {
     let whole: &RawValue = serde_json::from_str(text).map_err(|error| {
         let what = error.to_string();
         let hint = match text.trim_start().as_bytes().first() {
@@ -34,16 +53,7 @@ pub(super) fn read(
     })?;
 
     check_level(nesting(text))?;
-    if !whole.get().starts_with('{') {
-        return Ok((converter.document(node(whole, 0)?)?, None));
-    }
-
-    let Fields(mut fields) = parse(whole.get())?;
-    let comments: Vec<_> = fields.extract_if(.., |(name, _)| name == metadata::FIELD).collect();
-    let metadata = comments.iter().map(|(_, comment)| comment.get()).find(|comment| comment.starts_with('{'));
-    let document = converter.document(directory(fields, 0)?)?;
-    let metadata = metadata.map(metadata::parse).transpose()?;
-    Ok((document, metadata))
+    Ok(whole)
 }
 
 /// Returns how deeply objects and lists are nested in `text`, which must be valid JSON.

@@ -8,12 +8,13 @@
 //!
 //! Services read the values of a store as text. Numbers, dates and booleans therefore keep the exact spelling
 //! that they have in the file, such as `1.10`, `0o755` or `yes`. [`nested`] explains where this differs from
-//! loading the same file as an application's settings.
+//! loading the same file as an application's settings. With `--entries`, values are stored as JSON instead: see [`entries`].
 //!
 //! Start reading at [`read_selected`] and [`write()`], which dispatch to one module per format.
 
 mod dumps;
 mod encoding;
+mod entries;
 mod env;
 mod json;
 mod metadata;
@@ -38,6 +39,7 @@ use crate::cli::terminal::list;
 use nested::Converter;
 
 pub(crate) use encoding::decode;
+pub(crate) use entries::write as write_entries;
 pub(crate) use metadata::Metadata;
 pub(crate) use variables::{ExportedVariables, adapt as adapt_variables, default_prefix};
 
@@ -79,13 +81,15 @@ impl Incompleteness {
     pub(crate) const NO_KEYS: Self = Self::MissingKeys("it has no keys, as a dump with a mistyped prefix");
 }
 
-/// The command-line flags that select which part of a file is imported.
+/// The command-line flags that select which part of a file is imported, and how.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Selection<'a> {
     /// Which document to read from a YAML or .properties file that contains several, counted from 1.
     pub(crate) document: Option<NonZeroUsize>,
     /// Prefix of the variables in a .env file.
     pub(crate) env_prefix: Option<&'a str>,
+    /// Whether each top-level item becomes one JSON value.
+    pub(crate) as_entries: bool,
 }
 
 /// Parses a whole file for a purpose other than an import, such as configuring a server. Unlike in an import,
@@ -139,6 +143,7 @@ fn read_with(
 
     let plain = |document| FileContent { document, ..FileContent::default() };
     let content = match format {
+        _ if selection.as_entries => entries::read(text, format, selection.document).map(plain),
         TextFormat::Json => read_json(text, key, converter),
         TextFormat::Toml => toml::read(text, converter).map(plain),
         TextFormat::Yaml => yaml::read(text, selection.document, converter).map(plain),
@@ -171,7 +176,13 @@ fn read_with(
     } else {
         None
     };
-    Ok(FileContent { metadata: metadata::from_comments(text)?, incompleteness, ..content })
+    let metadata = metadata::from_comments(text)?;
+    if selection.as_entries && metadata.is_some() {
+        return Err(FormatError::new(
+            "`export --all` has written this file, so its values are encoded already; remove --entries",
+        ));
+    }
+    Ok(FileContent { metadata, incompleteness, ..content })
 }
 
 /// Parses a JSON file, which is either a dump of etcd or Consul, or an ordinary tree of names and values.

@@ -5,11 +5,17 @@ use toml_parser::parser::{RecursionGuard, parse_document};
 use toml_parser::{ParseError, Source};
 
 use super::OrderedDocument;
+use super::entries::JsonValue;
 use super::nested::{Converter, ParsedNode};
 use crate::base::model::key::KEY_PARTS_MAX;
 use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
 
 pub(super) fn read(text: &str, converter: &mut Converter) -> Result<Option<Document>, FormatError> {
+    parse_file(text)?.map(|parsed| converter.document(parsed)).transpose()
+}
+
+/// Returns `None` if the file contains only comments.
+pub(super) fn parse_file(text: &str) -> Result<Option<ParsedNode>, FormatError> {
     check_nesting(text)?;
     let table = DeTable::parse(text)
         .map_err(|error| FormatError::new(format_args!("not TOML: {}", error.to_string().trim_end())))?;
@@ -17,7 +23,7 @@ pub(super) fn read(text: &str, converter: &mut Converter) -> Result<Option<Docum
     if table.is_empty() {
         return Ok(None);
     }
-    converter.document(directory(text, table, 0)?).map(Some)
+    directory(text, table, 0).map(Some)
 }
 
 /// Rejects TOML that is nested more deeply than keys can be. This runs first, because the real parser is
@@ -70,6 +76,35 @@ pub(super) fn write(document: &Document, lists: bool) -> Result<String, FormatEr
     };
     let table = OrderedDocument::map(children, lists)?;
     Ok(toml::to_string_pretty(&table).expect("text and tables can be written as TOML"))
+}
+
+/// Formats a map of JSON values. Fails if TOML cannot represent one of them.
+pub(super) fn write_json(file: &JsonValue) -> Result<String, FormatError> {
+    Ok(toml::to_string_pretty(&from_json(file)?).expect("a table can be written as TOML"))
+}
+
+fn from_json(value: &JsonValue) -> Result<toml::Value, FormatError> {
+    let lacks = |what| FormatError::new(format_args!("TOML has no {what}; use --format json or yaml"));
+    match value {
+        JsonValue::Text(text) => Ok(text.clone().into()),
+        JsonValue::Literal(literal) => match literal.get() {
+            "null" => Err(lacks("null")),
+            typed => typed.parse().map_err(|_| lacks("such number")),
+        },
+        JsonValue::List(items) => {
+            let item = |(number, item): (usize, _)| {
+                from_json(item).map_err(|error| error.below(&number.to_string()))
+            };
+            items.iter().enumerate().map(item).collect::<Result<_, _>>().map(toml::Value::Array)
+        }
+        JsonValue::Map(fields) => {
+            let mut table = toml::Table::new();
+            for (name, field) in fields {
+                table.insert(name.clone(), from_json(field).map_err(|error| error.below(name))?);
+            }
+            Ok(table.into())
+        }
+    }
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ use super::nested::{Converter, ParsedNode};
 use super::{FilePart, select_document};
 use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
 
-pub(super) use writer::write;
+pub(super) use writer::{write, write_json};
 
 /// The maximum number of keys that the aliases in a document may expand to. Without a limit, a few lines of
 /// nested aliases could exhaust the memory.
@@ -52,6 +52,14 @@ pub(super) fn read(
     number: Option<NonZeroUsize>,
     converter: &mut Converter,
 ) -> Result<Option<Document>, FormatError> {
+    parse_file(text, number)?.map(|parsed| converter.document(parsed)).transpose()
+}
+
+/// Like [`read`], but does not convert the values into keys.
+pub(super) fn parse_file(
+    text: &str,
+    number: Option<NonZeroUsize>,
+) -> Result<Option<ParsedNode>, FormatError> {
     let indented;
     let parts = match parse(text) {
         Ok(parts) => parts,
@@ -71,7 +79,7 @@ pub(super) fn read(
     };
     let event = reader.next();
     let root = reader.node(event, 0)?;
-    converter.document(root.parsed(0)?).map(Some)
+    root.parsed(0).map(Some)
 }
 
 /// Runs the YAML parser over `text`, and groups its events by document. Empty documents are left out.

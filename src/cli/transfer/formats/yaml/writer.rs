@@ -4,6 +4,7 @@ use base64::Engine as _;
 
 use super::BASE64;
 use crate::cli::transfer::document::{Document, in_order};
+use crate::cli::transfer::formats::entries::JsonValue;
 
 /// The longest name that is written as `name: value`. YAML limits names in that form to 1,024 characters, so
 /// longer names use the explicit form `? name`.
@@ -30,21 +31,26 @@ fn block(text: &mut String, document: &Document, lists: bool, level: usize) {
     }
     let Document::Directory(children) = document else { return };
     for (name, document) in in_order(children) {
-        indent(text, level);
-        let start = text.len();
-        if needs_no_quotes(name) {
-            text.push_str(name)
-        } else {
-            quote(text, name)
-        }
-        if text.len() - start > INLINE_NAME_BYTES_MAX {
-            text.insert_str(start, "? ");
-            text.push('\n');
-            indent(text, level);
-        }
-        text.push(':');
+        field_name(text, name, level);
         child(text, document, lists, level);
     }
+}
+
+/// Begins a line with `name:`.
+fn field_name(text: &mut String, name: &str, level: usize) {
+    indent(text, level);
+    let start = text.len();
+    if needs_no_quotes(name) {
+        text.push_str(name)
+    } else {
+        quote(text, name)
+    }
+    if text.len() - start > INLINE_NAME_BYTES_MAX {
+        text.insert_str(start, "? ");
+        text.push('\n');
+        indent(text, level);
+    }
+    text.push(':');
 }
 
 /// Appends the value that follows `name:` or the dash of a list item. A directory with children starts on a
@@ -73,6 +79,40 @@ fn inline(text: &mut String, document: &Document) {
         },
     }
     text.push('\n');
+}
+
+/// Formats a map of JSON values, so that numbers, bools and `null` keep their types.
+pub(in crate::cli::transfer::formats) fn write_json(file: &JsonValue) -> String {
+    let mut text = String::new();
+    json_child(&mut text, file, 0);
+    text.trim_start().to_owned()
+}
+
+/// Like [`child`], for a JSON value whose own fields or items have this `level`.
+fn json_child(text: &mut String, value: &JsonValue, level: usize) {
+    match value {
+        JsonValue::Literal(literal) => text.extend([" ", literal.get(), "\n"]),
+        JsonValue::Text(value) => {
+            text.push(' ');
+            quote(text, value);
+            text.push('\n');
+        }
+        JsonValue::List(items) => {
+            text.push_str(if items.is_empty() { " []\n" } else { "\n" });
+            for item in items {
+                indent(text, level);
+                text.push('-');
+                json_child(text, item, level + 1);
+            }
+        }
+        JsonValue::Map(fields) => {
+            text.push_str(if fields.is_empty() { " {}\n" } else { "\n" });
+            for (name, field) in fields {
+                field_name(text, name, level);
+                json_child(text, field, level + 1);
+            }
+        }
+    }
 }
 
 fn indent(text: &mut String, level: usize) {
