@@ -121,6 +121,8 @@ step_examples() {
     (cd "$(mktemp -d)" && timeout 3 "$built/examples/daemon" --port 0 2>&1 || true) | grep "pool: 2 workers"
     echo "-- service, for a few seconds"
     SPINNEY_STORE=memory: timeout --preserve-status --kill-after 30 3 "$built/examples/service" 2>&1 | grep "runs the job"
+    echo "-- tenants, with curl"
+    timeout 120 .ci/tenants "$built/examples/tenants"
 }
 
 # The CLI serves, and its commands work.
