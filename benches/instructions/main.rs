@@ -64,6 +64,8 @@ const WORKLOADS: &[(&str, &str, Workload)] = &[
     ("table-json-insert-100k", "table of 100,000, JSON: insert", |_| tables::inserts(Json, 100_000)),
     ("table-json-update-1k", "table of 1,000, JSON: update", |_| tables::updates(Json, 1_000)),
     ("table-json-update-100k", "table of 100,000, JSON: update", |_| tables::updates(Json, 100_000)),
+    ("table-json-page-1k", "table of 1,000, JSON: 50 entries", |_| tables::pages(Json, 1_000)),
+    ("table-json-page-100k", "table of 100,000, JSON: 50 entries", |_| tables::pages(Json, 100_000)),
     ("table-fields-get-1k", "table of 1,000, fields: get", |_| tables::gets(Fields, 1_000)),
     ("table-fields-get-100k", "table of 100,000, fields: get", |_| tables::gets(Fields, 100_000)),
     ("table-fields-insert-1k", "table of 1,000, fields: insert", |_| tables::inserts(Fields, 1_000)),

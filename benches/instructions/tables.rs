@@ -1,6 +1,7 @@
 //! Workloads of tables in memory. `benches/compare` leaves this module out for a commit that lacks them.
 //!
-//! A call among 100,000 entries should take at most twice the instructions of a call among 1,000.
+//! A call among 100,000 entries should take at most twice the instructions of a call among 1,000. A page may take
+//! three times as many.
 
 use std::hint::black_box;
 
@@ -53,6 +54,19 @@ pub(crate) fn inserts(format: Format, size: usize) -> Result<usize> {
 pub(crate) fn updates(format: Format, size: usize) -> Result<usize> {
     count_calls(format, size, |table, name| {
         Ok(table.update(name, |route| route.as_mut().expect("the entry exists").weight += 1).wait()?)
+    })
+}
+
+pub(crate) fn pages(format: Format, size: usize) -> Result<usize> {
+    count_calls(format, size, |table, name| {
+        // Near the end of the table, the page goes backwards, so that all pages are full.
+        let is_near_end = name[1..].parse::<usize>()? + 50 > size;
+        let entries = match is_near_end {
+            true => table.range(..name)?.rev().take(50).collect::<std::result::Result<Vec<_>, _>>()?,
+            false => table.range(name..)?.take(50).collect::<std::result::Result<Vec<_>, _>>()?,
+        };
+        assert_eq!(black_box(entries).len(), 50);
+        Ok(())
     })
 }
 

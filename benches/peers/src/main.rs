@@ -9,6 +9,7 @@
 //!   cargo run --release -- watch                subscriptions, compared with sled: see [`watch`]
 //!   cargo run --release -- settings             a config file, compared with figment: see [`settings`]
 //!   cargo run --release -- table                a typed table, compared with redb and sled: see [`table`]
+//!   cargo run --release -- transact             transactions on such tables: see [`transact`]
 //! ```
 //!
 //! Keys are `/svc/NNNN/MMMM`, and values have 64 bytes. Each write is a transaction of its own, on a random
@@ -47,6 +48,7 @@ mod shared {
     pub(crate) mod wake_up;
 }
 mod table;
+mod transact;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -78,6 +80,7 @@ fn main() -> ExitCode {
         Some(watch::NAME) => watch::compare(),
         Some(settings::NAME) => settings::compare(),
         Some(table::NAME) => table::compare(),
+        Some(transact::NAME) => transact::compare(),
         _ => Options::parse(&arguments).and_then(|options| compare(&options)),
     };
     match outcome {
