@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use spinney::{Store, Table};
 
-use crate::own::{Outcome, good, run};
+use crate::own::{Outcome, good, on, run};
 use crate::servers::{LONG_TIMEOUTS, Server, spinney};
 
 const NAMES: &[&str] = &[
@@ -95,11 +95,25 @@ fn an_import_over_json_values_points_to_entries() {
 
     let (code, _, err) = import(&server, &["/flags"], file);
     assert!(code != 0 && err.contains("use --entries"), "{err}");
-    let (code, out, _) = import(&server, &["--prune", "/flags"], file);
-    assert!(code == 0 && out.contains("1 JSON value becomes a directory (/flags/search)"), "{out}");
+    let (code, out, _) =
+        import(&server, &["--prune", "/flags"], r#"{"search": {"percent": 25}, "new": "text"}"#);
+    assert!(
+        code == 0 && out.contains("(/flags/new, /flags/search): for a table of JSON values, use --entries"),
+        "{out}"
+    );
 
     assert_eq!(import(&server, &["--entries", "--prune", "/flags"], file).0, 0);
     assert_eq!(good(&server, &["get", "/flags/search"]), "{\"percent\":25}\n");
+}
+
+#[test]
+fn an_imported_entry_keeps_its_ttl() {
+    let server = Server::spinney(&[]);
+    good(&server, &["set", "--ttl", "3600", "/logins/a", "1"]);
+    assert_eq!(import(&server, &["--entries", "/logins"], r#"{"a": 2, "b": 3}"#).0, 0);
+    assert_eq!(good(&server, &["get", "/logins/a"]), "2\n");
+    let (_, out, err) = on(&server, &["export", "--entries", "/logins"]);
+    assert!(out == "{\n  \"b\": 3\n}\n" && err.starts_with("omitted 1 key with a TTL"), "{out}{err}");
 }
 
 fn import(server: &Server, words: &[&str], text: &str) -> Outcome {

@@ -146,8 +146,15 @@ pub(super) fn import_source(
     // If the file is an earlier export of this store, the owners of its renewed keys may be gone, so those
     // keys are skipped. A file whose index is ahead of the store cannot be such an export.
     let stale = if changes_renewed || source_index > Some(index) { BTreeSet::new() } else { renewed };
-    let rules =
-        ImportRules { prune, lists, ttls, copies_store: source_index.is_some(), changes_renewed, stale };
+    let rules = ImportRules {
+        prune,
+        lists,
+        ttls,
+        copies_store: source_index.is_some(),
+        changes_renewed,
+        stale,
+        has_entries,
+    };
     let plan = ImportPlan::new(key, current.as_ref(), &wanted, rules).map_err(CommandFailure::plain)?;
 
     // The store's index must reach the index of the source, and any index in the name of an in-order key.
@@ -168,7 +175,7 @@ pub(super) fn import_source(
         }
         plan.show(&mut out, &mask)?;
         plan.show_kept(&mut out, key, prune)?;
-        plan.show_replaced_json(&mut out)?;
+        plan.show_not_json(&mut out)?;
         show_left_behind(&mut out, &left_behind)?;
         match to {
             Some(to) => writeln!(out, "the index changes from {index} to {to}, as in the source")?,

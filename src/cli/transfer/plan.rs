@@ -47,6 +47,8 @@ pub(crate) struct ImportRules {
     /// Keys in the file that must not be written, because the process that kept them alive may have stopped
     /// since the export.
     pub(crate) stale: BTreeSet<String>,
+    /// Whether the keys are the entries of a table. An entry that is changed keeps its TTL, as it does in an update.
+    pub(crate) has_entries: bool,
 }
 
 impl ImportRules {
@@ -85,8 +87,8 @@ pub(crate) struct ImportPlan {
     /// Keys that differ between the file and the store, but are skipped because they belong to a lock or a
     /// lease.
     pub(crate) leased: Vec<String>,
-    /// Stored JSON objects and lists that become directories, and are then unreadable for a table of JSON values.
-    replaced_json: Vec<String>,
+    /// Keys that are not written as JSON values, although their directory seems to be a table of such values.
+    not_json: Vec<String>,
     rules: ImportRules,
 }
 
@@ -236,6 +238,12 @@ impl ImportPlan {
         let mut lossy = BTreeSet::new();
         match stored.map(|stored| &stored.content) {
             Some(StoredContent::Directory(nodes)) => {
+                if !nodes.is_empty() && nodes.iter().all(|node| self.may_be_entry(node)) {
+                    let is_json_value =
+                        |child: &Document| matches!(child, Document::Value(value) if is_json(value));
+                    let others = children.iter().filter(|(_, child)| !is_json_value(child));
+                    self.not_json.extend(others.map(|(name, _)| below(key, name)));
+                }
                 for node in nodes {
                     let name = document::name(&node.key);
                     if node.is_key_lossy {
@@ -307,19 +315,14 @@ impl ImportPlan {
     fn remove_replaced(&mut self, key: &str, node: &StoredNode) -> Result<(), String> {
         let (stored, wanted) = if node.is_dir() { ("directory", "value") } else { ("value", "directory") };
         let key = terminal::name(key);
-        // A backup or a full export says exactly how each key is to be stored.
-        let may_be_entry = self.rules.ttls.is_none() && holds_json(node);
         if !self.rules.prunes(&node.key) {
-            let advice = if may_be_entry {
+            let advice = if self.may_be_entry(node) {
                 "the value is JSON, as in a table: use --entries to store each top-level item of the file as one JSON \
                  value, or --prune to replace the value by a directory"
             } else {
                 "use --prune to replace it"
             };
             return Err(format!("{key} is a {stored}, but a {wanted} in the file; {advice}"));
-        }
-        if may_be_entry {
-            self.replaced_json.push(node.key.clone());
         }
         if !self.remove_or_keep(node) {
             return Err(format!(
@@ -365,6 +368,14 @@ impl ImportPlan {
         becomes_empty
     }
 
+    /// Returns whether a stored key looks like an entry of a table of JSON values. Numbers and bools do not count,
+    /// because any setting can look like them. A backup or a full export says exactly how each key is to be stored.
+    fn may_be_entry(&self, node: &StoredNode) -> bool {
+        self.rules.ttls.is_none()
+            && matches!(node.value().first(), Some(b'{' | b'[' | b'"'))
+            && is_json(node.value())
+    }
+
     /// Returns whether a stored key belongs to a lock or a lease. Changing such a key would take it away from
     /// its holder.
     fn is_leased(&self, node: &StoredNode) -> bool {
@@ -404,7 +415,8 @@ impl ImportPlan {
         after: Option<Vec<u8>>,
         precondition: Precondition,
     ) {
-        let ttl = if after.is_some() { self.ttl(key) } else { None };
+        let kept_ttl = ttl_before.filter(|_| self.rules.has_entries);
+        let ttl = if after.is_some() { self.ttl(key).or(kept_ttl) } else { None };
         self.steps.push(ImportStep {
             key: key.to_owned(),
             is_dir,
@@ -446,18 +458,17 @@ impl ImportPlan {
         Ok(())
     }
 
-    /// Warns if the import would make the entries of a table unreadable.
-    pub(crate) fn show_replaced_json(&self, out: &mut impl Write) -> io::Result<()> {
-        if self.replaced_json.is_empty() {
+    /// Warns if the import would write entries that a table cannot read.
+    pub(crate) fn show_not_json(&self, out: &mut impl Write) -> io::Result<()> {
+        if self.not_json.is_empty() {
             return Ok(());
         }
-        let number = count(
-            self.replaced_json.len(),
-            "JSON value becomes a directory",
-            "JSON values become directories",
-        );
-        let keys = list(&self.replaced_json);
-        writeln!(out, "{number} ({keys}): for a table of JSON values, use --entries")
+        let number = count(self.not_json.len(), "key", "keys");
+        let keys = list(&self.not_json);
+        writeln!(
+            out,
+            "{number} will not be JSON, unlike the stored values ({keys}): for a table of JSON values, use --entries"
+        )
     }
 
     /// Prints the keys that the import leaves alone although they differ from the file, and the reasons. Also
@@ -506,11 +517,8 @@ impl ImportPlan {
     }
 }
 
-/// Whether `node` is a file with a JSON object or list.
-fn holds_json(node: &StoredNode) -> bool {
-    let value = node.value().trim_ascii_start();
-    matches!(value.first(), Some(b'{' | b'['))
-        && serde_json::from_slice::<serde::de::IgnoredAny>(value).is_ok()
+fn is_json(value: &[u8]) -> bool {
+    serde_json::from_slice::<serde::de::IgnoredAny>(value).is_ok()
 }
 
 /// Moves the values to be imported (`wanted`) between `KEY` and `KEY/_%value`, to match where the store

@@ -1,7 +1,7 @@
 //! The files of `--entries`, in which each top-level item is an entry of a table that stores JSON.
 //!
 //! The name of an item is encoded as [`Table::key`](crate::Table::key) does it, and its value becomes one JSON text.
-//! Numbers keep their spelling if it is JSON's, and fields their order. So importing an export changes nothing.
+//! In JSON and YAML, numbers keep their spelling, and fields their order. So importing such an export changes nothing.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
