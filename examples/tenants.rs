@@ -33,6 +33,7 @@ use axum::{Json, Router};
 use futures_util::{StreamExt, stream};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use spinney::error::ErrorKind;
 use spinney::{Entry, Store, Table};
 use tokio::net::TcpListener;
 
@@ -267,7 +268,9 @@ impl IntoResponse for AppError {
             Self::Store(error) => {
                 let status = match error {
                     spinney::Error::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-                    _ if error.is_retryable() || error.may_have_applied() => StatusCode::SERVICE_UNAVAILABLE,
+                    _ if error.kind() == ErrorKind::Unavailable || error.may_have_applied() => {
+                        StatusCode::SERVICE_UNAVAILABLE
+                    }
                     _ => StatusCode::INTERNAL_SERVER_ERROR,
                 };
                 (status, error.to_string()).into_response()

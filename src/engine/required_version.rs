@@ -22,7 +22,7 @@ pub(super) fn required_version(tree: &Tree, cluster: ClusterId) -> u16 {
 }
 
 /// Returns the command after which [`required_version`] is [`VERSION_WITH_KEPT_DEADLINES`].
-pub(super) fn require_kept_deadlines(cluster: ClusterId) -> Command {
+pub(super) fn kept_deadlines_record(cluster: ClusterId) -> Command {
     Command::Put(PutCommand {
         key: Key::from_canonical(KEPT_DEADLINES_KEY),
         mode: PutMode::Set,

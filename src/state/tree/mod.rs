@@ -69,9 +69,9 @@ pub use crate::base::model::event::Effect;
 pub(crate) use command::OperationRef;
 pub use command::{
     ADVANCED_INDEX_MAX, AdvanceIndex, AttributedTransaction, Check, Command, Condition, CreateInOrder,
-    Delete, Expect, Operation, PutCommand, PutMode, Transaction, VERSION_WITH_ATTRIBUTION,
-    VERSION_WITH_GRACE, VERSION_WITH_KEPT_DEADLINES, VERSION_WITH_KEPT_LEASES, VERSION_WITH_LINEAGE,
-    VERSION_WITH_UNCHANGED, VERSION_WITH_V3, Value,
+    Delete, Expect, Operation, PutCommand, PutMode, Transaction, VERSION_WITH_ALL_COMMANDS,
+    VERSION_WITH_ATTRIBUTION, VERSION_WITH_GRACE, VERSION_WITH_KEPT_DEADLINES, VERSION_WITH_KEPT_LEASES,
+    VERSION_WITH_LINEAGE, VERSION_WITH_UNCHANGED, VERSION_WITH_V3, Value,
 };
 pub(crate) use edit_log::is_permanent;
 pub use edit_log::{EditLimits, EditLog, is_edit};

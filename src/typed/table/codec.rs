@@ -51,12 +51,18 @@ impl<T> EntryCodec<T> {
 
         let write_back = Arc::clone(&write);
         let read_entry = move |node: &Node| {
-            let value = read(node).map_err(|error| unreadable(node, error))?;
+            let value = read(node).map_err(|error| match node.is_dir() {
+                true => unreadable(
+                    node,
+                    format_args!("{error}; the entry is a directory, as `Store::table` writes it"),
+                ),
+                false => unreadable(node, error),
+            })?;
             // `T` need not be `PartialEq`, so results are compared by their encodings.
             let encoding_of = |other: &Node| write_back(node.key(), &read(other).ok()?).ok();
             if node.is_dir() && ignores_children(node, &encoding_of) {
                 let reason = "this entry is a directory, but the table stores each entry as one value: \
-                    replace it with `Table::insert`, or with `spinney import --entries --prune`";
+                    replace it with `Table::insert`, or remove it";
                 return Err(unreadable(node, reason));
             }
             Ok(value)
@@ -122,20 +128,19 @@ fn ignores_children(entry: &Node, result_of: &dyn Fn(&Node) -> Option<Content>) 
     let Some(result) = result_of(entry) else { return false };
     let has_same_result = |other: Content| result_of(&other.to_node(entry.key())).as_ref() == Some(&result);
 
-    // A reader that understands directories can also find its defaults there. It would notice other children, though.
-    has_same_result(Content::untyped([])) && has_same_result(altered(Content::of(entry)))
+    if !has_same_result(Content::untyped([])) {
+        return false;
+    }
+    // A reader that understands directories gives that result, too, if the directory holds its defaults. But such a
+    // reader notices other children, whether it expects numbers, bools or texts.
+    ["0", "1", "true", "false"].into_iter().all(|value| has_same_result(altered(Content::of(entry), value)))
 }
 
-/// Returns `content` with other values, and with an item in each empty directory.
-fn altered(content: Content) -> Content {
-    match content {
-        Content::Directory(children) if children.is_empty() => Content::numbered([Content::untyped("1")]),
-        Content::Directory(children) => {
-            Content::directory(children.into_iter().map(|(name, child)| (name, altered(child))))
-        }
-        Content::Value(leaf) => Content::untyped([&leaf.bytes[..], b"1"].concat()),
-        other => other,
-    }
+/// Returns `content` with `value` in each file, and with one more such file in each directory.
+fn altered(content: Content, value: &str) -> Content {
+    let Content::Directory(children) = content else { return Content::untyped(value) };
+    let added = (children.len().to_string(), Content::untyped(value));
+    Content::directory(children.into_iter().map(|(name, child)| (name, altered(child, value))).chain([added]))
 }
 
 fn unreadable(entry: &Node, reason: impl fmt::Display) -> Error {

@@ -164,8 +164,9 @@ impl<T> Table<T> {
     ///
     /// An expiry is a write. So a member or mirror without a quorum keeps serving an entry whose time is up.
     ///
-    /// To update an entry that expires, all members need 0.10 or later: see [`Error::NotUpgraded`]. The first such
-    /// update [rules out a downgrade](crate::manual::operations::upgrading#downgrade).
+    /// The first update of an entry that expires [rules out a downgrade](crate::manual::operations::upgrading#downgrade)
+    /// to 0.9. So it fails with [`Error::NotUpgraded`] until this member has seen each of its peers run 0.10 or later.
+    /// Later updates need only a quorum.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -279,7 +280,8 @@ impl<T: PartialEq> Table<T> {
     /// Nothing remains of an earlier entry: neither its TTL, nor hidden keys, nor fields that `T` does not know.
     ///
     /// The inserts and removals of a store take effect in the order in which they start, which is when they are first
-    /// polled. So you can have many in flight.
+    /// polled. So you can have many in flight. [Guarantees](crate::manual::reference::guarantees#writes-that-can-overtake)
+    /// has the exception.
     ///
     /// # Errors
     ///
@@ -302,7 +304,8 @@ impl<T: PartialEq> Table<T> {
     /// This is [`Store::transact`] with one [`TableTransaction::update`]. So `edit` receives the value from a
     /// linearizable read, and runs again if another writer changes the entry first. It should have no side effects.
     ///
-    /// **The edit is written whatever `edit` returns, even an `Err`.** To write nothing after an error, use `transact`.
+    /// **The edit is written whatever `edit` returns, even an `Err`.** To write nothing after an error, or to let the
+    /// closure borrow, use `transact`.
     ///
     /// **The write drops fields that `T` does not know**, unlike [`Live::update`](crate::Live::update). With serde's
     /// `deny_unknown_fields`, the call fails instead.

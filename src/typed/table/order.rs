@@ -92,7 +92,8 @@ impl NodesInOrder {
             let mut position = spelling.clone();
             while let Some(node) = self.starting_with(spelling, &position).next() {
                 let name = node.name().as_bytes();
-                // No name contains the byte 0 or 255. So 255 leads past all names with a prefix, and 1 past one name.
+                // No name contains the byte 0 or 255. So appending 255 skips all names with a prefix, and appending 1
+                // skips just one name.
                 if let Some((byte, length)) = next_byte(&name[spelling.len()..]) {
                     let longer = &name[..spelling.len() + length];
                     position = [longer, &[u8::MAX]].concat();

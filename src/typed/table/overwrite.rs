@@ -17,7 +17,7 @@ use crate::store::{Service, Store, Waiter};
 use crate::typed::convert::content::Content;
 
 /// The name of the empty directory that an insert creates in an entry, so that the entry exists and can be deleted.
-/// The name is hidden, so ordinary watchers get no event for it.
+/// The name is hidden, so ordinary watchers see only the deletion, even if the entry is new.
 const PLACEHOLDER: &str = "_";
 
 /// The inserts and removals of all tables of one store.
@@ -80,11 +80,11 @@ impl Overwrites {
         self: &'a Arc<Self>,
         store: &Store,
         key: &'a Key,
-        leaves: Shape,
+        new_shape: Shape,
     ) -> Result<OwnWrite<'a>, Error> {
         // A forked child may find the mutex locked forever.
         store.engine().check_process()?;
-        Ok(OwnWrite { overwrites: self, key, started: self.0.lock().start(key, leaves) })
+        Ok(OwnWrite { overwrites: self, key, started: self.0.lock().start(key, new_shape) })
     }
 }
 
@@ -135,18 +135,20 @@ impl Insert<'_> {
     }
 
     fn first_command(&self, write: &StartedWrite) -> Result<Command, Error> {
-        let expected = write.expected.unwrap_or_else(|| match self.store.engine().tree().get(self.key) {
-            Ok(node) if node.is_dir() => Shape::Directory,
-            Ok(_) => Shape::File,
-            Err(_) => Shape::Missing,
-        });
+        let (stored, can_expire) = match self.store.engine().tree().get(self.key) {
+            Ok(node) if node.is_dir() => (Shape::Directory, node.deadline().is_some()),
+            Ok(_) => (Shape::File, false),
+            Err(_) => (Shape::Missing, false),
+        };
+        let expected = write.expected.unwrap_or(stored);
 
-        // In a burst, a second attempt would fall behind the writes of other entries. So allow for another writer, or
-        // an expiry, that creates or removes the entry first. A file needs no such care, because a put replaces it.
+        // A second attempt would fall behind the later writes of other entries. So allow for an expiry, and in a burst
+        // also for another writer that creates or removes the entry first. A single write does without that, because its
+        // watchers would see a deletion for each new entry. A file needs no such care, because a put replaces it.
         let may_be_dir =
-            expected == Shape::Directory || (expected, self.shape()) == (Shape::Missing, Shape::Directory);
+            expected == Shape::Directory || (expected == Shape::Missing && self.shape() == Shape::Directory);
         if may_be_dir
-            && !write.is_alone
+            && (can_expire || !write.is_alone)
             && let Some(command) = self.command_for_directory_or_nothing()
         {
             return Ok(command);

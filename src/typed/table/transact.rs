@@ -30,7 +30,7 @@ impl Store {
     /// argument belong to the transaction.** A call such as `table.get` inside `body` is not checked for conflicts.
     ///
     /// The callers of one store that conflict take turns, so a burst on one entry takes linear time. All runs share one
-    /// request timeout, which can run out if a writer on another store never pauses.
+    /// request timeout, which can run out in a long queue, or if a writer on another store never pauses.
     ///
     /// The writes get their place in the order of the store's writes only after `body` has run. So wait for the result
     /// of one write before you start another that must follow it, if either is a transaction.
@@ -200,11 +200,12 @@ impl Attempt {
 
 /// Whether a caller has to keep its turn for `key` until `command` is applied.
 ///
-/// That takes an fsync, and callers that do not conflict with each other should share one. Such callers only read the
-/// entry `key`, or write their own entries in the table `key`. But a reader that loses again keeps its turn, or else
-/// it could starve.
+/// A turn that is kept lasts for an fsync, so only callers that would conflict with each other keep it. Other callers
+/// can share an fsync: those that only read the entry `key`, and those that write their own entries in the table `key`.
 fn needs_turn(command: &Command, key: &Key, conflicts: usize) -> bool {
     let depends_on_key = command.checks().iter().any(|check| key.is_within(&check.key));
     let changes_key = command.operations().any(|operation| operation.key().is_nested_with(key));
-    depends_on_key && (changes_key || conflicts > 1)
+    // A reader that has lost twice could otherwise lose against the writers for ever.
+    let may_starve = conflicts > 1;
+    depends_on_key && (changes_key || may_starve)
 }

@@ -183,32 +183,32 @@ impl TableTransaction {
         Ok(if_found(tree::find(&self.root, key, self.view.index()).map_err(Error::from))?.cloned())
     }
 
-    /// `of_table` is the expiry of the table's new entries.
+    /// `table_expiry` is the expiry of the table's new entries.
     fn insert_content(
         &mut self,
         key: &Key,
         old: Option<&Node>,
         content: &Content,
-        of_table: Expiry,
+        table_expiry: Expiry,
     ) -> Result<(), Error> {
-        if let (Some(old), Expiry::Never) = (old, of_table) {
+        if let (Some(old), Expiry::Never) = (old, table_expiry) {
             check_expiry_is_kept(old, Expiry::Never)?;
         }
-        self.replace(key, old, content, of_table)
+        self.replace(key, old, content, table_expiry)
     }
 
-    /// `of_table` is the expiry of the table's new entries.
+    /// `table_expiry` is the expiry of the table's new entries.
     fn update_content(
         &mut self,
         key: &Key,
         old: Option<&Node>,
         content: &Content,
-        of_table: Expiry,
+        table_expiry: Expiry,
     ) -> Result<(), Error> {
-        let Some(old) = old else { return self.replace(key, None, content, of_table) };
+        let Some(old) = old else { return self.replace(key, None, content, table_expiry) };
         let expiry = match self.keys.get(key) {
-            _ if old.deadline().is_none() || of_table == Expiry::Never => Expiry::Never,
-            // The deadline is not the one from before this transaction.
+            _ if old.deadline().is_none() || table_expiry == Expiry::Never => Expiry::Never,
+            // This transaction has written the entry already, so repeat the expiry of that write.
             Some(KeyUse::Written(expiry)) => *expiry,
             _ => Expiry::AsBefore,
         };
@@ -272,7 +272,7 @@ impl fmt::Debug for TableTransaction {
 /// Fails if replacing `entry` by one with this `expiry` would drop a TTL or a lease of the v3 API.
 fn check_expiry_is_kept(entry: &Node, expiry: Expiry) -> Result<(), Error> {
     if entry.deadline().is_some() && expiry == Expiry::Never {
-        let reason = "the update would remove the TTL of this key: use a handle from `Table::with_ttl`, \
+        let reason = "the write would remove the TTL of this key: use a handle from `Table::with_ttl`, \
             or make the entry permanent with `Table::insert`";
         return Err(refused(entry.key(), reason));
     }

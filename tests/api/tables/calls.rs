@@ -205,6 +205,11 @@ fn a_reader_that_understands_directories_also_reads_those_with_its_defaults() {
         assert_eq!(table.get("a").unwrap(), Some(switches));
     }
 
+    let is_on = |node: &Node| Ok::<_, String>(node.children().any(|child| child.text() == Some("true")));
+    let switches = store.table_with("/switches", is_on, |is_on| Ok::<_, String>(*is_on)).unwrap();
+    store.set("/switches/a/is_on", false).unwrap();
+    assert_eq!(switches.get("a").unwrap(), Some(false));
+
     let read = |node: &Node| match node.is_dir() {
         true => node.deserialize::<Vec<String>>(),
         false => Ok(node.text().unwrap_or_default().lines().map(str::to_owned).collect()),

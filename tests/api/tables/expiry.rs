@@ -103,4 +103,5 @@ fn a_guard_refuses_to_set_or_keep_a_deadline() {
     assert!(matches!(table.insert("b", &counter(1)).wait(), Err(Error::Refused { .. })));
     assert!(matches!(table.update("a", increment).wait(), Err(Error::Refused { .. })));
     assert!(table.remove("a").wait().unwrap());
+    assert!(store.get("/_spinney/kept-deadlines").is_err(), "a refused write rules out no downgrade");
 }

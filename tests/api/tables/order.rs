@@ -10,7 +10,7 @@ use spinney::testing::Cluster;
 use spinney::testing::internals::Syncs;
 use spinney::{Error, Store, Table};
 
-use super::{DIR, Started, counter, increment};
+use super::{DIR, HOUR, Started, counter, increment};
 use crate::support::cluster::start_cluster;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -93,6 +93,21 @@ fn a_burst_keeps_its_order_while_another_writer_creates_and_removes_its_entries(
     inserts.into_iter().for_each(|insert| insert.wait().unwrap());
     assert!(names.is_sorted_by_key(|name| created(&store, &plans, name)));
     assert_eq!(store.get("/routes/created").unwrap().descendants_with_hidden().count(), 2);
+}
+
+#[test]
+fn a_burst_keeps_its_order_if_its_first_entry_expires() {
+    let (cluster, store) = one_member();
+    let plans = store.table(DIR).unwrap().with_ttl(HOUR);
+    plans.insert("first", &Plan::Paid { seats: 1 }).wait().unwrap();
+    let names = ["first", "last"];
+    let inserts = while_blocked(&cluster, || {
+        drop(store.put("/routes/first").ttl(Duration::ZERO).refresh().submit());
+        names.map(|name| Started::new(plans.insert(name, &Plan::Paid { seats: 2 })))
+    });
+
+    inserts.into_iter().for_each(|insert| insert.wait().unwrap());
+    assert!(names.is_sorted_by_key(|name| created(&store, &plans, name)));
 }
 
 #[test]

@@ -105,12 +105,13 @@ impl MemberVersions<'_> {
         let name = &self.welcome.member;
         match call {
             MirrorCall::Write(command) => {
-                // The common version can be lower than the member's own, which each release of the mirror's protocol
-                // implies. The member checks its peers itself.
+                // A member decodes at least the commands that existed when its version of the mirror's protocol was
+                // released. If one of its peers does not, the member itself refuses the write.
                 let implied_version = if self.is_old_member { VERSION_WITH_V3 } else { VERSION_WITH_GRACE };
                 if command.protocol_version() <= self.common_version.max(implied_version) {
                     return Ok(());
                 }
+                // Only a cluster has elections.
                 let is_standalone = self.welcome.election_timeout_ms == 0;
                 let member = if is_standalone { name.clone() } else { format!("{name} or one of its peers") };
                 Err(Error::NotUpgraded { member })

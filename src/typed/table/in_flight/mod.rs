@@ -8,8 +8,9 @@
 //!             ▲  └─► WrongShape ── a later write has been applied ──┘
 //!             └──────────┘ no later write is in flight
 //! ```
-//! An insert expects what the previous write of its entry leaves, so only another writer can prove it wrong. If a later
-//! write has then replaced the entry, the insert counts as applied just before that write.
+//! An insert expects what the previous insert or removal of its entry leaves, so it is rarely wrong: after an expiry, a
+//! failure, or a write from elsewhere. If a later write has then replaced the entry, the insert is *superseded*: it
+//! counts as applied just before that write.
 //!
 //! This module uses no thread, clock or store.
 
@@ -41,6 +42,9 @@ pub(super) enum WriteOutcome {
     Failed(Error),
 }
 
+/// The outcome of an insert that a later write has superseded.
+const SUPERSEDED: WriteOutcome = WriteOutcome::Applied { has_existed: false };
+
 /// The inserts and removals of one store that have started, and whose callers have not ended them.
 #[derive(Default)]
 pub(super) struct WritesInFlight {
@@ -63,41 +67,51 @@ struct EntryWrites {
     writes: VecDeque<EntryWrite>,
     /// Whether any write has found a wrong shape. Until then, no write waits for another.
     had_wrong_shape: bool,
+    /// The number of the newest write that was applied. A mirror can receive results in another order.
+    newest_applied: u64,
 }
 
 struct EntryWrite {
     number: u64,
-    leaves: Shape,
+    /// The shape of the entry after this write.
+    new_shape: Shape,
     /// `None` while the write is with the engine.
     outcome: Option<WriteOutcome>,
     waker: Option<Waker>,
 }
 
 impl WritesInFlight {
-    /// Adds a write that `leaves` this shape at `key`. The caller sends it, and finally calls [`WritesInFlight::end`].
-    pub(super) fn start(&mut self, key: &Key, leaves: Shape) -> StartedWrite {
+    /// Adds a write that leaves `new_shape` at `key`. The caller sends it, and finally calls [`WritesInFlight::end`].
+    pub(super) fn start(&mut self, key: &Key, new_shape: Shape) -> StartedWrite {
         let is_alone = self.by_entry.is_empty();
         let writes = &mut self.by_entry.entry(key.clone()).or_default().writes;
-        let expected = writes.iter().rfind(|write| write.outcome.is_none()).map(|write| write.leaves);
+        let expected = writes.iter().rfind(|write| write.outcome.is_none()).map(|write| write.new_shape);
 
         self.last_number += 1;
-        writes.push_back(EntryWrite { number: self.last_number, leaves, outcome: None, waker: None });
+        writes.push_back(EntryWrite { number: self.last_number, new_shape, outcome: None, waker: None });
         StartedWrite { number: self.last_number, expected, is_alone }
     }
 
     /// Records the engine's response to a write. Returns the tasks to wake.
     pub(super) fn complete(&mut self, key: &Key, number: u64, mut outcome: WriteOutcome) -> Wakers {
         let Some(entry) = self.by_entry.get_mut(key) else { return Wakers::default() };
+        match outcome {
+            WriteOutcome::Applied { .. } => entry.newest_applied = entry.newest_applied.max(number),
+            WriteOutcome::WrongShape(_) if number < entry.newest_applied => outcome = SUPERSEDED,
+            WriteOutcome::WrongShape(_) => entry.had_wrong_shape = true,
+            WriteOutcome::Failed(_) => {}
+        }
+
         let mut wakers = Wakers::default();
         for earlier in entry.waiting_before(number) {
             if let WriteOutcome::Applied { has_existed } = &mut outcome {
-                earlier.outcome = Some(WriteOutcome::Applied { has_existed: *has_existed });
+                earlier.outcome = Some(SUPERSEDED);
+                // A removal has then removed the entry of that insert.
                 *has_existed = true;
             }
             wakers.earlier.extend(earlier.waker.take());
         }
 
-        entry.had_wrong_shape |= matches!(outcome, WriteOutcome::WrongShape(_));
         if let Some(position) = entry.position(number) {
             entry.writes[position].outcome = Some(outcome);
             wakers.own = entry.writes[position].waker.take();
@@ -151,7 +165,9 @@ impl EntryWrites {
 #[derive(Default)]
 #[must_use]
 pub(super) struct Wakers {
+    /// The earlier inserts that were waiting for the write.
     earlier: Vec<Waker>,
+    /// The caller of the write itself. It is kept apart, so that the usual case needs no allocation.
     own: Option<Waker>,
 }
 

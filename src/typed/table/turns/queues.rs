@@ -13,7 +13,8 @@ use crate::engine::Deadline;
 /// The interval between calls of [`TurnQueues::tick`]. A queued caller notices its timeout this much later at most.
 pub(super) const TICK: Duration = Duration::from_millis(50);
 
-/// A caller that keeps its turn for a second may be waiting for a later caller, or may not be polled.
+/// A turn that lasts for a second has stalled. Its closure may be waiting for a queued caller, or its future may no
+/// longer be polled.
 pub(super) const STALL_TICKS: u32 = 20;
 
 /// Identifies a place in a queue. The default is no place.
@@ -99,7 +100,7 @@ impl TurnQueues {
     /// Returns the callers whose deadline `has_passed`, and all callers of the queues that have stalled.
     ///
     /// A stalled queue is dissolved, and the callers that are still polled form a new one. Passing the turn on would
-    /// cost another second for each future that its task has put aside.
+    /// cost another second for each queued future that is not polled either.
     pub(super) fn tick(&mut self, has_passed: impl Fn(Instant) -> bool) -> Vec<Waker> {
         let mut wakers = Vec::new();
         self.by_key.retain(|_, queue| {
