@@ -47,7 +47,6 @@ pub(crate) const GUARDED_TRANSACTION: Threshold = AtMost(4.0);
 pub(crate) const MEMORY_PER_KEY: Threshold = AtMost(1.15);
 pub(crate) const MEMORY_PER_SUBSCRIPTION: Threshold = AtMost(1.0);
 pub(crate) const DEVICE_BYTES: Threshold = AtMost(1.2);
-pub(crate) const TIMER_ENTRIES: Threshold = AtMost(0.55);
 
 // Growth: a cost beside that of a smaller use.
 pub(crate) const CREATE: Threshold = AtMost(4.5);

@@ -15,7 +15,7 @@ use crate::base::node::{Children, Node};
 use crate::error::Error;
 use crate::typed::convert::names::{self, ESCAPE_BYTES};
 
-/// A group of up to this many names is sorted. Splitting it would cost more than that, and so would sorting far more
+/// A group with up to this many names in each spelling is sorted. Splitting it would cost more than that, and so would sorting far more
 /// names than a page of results has.
 const SORTED_NAMES_MAX: usize = 128;
 
@@ -62,12 +62,15 @@ impl NodesInOrder {
 
     /// Returns the parts of `group` that can be within the bounds, in order.
     fn open(&self, group: &Group) -> Vec<Part> {
-        let members = group.spellings.iter().flat_map(|spelling| self.starting_with(spelling, spelling));
-        let first_members = Vec::from_iter(members.take(SORTED_NAMES_MAX + 1));
-        let mut parts = if first_members.len() <= SORTED_NAMES_MAX {
-            first_members.into_iter().cloned().map(Part::Node).collect()
-        } else {
+        let is_large = |spelling: &Vec<u8>| {
+            let beyond = self.children.seek(spelling).nth(SORTED_NAMES_MAX);
+            beyond.is_some_and(|node| node.name().as_bytes().starts_with(spelling))
+        };
+        let mut parts = if group.spellings.iter().any(is_large) {
             self.split(group)
+        } else {
+            let members = group.spellings.iter().flat_map(|spelling| self.starting_with(spelling, spelling));
+            members.cloned().map(Part::Node).collect()
         };
 
         parts.retain(|part| self.may_include(part));

@@ -14,6 +14,7 @@
 //!
 //! This module uses no thread, clock or store.
 
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::task::{Poll, Waker};
 
@@ -137,12 +138,13 @@ impl WritesInFlight {
     /// Forgets a write, whether or not it has completed. Returns the tasks to wake.
     pub(super) fn end(&mut self, key: &Key, number: u64) -> Wakers {
         let mut wakers = Wakers::default();
-        let Some(entry) = self.by_entry.get_mut(key) else { return wakers };
+        let Entry::Occupied(mut occupied) = self.by_entry.entry(key.clone()) else { return wakers };
+        let entry = occupied.get_mut();
         wakers.earlier.extend(entry.waiting_before(number).filter_map(|earlier| earlier.waker.take()));
         wakers.own = entry.position(number).and_then(|position| entry.writes.remove(position)?.waker);
 
         if entry.writes.is_empty() {
-            self.by_entry.remove(key);
+            occupied.remove();
         }
         wakers
     }
