@@ -108,7 +108,7 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn read_backup(reader: impl Read) -> Result<View, Error> {
-        let tree = engine::read_backup(reader)?.0.tree;
+        let tree = engine::read_backup(reader)?;
         Ok(View::new(tree.root().clone(), tree.index(), tree.time()))
     }
 

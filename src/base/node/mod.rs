@@ -23,7 +23,7 @@ mod metadata;
 
 use std::fmt;
 use std::hint::black_box;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use serde::ser::{Serialize, SerializeStruct, Serializer};
@@ -51,6 +51,10 @@ use crate::base::model::v3_metadata::{LeaseId, V3Metadata};
 /// ```
 #[derive(Clone, PartialEq, Eq)]
 pub struct Node(Arc<NodeData>);
+
+/// A reference to a [`Node`] that does not keep its key and content in memory. The default refers to no node.
+#[derive(Default)]
+pub(crate) struct WeakNode(Weak<NodeData>);
 
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct NodeData {
@@ -165,6 +169,10 @@ impl Node {
     /// equal.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakNode {
+        WeakNode(Arc::downgrade(&self.0))
     }
 
     /// Returns a directory without its children, which is the form that events contain. A file is returned
@@ -351,6 +359,17 @@ impl Node {
         } else {
             Box::new(self.children())
         }
+    }
+}
+
+impl WeakNode {
+    /// Returns the node, unless it was dropped.
+    pub(crate) fn upgrade(&self) -> Option<Node> {
+        self.0.upgrade().map(Node)
+    }
+
+    pub(crate) fn is_alive(&self) -> bool {
+        self.0.strong_count() > 0
     }
 }
 

@@ -23,7 +23,11 @@ use crate::engine::ids::FIRST_MEMBER;
 use crate::error::Error;
 use crate::lineage::stop_file;
 use crate::state::replica::Recovered;
-use crate::state::replica::snapshot_content::{self, LoadedSnapshot, SnapshotContent, SnapshotMeta};
+use crate::state::replica::snapshot_content::{
+    self, LoadLimits, LoadedSnapshot, SnapshotContent, SnapshotMeta,
+};
+use crate::state::tree::{EditLimits, Tree};
+use crate::state::watch::HistoryLimits;
 
 /// Summary of a backup or of a data directory.
 pub(crate) struct BackupSummary {
@@ -59,11 +63,13 @@ pub(crate) fn verify_backup(reader: impl Read) -> Result<(BackupSummary, Lineage
     Ok((BackupSummary { identity: header.identity, meta, files }, lineage))
 }
 
-/// Loads a backup into memory, and returns it together with the time at which it was written. Deadlines are
-/// shifted, so that each TTL has as much time left as it had then.
-pub(crate) fn read_backup(reader: impl Read) -> Result<(LoadedSnapshot, Timestamp), Error> {
+/// Loads the tree of a backup. Deadlines are shifted, so that each TTL has as much time left as it had when the
+/// backup was written.
+pub(crate) fn read_backup(reader: impl Read) -> Result<Tree, Error> {
     let now = Clock::start(Timestamp::default()).now();
-    Ok(snapshot_content::open_with_shifted_deadlines(SnapshotReader::new(reader, "backup")?, now)?)
+    let backup = SnapshotReader::new(reader, "backup")?;
+    let (loaded, _) = snapshot_content::open_with_shifted_deadlines(backup, now, LoadLimits::TREE_ONLY)?;
+    Ok(loaded.tree)
 }
 
 /// Creates a data directory at `path` from a backup. The path must be missing or an empty directory. The
@@ -82,8 +88,14 @@ pub(super) fn restore_as(
     reader: impl Read,
     open_disk: impl FnOnce() -> Result<Arc<dyn Disk>, WalError>,
 ) -> Result<BackupSummary, Error> {
+    // Keep all edits, because the limits of the restored store are not known yet.
+    let limits = LoadLimits { history: HistoryLimits::NONE, edits: EditLimits::UNLIMITED };
     let (LoadedSnapshot { mut tree, mut edits, .. }, backed_up) =
-        snapshot_content::open_with_shifted_deadlines(SnapshotReader::new(reader, "backup")?, new.now)?;
+        snapshot_content::open_with_shifted_deadlines(
+            SnapshotReader::new(reader, "backup")?,
+            new.now,
+            limits,
+        )?;
     // `was_attributed` says that a write has recorded its author, which is taken as proof that all voters support
     // such writes. Reset it, because members of earlier versions may join the new cluster.
     edits.was_attributed = false;
@@ -133,7 +145,9 @@ pub(crate) fn verify_directory(path: &Path) -> Result<BackupSummary, Error> {
     let Some(identity) = recovery.identity() else {
         return Err(Error::Log(WalError::NoLog { path: path.to_owned() }));
     };
-    let (Recovered { tree, .. }, _) = recover_committed(&disk, &recovery, &StoreConfig::default())?;
+    let config =
+        StoreConfig { history: HistoryLimits::NONE, edits: EditLimits::NONE, ..StoreConfig::default() };
+    let (Recovered { tree, .. }, _) = recover_committed(&disk, &recovery, &config)?;
     let meta = SnapshotMeta { index: tree.index(), time: tree.time() };
     Ok(BackupSummary { identity, meta, files: tree.file_count() })
 }

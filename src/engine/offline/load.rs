@@ -43,6 +43,9 @@ pub(in crate::engine) fn recover_committed(
     if is_alone || committed == last {
         return Ok((recovered, 0));
     }
+
+    // Free the first state, so that two are never in memory together.
+    drop(recovered);
     Ok((recover_to(disk, recovery, config, committed)?, last.get() - committed.get()))
 }
 

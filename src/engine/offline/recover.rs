@@ -27,6 +27,7 @@ use crate::lineage::stop_file;
 use crate::state::replica::Recovered;
 use crate::state::replica::snapshot_content::{SnapshotContent, SnapshotMeta};
 use crate::state::tree::{EditLimits, EditLog, Tree};
+use crate::state::watch::HistoryLimits;
 
 /// A member's data directory that has been locked and read in preparation for a cluster recovery. Nothing is
 /// changed until [`recover`](Self::recover) is called.
@@ -56,7 +57,11 @@ impl RecoverableDirectory {
         };
         // Load the history of past edits without a size limit, because the member may be configured with
         // higher limits than the default. It applies its own limits when it next opens the directory.
-        let config = StoreConfig { edits: EditLimits::UNLIMITED, ..StoreConfig::default() };
+        let config = StoreConfig {
+            history: HistoryLimits::NONE,
+            edits: EditLimits::UNLIMITED,
+            ..StoreConfig::default()
+        };
         let Recovered { tree, edits, raft_state, .. } = recover(&disk, &recovery, &config)?;
         let membership = raft_state.membership();
         let last = raft_state.last();

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{Replica, snapshot_content};
+use super::Replica;
+use super::snapshot_content::{self, LoadLimits};
 use crate::base::model::codec;
 use crate::base::model::dedup::AppliedProposals;
 use crate::base::model::entry::Membership;
@@ -35,7 +36,8 @@ impl Replica {
     pub fn snapshots_without_history(disk: &Arc<dyn Disk>) -> Vec<(Index, v3::Revision)> {
         let mut found = Vec::new();
         for index in wal::snapshots(disk).unwrap_or_default() {
-            if let Ok((_, meta, loaded)) = wal::open_snapshot(disk, index).and_then(snapshot_content::open)
+            if let Ok(snapshot) = wal::open_snapshot(disk, index)
+                && let Ok((_, meta, loaded)) = snapshot_content::open(snapshot, LoadLimits::TREE_ONLY)
                 && loaded.lacks_edits
             {
                 found.push((meta.index, loaded.tree.revision()));

@@ -115,7 +115,7 @@ use crate::consensus::wal::{
 };
 use crate::state::tree::{Command, EditLimits, TreeError};
 use crate::state::watch::{CatchUp, HistoryLimits};
-use snapshot_content::SnapshotContent;
+use snapshot_content::{LoadLimits, SnapshotContent};
 use wire::SpaceReport;
 
 /// Upper bound for the size of a record that contains only the commit index.
@@ -156,6 +156,12 @@ pub struct ReplicaConfig {
     /// Whether writes are acknowledged before the log is fsynced. Such writes survive a crash of the process,
     /// but not of the machine. Only for standalone stores. Default: false.
     pub defers_syncs: bool,
+}
+
+impl ReplicaConfig {
+    fn load_limits(&self) -> LoadLimits {
+        LoadLimits { history: self.history, edits: self.edits }
+    }
 }
 
 impl Default for ReplicaConfig {

@@ -12,12 +12,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::RevisionLog;
 use crate::base::model::codec::{self, DecodeError};
 use crate::base::model::event::Effect;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::state::tree::NodeImage;
 use crate::state::tree::v3::{self, KeyRange, Revision};
+use crate::state::tree::{NodeImage, SharedFiles};
 
 /// Approximate overhead of an event in bytes, in addition to its keys and values. Used both for memory and
 /// for the size of responses.
@@ -234,22 +235,23 @@ pub(crate) fn revision_items(revision: &RevisionEvents) -> impl Iterator<Item = 
     events.chain([RevisionItem::End(revision.number)])
 }
 
-/// Decodes one part of a snapshot, and appends each completed revision to `revisions`. A revision may
+/// Decodes one part of a snapshot, and adds each completed revision to `log`. A revision may
 /// continue in the next part, so `events` carries its events over to the next call.
 pub(crate) fn decode_revisions(
     mut bytes: &[u8],
     events: &mut Vec<KeyEvent>,
-    revisions: &mut Vec<RevisionEvents>,
+    log: &mut RevisionLog,
+    files: &mut SharedFiles,
 ) -> Result<(), DecodeError> {
     while !bytes.is_empty() {
         let (item, read) = codec::decode_prefix(bytes)?;
         match item {
             RevisionItem::Event(path, file, previous) => {
-                let file = file.map(NodeImage::into_node);
-                let previous = previous.map(NodeImage::into_node);
+                let previous = previous.map(|previous| files.share(previous));
+                let file = file.map(|file| files.share(file.replacing(previous.as_ref())));
                 events.push(KeyEvent { path, file, previous });
             }
-            RevisionItem::End(number) => revisions.push(RevisionEvents::new(number, std::mem::take(events))),
+            RevisionItem::End(number) => log.push_saved(RevisionEvents::new(number, std::mem::take(events))),
         }
         bytes = &bytes[read..];
     }

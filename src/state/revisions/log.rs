@@ -7,7 +7,7 @@ use super::event::{self, RevisionEvents};
 use super::keys_at::Bookmarks;
 use crate::base::model::event::{Effect, PREFETCH_BATCH_SIZE};
 use crate::base::node::Node;
-use crate::state::tree::v3::Revision;
+use crate::state::tree::v3::{REVISION_MAX, Revision};
 use crate::state::watch::HistoryLimits;
 
 /// Maximum number of revisions that a cursor reads at once. etcd uses the same limit.
@@ -38,17 +38,37 @@ pub struct RevisionLog {
 }
 
 impl RevisionLog {
-    /// Rebuilds the log from the `revisions` that a snapshot contains. `last` is the revision of the
-    /// snapshot's tree, and any later revisions are ignored.
+    /// Creates an empty log.
+    pub(crate) fn new(limits: HistoryLimits) -> Self {
+        Self { limits, ..Self::default() }
+    }
+
+    /// Rebuilds the log from saved `revisions`. `last` is the revision of their tree, and any later revisions are
+    /// ignored.
     pub fn restore(limits: HistoryLimits, last: Revision, revisions: Vec<RevisionEvents>) -> Self {
-        let mut log = Self { limits, ..Self::default() };
+        let mut log = Self::new(limits);
         for revision in revisions {
-            if (1..=last).contains(&revision.number) {
-                log.push(revision);
-            }
+            log.push_saved(revision);
         }
-        log.advance_to(last);
+        log.end_at(last);
         log
+    }
+
+    /// Adds the next revision from a snapshot, unless no tree can have its number.
+    pub(super) fn push_saved(&mut self, revision: RevisionEvents) {
+        if (1..=REVISION_MAX).contains(&revision.number) {
+            self.push(revision);
+        }
+    }
+
+    /// Makes the saved revisions end at `last`, the revision of their tree.
+    pub(crate) fn end_at(&mut self, last: Revision) {
+        while self.last() > last
+            && let Some(newest) = self.revisions.pop_back()
+        {
+            self.weight -= self.weight_of(&newest);
+        }
+        self.advance_to(last);
     }
 
     /// Adds the v3 events in `effects` to the log. `revision` is the tree's revision after these effects.
@@ -66,7 +86,7 @@ impl RevisionLog {
     /// different revisions.
     pub(super) fn push(&mut self, revision: RevisionEvents) {
         if revision.number != self.last() + 1 {
-            self.replace(Self { limits: self.limits, ..Self::default() });
+            self.replace(Self::new(self.limits));
         }
         self.weight += self.weight_of(&revision);
         self.revisions.push_back(revision);

@@ -44,6 +44,7 @@ mod mirror;
 mod nodes;
 mod operations;
 mod path_index;
+mod shared_files;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -77,10 +78,11 @@ pub use edit_log::{EditLimits, EditLog, is_edit};
 pub use error::{Mismatch, TreeError};
 pub(crate) use grace::GraceImage;
 pub(crate) use growth::{growth, growth_bound, v3_growth, v3_growth_bound};
+pub(crate) use image::{ChangeImage, NodeImage, encode_change};
 pub use image::{Loader, NodeImages, TreeDecodeError};
-pub(crate) use image::{NodeImage, decode_changes, encode_change};
 #[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) use mirror::graft;
+pub(crate) use shared_files::SharedFiles;
 pub use transaction::newest_and_count;
 pub(crate) use transaction::preview;
 pub(crate) use undo::undo;

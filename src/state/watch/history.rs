@@ -26,6 +26,11 @@ impl Default for HistoryLimits {
     }
 }
 
+impl HistoryLimits {
+    /// Limits that keep nothing but the newest revision.
+    pub(crate) const NONE: Self = Self { changes: 0, bytes: 0, revisions: 0 };
+}
+
 /// Number of changes that a new store makes to [`INITIAL_KEY`] by itself, before any user writes.
 const INITIAL_CHANGES: u64 = 3;
 const INITIAL_KEY: &str = "/_spinney";
@@ -89,31 +94,33 @@ impl History {
     }
 
     /// Creates the history of a tree at index `last` from saved changes, oldest first.
-    ///
-    /// The changes come from a disk or a peer, so they are validated. Going backwards from the newest, the
-    /// first change that is out of order or later than `last` is dropped, along with everything before it.
-    pub(crate) fn restore(limits: HistoryLimits, last: Index, mut changes: Vec<Arc<Change>>) -> Self {
-        let mut next = last.next();
-        let mut usable = 0;
-        for change in changes.iter().rev() {
-            if change.index() >= next {
-                break;
-            }
-            next = change.index();
-            usable += 1;
-        }
-        changes.drain(..changes.len() - usable);
-
-        // Earlier versions of Spinney also saved TTL renewals.
-        changes.retain(|change| !change.refresh);
-
-        let sizes: VecDeque<_> =
-            changes.iter().map(|change| (change.index(), change.content_bytes())).collect();
-        let bytes = sizes.iter().map(|(_, size)| size).sum();
-        let first = changes.first().map_or(last.next(), |change| change.index());
-        let mut history = Self { bytes, first, changes: changes.into(), sizes, ..Self::new(limits, last) };
-        history.trim();
+    #[cfg(test)]
+    pub(crate) fn restore(limits: HistoryLimits, last: Index, changes: Vec<Arc<Change>>) -> Self {
+        let mut history = Self::new(limits, last);
+        changes.into_iter().for_each(|change| history.push_saved(change));
         history
+    }
+
+    /// Adds the next of the saved changes that lead up to [`History::last_index`], and drops the oldest ones that
+    /// exceed the limits.
+    ///
+    /// The changes come from a disk or a peer, so they are validated. A change that is out of order drops all
+    /// changes before it, and one that is newer than the tree is dropped with them.
+    pub(crate) fn push_saved(&mut self, change: Arc<Change>) {
+        // Earlier versions of Spinney also saved TTL renewals.
+        if change.refresh {
+            return;
+        }
+        if change.index() > self.last {
+            *self = Self::new(self.limits, self.last);
+            return;
+        }
+
+        let next = self.sizes.back().map_or(self.first, |(newest, _)| newest.next());
+        if change.index() < next {
+            *self = Self { first: change.index(), ..Self::new(self.limits, self.last) };
+        }
+        self.store(change);
     }
 
     /// Adds the next change, and drops the oldest ones that exceed the limits.
@@ -125,12 +132,16 @@ impl History {
         assert_eq!(change.index(), self.last.next(), "changes come in the order of their indexes");
         self.last = change.index();
         if !change.refresh {
-            let size = change.content_bytes();
-            self.bytes += size;
-            self.sizes.push_back((self.last, size));
-            self.changes.push_back(change);
-            self.trim();
+            self.store(change);
         }
+    }
+
+    fn store(&mut self, change: Arc<Change>) {
+        let size = change.content_bytes();
+        self.bytes += size;
+        self.sizes.push_back((change.index(), size));
+        self.changes.push_back(change);
+        self.trim();
     }
 
     /// Stores the content of the directory that the newest change has deleted. `bytes` is its size, as

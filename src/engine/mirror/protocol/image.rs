@@ -16,7 +16,9 @@ use crate::base::model::codec::{self, Slice};
 use crate::base::model::event::Change;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::node::Node;
-use crate::state::tree::{Loader, NodeImages, TreeDecodeError, decode_changes, encode_change};
+use crate::state::tree::{
+    ChangeImage, Loader, NodeImage, NodeImages, SharedFiles, TreeDecodeError, encode_change,
+};
 use crate::state::watch::HistoryLimits;
 
 /// The history of an image is sent in parts. Once a part has reached this size, further changes go into the
@@ -108,6 +110,7 @@ impl Image {
 #[derive(Default)]
 pub struct ImageLoader {
     nodes: Loader,
+    files: SharedFiles,
     history: VecDeque<Arc<Change>>,
     /// Size of the keys and values in `history`.
     history_bytes: usize,
@@ -124,6 +127,13 @@ impl ImageLoader {
         Self { limits: Some(limits), ..Self::default() }
     }
 
+    /// Creates a loader that only validates the parts. Its image has the right position, but lacks the history,
+    /// the values and most nodes.
+    #[cfg(feature = "connect")]
+    pub(crate) fn checking() -> Self {
+        Self { nodes: Loader::counting(), ..Self::within(HistoryLimits::NONE) }
+    }
+
     /// Adds the next part. Returns the finished image if this was the last part, and `None` otherwise. After
     /// the last part, the loader can be reused.
     ///
@@ -133,7 +143,9 @@ impl ImageLoader {
     pub fn add(&mut self, part: ImagePart) -> Result<Option<Image>, TreeDecodeError> {
         match part {
             ImagePart::History(bytes) => self.add_history(&bytes)?,
-            ImagePart::Nodes(chunk) => load_chunk(&mut self.nodes, &chunk)?,
+            ImagePart::Nodes(chunk) => {
+                self.nodes.chunk_with(untagged(&chunk)?, &mut |node| self.files.reuse(node))?
+            }
             ImagePart::End { history_from, position, time } => {
                 return self.finish(history_from, position, time).map(Some);
             }
@@ -171,11 +183,12 @@ impl ImageLoader {
         Ok(Image { root: nodes.into_root(), history, history_from, position, time })
     }
 
-    fn add_history(&mut self, bytes: &[u8]) -> Result<(), TreeDecodeError> {
-        let mut changes = Vec::new();
-        decode_changes(bytes, &mut changes).map_err(TreeDecodeError::Decode)?;
-        self.history_bytes += changes.iter().map(|change| change.content_bytes()).sum::<usize>();
-        self.history.extend(changes);
+    fn add_history(&mut self, mut bytes: &[u8]) -> Result<(), TreeDecodeError> {
+        while !bytes.is_empty() {
+            let change = ChangeImage::take(&mut bytes)?.into_change(|node| self.files.share(node));
+            self.history_bytes += change.content_bytes();
+            self.history.push_back(change);
+        }
 
         while let Some(limits) = self.limits
             && (self.history.len() > limits.changes || self.history_bytes > limits.bytes)
@@ -188,9 +201,10 @@ impl ImageLoader {
     }
 }
 
-fn load_chunk(loader: &mut Loader, chunk: &[u8]) -> Result<(), TreeDecodeError> {
+/// Returns the encoded nodes that follow the tag of `chunk`.
+fn untagged(chunk: &[u8]) -> Result<&[u8], TreeDecodeError> {
     match chunk.split_first() {
-        Some((&NODES, nodes)) => loader.chunk(nodes),
+        Some((&NODES, nodes)) => Ok(nodes),
         _ => Err(TreeDecodeError::Unknown),
     }
 }
@@ -215,7 +229,11 @@ pub(super) mod changes {
         from: D,
     ) -> Result<Vec<Arc<Change>>, D::Error> {
         let mut changes = Vec::new();
-        decode_changes(Slice::deserialize(from)?.0, &mut changes).map_err(D::Error::custom)?;
+        let Slice(mut bytes) = Slice::deserialize(from)?;
+        while !bytes.is_empty() {
+            let image = ChangeImage::take(&mut bytes).map_err(D::Error::custom)?;
+            changes.push(image.into_change(NodeImage::into_node));
+        }
         Ok(changes)
     }
 }
@@ -241,7 +259,7 @@ pub(super) mod subtree {
         let (key, chunks) = <(Key, Vec<Slice<'de>>)>::deserialize(from)?;
         let mut loader = Loader::new();
         for chunk in &chunks {
-            load_chunk(&mut loader, chunk.0).map_err(D::Error::custom)?;
+            untagged(chunk.0).and_then(|nodes| loader.chunk(nodes)).map_err(D::Error::custom)?;
         }
         loader.into_root().descendant(&key).cloned().ok_or_else(|| D::Error::custom("the node is missing"))
     }
