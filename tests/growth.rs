@@ -3,10 +3,13 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+#[path = "growth/memory.rs"]
+mod memory;
+
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
@@ -20,6 +23,10 @@ type Numbers = BTreeMap<String, u32>;
 const GROWTH_MAX: u64 = 25;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
+static HELD_BYTES: AtomicUsize = AtomicUsize::new(0);
+static PEAK_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+static ONE_TEST_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 struct CountingAllocator;
 
@@ -31,11 +38,14 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
+        let held = HELD_BYTES.fetch_add(layout.size(), Ordering::Relaxed) + layout.size();
+        PEAK_BYTES.fetch_max(held, Ordering::Relaxed);
         // SAFETY: The caller meets the same contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        HELD_BYTES.fetch_sub(layout.size(), Ordering::Relaxed);
         // SAFETY: The caller meets the same contract.
         unsafe { System.dealloc(pointer, layout) }
     }
@@ -50,7 +60,6 @@ fn allocations<T>(work: impl FnOnce() -> T) -> u64 {
 /// Compares the `cost` at `size` and at ten times that size.
 #[track_caller]
 fn assert_linear(size: u32, cost: impl Fn(&Store, u32) -> u64) {
-    static ONE_TEST_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _alone = ONE_TEST_AT_A_TIME.lock();
     let [few, many] = [size, 10 * size].map(|size| cost(&Store::in_memory(), size));
     println!("{few} allocations at the size {size}, and {many} at ten times that size");

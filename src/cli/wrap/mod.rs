@@ -154,8 +154,7 @@ impl<'a> Wrapper<'a> {
 
         // The cache would tie the new mirror to the lost data. A file that is not a cache must stay.
         if let Some(path) = cache
-            && path.is_file()
-            && std::fs::read(path).is_ok_and(|bytes| Cache::decode(&bytes).is_some())
+            && Cache::is_valid_file(path)
         {
             let _ = std::fs::remove_file(path);
         }

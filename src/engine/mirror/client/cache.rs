@@ -9,21 +9,29 @@
 //! covers all bytes before it. The file is replaced atomically by a rename.
 //!
 //! Content without a lineage is written in format 1, which lacks that frame. Version 0.3 can read only that format.
+//!
+//! A mirror usually gets its data from a member, and must not hold a second copy meanwhile. So a start only validates
+//! the file, and loads the image later if no member responds: see [`CacheFile`].
 
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Seek, Take, Write};
 #[cfg(unix)]
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::CachedSettings;
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
+use crate::base::model::settings_fallback::SettingsProgress;
 use crate::base::options::{TREE_BYTES, hint};
 use crate::base::os::calls;
-use crate::engine::mirror::protocol::{self, FRAME_BYTES_MAX, Image, ImageLoader, Prefixes};
+use crate::engine::mirror::protocol::{
+    self, FRAME_BYTES_MAX, Image, ImageLoader, Position, Prefixes, SentNode,
+};
+use crate::state::watch::HistoryLimits;
 
 /// Every cache file starts with these bytes. The format number follows, as in `MAGIC_1` and `MAGIC_2`.
 const NAME: &[u8] = b"spinney cache ";
@@ -32,6 +40,8 @@ const MAGIC_2: &[u8] = b"spinney cache 2\n";
 
 /// The version of the encoding of [`CachedSettings`]. It is stored as the first byte of each such frame.
 const STATE_FORMAT: u8 = 1;
+
+const CHECKSUM_BYTES: usize = size_of::<u32>();
 
 /// Content of a cache file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,60 +98,24 @@ impl Cache {
             // Leave out a saved copy of settings that is too large to encode. The rest of the cache is still
             // of use.
             let _ = protocol::encode(&(STATE_FORMAT, state), &mut bytes);
+            checksum.update(&bytes);
+            file.write_all(&bytes)?;
+            bytes.clear();
         }
 
-        checksum.update(&bytes);
-        file.write_all(&bytes)?;
         file.write_all(&checksum.finalize().to_le_bytes())
     }
 
     /// Decodes the contents of a cache file. Returns `None` if they are corrupt, or in an unknown format.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (bytes, checksum) = bytes.split_last_chunk()?;
-        if crc32fast::hash(bytes).to_le_bytes() != *checksum {
-            return None;
-        }
-
-        let (lineage, mut rest) = match bytes.strip_prefix(MAGIC_2) {
-            Some(frames) => {
-                let (lineage, length) = protocol::decode(frames, FRAME_BYTES_MAX).ok()??;
-                (Some(lineage), &frames[length..])
-            }
-            None => (None, bytes.strip_prefix(MAGIC_1)?),
-        };
-        let (header, length) = protocol::decode(rest, FRAME_BYTES_MAX).ok()??;
-        rest = &rest[length..];
-
-        let mut loader = ImageLoader::default();
-        loop {
-            let (part, length) = protocol::decode(rest, FRAME_BYTES_MAX).ok()??;
-            rest = &rest[length..];
-            if let Some(image) = loader.add(part).ok()? {
-                return Some(Self { header, image, lineage, states: decode_states(rest) });
-            }
-        }
+        CacheReader::new(bytes, bytes.len() as u64).read_all(ImageLoader::default()).ok()
     }
 
-    /// Loads the cache file at `path`, or returns `None` if it does not exist. Fails with an explanation if
-    /// the file is unreadable, or was written for another user or other prefixes than those in `own`.
-    pub(super) fn load(path: &Path, own: &CacheHeader, bytes_max: usize) -> Result<Option<Self>, String> {
-        let bytes = match read_file(path, bytes_max) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error.to_string()),
-        };
-        let Some(cache) = Self::decode(&bytes) else {
-            return Err("it is damaged, or has another format".to_owned());
-        };
-
-        if cache.header.user != own.user {
-            return Err("it was written for another user".to_owned());
-        }
-        if cache.header.prefixes != own.prefixes {
-            return Err("it has other prefixes".to_owned());
-        }
-        Ok(Some(cache))
+    /// Whether the file at `path` is a cache that this version can read.
+    #[cfg(feature = "client")]
+    pub(crate) fn is_valid_file(path: &Path) -> bool {
+        CacheFile::open(path, usize::MAX).and_then(|mut file| file.check()).is_ok()
     }
 
     /// Atomically replaces the file at `path` with this cache. On Unix, only the file's owner can read it.
@@ -182,29 +156,159 @@ impl Cache {
     }
 }
 
-/// Reads the file at `path`. Fails if it is not a regular file, or larger than `bytes_max`.
-fn read_file(path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
-    let metadata = fs::metadata(path)?;
-    if !metadata.is_file() {
-        return Err(io::Error::other("it is not a file"));
-    }
-    if metadata.len() > bytes_max as u64 {
-        let why = format!("it is too large for the tree{}: mirror less", hint(&[TREE_BYTES]));
-        return Err(io::Error::other(why));
-    }
-
-    let mut bytes = Vec::new();
-    File::open(path)?.take(bytes_max as u64).read_to_end(&mut bytes)?;
-    Ok(bytes)
+/// A cache file that a starting mirror may still need. It is kept open, so that [`CacheFile::image`] matches
+/// [`CacheFile::summary`] even if another process replaces the file in between.
+pub(super) struct CacheFile {
+    file: File,
+    length: u64,
 }
 
-/// Decodes the saved settings at the end of a cache file. Stops at the first frame that this version cannot
-/// read.
-fn decode_states(mut bytes: &[u8]) -> Vec<CachedSettings> {
-    let mut states = Vec::new();
-    while let Ok(Some(((STATE_FORMAT, state), length))) = protocol::decode(bytes, FRAME_BYTES_MAX) {
-        states.push(state);
-        bytes = &bytes[length..];
+/// What a mirror needs from its cache even if a member sends the data. The fields are those of [`Cache`].
+pub(super) struct CacheSummary {
+    pub(super) position: Position,
+    pub(super) lineage: Option<Lineage>,
+    pub(super) states: Vec<CachedSettings>,
+}
+
+impl CacheFile {
+    /// Opens the file at `path`. Fails if it is not a regular file, or larger than `bytes_max`.
+    pub(super) fn open(path: &Path, bytes_max: usize) -> io::Result<Self> {
+        // Check this first, because opening a named pipe would block.
+        if !fs::metadata(path)?.is_file() {
+            return Err(io::Error::other("it is not a file"));
+        }
+        let file = File::open(path)?;
+        let length = file.metadata()?.len();
+        if length > bytes_max as u64 {
+            let why = format!("it is too large for the tree{}: mirror less", hint(&[TREE_BYTES]));
+            return Err(io::Error::other(why));
+        }
+        Ok(Self { file, length })
     }
-    states
+
+    /// Validates the whole file. Also fails if it was written for another user or other prefixes than those in `own`.
+    pub(super) fn summary(&mut self, own: &CacheHeader) -> io::Result<CacheSummary> {
+        let Cache { header, image: Image { position, .. }, lineage, mut states } = self.check()?;
+        if header.user != own.user {
+            return Err(io::Error::other("it was written for another user"));
+        }
+        if header.prefixes != own.prefixes {
+            return Err(io::Error::other("it has other prefixes"));
+        }
+
+        // A cache file of version 0.3 contains no separate copies of the settings in use. That version wrote
+        // the file only while the application ran with the values in the cached tree, so take them from there.
+        if states.is_empty() && !header.settings.is_empty() {
+            let root = self.image(HistoryLimits::NONE)?.root;
+            for directory in header.settings {
+                let progress = SettingsProgress { active: position.index, problem: None };
+                let content = root.descendant(&directory).cloned().map(SentNode);
+                states.push(CachedSettings { directory, number: 0, progress, content });
+            }
+        }
+        Ok(CacheSummary { position, lineage, states })
+    }
+
+    /// Loads the mirrored keys, and as much of their history as `limits` allow.
+    pub(super) fn image(&mut self, limits: HistoryLimits) -> io::Result<Image> {
+        let mut reader = self.reader()?;
+        reader.read_header()?;
+        let image = reader.read_image(ImageLoader::within(limits))?;
+        reader.finish()?;
+        Ok(image)
+    }
+
+    /// Reads the whole file, but keeps only the position of its image.
+    fn check(&mut self) -> io::Result<Cache> {
+        self.reader()?.read_all(ImageLoader::checking())
+    }
+
+    fn reader(&mut self) -> io::Result<CacheReader<BufReader<&File>>> {
+        self.file.rewind()?;
+        Ok(CacheReader::new(BufReader::new(&self.file), self.length))
+    }
+}
+
+/// Reads a cache frame by frame. What it returns may be corrupt, until [`CacheReader::finish`] has succeeded.
+struct CacheReader<R> {
+    /// The unread bytes before the checksum.
+    content: Take<R>,
+    checksum: crc32fast::Hasher,
+    buffer: Vec<u8>,
+}
+
+impl<R: Read> CacheReader<R> {
+    /// Creates a reader for a `file` of `length` bytes.
+    fn new(file: R, length: u64) -> Self {
+        let content = file.take(length.saturating_sub(CHECKSUM_BYTES as u64));
+        Self { content, checksum: crc32fast::Hasher::new(), buffer: Vec::new() }
+    }
+
+    fn read_all(mut self, loader: ImageLoader) -> io::Result<Cache> {
+        let (lineage, header) = self.read_header()?;
+        let image = self.read_image(loader)?;
+        // Stop at the first saved settings that this version cannot read.
+        let mut states = Vec::new();
+        while let Some((STATE_FORMAT, state)) = self.read_frame()? {
+            states.push(state);
+        }
+        self.finish()?;
+        Ok(Cache { header, image, lineage, states })
+    }
+
+    fn read_header(&mut self) -> io::Result<(Option<Lineage>, CacheHeader)> {
+        self.append(MAGIC_2.len())?;
+        let lineage = match &self.buffer[..] {
+            MAGIC_1 => None,
+            MAGIC_2 => Some(self.read_frame()?.ok_or_else(damaged)?),
+            _ => return Err(damaged()),
+        };
+        Ok((lineage, self.read_frame()?.ok_or_else(damaged)?))
+    }
+
+    fn read_image(&mut self, mut loader: ImageLoader) -> io::Result<Image> {
+        loop {
+            let part = self.read_frame()?.ok_or_else(damaged)?;
+            if let Some(image) = loader.add(part).map_err(|_| damaged())? {
+                return Ok(image);
+            }
+        }
+    }
+
+    /// Returns the next frame, or `None` if it is missing or cannot be decoded.
+    fn read_frame<T: DeserializeOwned>(&mut self) -> io::Result<Option<T>> {
+        self.buffer.clear();
+        self.append(protocol::LENGTH_BYTES)?;
+        let Some(length) = self.buffer.first_chunk() else { return Ok(None) };
+        let length = u32::from_le_bytes(*length) as usize;
+        if length > FRAME_BYTES_MAX {
+            return Ok(None);
+        }
+        self.append(length)?;
+        Ok(protocol::decode(&self.buffer, FRAME_BYTES_MAX).ok().flatten().map(|(frame, _)| frame))
+    }
+
+    /// Skips the remaining frames, and compares the checksum.
+    fn finish(mut self) -> io::Result<()> {
+        const SKIPPED_BYTES: usize = 64 << 10;
+
+        while self.append(SKIPPED_BYTES)? > 0 {
+            self.buffer.clear();
+        }
+        let mut stored = Vec::new();
+        self.content.into_inner().take(CHECKSUM_BYTES as u64).read_to_end(&mut stored)?;
+        if stored == self.checksum.finalize().to_le_bytes() { Ok(()) } else { Err(damaged()) }
+    }
+
+    /// Appends up to `count` bytes to the buffer, and returns their number.
+    fn append(&mut self, count: usize) -> io::Result<usize> {
+        let start = self.buffer.len();
+        let appended = self.content.by_ref().take(count as u64).read_to_end(&mut self.buffer)?;
+        self.checksum.update(&self.buffer[start..]);
+        Ok(appended)
+    }
+}
+
+fn damaged() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "it is damaged, or has another format")
 }

@@ -28,6 +28,7 @@ mod threads;
 
 use std::future::poll_fn;
 use std::hash::{BuildHasher, RandomState};
+use std::io;
 use std::net::Shutdown;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -39,6 +40,7 @@ use parking_lot::{Condvar, Mutex};
 
 pub use address::Address;
 pub use cache::{Cache, CacheHeader};
+use cache::{CacheFile, CacheSummary};
 pub(crate) use connection::Credentials;
 pub use remembered::CachedSettings;
 pub use search::ConnectError;
@@ -97,8 +99,8 @@ pub(crate) struct MirrorEngine {
     /// Keeps the tree, its history and the record of how far the mirror has caught up consistent with each
     /// other. Hold this lock to change them, or to read them together.
     content: Mutex<()>,
-    /// The content that the cache file had when the mirror started.
-    cached: Option<Cache>,
+    /// The cache file that the mirror has found at its start, until the mirror has data.
+    cache_file: Mutex<Option<CacheFile>>,
     /// If the cache file could not be used when the mirror started, this says why.
     cache_warning: Option<String>,
     /// The process that started the mirror's threads. A forked child must not lock `inner`, because the
@@ -122,14 +124,6 @@ impl MirrorEngine {
     }
 
     fn new(mut store: StoreConfig, config: MirrorConfig) -> Self {
-        let loaded = config.cache.as_ref().map_or(Ok(None), |path| {
-            // Limit the size of the cache file to the mirrored data plus another `tree_bytes`, because the
-            // file also contains separate copies of the last valid settings.
-            let bytes_max = content_bytes_max(&store).saturating_add(store.tree_bytes);
-            Cache::load(path, &config.cache_header(), bytes_max)
-                .map_err(|why| format!("the cache {} was ignored: {why}", path.display()))
-        });
-
         let clock = Clock::start(Timestamp::default());
         // Forked processes inherit the same `RandomState`, so mix in the process id and the time.
         let seed = RandomState::new().hash_one((std::process::id(), clock.monotonic()));
@@ -140,9 +134,16 @@ impl MirrorEngine {
             session.prefer(address);
         }
         let mut settings = RememberedSettings::default();
-        if let Ok(Some(cache)) = &loaded {
-            settings = RememberedSettings::restore(cache);
-            session.set_cache_position(cache.image.position, cache.lineage.clone());
+        let mut cache_file = None;
+        let mut cache_warning = None;
+        match config.open_cache(&store) {
+            Ok(Some((file, cache))) => {
+                session.set_cache_position(cache.position, cache.lineage.clone());
+                settings = RememberedSettings::restore(cache);
+                cache_file = Some(file);
+            }
+            Ok(None) => {}
+            Err(error) => cache_warning = Some(config.ignored_cache(&error)),
         }
 
         // A mirror keeps no log of past edits, and fetches them from its member. Its state machine still
@@ -171,8 +172,8 @@ impl MirrorEngine {
             changed: Condvar::new(),
             wake_writer: Condvar::new(),
             content: Mutex::new(()),
-            cache_warning: loaded.as_ref().err().cloned(),
-            cached: loaded.unwrap_or_default(),
+            cache_file: Mutex::new(cache_file),
+            cache_warning,
             process: Process::current(),
             #[cfg(feature = "tracing")]
             traced: Mutex::default(),
@@ -237,16 +238,26 @@ impl MirrorEngine {
             return Ok(());
         }
 
-        match (problem, &self.cached, &self.cache_warning) {
-            (Some(refusal @ Error::Unauthorized { .. }), ..) => Err(refusal),
-            (_, Some(cache), _) => {
-                self.install(cache.image.clone(), None);
-                Ok(())
+        if let Some(refusal @ Error::Unauthorized { .. }) = problem {
+            return Err(refusal);
+        }
+
+        let mut warning = self.cache_warning.clone();
+        let cache_file = self.cache_file.lock().take();
+        match cache_file.map(|mut file| file.image(self.shared.config.history)) {
+            Some(Ok(image)) => {
+                self.install(image, None);
+                return Ok(());
             }
-            (Some(Error::NotConnected { why }), _, Some(warning)) => {
+            Some(Err(error)) => warning = Some(self.config.ignored_cache(&error)),
+            None => {}
+        }
+
+        match (problem, warning) {
+            (Some(Error::NotConnected { why }), Some(warning)) => {
                 Err(Error::NotConnected { why: format!("{why}; {warning}") })
             }
-            (problem, ..) => Err(problem.unwrap_or(Error::TimedOut)),
+            (problem, _) => Err(problem.unwrap_or(Error::TimedOut)),
         }
     }
 
@@ -645,6 +656,25 @@ impl MirrorConfig {
     fn cache_header(&self) -> CacheHeader {
         let user = self.credentials.user.as_ref().map(|(user, _)| user.clone());
         CacheHeader { user, prefixes: (*self.prefixes).clone(), settings: Vec::new() }
+    }
+
+    /// Opens and validates the cache file. Returns `None` if there is none.
+    fn open_cache(&self, store: &StoreConfig) -> io::Result<Option<(CacheFile, CacheSummary)>> {
+        let Some(path) = &self.cache else { return Ok(None) };
+        // Limit the size of the file to the mirrored data plus another `tree_bytes`, because the file also
+        // contains separate copies of the last valid settings.
+        let bytes_max = content_bytes_max(store).saturating_add(store.tree_bytes);
+        let mut file = match CacheFile::open(path, bytes_max) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened?,
+        };
+        let summary = file.summary(&self.cache_header())?;
+        Ok(Some((file, summary)))
+    }
+
+    /// Returns the warning that `error` has made the cache file unusable.
+    fn ignored_cache(&self, error: &io::Error) -> String {
+        format!("the cache {} was ignored: {error}", self.cache.clone().unwrap_or_default().display())
     }
 }
 

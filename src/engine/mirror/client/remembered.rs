@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Cache;
+use super::cache::CacheSummary;
 use crate::base::model::ids::ClusterId;
 use crate::base::model::key::Key;
 use crate::base::model::lineage::{Lineage, Relation};
@@ -41,20 +41,8 @@ pub(super) struct RememberedSettings {
 
 impl RememberedSettings {
     /// Loads the settings that the previous process saved in its cache file.
-    pub(super) fn restore(cache: &Cache) -> Self {
-        let image = &cache.image;
-        let mut states = cache.states.clone();
-        // A cache file of version 0.3 contains no separate copies of the settings in use. That version wrote
-        // the file only while the application ran with the values in the cached tree (`image`), so take them
-        // from there.
-        if states.is_empty() {
-            for directory in &cache.header.settings {
-                let progress = SettingsProgress { active: image.position.index, problem: None };
-                let content = image.root.descendant(directory).cloned().map(SentNode);
-                states.push(CachedSettings { directory: directory.clone(), number: 0, progress, content });
-            }
-        }
-        Self { cluster: image.position.cluster, lineage: cache.lineage.clone(), states }
+    pub(super) fn restore(cache: CacheSummary) -> Self {
+        Self { cluster: cache.position.cluster, lineage: cache.lineage, states: cache.states }
     }
 
     /// Stores `state` in place of the previous state of the same settings. If the list is full, evicts the

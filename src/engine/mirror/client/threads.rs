@@ -233,6 +233,8 @@ impl MirrorEngine {
     /// is the index of the old data, if there is any. The caller must hold the `content` lock.
     pub(super) fn install(self: &Arc<Self>, image: Image, own: Option<Index>) {
         let Image { root, history: changes, history_from, position, time } = image;
+        // Close the old cache file, which is about to be replaced.
+        *self.cache_file.lock() = None;
 
         // The member sent an image because it could not send just the changes since the mirror's old index.
         // So the image's history may not continue what watchers have seen. Leave a gap in the history after

@@ -121,7 +121,8 @@ pub const FRAME_BYTES_MAX: usize = 60 << 20;
 /// Maximum length in bytes of the first frame that each side sends on a connection.
 pub const HELLO_BYTES_MAX: usize = 256 << 10;
 
-const LENGTH_BYTES: usize = size_of::<u32>();
+/// Size of the length with which each frame begins.
+pub(super) const LENGTH_BYTES: usize = size_of::<u32>();
 
 const _: () = assert!(FRAME_BYTES_MAX < codec::ENCODED_BYTES_MAX);
 
