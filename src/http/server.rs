@@ -2,9 +2,8 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::num::NonZero;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use axum::Router;
 use axum::body::Body;
@@ -224,7 +223,7 @@ impl Server {
         self
     }
 
-    /// Starts the server in the background: one thread accepts connections, and one thread per CPU serves
+    /// Starts the server in the background: one thread accepts connections, and up to [`Limits::workers`] serve
     /// them. The server runs until the returned handle is stopped or dropped.
     ///
     /// This way of running the server gives a single client the lowest latency, because the thread that
@@ -236,7 +235,7 @@ impl Server {
     pub fn start(self) -> io::Result<Running> {
         let limits = self.limits.clone();
         let (router, listeners) = self.into_parts()?;
-        start_threads(listeners, Arc::new(router), limits, threads())
+        start_threads(listeners, Arc::new(router), limits)
     }
 
     /// Runs the server on the caller's tokio runtime, which needs I/O and time enabled. When `until`
@@ -350,13 +349,13 @@ impl Server {
     }
 }
 
-/// Starts one thread that accepts connections, and `workers` threads that pass their requests to `handler`.
+/// Starts one thread that accepts connections, and the workers that pass their requests to `handler`.
 pub(super) fn start_threads(
     listeners: Vec<Listener>,
     handler: Arc<dyn Handler>,
     limits: Limits,
-    workers: usize,
 ) -> io::Result<Running> {
+    let workers = limits.worker_count();
     let addresses =
         listeners.iter().filter_map(|listener| listener.address().transpose()).collect::<io::Result<_>>()?;
     let (stop, stopped) = watch::channel(false);
@@ -441,12 +440,6 @@ impl BoundServer {
             () = &mut stopping => serving.await,
         }
     }
-}
-
-/// Returns the number of workers of a server: one for each CPU, and at least two. While a stalled disk blocks
-/// one of them, the other serves reads.
-pub(super) fn threads() -> usize {
-    thread::available_parallelism().map_or(1, NonZero::get).max(2)
 }
 
 /// A single-threaded runtime. Unlike tokio's [`Runtime`], it can be dropped within another runtime.

@@ -25,6 +25,7 @@ const DEPENDENCIES: &[(StoreOption, &[StoreOption], &str)] = &[
     (BODY_BYTES, &[SERVE], "it applies to the HTTP server"),
     (BODY_TIMEOUT, &[SERVE], "it applies to the HTTP server"),
     (BUFFER_BYTES, &[SERVE], "it applies to the HTTP server"),
+    (WORKERS, &[SERVE], "it applies to the HTTP server"),
     (USER, &[PASSWORD_FILE, PASSWORD], "a user logs in with a password"),
     (PASSWORD, &[USER], "the mirror would otherwise connect as a guest"),
     (PASSWORD_FILE, &[USER], "the mirror would otherwise connect as a guest"),

@@ -112,6 +112,7 @@ fn limits(url: &StoreUrl) -> Limits {
             (options::BODY_BYTES, OptionValue::Number(bytes)) => limits.body_bytes = size(bytes),
             (options::BUFFER_BYTES, OptionValue::Number(bytes)) => limits.buffer_bytes = size(bytes),
             (options::BODY_TIMEOUT, OptionValue::Time(timeout)) => limits.body_timeout = timeout,
+            (options::WORKERS, OptionValue::Number(count)) => limits.workers = size(count),
             _ => {}
         }
     }

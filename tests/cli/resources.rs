@@ -338,3 +338,17 @@ fn requests_are_served_at_the_thread_limit() {
         assert_eq!(response.text().contains("cannot start a thread"), status == 503, "{request}");
     }
 }
+
+#[test]
+fn the_flag_limits_the_number_of_workers() {
+    for workers in [1, 2] {
+        let server = start(&["--workers", &workers.to_string()]);
+        let count = || {
+            let threads = fs::read_dir(format!("/proc/{}/task", server.pid())).unwrap();
+            let names =
+                threads.filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("comm")).ok());
+            names.filter(|name| name == "spinney-http\n").count()
+        };
+        crate::support::wait_until("the workers run", || count() == workers);
+    }
+}

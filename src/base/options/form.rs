@@ -29,6 +29,7 @@ pub(crate) enum ValueForm {
     ClientUrl,
     Keys,
     Count,
+    PositiveCount,
     Size,
     Timeout,
     Switch,
@@ -81,6 +82,10 @@ impl ValueForm {
             Self::ClientUrl => (text_if(is_client_url(text)), "`http://HOST:PORT` or `https://HOST:PORT`"),
             Self::Keys => (list_of(|key| key.starts_with('/')), "a list of keys, such as `/app,/jobs`"),
             Self::Count => (text.parse().ok().map(OptionValue::Number), "a number, such as `3`"),
+            Self::PositiveCount => (
+                text.parse().ok().filter(|&count| count > 0).map(OptionValue::Number),
+                "a number above zero, such as `3`",
+            ),
             Self::Size => {
                 (parse_size(text).map(OptionValue::Number), "a number of bytes, such as 5242880 or 5M")
             }

@@ -74,6 +74,10 @@ pub(crate) const BODY_BYTES: StoreOption =
 pub(crate) const BODY_TIMEOUT: StoreOption =
     StoreOption::new("body_timeout", Timeout, SERVERS).default("30s");
 pub(crate) const BUFFER_BYTES: StoreOption = StoreOption::new("buffer_bytes", Size, SERVERS).default("256M").flag("buffer-bytes").help("Maximum memory for all large requests and responses together; beyond it, they wait or get status 503");
+pub(crate) const WORKERS: StoreOption = StoreOption::new("workers", PositiveCount, SERVERS)
+    .default("8")
+    .flag("workers")
+    .help("Maximum number of threads that serve clients; up to it, there is one for each core");
 
 // TLS between a server and its clients, which include mirrors.
 pub(crate) const CERT_FILE: StoreOption =
@@ -153,7 +157,7 @@ pub(crate) const OPTIONS: &[StoreOption] = &[
     NAME, DIR, DURABILITY,
     VALUE_BYTES, KEY_BYTES, TRANSACTION_BYTES, TREE_BYTES, LOG_BYTES, SEGMENT_BYTES, HISTORY, HISTORY_BYTES,
     EDITS, QUEUE_BYTES,
-    SERVE, CLIENT_URL, HOST_WHITELIST, CORS, BODY_BYTES, BODY_TIMEOUT, BUFFER_BYTES,
+    SERVE, CLIENT_URL, HOST_WHITELIST, CORS, BODY_BYTES, BODY_TIMEOUT, BUFFER_BYTES, WORKERS,
     CERT_FILE, KEY_FILE, CA_FILE,
     PEERS, JOIN, FOUNDER, LISTEN, ADVERTISE, WAIT, CLUSTER_TOKEN, VOTERS, FORGET_AFTER, LEAVE_ON_STOP,
     LEARNER, HEARTBEAT, ELECTION_TIMEOUT, LEADER_LEASES, REQUEST_TIMEOUT,

@@ -18,6 +18,7 @@ impl ValueForm {
             Self::ClientUrl => ("http://host:1", Some("host:1")),
             Self::Keys => ("/a,/b", Some("a")),
             Self::Count => ("7", Some("seven")),
+            Self::PositiveCount => ("7", Some("0")),
             Self::Size => ("7K", Some("7X")),
             Self::Timeout => ("7s", Some("7")),
             Self::Switch => ("true", Some("yes")),

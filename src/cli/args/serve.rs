@@ -299,7 +299,7 @@ fn generated_flag(option: &StoreOption) -> Option<Arg> {
     };
     let value_name = match form {
         ValueForm::Size => "SIZE",
-        ValueForm::Count => "N",
+        ValueForm::Count | ValueForm::PositiveCount => "N",
         _ => "VALUE",
     };
     let arg = Arg::new(option.name)

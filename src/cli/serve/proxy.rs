@@ -18,9 +18,10 @@ use crate::tls::proxy::ProxyTls;
 
 pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), CommandFailure> {
     let buffer_bytes = usize::try_from(proxy.buffer_bytes).unwrap_or(usize::MAX);
+    let limits = Limits { buffer_bytes, workers: proxy.workers.get(), ..Limits::default() };
     // Each client costs two file descriptors: one for its connection to the proxy, and one for the proxy's
     // connection to a member.
-    let limits = DescriptorBudget::raise().limit_connections(Limits { buffer_bytes, ..Limits::default() }, 2);
+    let limits = DescriptorBudget::raise().limit_connections(limits, 2);
     let listen = urls("listen-client-urls", &proxy.listen_client_urls).map_err(CommandFailure::plain)?;
     let config = proxy_config(context, proxy, &listen)?;
 
@@ -36,7 +37,9 @@ pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Command
 
     log_addresses(kind, &urls, proxy.ui);
     service_manager::ready();
-    runtime(Builder::new_multi_thread())?.block_on(async {
+    let mut threads = Builder::new_multi_thread();
+    threads.worker_threads(limits.worker_count());
+    runtime(threads)?.block_on(async {
         let served = run_proxy(config, limits, listeners, log, until_signal()?).await;
         served.map_err(|error| cannot_serve(&error))
     })?;

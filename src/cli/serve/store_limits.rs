@@ -3,7 +3,7 @@
 use super::client_options::ClientOptions;
 use crate::base::options::{
     BUFFER_BYTES, KEY_BYTES, OptionValue, SEGMENT_BYTES, StoreOption, TRANSACTION_BYTES, TREE_BYTES,
-    VALUE_BYTES,
+    VALUE_BYTES, WORKERS,
 };
 use crate::cli::args::StoreLimits;
 use crate::http::Limits;
@@ -115,6 +115,7 @@ impl StoreLimits {
         let write = self.value_bytes_max(false).max(self.given_or_default(TRANSACTION_BYTES));
         limits.body_bytes = limits.body_bytes.max(size(write * 3));
         limits.buffer_bytes = size(self.given_or_default(BUFFER_BYTES));
+        limits.workers = size(self.given_or_default(WORKERS));
     }
 }
 

@@ -1,8 +1,10 @@
 //! The limits that a server imposes on its clients.
 
+use std::num::NonZero;
+use std::thread;
 use std::time::Duration;
 
-use crate::base::options::{BODY_BYTES, BODY_TIMEOUT, BUFFER_BYTES};
+use crate::base::options::{BODY_BYTES, BODY_TIMEOUT, BUFFER_BYTES, WORKERS};
 
 /// The limits that a server imposes on its clients. Start from [`Limits::default`], and change the fields
 /// that you need.
@@ -36,6 +38,10 @@ pub struct Limits {
     /// memory. The large messages that v3 watches share are counted, and are sent in chunks if they do not
     /// fit.
     pub buffer_bytes: usize,
+    /// Maximum number of threads on which [`Server::start`](crate::http::Server::start) serves connections. Up to
+    /// this number, it starts one for each core, and at least two. Each thread costs memory and four file
+    /// descriptors. 0 counts as 1. Default: 8.
+    pub workers: usize,
     /// Maximum number of headers of a request. Default: 100.
     pub headers: usize,
     /// Maximum time until the head of the next request is received, including the time for which a keep-alive
@@ -88,6 +94,7 @@ impl Default for Limits {
             body_bytes: BODY_BYTES.default_number(),
             head_bytes: 1 << 20,
             buffer_bytes: BUFFER_BYTES.default_number(),
+            workers: WORKERS.default_number(),
             headers: 100,
             head_timeout: Duration::from_secs(5 * 60),
             body_timeout: BODY_TIMEOUT.default_time(),
@@ -102,5 +109,31 @@ impl Default for Limits {
             v3_allows_json: true,
             allows_v2: true,
         }
+    }
+}
+
+impl Limits {
+    /// Returns the number of workers to start on this machine.
+    pub(crate) fn worker_count(&self) -> usize {
+        self.worker_count_for(thread::available_parallelism().map_or(1, NonZero::get))
+    }
+
+    fn worker_count_for(&self, cores: usize) -> usize {
+        // While a stalled disk blocks one worker, a second one serves reads.
+        cores.max(2).min(self.workers.max(1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn there_is_one_worker_for_each_core_up_to_the_limit() {
+        let counts = |limits: Limits| [1, 2, 6, 256].map(|cores| limits.worker_count_for(cores));
+        assert_eq!(counts(Limits::default()), [2, 2, 6, 8]);
+        assert_eq!(counts(Limits { workers: 32, ..Limits::default() }), [2, 2, 6, 32]);
+        assert_eq!(counts(Limits { workers: 1, ..Limits::default() }), [1; 4]);
+        assert_eq!(counts(Limits { workers: 0, ..Limits::default() }), [1; 4]);
     }
 }
