@@ -32,13 +32,18 @@ spec:
         - name: web
           image: example.com/web:1
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
-          resources: {requests: {cpu: 100m, memory: 256Mi}}
+          resources: {requests: {cpu: 100m, memory: 512Mi}, limits: {memory: 512Mi}}
           env:
             - {name: IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: SPINNEY_STORE, value: "member:/data/store?join=web-members:2380&voters=3&leave_on_stop=true&serve=127.0.0.1:2379"}
             - {name: SPINNEY_STORE_LISTEN, value: "$(IP):2380"}   # with IPv6, "[$(IP)]:2380"
             - {name: SPINNEY_STORE_FOUNDER, valueFrom: {configMapKeyRef: {name: web-first, key: pod}}}
             - {name: SPINNEY_STORE_SECRET_FILE, value: /secret/secret}
+            # With these limits, the store needs up to 256 MiB, which leaves as much for the application.
+            - {name: SPINNEY_STORE_TREE_BYTES, value: 48M}
+            - {name: SPINNEY_STORE_HISTORY_BYTES, value: 12M}
+            - {name: SPINNEY_STORE_BUFFER_BYTES, value: 16M}
+            - {name: MALLOC_ARENA_MAX, value: "1"}
           readinessProbe: {tcpSocket: {port: 8080}, timeoutSeconds: 5}
           volumeMounts: [{name: data, mountPath: /data}, {name: secret, mountPath: /secret}]
       volumes: [{name: data, emptyDir: {}}, {name: secret, secret: {secretName: web-members}}]

@@ -12,7 +12,7 @@ spec:
     - name: repair
       image: example.com/spinney:0.9
       securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
-      resources: {requests: {cpu: 100m, memory: 512Mi}}
+      resources: {requests: {cpu: 100m, memory: 512Mi}, limits: {memory: 512Mi}}   # as much as a server
       command: [sleep, infinity]
       volumeMounts: [{name: data, mountPath: /data}]
   volumes: [{name: data, persistentVolumeClaim: {claimName: CLAIM}}]

@@ -14,9 +14,14 @@ spec:
         - name: web
           image: example.com/web:1
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
-          resources: {requests: {cpu: 100m, memory: 256Mi}}
+          resources: {requests: {cpu: 100m, memory: 512Mi}, limits: {memory: 512Mi}}
           env:
             - {name: SPINNEY_STORE, value: "dir:/data/store?serve=127.0.0.1:2379"}
+            # With these limits, the store needs up to 256 MiB, which leaves as much for the application.
+            - {name: SPINNEY_STORE_TREE_BYTES, value: 48M}
+            - {name: SPINNEY_STORE_HISTORY_BYTES, value: 12M}
+            - {name: SPINNEY_STORE_BUFFER_BYTES, value: 16M}
+            - {name: MALLOC_ARENA_MAX, value: "1"}
           readinessProbe: {tcpSocket: {port: 8080}, timeoutSeconds: 5}
           volumeMounts: [{name: data, mountPath: /data}]
   volumeClaimTemplates:

@@ -5,6 +5,7 @@
 //! | step | files |
 //! | --- | --- |
 //! | validate the flags | `config.rs`, `client_options.rs`, `peers.rs`, `store_limits.rs` |
+//! | compare them with the memory limit | `cgroup.rs`, `memory_note.rs` |
 //! | bind the sockets for clients | `listen.rs`, `descriptors.rs` |
 //! | open the store | `force_new_cluster.rs`, `peers.rs` |
 //! | wait until clients can be served | `ready.rs` |
@@ -35,6 +36,7 @@
 //!    `docs/reference/options.md`, or in `docs/reference/etcd-differences.md` if it comes from etcd:
 //!    `tests/cli/manual.rs` fails until the manual names it.
 
+mod cgroup;
 mod client_options;
 mod config;
 pub(super) mod config_file;
@@ -42,6 +44,7 @@ mod descriptors;
 pub(super) mod etcd_flags;
 mod force_new_cluster;
 mod listen;
+mod memory_note;
 mod peers;
 mod problem_log;
 pub(super) mod proxy;
@@ -112,6 +115,10 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
     let config = ServeConfig::from_flags(serve).map_err(CommandFailure::plain)?;
     for warning in &config.warnings {
         log(&format!("warning: {warning}"));
+    }
+    // Log this before the store opens, because opening may already exceed the limit.
+    if let Some(note) = serve.limits.small_memory_note(&config.clients) {
+        log(&note);
     }
 
     let mut listeners = listen::bind(&config.listen).map_err(CommandFailure::plain)?;

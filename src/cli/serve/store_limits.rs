@@ -1,9 +1,10 @@
 //! Applies the limits in the flags of `serve` to the store. Some have different defaults than in the library.
 
 use super::client_options::ClientOptions;
+use super::{cgroup, memory_note};
 use crate::base::options::{
-    BUFFER_BYTES, KEY_BYTES, OptionValue, SEGMENT_BYTES, StoreOption, TRANSACTION_BYTES, TREE_BYTES,
-    VALUE_BYTES, WORKERS,
+    BUFFER_BYTES, HISTORY_BYTES, KEY_BYTES, OptionValue, SEGMENT_BYTES, StoreOption, TRANSACTION_BYTES,
+    TREE_BYTES, VALUE_BYTES, WORKERS,
 };
 use crate::cli::args::StoreLimits;
 use crate::http::Limits;
@@ -78,6 +79,16 @@ impl StoreLimits {
         self.given(VALUE_BYTES).unwrap_or(if is_member { VALUE_BYTES_IN_CLUSTER } else { VALUE_BYTES_ALONE })
     }
 
+    fn tree_bytes_max(&self, clients: &ClientOptions) -> u64 {
+        self.given(TREE_BYTES).or(clients.quota_bytes).unwrap_or_else(|| TREE_BYTES.default_number())
+    }
+
+    /// Returns a line for the log if these limits do not fit into the memory limit of the process.
+    pub(super) fn small_memory_note(&self, clients: &ClientOptions) -> Option<String> {
+        let history_bytes = self.given_or_default(HISTORY_BYTES);
+        memory_note::small_memory_note(cgroup::memory_limit()?, self.tree_bytes_max(clients), history_bytes)
+    }
+
     /// Applies these limits to `builder`. `is_member` is true if the server runs in a cluster.
     pub(super) fn apply(&self, builder: Builder, clients: &ClientOptions, is_member: bool) -> Builder {
         let value_bytes = self.value_bytes_max(is_member);
@@ -99,7 +110,7 @@ impl StoreLimits {
             (VALUE_BYTES, value_bytes),
             (TRANSACTION_BYTES, transaction_bytes),
             (SEGMENT_BYTES, segment_bytes),
-            (TREE_BYTES, clients.quota_bytes.unwrap_or_else(|| TREE_BYTES.default_number())),
+            (TREE_BYTES, self.tree_bytes_max(clients)),
         ];
         let defaults = defaults.map(|(option, bytes)| (option, OptionValue::Number(bytes)));
         defaults
