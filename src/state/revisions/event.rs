@@ -248,7 +248,7 @@ pub(crate) fn decode_revisions(
         match item {
             RevisionItem::Event(path, file, previous) => {
                 let previous = previous.map(|previous| files.share(previous));
-                let file = file.map(|file| files.share(file.replacing(previous.as_ref())));
+                let file = file.map(|file| files.share_written(file.replacing(previous.as_ref())));
                 events.push(KeyEvent { path, file, previous });
             }
             RevisionItem::End(number) => log.push_saved(RevisionEvents::new(number, std::mem::take(events))),

@@ -5,10 +5,13 @@
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
+use std::sync::Arc;
 
 use foldhash::fast::RandomState;
 
-use super::NodeImage;
+use super::{ChangeImage, NodeImage};
+use crate::base::model::event::Change;
+use crate::base::model::ids::Index;
 use crate::base::node::{Node, WeakNode};
 
 /// A smaller table is not worth searching for files that were dropped.
@@ -24,10 +27,29 @@ pub(crate) struct SharedFiles {
     files: HashMap<u64, WeakNode, RandomState>,
     /// The number of entries at which those of dropped files are removed next.
     sweep_at: usize,
+    /// The index of the oldest write in the histories. If they hold an older file, they have replaced or deleted
+    /// it, so most files of a large tree need no lookup.
+    first_write: Option<Index>,
 }
 
 impl SharedFiles {
-    /// Returns the node that `image` describes, and offers it to later calls.
+    /// Builds a change of a history, and shares its nodes.
+    pub(crate) fn share_change(&mut self, image: ChangeImage<'_>) -> Arc<Change> {
+        self.note_write(image.index());
+        image.into_change(|node| self.share(node))
+    }
+
+    /// Like [`SharedFiles::share`], for a file that a history has written. The tree may still contain it.
+    pub(crate) fn share_written(&mut self, image: NodeImage<'_>) -> Node {
+        self.note_write(image.modified());
+        self.share(image)
+    }
+
+    fn note_write(&mut self, index: Index) {
+        self.first_write = Some(self.first_write.map_or(index, |first| first.min(index)));
+    }
+
+    /// Returns the node that `image` describes, and offers it to the rest of the histories.
     pub(crate) fn share(&mut self, image: NodeImage<'_>) -> Node {
         if image.is_dir() {
             return image.into_node();
@@ -49,9 +71,12 @@ impl SharedFiles {
         file
     }
 
-    /// Like [`SharedFiles::share`], but does not remember a new file. Use this for the tree, which is loaded last
-    /// and may be far larger than the histories.
+    /// Returns the node of the tree that `image` describes. It is not remembered, because the tree is loaded last.
+    #[inline]
     pub(crate) fn reuse(&self, image: NodeImage<'_>) -> Node {
+        if self.first_write.is_none_or(|first| image.modified() < first) {
+            return image.into_node();
+        }
         let hash = self.files.hasher().hash_one(image.version());
         match self.files.get(&hash).and_then(WeakNode::upgrade) {
             Some(file) if image.describes(&file) => file,
@@ -79,7 +104,7 @@ mod tests {
             file("/b", 7, None, b"1"),
             file("/a", 7, Some(Timestamp::new(9)), b"1"),
         ];
-        let loaded = originals.each_ref().map(|original| files.share(NodeImage::of(original)));
+        let loaded = originals.each_ref().map(|original| files.share_written(NodeImage::of(original)));
         assert_eq!(loaded, originals);
         for loaded in &loaded {
             assert!(files.share(NodeImage::of(loaded)).is_same(loaded));
@@ -97,7 +122,7 @@ mod tests {
 
         for other in [file("/a", 7, None, b"other"), older, directory, with_v3] {
             let mut files = SharedFiles::default();
-            let _kept = files.share(NodeImage::of(&first));
+            let _kept = files.share_written(NodeImage::of(&first));
             assert_eq!(files.reuse(NodeImage::of(&other)), other);
             assert_eq!(files.share(NodeImage::of(&other)), other);
         }
@@ -106,7 +131,7 @@ mod tests {
     #[test]
     fn dropped_files_are_forgotten() {
         let mut files = SharedFiles::default();
-        let kept = files.share(NodeImage::of(&file("/a", 0, None, b"1")));
+        let kept = files.share_written(NodeImage::of(&file("/a", 0, None, b"1")));
         for index in 1..3 * SWEPT_FILES_MIN as u64 {
             files.share(NodeImage::of(&file("/a", index, None, b"1")));
         }

@@ -144,7 +144,7 @@ impl ImageLoader {
         match part {
             ImagePart::History(bytes) => self.add_history(&bytes)?,
             ImagePart::Nodes(chunk) => {
-                self.nodes.chunk_with(untagged(&chunk)?, &mut |node| self.files.reuse(node))?
+                self.nodes.chunk_with(untagged(&chunk)?, |node| self.files.reuse(node))?
             }
             ImagePart::End { history_from, position, time } => {
                 return self.finish(history_from, position, time).map(Some);
@@ -185,7 +185,7 @@ impl ImageLoader {
 
     fn add_history(&mut self, mut bytes: &[u8]) -> Result<(), TreeDecodeError> {
         while !bytes.is_empty() {
-            let change = ChangeImage::take(&mut bytes)?.into_change(|node| self.files.share(node));
+            let change = self.files.share_change(ChangeImage::take(&mut bytes)?);
             self.history_bytes += change.content_bytes();
             self.history.push_back(change);
         }
