@@ -48,6 +48,7 @@ pub(crate) const GUARDED_TRANSACTION: Threshold = AtMost(4.0);
 // Space.
 pub(crate) const MEMORY_PER_KEY: Threshold = AtMost(1.15);
 pub(crate) const MEMORY_PER_SUBSCRIPTION: Threshold = AtMost(1.0);
+pub(crate) const PEAK_OF_OPENING: Threshold = AtMost(1.3);
 pub(crate) const DEVICE_BYTES: Threshold = AtMost(1.2);
 pub(crate) const TIMER_ENTRIES: Threshold = AtMost(0.55);
 

@@ -10,6 +10,7 @@ mod growth;
 mod in_memory;
 mod memory;
 mod open;
+mod peak;
 mod process;
 mod settings;
 mod snapshot;
@@ -51,6 +52,11 @@ pub(crate) const GROUPS: &[(&str, Group)] = &[
     ("crowd-expires", crowd::expiries),
     ("crowd-deleted", crowd::deletion),
     ("memory", memory::a_key),
+    ("peak-store", peak::stores),
+    #[cfg(feature = "v3")]
+    ("peak-v3", peak::stores_with_v3),
+    #[cfg(all(feature = "connect", feature = "http"))]
+    ("peak-mirror", peak::mirrors),
     ("open", open::a_million),
     ("startup", startup::after_many_writes),
     ("rewritten", startup::rewritten),
@@ -70,6 +76,11 @@ pub(crate) const CHILDREN: &[(&str, Task)] = &[
     ("memory-entries", entries::idle_memory),
     ("memory-map", memory::of_map),
     ("memory-store", memory::of_store),
+    ("peak-run", peak::run),
+    ("peak-open", peak::open),
+    ("peak-restore", peak::restore),
+    #[cfg(all(feature = "connect", feature = "http"))]
+    ("peak-mirror", peak::mirror),
     ("fill-with-snapshot", open::fill_with_snapshot),
     ("fill-without-snapshot", open::fill_without_snapshot),
     ("build-map", open::build_map),

@@ -81,6 +81,41 @@ impl Store {
         Ok(Self(spinney::Store::builder().dir(directory).log_bytes(u64::MAX).open()?))
     }
 
+    /// Opens a store in `directory` whose histories each keep `scale` times 10,000 items and 64 MiB.
+    pub(crate) fn with_scaled_histories(directory: &Path, scale: usize) -> Result<Self> {
+        let builder = spinney::Store::builder().dir(directory).durability(Durability::Process);
+        Ok(Self(
+            builder.history_bytes(scale * (64 << 20)).history(scale * 10_000).edits(scale * 10_000).open()?,
+        ))
+    }
+
+    /// Opens a mirror of the server at `socket`, with a cache.
+    #[cfg(all(feature = "connect", feature = "http"))]
+    pub(crate) fn mirror(socket: &Path, cache: &Path) -> Result<Self> {
+        Ok(Self(spinney::Store::connector([format!("unix:{}", socket.display())]).cache(cache).connect()?))
+    }
+
+    /// Serves mirrors at `socket`.
+    #[cfg(all(feature = "connect", feature = "http"))]
+    pub(crate) fn serve(&self, socket: &Path) -> Result<spinney::http::Running> {
+        Ok(spinney::http::Server::new(self.0.clone()).listen_unix(socket)?.start()?)
+    }
+
+    #[cfg(feature = "v3")]
+    pub(crate) fn enable_v3(&self) -> Result<()> {
+        Ok(self.0.enable_v3()?)
+    }
+
+    pub(crate) fn backup(&self, file: &Path) -> Result<()> {
+        self.0.backup(std::fs::File::create(file)?)?;
+        Ok(())
+    }
+
+    pub(crate) fn restore(backup: &Path, directory: &Path) -> Result<()> {
+        spinney::Store::restore(std::fs::File::open(backup)?, directory)?;
+        Ok(())
+    }
+
     /// Writes a key, and waits until the write is durable.
     pub(crate) fn set(&self, key: &str, value: &[u8]) -> Result<()> {
         self.0.set(key, value)?;
