@@ -2,7 +2,7 @@
 # The earlier versions, and how the steps build and test them. Add each release to these lists.
 
 # Versions that share a cluster with this one during an upgrade, each with its commit. The last is the previous one.
-earlier_versions=(0.1:cc02ac4 0.2:3f602c3 0.3:367879d2 0.4:17b6c70a 0.5:73ab2c3c 0.6:13ade79b 0.7:ada949e2 0.8:9963a63a)
+earlier_versions=(0.1:cc02ac4 0.2:3f602c3 0.3:367879d2 0.4:17b6c70a 0.5:73ab2c3c 0.6:13ade79b 0.7:ada949e2 0.8:9963a63a 0.9:05ca57a1)
 # Tests of `tests/cli` that start the CLI in SPINNEY_OLD_PROGRAM.
 upgrade_tests=(
     writes_are_applied_once_during_a_rolling_upgrade_and_downgrade
@@ -13,10 +13,10 @@ upgrade_tests=(
     members_get_the_setting_during_an_upgrade
 )
 # The earlier versions to which an upgraded cluster can always downgrade, and the test of that.
-downgrade_versions=(0.4 0.5 0.6 0.7 0.8)
+downgrade_versions=(0.4 0.5 0.6 0.7 0.8 0.9)
 downgrade_test=an_upgrade_alone_allows_a_downgrade_to_the_previous_version
 # The earlier versions whose replicas take part in deploys, and the tests that start them from SPINNEY_OLD_SERVICE.
-deploy_versions=(0.3 0.4 0.5 0.6 0.7 0.8)
+deploy_versions=(0.3 0.4 0.5 0.6 0.7 0.8 0.9)
 deploy_tests=processes::deploys::mixed_versions::
 
 # Builds the CLI of `$1`, an item of `earlier_versions`, into target/old/VERSION.

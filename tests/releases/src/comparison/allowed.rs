@@ -21,14 +21,15 @@ pub struct Allowed {
 /// Returns the first entry that allows a difference. A program without settings may not differ at all.
 pub fn find(difference: &Difference<'_>) -> Option<&'static Allowed> {
     let settings = difference.script.settings.as_ref()?;
-    let older = if difference.release < Release::V0_8 { BEFORE_0_8 } else { &[] };
-    BEFORE_0_9.iter().chain(older).find(|allowed| (allowed.applies)(difference, settings))
+    let before = |release, entries| if difference.release < release { entries } else { &[][..] };
+    let mut entries = before(Release::V0_9, BEFORE_0_9).iter().chain(before(Release::V0_8, BEFORE_0_8));
+    entries.find(|allowed| (allowed.applies)(difference, settings))
 }
 
 /// A part of the refusal of an update that would lose a variable.
 const LOST_VARIABLE: &str = "the list would replace the one of the environment";
 
-/// The differences from all earlier releases.
+/// The differences from 0.8 and earlier. None of them is allowed in a comparison with 0.9.
 const BEFORE_0_9: &[Allowed] = &[
     // A set has no order, so an update may store the same items at other positions. That includes an update of
     // another field, because the program's edit builds the whole value anew.

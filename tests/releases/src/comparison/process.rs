@@ -17,12 +17,13 @@ pub enum Release {
     V0_6,
     V0_7,
     V0_8,
+    V0_9,
     Current,
 }
 
 impl Release {
     /// The release with which CI compares. Those before it need the feature `older`.
-    pub const PREVIOUS: Self = Self::V0_8;
+    pub const PREVIOUS: Self = Self::V0_9;
 }
 
 impl fmt::Display for Release {
@@ -31,6 +32,7 @@ impl fmt::Display for Release {
             Self::V0_6 => "0.6",
             Self::V0_7 => "0.7",
             Self::V0_8 => "0.8",
+            Self::V0_9 => "0.9",
             Self::Current => "current",
         })
     }
