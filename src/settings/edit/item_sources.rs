@@ -89,6 +89,12 @@ impl<'a> ItemSources<'a> {
         source.leaves().any(|(path, _)| !matches!(item.at(&path), Some(Content::Value(_))))
     }
 
+    /// Whether the type reads two equal sources as one item, as a set does.
+    pub(super) fn drops_duplicates(&self) -> bool {
+        let Some(&source) = self.sources.first() else { return false };
+        self.read_list(&[source, source]).is_some_and(|items| items.len() == 1)
+    }
+
     /// The [`TrialRead`] of one item: reads `content` in place of the source with this `number`.
     pub(super) fn read_item(&self, number: usize, content: &Content) -> Option<Content> {
         let item = self.read_alone(content);

@@ -15,6 +15,7 @@ use crate::base::model::key::Key;
 use crate::base::model::settings_problem::Problem;
 use crate::engine::{Clock, Deadline, KeyRefusal, SubmitMode};
 use crate::error::Error;
+use crate::settings::edit::item_pairs::Pairing;
 use crate::settings::edit::plan::SettingsEdit;
 use crate::settings::layers::settings_type::{AnyValue, SAME_TYPE};
 use crate::store::{Store, Transaction, View, Waiter};
@@ -76,18 +77,20 @@ impl<T: Send + Sync + 'static> Live<T> {
     ///
     /// # Lists and sets
     ///
-    /// Unknown keys and fields with `skip_serializing` stay with their item. But an update sees the items only through
-    /// `Serialize`. It recognizes a modified item by fields that set it apart, such as a name or an `id`, or else by
-    /// its position. Some edits therefore look alike:
+    /// Keep records with secrets in a [table](Store::table) or a map, where each record has a name.
+    ///
+    /// In a list, unknown keys and fields with `skip_serializing` stay with their item. But an update sees the items
+    /// only through `Serialize`. It recognizes a modified item by the fields in which all items differ, such as a name,
+    /// an `id` or a `tenant_id`, or else by its position. Some edits therefore look alike:
     ///
     /// - A replaced item looks like a renamed one. A new item can inherit such values from an item that the same edit
     ///   removes. A renamed item can lose them if it also moves, as it may in a set. Without a field such as `name`,
-    ///   changing half of the strings that set an item apart counts as renaming it.
+    ///   changing any string or id that sets an item apart counts as renaming it.
     /// - Items that change places and exchange a field, such as a rank, look as if they had stayed and exchanged their
     ///   other fields. Such values then stay at their positions. So they do if two items differ in nothing else.
     ///
-    /// To avoid this, keep these items in a map by name, or remove, add, modify and move them in separate updates.
-    /// [`Live::update_checked`] refuses an edit that would leave a skipped field with a wrong value.
+    /// To avoid this, remove, add, modify and move items in separate updates. [`Live::update_checked`] refuses an edit
+    /// that would leave a skipped field with a wrong value.
     ///
     /// If stored items differ only in values that the type writes differently, such as `60s` for `1m`, editing their
     /// list costs one more read of the whole value. Editing a set costs a read for each such item.
@@ -103,6 +106,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     ///   - copy a [`Secret`](crate::Secret) from the file or the environment to the store;
     ///   - copy a list and lose a part of the list, such as an unknown key or a field with
     ///     `skip_serializing`;
+    ///   - pass such a value on to an item of a set that differs in several fields, including all that identify it;
     ///   - delete the key of a lock, lease or registration.
     /// - [`Error::Busy`] if the update conflicts a thousand times, for example with writers on other members, or
     ///   if `edit` keeps waiting for a write that it delays.
@@ -128,7 +132,9 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// Like [`Live::update`], but writes only if the result reads back equal to the edited value by the type's own
     /// `PartialEq`. Use this if the type has fields that it does not serialize.
     ///
-    /// Unknown keys are not part of the value, so they are not compared.
+    /// Before it refuses an edit, the call tries a second way to recognize the items of lists. So it also accepts some
+    /// edits in which `update` loses a value, or which `update` refuses. Unknown keys are not part of the value, so they
+    /// are not compared, and can end up at another item.
     ///
     /// # Errors
     ///
@@ -312,19 +318,31 @@ impl SharedSettings {
             merged,
             read: &read,
         };
-        let mut planned = edit.content()?;
 
-        // Run the application's validation on the result, then build the transaction.
-        let result = if let Some((_, result)) = last_read.take().filter(|(content, _)| *content == planned) {
-            reader.check(&result).map_err(|reason| Error::Refused { key: dir.clone(), reason })?;
-            result
-        } else {
-            let checked = reader.read_and_check(planned.to_node(dir), view.index());
-            checked.map_err(|Problem { key, reason, .. }| Error::Refused { key, reason })?.value
+        // Plan the content, and run the application's validation on the result.
+        let plan_and_check = |pairing| {
+            let planned = edit.content(pairing)?;
+            let result =
+                if let Some((_, result)) = last_read.take().filter(|(content, _)| *content == planned) {
+                    reader.check(&result).map_err(|reason| Error::Refused { key: dir.clone(), reason })?;
+                    result
+                } else {
+                    let checked = reader.read_and_check(planned.to_node(dir), view.index());
+                    checked.map_err(|Problem { key, reason, .. }| Error::Refused { key, reason })?.value
+                };
+            if editor.is_equal.is_some_and(|is_equal| !is_equal(&result, &value)) {
+                return Err(unequal_result(dir));
+            }
+            Ok(planned)
         };
-        if editor.is_equal.is_some_and(|is_equal| !is_equal(&result, &value)) {
-            return Err(unequal_result(dir));
-        }
+        let mut planned = match plan_and_check(Pairing::ByIdentifiers) {
+            // The comparison catches a wrong pair of list items, so a bolder guess is safe.
+            Err(Error::Refused { .. }) if editor.is_equal.is_some() => {
+                plan_and_check(Pairing::BySharedValues)?
+            }
+            result => result?,
+        };
+
         if let Some(plan) = &due {
             planned = reader.without_unedited_first_values(plan, planned, &in_store);
         }

@@ -302,3 +302,141 @@ fn a_password_follows_neither_a_reused_id_nor_a_hostname() {
         logins[0].id = 3;
     });
 }
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+struct Account {
+    email: String,
+    role: String,
+    group_name: String,
+    #[serde(skip_serializing)]
+    password: Option<String>,
+}
+
+/// Returns the accounts with these addresses, each with a role, a group and a password of its own.
+fn accounts(emails: &[&str]) -> Value {
+    let account = |email| {
+        let [role, group] = ["role", "group"].map(|field| format!("{field} of {email}"));
+        json!({"email": email, "role": role, "group_name": group, "password": email})
+    };
+    emails.iter().map(account).collect()
+}
+
+#[test]
+fn the_successor_of_a_removed_item_inherits_no_password() {
+    check::<Vec<Account>>(accounts(&["a", "b"]), |accounts| {
+        let removed = accounts.remove(0);
+        accounts.push(Account { email: "c".into(), password: None, ..removed });
+    });
+    check::<Vec<Account>>(accounts(&["a", "b"]), |accounts| {
+        let removed = accounts.remove(0);
+        accounts.push(Account { email: "c".into(), role: "viewer".into(), password: None, ..removed });
+    });
+}
+
+#[test]
+fn a_key_stays_with_its_id_when_a_plan_changes_hands() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Tenant {
+        tenant_id: u32,
+        plan: String,
+        #[serde(skip_serializing)]
+        key: Option<u32>,
+    }
+    let tenants =
+        || json!([{"tenant_id": 1, "plan": "pro", "key": 1}, {"tenant_id": 2, "plan": "free", "key": 2}]);
+
+    check::<Vec<Tenant>>(tenants(), |tenants| tenants[0].plan = tenants.remove(0).plan);
+    check::<Vec<Tenant>>(tenants(), |tenants| {
+        let plan = std::mem::replace(&mut tenants[0].plan, "free".into());
+        tenants.push(Tenant { tenant_id: 3, plan, key: None });
+    });
+}
+
+#[test]
+fn an_unknown_key_stays_with_a_number_that_identifies_its_item() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Listener {
+        port: u16,
+        protocol: String,
+        backlog: u32,
+    }
+    let stored = json!([
+        {"port": 443, "protocol": "https", "backlog": 512, "access": "public"},
+        {"port": 81, "protocol": "http", "backlog": 8, "access": "internal"},
+    ]);
+    let store =
+        check::<Vec<Listener>>(stored, |listeners| listeners[0].protocol = listeners.remove(0).protocol);
+    assert_eq!(store.get("/app/0/access").unwrap().text(), Some("internal"));
+}
+
+#[test]
+fn a_set_refuses_to_pass_a_password_to_an_unrelated_item() {
+    fn assert_refused<C>(stored: Value)
+    where
+        C: IntoIterator<Item = Account> + FromIterator<Account>,
+        C: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
+    {
+        let (store, live) = started::<C>(stored);
+        let before = store.get("/app").unwrap();
+        let new =
+            Account { email: "b".into(), role: "guest".into(), group_name: "new".into(), password: None };
+        let replace = move |account: Account| if account.email == "a" { new.clone() } else { account };
+        let result = live.update(move |all| *all = all.clone().into_iter().map(&replace).collect()).wait();
+        assert!(
+            matches!(&result, Err(Error::Refused { reason, .. }) if reason.contains("separate")),
+            "{result:?}"
+        );
+        assert_eq!(store.get("/app").unwrap(), before);
+    }
+
+    assert_refused::<BTreeSet<Account>>(accounts(&["z", "a", "k"]));
+    assert_refused::<BTreeSet<Account>>(accounts(&["a", "k", "z"]));
+    assert_refused::<HashSet<Account>>(accounts(&["a"]));
+}
+
+#[test]
+fn several_fields_of_an_item_of_a_set_can_change_if_other_fields_identify_it() {
+    #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    struct Backend {
+        host: u16,
+        port: u16,
+        weight: u16,
+        is_up: bool,
+        #[serde(skip_serializing)]
+        token: u16,
+    }
+    let backend = |n| json!({"host": n / 2, "port": n % 2, "weight": 1, "is_up": true, "token": n});
+    check::<BTreeSet<Backend>>((0..4).map(backend).collect(), |backends| {
+        let first = backends.pop_first().unwrap();
+        backends.insert(Backend { weight: 0, is_up: false, ..first });
+    });
+    check::<BTreeSet<Account>>(accounts(&["k", "a"]), |accounts| {
+        let first = accounts.pop_first().unwrap();
+        accounts.insert(Account { role: "guest".into(), group_name: "new".into(), ..first });
+    });
+}
+
+/// Each edit gives the same serialized list as an edit that replaces the item.
+#[test]
+fn a_checked_update_follows_an_item_that_is_renamed_and_moved_or_modified() {
+    let (_store, list) = started::<Vec<Account>>(accounts(&["a", "b"]));
+    let rename_and_move = |accounts: &mut Vec<Account>| {
+        accounts[0].email = "c".into();
+        accounts.reverse();
+    };
+    list.update_checked(rename_and_move).wait().unwrap();
+    assert_eq!(list.load()[1].password.as_deref(), Some("a"));
+
+    let (_store, set) = started::<BTreeSet<Account>>(accounts(&["k", "a"]));
+    let change_all_fields = |accounts: &mut BTreeSet<Account>| {
+        let password = accounts.pop_first().unwrap().password;
+        accounts.insert(Account {
+            email: "b".into(),
+            role: "guest".into(),
+            group_name: "new".into(),
+            password,
+        });
+    };
+    set.update_checked(change_all_fields).wait().unwrap();
+    assert_eq!(set.load().first().unwrap().password.as_deref(), Some("a"));
+}
