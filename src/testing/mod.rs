@@ -251,6 +251,7 @@ impl Cluster {
         // If the member is frozen, its threads can exit only once its clock runs again.
         self.member(member).clock.resume();
         if let Some(process) = process {
+            process.store.engine().give_up_on_cluster();
             process.store.engine().close();
         }
     }

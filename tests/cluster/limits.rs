@@ -69,6 +69,47 @@ fn closing_does_not_wait_for_the_timeout_of_guarded_writes() {
     closing.join().unwrap();
 }
 
+/// The election takes longer than a member with the default timeouts would wait.
+#[test]
+#[ignore = "long"]
+fn a_shutdown_waits_for_an_election_as_long_as_its_timeout_needs() {
+    for key in ["/guarded/k", "/other/k"] {
+        let cluster = start_cluster(3, |builder| {
+            builder.election_timeout(3 * SECOND, 4 * SECOND).request_timeout(HOUR)
+        });
+        let (leader, follower) = roles(&cluster);
+        let store = cluster.store(follower);
+        let _guard = store.guard("/guarded", |_| Ok(())).wait().unwrap();
+        set(&store, key, "");
+
+        cluster.isolate(&[leader]);
+        let writes: Vec<_> = (0..20).map(|n| store.put(key).value(n).submit()).collect();
+        store.shutdown().wait().unwrap();
+        writes.into_iter().for_each(|write| drop(result(write).unwrap()));
+    }
+}
+
+/// With this election timeout, a wait for a write would outlast the test.
+#[test]
+fn neither_the_own_writes_of_a_store_nor_a_kill_wait_for_an_election() {
+    let cluster = start_cluster(1, |builder| builder.election_timeout(HOUR / 2, HOUR).request_timeout(HOUR));
+    cluster.add().unwrap();
+    let stores = [0, 1].map(|member| cluster.store(member));
+    wait_until("both vote", || stores[0].cluster().unwrap().members().iter().all(|member| member.is_voter));
+    let _lease = stores[0].register("/services", "", 10 * HOUR).wait().unwrap();
+    let _guard = stores[1].guard("/guarded", |_| Ok(())).wait().unwrap();
+    cluster.isolate(&[1]);
+
+    let _writes = ["/guarded/k", "/other/k"].map(|key| stores[1].put(key).submit());
+    let _record = stores[0].put("/_spinney/record").submit();
+    let closing = std::thread::spawn(move || {
+        cluster.kill(1);
+        // This submits the release of the lease.
+        stores[0].close();
+    });
+    wait_until("both members have closed", || closing.is_finished());
+}
+
 #[test]
 #[ignore = "long"]
 fn a_closing_member_completes_a_queue_that_takes_longer_than_its_timeout() {

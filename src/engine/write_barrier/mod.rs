@@ -178,7 +178,7 @@ fn source_of(command: &Command, call: WriteCall) -> WriteSource {
     }
     match call {
         WriteCall::Blocking | WriteCall::Submitted(SubmitMode::Awaited) => WriteSource::Waiting,
-        WriteCall::Submitted(SubmitMode::Normal) => WriteSource::Pipelining,
+        WriteCall::Submitted(SubmitMode::Normal | SubmitMode::Delayed) => WriteSource::Pipelining,
         WriteCall::Submitted(SubmitMode::Background) => WriteSource::Leases,
         #[cfg(feature = "http")]
         WriteCall::Submitted(SubmitMode::Deferred) => WriteSource::Pipelining,

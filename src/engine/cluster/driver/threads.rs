@@ -187,11 +187,21 @@ pub(crate) enum DriverEvent {
 
 /// A request that a call on the store passes to the driver.
 pub(crate) enum HandleRequest {
-    Submit { request: PendingRequest, deadline: Instant },
-    Capture { responder: Responder<Option<CapturedSnapshot>> },
-    TakeSnapshot { responder: Responder<Result<(), String>> },
+    Submit {
+        request: PendingRequest,
+        deadline: Instant,
+    },
+    Capture {
+        responder: Responder<Option<CapturedSnapshot>>,
+    },
+    TakeSnapshot {
+        responder: Responder<Result<(), String>>,
+    },
     SetIntent(Intent),
-    Close,
+    /// The application's writes fail once no write has completed for `write_timeout`.
+    Close {
+        write_timeout: Duration,
+    },
 }
 
 /// The driver's ends of the channels to the other threads. The disk and job threads exit when this is dropped.

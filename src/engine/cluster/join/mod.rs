@@ -327,7 +327,7 @@ impl JoinState {
         }
 
         let absent = self.overdue_joining_member(local);
-        if local.replica.raft().leader().is_none() || local.close_deadline.is_some() {
+        if local.replica.raft().leader().is_none() || local.closing.is_some() {
             return;
         }
         if is_due {

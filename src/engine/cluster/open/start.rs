@@ -29,6 +29,7 @@ use crate::engine::cluster::join::client::JoinClient;
 use crate::engine::cluster::join::is_demoted;
 use crate::engine::cluster::lifecycle::Lifecycle;
 use crate::engine::cluster::local::LocalMember;
+use crate::engine::cluster::local::close_timer::CloseTimer;
 use crate::engine::cluster::rpc::RpcClient;
 use crate::engine::cluster::status::{ClusterStatus, SharedStatus};
 use crate::engine::ids::random;
@@ -188,6 +189,7 @@ pub(super) fn start(
         address,
         driver_closed,
         request_timeout: cluster.request_timeout,
+        close_timeout: Mutex::new(CloseTimer::write_timeout(cluster.election.1)),
         replace_after: if has_automatic_voters { Some(cluster.replace_after()) } else { None },
         peer_addresses,
         cluster_existed,
