@@ -123,6 +123,36 @@ fn a_member_that_has_dropped_its_settings_is_not_awaited() {
     assert_eq!((*live.load(), live.members().unwrap().len()), (5, 1));
 }
 
+/// The record of the lost member expires after 30 s, and would end the wait, too.
+#[test]
+fn a_member_is_awaited_only_until_it_is_unreachable() {
+    let cluster = start_cluster(3, |builder| builder);
+    cluster.store(0).set("/workers", 4).unwrap();
+    let live = workers(&cluster.store(0)).unwrap();
+    let (release, released) = crossbeam_channel::bounded::<()>(0);
+    let check = move |workers: &u32| {
+        if *workers == 5 {
+            let _ = released.recv();
+        }
+        Ok::<(), &str>(())
+    };
+    let _stuck = cluster.store(2).settings::<u32>("/workers").check(check).start().wait().unwrap();
+    // If the test fails, `release` is dropped before the settings, which would otherwise wait for their check.
+    let _release = release;
+    wait_until("both members are known", || live.members().unwrap().len() == 2);
+
+    let index = cluster.store(0).set("/workers", 5).unwrap().index();
+    let records = || cluster.store(0).list("/_spinney/settings/%2Fworkers").unwrap();
+    let expiring = || records().iter().filter(|record| record.deadline().is_some()).count();
+    thread::scope(|scope| {
+        let applied = scope.spawn(|| live.applied(index).wait());
+        wait_until("the member is awaited", || expiring() == 1);
+        cluster.links().each(&[0, 1], &[2]).for_each(|link| link.cut());
+        applied.join().unwrap().unwrap();
+    });
+    assert_eq!(expiring(), 1);
+}
+
 /// The member's settings record is from its previous process.
 #[test]
 #[ignore = "long"]

@@ -1,6 +1,11 @@
 //! Reads from the reports which edits the replicas have applied, and waits until all have applied a given
 //! edit. Only a member or a single store has these reports.
 
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use super::fleet::history::DirectoryHistory;
@@ -10,7 +15,11 @@ use crate::base::model::ids::{Index, MemberId};
 use crate::base::model::key::Key;
 use crate::base::model::settings_problem::Problem;
 use crate::error::Error;
+use crate::state::watch::Watch;
 use crate::store::Store;
+
+/// How often [`applied`] checks whether the members that it waits for are still reachable, which no record shows.
+const REACHABILITY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The status of settings on one member, or on all mirrors of one member, from
 /// [`Live::members`](crate::Live::members).
@@ -71,8 +80,21 @@ pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), 
             }
         }
 
-        watch.recv_async().await?;
+        wait_for_change(&store, &watch).await?;
     }
+}
+
+/// Waits until a record has changed, or a member may have become unreachable or have left the cluster.
+async fn wait_for_change(store: &Store, records: &Watch) -> Result<(), Error> {
+    let has_peers = store.engine().is_member();
+    let mut changed = pin!(records.recv_async());
+    let mut timer = pin!(store.engine().timers().sleep(REACHABILITY_INTERVAL));
+    poll_fn(|context| match changed.as_mut().poll(context) {
+        Poll::Ready(event) => Poll::Ready(event.map(drop).map_err(Error::from)),
+        Poll::Pending if has_peers => timer.as_mut().poll(context),
+        Poll::Pending => Poll::Pending,
+    })
+    .await
 }
 
 /// Returns the settings record of each reachable member that uses the settings in `dir`, but has not applied
