@@ -63,13 +63,15 @@ fn only_lists_are_split() {
 }
 
 #[test]
-fn any_text_but_a_json_list_is_split() {
+fn any_text_that_is_not_enclosed_is_split() {
     for (text, expected) in [
         ("007", &["007"][..]),
         (" a, b,", &["a", "b"]),
         (",", &[]),
         (r#"["a,b", ""]"#, &["a,b", ""]),
         ("[::1]:80,[::2]", &["[::1]:80", "[::2]"]),
+        ("[fe80::1%eth0]", &["[fe80::1%eth0]"]),
+        ("[a-z]{2},[0-9]", &["[a-z]{2}", "[0-9]"]),
         ("\"ä\",b\\\nc", &["\"ä\"", "b\\\nc"]),
     ] {
         let settings = settings::<App>(&[("APP__KNOWNHOSTS", text)]).list_separator(",");
@@ -115,9 +117,14 @@ fn a_variable_that_cannot_reach_into_a_map_is_unknown() {
 }
 
 #[test]
-fn a_faulty_json_list_is_not_split() {
-    for text in [r#"["a","b",]"#, r#"[ "a""#, "['a']"] {
-        settings::<App>(&[("APP__KNOWNHOSTS", text)]).list_separator(",").start().wait().unwrap_err();
+fn a_broken_list_fails_as_without_a_separator() {
+    let faulty_json = [r#"["a","b",]"#, r#"[ "a""#, "['a']", r#"["a"],["b"]"#, "[{a}],b"];
+    let with_kept_quotes = [r#"'["a", "b"]'"#, r#"'["a"]' # hosts"#, r#" "a,b" "#, r#""a","b""#, "'a"];
+    let without_quotes = ["[a,b]", "[a b]", "[a]", "[a", "[[::1]:80 b]"];
+    for text in [faulty_json, with_kept_quotes, without_quotes].concat() {
+        let settings = || settings::<App>(&[("APP__KNOWNHOSTS", text)]);
+        let error = settings().list_separator(",").start().wait().expect_err(text);
+        assert_eq!(error.to_string(), settings().start().wait().unwrap_err().to_string());
     }
 }
 
