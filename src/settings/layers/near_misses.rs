@@ -31,10 +31,16 @@ pub(crate) fn is_typo(written: &str, known: &str) -> bool {
 
 /// Returns the letters of `name`, which are the same for `new_checkout`, `new-checkout` and `newCheckout`.
 pub(crate) fn letters(name: &str) -> impl Iterator<Item = char> {
-    name.chars().filter(|letter| !matches!(letter, '_' | '-')).map(|letter| letter.to_ascii_lowercase())
+    name.chars().filter(|letter| !is_word_break(*letter)).map(|letter| letter.to_ascii_lowercase())
+}
+
+fn is_word_break(letter: char) -> bool {
+    matches!(letter, '_' | '-')
 }
 
 fn slips_between(written: &str, known: &str) -> usize {
+    #[cfg(test)]
+    tests::COMPARISONS.set(tests::COMPARISONS.get() + 1);
     edit_distance(&String::from_iter(letters(written)), &String::from_iter(letters(known)))
 }
 
@@ -48,7 +54,11 @@ pub(super) fn find(settings_type: SettingsType, name: &str) -> Option<NearMiss> 
     if name.len() > NAME_BYTES_MAX || !cfg!(panic = "unwind") {
         return None;
     }
-    (0..=SLIPS_MAX).find_map(|slips_max| NearSearch { settings_type, slips_max }.below("", name, 0))
+    let search = |slips_max| NearSearch { settings_type, slips_max }.below("", name, 0);
+
+    // Most names are meant for other programs, and one search rules them out.
+    let farthest = search(SLIPS_MAX)?;
+    (0..SLIPS_MAX).find_map(search).or(Some(farthest))
 }
 
 /// Walks the type instead of the values, so that it also finds the fields of a struct that is not set.
@@ -89,15 +99,33 @@ impl NearSearch {
 
     /// Tries each beginning of `name` as `field`, because the underscore after the field may be missing.
     fn in_field(&self, path: &str, field: &str, name: &str, slips: usize) -> Option<NearMiss> {
-        let length = letters(field).count();
+        let length = field.chars().filter(|letter| !is_word_break(*letter)).count();
         let slips_left = (self.slips_max - slips).min(length / 2);
-        (1..=name.len()).filter_map(|end| name.split_at_checked(end)).find_map(|(words, rest)| {
-            if words.ends_with('_') || letters(words).count().abs_diff(length) > slips_left {
+
+        let mut written = 0;
+        let mut foreign = 0;
+        for (position, letter) in name.char_indices() {
+            if !is_word_break(letter) {
+                written += 1;
+                foreign += usize::from(!field.contains([letter, letter.to_ascii_uppercase()]));
+            }
+            // Each letter that the field lacks is a slip. So a few letters rule out an unrelated name.
+            if foreign > slips_left || written > length + slips_left {
                 return None;
             }
+            if letter == '_' || written + slips_left < length {
+                continue;
+            }
+
+            let (words, rest) = name.split_at(position + letter.len_utf8());
             let more = slips_between(words, field);
-            if more <= slips_left { self.below(&format!("{path}/{field}"), rest, slips + more) } else { None }
-        })
+            if more <= slips_left
+                && let Some(miss) = self.below(&format!("{path}/{field}"), rest, slips + more)
+            {
+                return Some(miss);
+            }
+        }
+        None
     }
 
     fn in_entry(&self, path: &str, kind: ShapeKind, name: &str, slips: usize) -> Option<NearMiss> {
@@ -113,5 +141,42 @@ impl NearSearch {
             }
             self.below(&entry, rest, slips)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    thread_local! {
+        /// How many edit distances this thread has computed.
+        pub(super) static COMPARISONS: Cell<usize> = const { Cell::new(0) };
+    }
+
+    #[derive(serde::Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    #[allow(dead_code, reason = "only the names matter")]
+    struct App {
+        database_url: String,
+        max_connections: u32,
+        port: u16,
+    }
+
+    #[test]
+    fn an_unrelated_name_is_compared_with_no_field() {
+        let find = |name| find(SettingsType::of::<App>(), name);
+        for name in ["xdg_runtime_dir", "ssh_auth_sock", "kubernetes_service_host", "lang"] {
+            assert!(find(name).is_none());
+        }
+        assert_eq!(COMPARISONS.get(), 0);
+
+        for name in ["max_conections", "zzx_connections", "amx_connectoins"] {
+            assert!(
+                matches!(find(name), Some(NearMiss::Misspelt(path)) if path == "/maxConnections"),
+                "{name}"
+            );
+        }
     }
 }
