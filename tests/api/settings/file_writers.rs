@@ -87,3 +87,36 @@ fn a_file_is_followed_through_a_hard_link() {
         wait_for(&rates, rate);
     }
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_writer_of_a_replaced_file_does_not_block_the_new_file() {
+    use std::io::Write;
+    use std::path::Path;
+
+    /// Each function puts `draft` in the place of `path`.
+    const REPLACEMENTS: [fn(&Path, &Path); 3] = [
+        |draft, path| fs::rename(draft, path).unwrap(),
+        |draft, path| {
+            fs::rename(path, path.with_extension("old")).unwrap();
+            fs::rename(draft, path).unwrap();
+        },
+        |draft, path| {
+            let conf = path.parent().unwrap();
+            fs::rename(conf, conf.with_extension("old")).unwrap();
+            fs::create_dir(conf).unwrap();
+            fs::rename(draft, path).unwrap();
+        },
+    ];
+    for replace in REPLACEMENTS {
+        let (data, path, _store, rates) = started();
+        let draft = data.path().join("draft");
+        fs::write(&draft, "rate=2").unwrap();
+
+        let mut writer = fs::File::options().append(true).open(&path).unwrap();
+        writer.write_all(b"0").unwrap();
+        replace(&draft, &path);
+        writer.write_all(b"0").unwrap();
+        wait_for(&rates, 2);
+    }
+}

@@ -15,7 +15,7 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 use parking_lot::Mutex;
 
-use super::observer::{EventRouter, FileActivity, WatchScope, Watcher};
+use super::observer::{EventRouter, FileActivity, Inode, WatchScope, Watcher, inode_at, inode_of};
 use crate::base::os::threads::spawn;
 
 const HAS_EVENTS: Token = Token(0);
@@ -25,7 +25,14 @@ const STOP: Token = Token(1);
 const BUFFER_BYTES: usize = 4096;
 
 /// inotify has one watch for each inode, so hard links and bind mounts give a watch several paths.
-type PathsByWatch = HashMap<WatchDescriptor, Vec<PathBuf>>;
+type PathsByWatch = HashMap<WatchDescriptor, Vec<WatchedPath>>;
+
+#[derive(Clone)]
+struct WatchedPath {
+    path: PathBuf,
+    /// The watch stays with this inode, even if the path comes to name another.
+    inode: Option<Inode>,
+}
 
 struct InotifyWatcher {
     watches: Watches,
@@ -65,10 +72,17 @@ impl Watcher for InotifyWatcher {
             mask |= WatchMask::MODIFY | WatchMask::CLOSE_WRITE;
         }
 
+        // A directory would otherwise report the writes to a replaced file under the name of its successor.
+        let metadata = fs::metadata(path)?;
+        if metadata.is_dir() {
+            mask |= WatchMask::EXCL_UNLINK;
+        }
+        let watched = WatchedPath { path: path.to_owned(), inode: inode_of(&metadata) };
+
         // The lock makes the first event wait until its path is known.
         let mut paths = self.paths.lock();
         let descriptor = self.watches.add(path, mask | WatchMask::MASK_ADD)?;
-        paths.entry(descriptor.clone()).or_default().push(path.to_owned());
+        paths.entry(descriptor.clone()).or_default().push(watched);
         drop(paths);
 
         // An earlier watch with a narrower scope is released only now, so that no event is missed.
@@ -81,7 +95,7 @@ impl Watcher for InotifyWatcher {
         let Some(descriptor) = self.descriptors.remove(path) else { return };
         let mut paths = self.paths.lock();
         let Some(sharing) = paths.get_mut(&descriptor) else { return };
-        if let Some(position) = sharing.iter().position(|other| other == path) {
+        if let Some(position) = sharing.iter().position(|other| other.path == path) {
             sharing.swap_remove(position);
         }
         if sharing.is_empty() {
@@ -118,15 +132,18 @@ impl InotifyReader {
             return self.router.events_lost();
         }
         let watched = self.paths.lock().get(&event.wd).cloned().unwrap_or_default();
-        for mut path in watched {
+        for watched in watched {
+            let mut path = watched.path.clone();
             path.extend(event.name);
             if !self.router.has_route(&path) {
                 continue;
             }
             match event.mask.difference(EventMask::ISDIR) {
-                EventMask::MODIFY if has_new_content(&path) => {
-                    self.router.changed(&path, FileActivity::Written)
+                // This writer holds a file that was moved away, or that a mount has covered.
+                EventMask::MODIFY | EventMask::CLOSE_WRITE if inode_at(&watched.path) != watched.inode => {
+                    self.router.changed(&path, FileActivity::Other);
                 }
+                EventMask::MODIFY => self.router.changed(&path, activity_of_write(&path)),
                 EventMask::CLOSE_WRITE => self.router.changed(&path, FileActivity::Closed),
                 EventMask::MOVED_TO => self.router.replaced(&path, FileActivity::Renamed),
                 EventMask::CREATE => self.router.replaced(&path, FileActivity::Created),
@@ -141,9 +158,14 @@ impl InotifyReader {
 }
 
 /// inotify also reports a write when a program such as `tar` sets only the modification time of a file, a
-/// symlink or a directory. No close follows then. Returns true if the event of `path` looks like a real write,
-/// which sets both times to the present.
-fn has_new_content(path: &Path) -> bool {
-    fs::symlink_metadata(path)
-        .is_ok_and(|metadata| metadata.is_file() && metadata.mtime().abs_diff(metadata.ctime()) <= 1)
+/// symlink or a directory. No close follows then. A real write sets both times to the present.
+fn activity_of_write(path: &Path) -> FileActivity {
+    if let Ok(metadata) = fs::symlink_metadata(path)
+        && metadata.is_file()
+        && metadata.mtime().abs_diff(metadata.ctime()) <= 1
+        && let Some(inode) = inode_of(&metadata)
+    {
+        return FileActivity::Written(inode);
+    }
+    FileActivity::Other
 }

@@ -31,7 +31,7 @@ use observer::PathObserver;
 use portable::new_watcher;
 use reader::FileReader;
 pub(crate) use reader::{FileText, WatchedFile};
-use scheduler::Scheduler;
+use scheduler::{CHECK_INTERVAL, Scheduler};
 
 /// Watches the files of one instance of settings, until it is dropped.
 pub(crate) struct FileWatcher {
@@ -60,7 +60,7 @@ impl FileService {
             return Ok(shared);
         }
         let observer = PathObserver::new(Box::new(new_watcher));
-        let shared = Arc::new(SharedWatcher { observer, scheduler: Scheduler::start()? });
+        let shared = Arc::new(SharedWatcher { observer, scheduler: Scheduler::start(CHECK_INTERVAL)? });
         *current = Arc::downgrade(&shared);
         Ok(shared)
     }

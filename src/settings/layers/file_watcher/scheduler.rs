@@ -1,4 +1,4 @@
-//! [`Scheduler`]: runs each [`FileReader`] that has events, or whose files are due to be polled.
+//! [`Scheduler`]: runs each [`FileReader`] that has events, or whose files are due to be checked.
 //!
 //! A read, a parser or a check can take arbitrarily long, so readers run on a [`ReaderPool`]. A reader that
 //! waits for its files to settle occupies no thread.
@@ -20,6 +20,9 @@ use crate::error::Error;
 /// How often a file is read if it cannot be watched. An operator hardly notices this delay.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How often a watched file is checked. Few changes lack an event, and an idle process should seldom wake up.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Maximum number of readers that run at a time. A few blocked parsers leave enough threads for the others.
 const THREADS_MAX: usize = 16;
 
@@ -35,7 +38,25 @@ pub(super) struct Scheduler {
 enum RunRequest {
     Now(Arc<Inbox>),
     At(Instant, Arc<Inbox>),
-    AtNextPoll(Arc<Inbox>),
+    /// The reference is weak, so that a waiting check does not keep the scheduler's thread alive.
+    AtNextCheck(CheckRate, Weak<Inbox>),
+}
+
+/// How often an idle reader checks its files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CheckRate {
+    /// Every [`POLL_INTERVAL`].
+    Fast,
+    /// Every [`CHECK_INTERVAL`].
+    Slow,
+}
+
+/// The readers that wait for a check at one [`CheckRate`]. They share a timer, so that the process wakes once for all.
+struct CheckRound {
+    rate: CheckRate,
+    interval: Duration,
+    timer: Receiver<Instant>,
+    inboxes: Vec<Weak<Inbox>>,
 }
 
 /// Collects the file system events for one [`FileReader`].
@@ -49,14 +70,17 @@ pub(super) struct Inbox {
     signals: Receiver<()>,
     /// Whether the reader runs, or waits for its next step.
     is_scheduled: Mutex<bool>,
-    awaits_poll: AtomicBool,
+    /// For each [`CheckRate`], whether its next round includes the reader.
+    awaits_check: [AtomicBool; 2],
     requests: Sender<RunRequest>,
 }
 
 impl Scheduler {
-    pub(super) fn start() -> Result<Self, Error> {
+    /// Only tests pass another `check_interval` than [`CHECK_INTERVAL`].
+    pub(super) fn start(check_interval: Duration) -> Result<Self, Error> {
         let (requests, received) = unbounded();
-        spawn("spinney-files", move || serve(&received)).map_err(|source| Error::NoThread { source })?;
+        spawn("spinney-files", move || serve(&received, check_interval))
+            .map_err(|source| Error::NoThread { source })?;
         Ok(Self { requests })
     }
 
@@ -69,15 +93,15 @@ impl Scheduler {
             signal,
             signals,
             is_scheduled: Mutex::new(false),
-            awaits_poll: AtomicBool::new(false),
+            awaits_check: Default::default(),
             requests: self.requests.clone(),
         })
     }
 }
 
-fn serve(requests: &Receiver<RunRequest>) {
-    let mut polled: Vec<Arc<Inbox>> = Vec::new();
-    let mut next_poll = never();
+fn serve(requests: &Receiver<RunRequest>, check_interval: Duration) {
+    let mut fast = CheckRound::new(CheckRate::Fast, POLL_INTERVAL);
+    let mut slow = CheckRound::new(CheckRate::Slow, check_interval);
     // The readers that wait for their next step, earliest first.
     let mut paused: VecDeque<(Instant, Arc<Inbox>)> = VecDeque::new();
     let pool = Arc::new(ReaderPool::default());
@@ -89,12 +113,8 @@ fn serve(requests: &Receiver<RunRequest>) {
                 Ok(RunRequest::At(due, inbox)) => {
                     paused.insert(paused.partition_point(|(other, _)| *other <= due), (due, inbox));
                 }
-                Ok(RunRequest::AtNextPoll(inbox)) => {
-                    if polled.is_empty() {
-                        next_poll = after(POLL_INTERVAL);
-                    }
-                    polled.push(inbox);
-                }
+                Ok(RunRequest::AtNextCheck(CheckRate::Fast, inbox)) => fast.add(inbox),
+                Ok(RunRequest::AtNextCheck(CheckRate::Slow, inbox)) => slow.add(inbox),
                 Err(_) => return,
             },
             recv(next_step) -> _ => {
@@ -102,12 +122,28 @@ fn serve(requests: &Receiver<RunRequest>) {
                     pool.run(inbox);
                 }
             }
-            recv(next_poll) -> _ => {
-                for inbox in polled.drain(..) {
-                    inbox.awaits_poll.store(false, Ordering::SeqCst);
-                    inbox.schedule();
-                }
-            }
+            recv(fast.timer) -> _ => fast.run(),
+            recv(slow.timer) -> _ => slow.run(),
+        }
+    }
+}
+
+impl CheckRound {
+    fn new(rate: CheckRate, interval: Duration) -> Self {
+        Self { rate, interval, timer: never(), inboxes: Vec::new() }
+    }
+
+    fn add(&mut self, inbox: Weak<Inbox>) {
+        if self.inboxes.is_empty() {
+            self.timer = after(self.interval);
+        }
+        self.inboxes.push(inbox);
+    }
+
+    fn run(&mut self) {
+        for inbox in self.inboxes.drain(..).filter_map(|inbox| inbox.upgrade()) {
+            inbox.awaits_check[self.rate as usize].store(false, Ordering::SeqCst);
+            inbox.schedule();
         }
     }
 }
@@ -174,9 +210,9 @@ impl Inbox {
         self.schedule();
     }
 
-    pub(super) fn request_poll(self: &Arc<Self>) {
-        if !self.awaits_poll.swap(true, Ordering::SeqCst) {
-            let _ = self.requests.send(RunRequest::AtNextPoll(Arc::clone(self)));
+    pub(super) fn request_check(self: &Arc<Self>, rate: CheckRate) {
+        if !self.awaits_check[rate as usize].swap(true, Ordering::SeqCst) {
+            let _ = self.requests.send(RunRequest::AtNextCheck(rate, Arc::downgrade(self)));
         }
     }
 
@@ -213,12 +249,12 @@ impl Inbox {
             return;
         }
 
-        // An event or a poll that came during the run could not schedule the reader.
+        // An event or a check that came during the run could not schedule the reader.
         *self.is_scheduled.lock() = false;
         if self.has_events() {
             self.schedule();
-        } else if reader.needs_polling() {
-            self.request_poll();
+        } else {
+            self.request_check(reader.check_rate());
         }
     }
 }

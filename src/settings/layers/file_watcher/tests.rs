@@ -6,7 +6,8 @@ use std::{fs, io};
 
 use crossbeam_channel::{Receiver, unbounded};
 
-use super::observer::{Coverage, NewWatcher, WatchScope, Watcher};
+use super::observer::{NewWatcher, WatchScope, Watcher};
+use super::scheduler::CheckRate;
 use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -32,7 +33,7 @@ impl Watcher for ListingWatcher {
 fn shared_watcher(new_watcher: Box<NewWatcher>) -> Arc<SharedWatcher> {
     Arc::new(SharedWatcher {
         observer: PathObserver::new(new_watcher),
-        scheduler: Scheduler::start().unwrap(),
+        scheduler: Scheduler::start(Duration::from_millis(20)).unwrap(),
     })
 }
 
@@ -69,25 +70,40 @@ fn a_change_before_the_first_watch_is_reported() {
     fs::write(&path, "1").unwrap();
     let (reader, texts) = follow(listing(ListingWatcher::default()), file);
     assert_eq!(texts.recv_timeout(TIMEOUT), Ok(FileText::Text("1".into())));
-    assert!(!reader.lock().needs_polling());
+    assert_eq!(reader.lock().check_rate(), CheckRate::Slow);
+}
+
+/// A mount causes no event, and neither does the watcher of this test.
+#[test]
+fn a_watched_file_is_followed_through_changes_without_events() {
+    let directory = tempfile::tempdir().unwrap();
+    let [volume, next] = ["volume", "next"].map(|name| directory.path().join(name));
+    let (_reader, texts) = follow(listing(ListingWatcher::default()), WatchedFile::open(volume.join("app")));
+
+    // The file first appears, and then has a successor of the same size.
+    for text in ["1", "2"] {
+        fs::create_dir(&next).unwrap();
+        fs::write(next.join("app"), text).unwrap();
+        let _ = fs::rename(&volume, directory.path().join("old"));
+        fs::rename(&next, &volume).unwrap();
+        let expected = FileText::Text(text.into());
+        while texts.recv_timeout(TIMEOUT).unwrap() != expected {}
+    }
 }
 
 #[test]
-fn only_a_file_that_can_change_unnoticed_is_polled() {
+fn only_a_file_whose_own_directory_has_no_watch_is_polled() {
     let directory = tempfile::tempdir().unwrap();
     fs::create_dir_all(directory.path().join("closed/open")).unwrap();
     let shared = listing(ListingWatcher::default());
-    let mut file = shared.observer.new_file(&shared.scheduler.new_inbox(Weak::new(), 1), 0);
-    let mut coverage = |path| shared.observer.observe(&mut file, &directory.path().join(path));
+    let rate = |path| {
+        let (reader, _) = follow(Arc::clone(&shared), WatchedFile::open(directory.path().join(path)));
+        reader.lock().check_rate()
+    };
 
-    assert_eq!(coverage("missing/app"), Coverage::Complete);
-    assert_eq!(coverage("closed/open/app"), Coverage::Complete);
-    assert_eq!(coverage("closed/app"), Coverage::Unwatched);
-    #[cfg(unix)]
-    {
-        std::os::unix::fs::symlink("open", directory.path().join("closed/link")).unwrap();
-        assert_eq!(coverage("closed/link/app"), Coverage::Partial);
-    }
+    assert_eq!(rate("missing/app"), CheckRate::Slow);
+    assert_eq!(rate("closed/open/app"), CheckRate::Slow);
+    assert_eq!(rate("closed/app"), CheckRate::Fast);
 }
 
 #[test]
