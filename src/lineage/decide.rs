@@ -231,7 +231,7 @@ fn stop_decision(own: &OwnState, config: &JoinConfig, probe: &Probe) -> Option<S
                 && peer.phase.has_leader()
                 && own.has_cluster_leader() =>
         {
-            return stop_now(StopKind::RunsElsewhere);
+            return Some(StopDecision::Now(StopReason::diverged_copy_serves(config, data, probe)));
         }
         Some(Conflict::Supersedes) if is_starting && own.is_unused_restore && peer.phase.has_leader() => {
             return Some(StopDecision::Now(StopReason::former_cluster_serves(config, data, probe)));

@@ -23,6 +23,9 @@ pub struct StopReason {
     /// If a restored directory was refused because its former cluster served, the file that blocks further
     /// starts.
     pub(super) refusal_file: Option<&'static str>,
+    /// Whether the start was refused beside a serving process of this member, whose log has diverged. Either directory
+    /// may be the original.
+    is_beside_diverged_copy: bool,
 }
 
 /// The kinds of [`StopReason`].
@@ -65,7 +68,8 @@ impl StopReason {
     #[doc(hidden)]
     #[must_use]
     pub fn new(kind: StopKind, finding: String, directory: &Path) -> Self {
-        Self { kind, finding, directory: directory.to_owned(), known_at: None, refusal_file: None }
+        let directory = directory.to_owned();
+        Self { kind, finding, directory, known_at: None, refusal_file: None, is_beside_diverged_copy: false }
     }
 
     /// Creates the reason for a restored or recovered directory that may not start while it contains `file`.
@@ -119,6 +123,14 @@ impl StopReason {
             own.describe()
         );
         Self::refused_restore(finding, &config.directory, STOP_FILE).with_peer(probe)
+    }
+
+    /// Creates the reason why a member may not start while the sender of `probe` serves in its place with another log.
+    pub(super) fn diverged_copy_serves(config: &JoinConfig, own: &DataSummary, probe: &Probe) -> Self {
+        Self {
+            is_beside_diverged_copy: true,
+            ..Self::because_of(StopKind::RunsElsewhere, config, own, probe)
+        }
     }
 
     fn with_peer(mut self, probe: &Probe) -> Self {
@@ -186,6 +198,11 @@ impl fmt::Display for StopReason {
             StopKind::Forked | StopKind::Unknown => {
                 write!(f, "; {export}; {join}; to continue with this data instead, {recover}")
             }
+            StopKind::RunsElsewhere if self.is_beside_diverged_copy => write!(
+                f,
+                "; their logs have diverged; {export}; if this directory has the right data, stop the other process and \
+                 its cluster, and start this member again; otherwise, {join}, under another name"
+            ),
             StopKind::RunsElsewhere => write!(
                 f,
                 "; keep only the process with the original directory; {join}, under another name if that process runs"

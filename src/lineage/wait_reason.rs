@@ -7,6 +7,10 @@ use super::phase::ConflictSighting;
 use super::stop_reason::shell_word;
 use crate::base::options::{CLUSTER_TOKEN, FORMING, JOINING, PEERS, WAITING_FOR_ALL};
 
+/// The advice for a cluster that has lost a member before a late initial member has caught up.
+const RECOVER_NEWEST: &str =
+    "stop the other members, run `spinney recover` on the one with the newest data, and start it again";
+
 /// Why a member cannot serve yet. The `Display` text also tells the operator what to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
@@ -72,8 +76,9 @@ impl fmt::Display for WaitReason {
                 f,
                 "the data directory was empty: waiting for {} to confirm that this member has lost no data; start all \
                  members with the same {PEERS} and {CLUSTER_TOKEN}; if one is lost for good and the cluster runs, \
-                 empty this directory, which holds no keys, and start with {JOINING}; only if this cluster never \
-                 had data, a majority can form it: start them with {FORMING}, and without {WAITING_FOR_ALL}",
+                 empty this directory, which holds no keys, and start with {JOINING}; if that loss has left the cluster \
+                 without a leader, first {RECOVER_NEWEST}; only if this cluster never had data, a majority can form it: \
+                 start them with {FORMING}, and without {WAITING_FOR_ALL}",
                 names.join(" and ")
             ),
             Self::NoLeaderToJoin { peer } => write!(
@@ -92,7 +97,7 @@ impl fmt::Display for WaitReason {
                 f,
                 "waiting for a leader to send this member its first data; start the other members; if their cluster was \
                  replaced or has removed this member, move {} away (it may hold the only copy of some writes) and \
-                 start with {JOINING}",
+                 start with {JOINING}; if one is lost for good and the rest elect no leader, first {RECOVER_NEWEST}",
                 shell_word(directory)
             ),
             Self::NoQuorum { missing, .. } if missing.is_empty() => f.write_str(

@@ -268,6 +268,12 @@ fn a_member_whose_cluster_has_a_leader_yields_to_a_diverged_copy_only_if_that_co
             || is_diverged_log && matches!(other.phase(), Phase::Serving | Phase::Electing);
         let stop = starting.stop_for(&other, &ProbeSource::Outgoing(Target::at("m1")));
         assert_eq!(stop, must_yield.then_some(StopKind::RunsElsewhere), "{other:?}");
+
+        // A copy with the same log is merely older, so it must not replace its original.
+        let probes = other.reply(&ProbeSource::Outgoing(Target::at("m1")));
+        if let Decision::Stop(reason) = decide(&starting.state, &JoinConfig::default(), &probes) {
+            assert_eq!(reason.to_string().contains("stop the other process"), is_diverged_log, "{reason}");
+        }
     }
 }
 

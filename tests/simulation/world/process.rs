@@ -185,6 +185,10 @@ impl Process {
             || self.reports(|kind, text| kind == ProblemKind::Rejoining && text.contains("refuses"))
     }
 
+    pub(crate) fn wait_reason(&self) -> Option<String> {
+        Some(self.member(SteppedMember::wait_reason)??.to_string())
+    }
+
     pub(crate) fn reports_split_brain(&self) -> bool {
         self.reports(|kind, _| kind == ProblemKind::SecondCluster)
     }
