@@ -99,21 +99,23 @@ impl NearSearch {
 
     /// Tries each beginning of `name` as `field`, because the underscore after the field may be missing.
     fn in_field(&self, path: &str, field: &str, name: &str, slips: usize) -> Option<NearMiss> {
-        let length = field.chars().filter(|letter| !is_word_break(*letter)).count();
-        let slips_left = (self.slips_max - slips).min(length / 2);
+        let known = Vec::from_iter(letters(field));
+        let slips_left = (self.slips_max - slips).min(known.len() / 2);
 
-        let mut written = 0;
-        let mut foreign = 0;
+        let mut written: usize = 0;
+        let mut misplaced = 0;
         for (position, letter) in name.char_indices() {
             if !is_word_break(letter) {
+                // A slip moves the other letters by at most one place, so a letter that is not near its place is a slip
+                // itself. That rules out an unrelated name after a few letters.
+                let nearby = written.saturating_sub(slips_left)..known.len().min(written + slips_left + 1);
+                misplaced += usize::from(!known[nearby].contains(&letter));
                 written += 1;
-                foreign += usize::from(!field.contains([letter, letter.to_ascii_uppercase()]));
             }
-            // Each letter that the field lacks is a slip. So a few letters rule out an unrelated name.
-            if foreign > slips_left || written > length + slips_left {
+            if misplaced > slips_left || written > known.len() + slips_left {
                 return None;
             }
-            if letter == '_' || written + slips_left < length {
+            if letter == '_' || written + slips_left < known.len() {
                 continue;
             }
 
@@ -161,7 +163,6 @@ mod tests {
     struct App {
         database_url: String,
         max_connections: u32,
-        port: u16,
     }
 
     #[test]
@@ -172,7 +173,9 @@ mod tests {
         }
         assert_eq!(COMPARISONS.get(), 0);
 
-        for name in ["max_conections", "zzx_connections", "amx_connectoins"] {
+        for name in
+            ["max_conections", "zzx_connections", "amx_connectoins", "x_connections", "zzmax_connections"]
+        {
             assert!(
                 matches!(find(name), Some(NearMiss::Misspelt(path)) if path == "/maxConnections"),
                 "{name}"
