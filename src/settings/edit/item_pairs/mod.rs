@@ -139,7 +139,7 @@ impl ItemPairs<'_> {
         }
     }
 
-    /// Pairs the items with the highest `rank` first, and no items without a rank. The pairs of `by_neighbors` win a tie.
+    /// Takes the candidates with the highest `rank` first, and none without a rank. Those of `by_neighbors` win a tie.
     fn pair_by_rank<R: Ord>(
         &mut self,
         fields: &ListFields,
