@@ -180,13 +180,13 @@ impl Process {
     /// Whether the operator can see what this process waits for.
     pub(crate) fn explains_wait(&self) -> bool {
         let is_opening = self.store.is_none();
-        self.member(SteppedMember::wait_reason).flatten().is_some()
+        self.wait_reason().is_some()
             || is_opening && self.has_reported_wait.load(Ordering::Relaxed)
             || self.reports(|kind, text| kind == ProblemKind::Rejoining && text.contains("refuses"))
     }
 
-    pub(crate) fn wait_reason(&self) -> Option<String> {
-        Some(self.member(SteppedMember::wait_reason)??.to_string())
+    pub(crate) fn wait_reason(&self) -> Option<WaitReason> {
+        self.member(SteppedMember::wait_reason).flatten()
     }
 
     pub(crate) fn reports_split_brain(&self) -> bool {
