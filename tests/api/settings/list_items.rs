@@ -370,6 +370,24 @@ fn an_unknown_key_stays_with_a_number_that_identifies_its_item() {
 }
 
 #[test]
+fn a_modified_item_keeps_its_key_beside_a_new_item_with_its_former_values() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Route {
+        path: String,
+        timeout: String,
+        weight: u32,
+    }
+    let route = json!({"path": "a", "timeout": "1m", "weight": 1, "note": "of a"});
+    for stored in [json!([route]), json!([route, {"path": "b", "timeout": "1m", "weight": 2}])] {
+        let store = check::<Vec<Route>>(stored, |routes| {
+            routes.insert(0, Route { path: "new".into(), ..routes[0].clone() });
+            routes[1].weight = 9;
+        });
+        assert_eq!(store.get("/app/1/note").unwrap().text(), Some("of a"));
+    }
+}
+
+#[test]
 fn a_set_refuses_to_pass_a_password_to_an_unrelated_item() {
     fn assert_refused<C>(stored: Value)
     where

@@ -10,12 +10,16 @@ use super::fields::{ItemField, ListFields};
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct IdentifierRank {
     has_same_name: bool,
+    /// Whether several labels identify the item, and it has kept them all. In a short list, one of them may be an
+    /// identifier by coincidence, and a new item may share it.
+    keeps_all_labels: bool,
     /// Whether the item lies between the same neighbors, and has kept a label of the best kind that identifies it.
     has_stayed: bool,
     shared_identifiers: usize,
     shared_fields: usize,
     /// An id only breaks ties, because an edit may renumber its items.
     shared_id: Option<FieldKind>,
+    shared_labels: usize,
 }
 
 /// The kinds of fields, from the least to the most likely to identify an item.
@@ -38,12 +42,16 @@ pub(super) fn rank(fields: &ListFields, candidate: Candidate) -> Option<Identifi
     let shared = || fields.shared(old, new);
     let best_label = best_identifier(fields, fields.of_old_item(old)).filter(|kind| *kind >= FieldKind::Text);
     let keeps_best_label = best_label.is_some() && best_identifier(fields, shared()) == best_label;
+    let is_identifying_label = |field: &&ItemField| is_label(field) && fields.is_identifier(field);
+    let labels = fields.of_old_item(old).filter(is_identifying_label).count();
     Some(IdentifierRank {
         has_same_name: fields.have_same_name(old, new),
+        keeps_all_labels: labels > 1 && shared().filter(is_identifying_label).count() == labels,
         has_stayed: by_neighbors == Some(old) && keeps_best_label,
         shared_identifiers: shared().filter(|field| fields.is_identifier(field)).count(),
         shared_fields: shared().count(),
         shared_id: shared().map(kind_of).filter(|kind| *kind >= FieldKind::QualifiedId).max(),
+        shared_labels: shared().filter(|field| is_label(field)).count(),
     })
 }
 
