@@ -38,7 +38,10 @@ pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Command
     log_addresses(kind, &urls, proxy.ui);
     service_manager::ready();
     let mut threads = Builder::new_multi_thread();
-    threads.worker_threads(limits.worker_count());
+    // tokio reads this variable itself, and deployments may rely on that.
+    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
+        threads.worker_threads(limits.worker_count());
+    }
     runtime(threads)?.block_on(async {
         let served = run_proxy(config, limits, listeners, log, until_signal()?).await;
         served.map_err(|error| cannot_serve(&error))
