@@ -46,6 +46,9 @@ create_released_package() {
     mkdir -p "$package"
     ln -s "$PWD"/{.cargo,Cargo.lock,README.md,docs,src} "$package"
     git archive "$commit" benches tests/api tests/support | tar -x -C "$package"
+    # The model of the tree matches on all modes of a put, which are internal, and to which later versions add.
+    sed -i 's/PutMode::KeepLease => unreachable!/PutMode::KeepLease | PutMode::KeepDeadline => unreachable!/' \
+        "$package/tests/support/model/mod.rs"
 
     sed -E '/^\[\[(bench|example|test)\]\]/,/^$/d' Cargo.toml >"$package/Cargo.toml"
     printf '\n[[test]]\nname = "%s"\npath = "tests/api/main.rs"\n' "$target" >>"$package/Cargo.toml"

@@ -15,6 +15,9 @@ upgrade_tests=(
 # The earlier versions to which an upgraded cluster can always downgrade, and the test of that.
 downgrade_versions=(0.4 0.5 0.6 0.7 0.8 0.9)
 downgrade_test=an_upgrade_alone_allows_a_downgrade_to_the_previous_version
+# The last version that cannot keep the deadline of a table's entry, and the test of tables beside it.
+table_version=0.9
+table_test=only_an_update_that_keeps_a_deadline_needs_all_members_upgraded
 # The earlier versions whose replicas take part in deploys, and the tests that start them from SPINNEY_OLD_SERVICE.
 deploy_versions=(0.3 0.4 0.5 0.6 0.7 0.8 0.9)
 deploy_tests=processes::deploys::mixed_versions::
@@ -60,10 +63,11 @@ test_upgrade_from() {
     echo "-- from version ${1%:*}"
     cargo test --quiet "${sweep[@]}" --test cli --no-run
     [[ " ${downgrade_versions[*]} " != *" ${1%:*} "* ]] || tests+=("$downgrade_test")
+    [ "${1%:*}" != "$table_version" ] || tests+=("$table_test")
     SPINNEY_OLD_PROGRAM=$old/spinney timeout 20m cargo test "${sweep[@]}" --test cli -- \
         --include-ignored "${tests[@]}" | tee "$TMPDIR/upgrades.log"
     grep -q "ok\. ${#tests[@]} passed" "$TMPDIR/upgrades.log" ||
-        fail "upgrade_tests or downgrade_test in .ci/lib/versions.sh names other tests than tests/cli has"
+        fail "upgrade_tests, downgrade_test or table_test in .ci/lib/versions.sh names other tests than tests/cli has"
 
     if [ -x "$old/service" ]; then
         echo "-- deploys with replicas and servers of version ${1%:*}"

@@ -44,6 +44,7 @@ mod v0_5;
 mod v0_6;
 mod v0_7;
 mod v0_8;
+mod v0_9;
 mod v3;
 mod waiting;
 #[cfg(all(feature = "connect", feature = "http", feature = "testing"))]

@@ -139,13 +139,16 @@ fn only_an_update_that_keeps_a_deadline_needs_all_members_upgraded() {
     wait_until("the update is applied", || use_tables(&cluster, 0, true).is_ok());
     wait_until("the server logs it", || cluster.said(0).contains("going back to Spinney 0.9"));
 
-    // The earlier version can take no further part, and does the directory no harm.
+    // The earlier version refuses the directory, and does it no harm.
     wait_until("the update has reached the member", || cluster.value(2, "/logins/a/1").is_some());
     cluster.kill(2);
     cluster.members[2].program = Some(old.into());
     cluster.start(2, "new");
-    cluster.set(0, "/after", "1");
-    assert!(!cluster.is_healthy(2) || cluster.value(2, "/after").is_none(), "{}", cluster.said(2));
+    wait_until("the earlier version stops or is refused", || {
+        let said = cluster.said(2);
+        said.contains("damaged") || said.contains("no protocol version in common")
+    });
+    assert!(!cluster.is_healthy(2), "{}", cluster.said(2));
     cluster.kill(2);
     cluster.members[2].program = None;
     cluster.start(2, "new");
