@@ -554,7 +554,8 @@ impl Store {
     /// refuses further writes, and the store closes in the background once the queue is empty. Updates and the
     /// write that is being checked may then fail with [`Error::Closed`].
     ///
-    /// A member that cannot reach a quorum waits up to about two seconds for its writes, which then fail.
+    /// A member that cannot reach a quorum waits for its writes for two seconds, or for three election timeouts if that
+    /// is longer. The writes then fail.
     ///
     /// ```
     /// use std::time::Duration;
