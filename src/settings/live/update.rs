@@ -336,7 +336,7 @@ impl SharedSettings {
             Ok(planned)
         };
         let mut planned = match plan_and_check(Pairing::ByIdentifiers) {
-            // The comparison catches a wrong pair of list items, so a bolder guess is safe.
+            // The comparison catches a wrong pair of list items, as far as `PartialEq` can see it. So try a bolder guess.
             Err(Error::Refused { .. }) if editor.is_equal.is_some() => {
                 plan_and_check(Pairing::BySharedValues)?
             }

@@ -220,6 +220,14 @@ impl Inbox {
         self.last.lock()[number]
     }
 
+    /// Forgets that a writer has completed the file. Call this if the file has changed since, without an event.
+    pub(super) fn forget_completion(&self, number: usize) {
+        let last = &mut self.last.lock()[number];
+        if matches!(last, FileActivity::Closed | FileActivity::Renamed) {
+            *last = FileActivity::Other;
+        }
+    }
+
     /// Returns the time since the latest event.
     pub(super) fn quiet_time(&self) -> Duration {
         Clock::since(*self.last_woken.lock())

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use crossbeam_channel::{Receiver, unbounded};
 
-use super::observer::{NewWatcher, WatchScope, Watcher};
+use super::observer::{FileActivity, NewWatcher, WatchScope, Watcher};
 use super::scheduler::CheckRate;
 use super::*;
 
@@ -89,6 +89,22 @@ fn a_watched_file_is_followed_through_changes_without_events() {
         let expected = FileText::Text(text.into());
         while texts.recv_timeout(TIMEOUT).unwrap() != expected {}
     }
+}
+
+#[test]
+fn a_file_that_is_emptied_without_an_event_keeps_its_values_after_an_earlier_rename() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("app");
+    let (reader, texts) = follow(listing(ListingWatcher::default()), WatchedFile::open(path.clone()));
+
+    let locked = reader.lock();
+    fs::write(&path, "1").unwrap();
+    locked.inbox().post(0, FileActivity::Renamed);
+    drop(locked);
+    assert_eq!(texts.recv_timeout(TIMEOUT), Ok(FileText::Text("1".into())));
+
+    fs::write(&path, "").unwrap();
+    assert!(matches!(texts.recv_timeout(TIMEOUT), Ok(FileText::Unreadable(_))));
 }
 
 #[test]

@@ -72,6 +72,8 @@ fn any_text_that_is_not_enclosed_is_split() {
         ("[::1]:80,[::2]", &["[::1]:80", "[::2]"]),
         ("[fe80::1%eth0]", &["[fe80::1%eth0]"]),
         ("[a-z]{2},[0-9]", &["[a-z]{2}", "[0-9]"]),
+        ("[^']+,x", &["[^']+", "x"]),
+        ("'self',cdn", &["'self'", "cdn"]),
         ("\"ä\",b\\\nc", &["\"ä\"", "b\\\nc"]),
     ] {
         let settings = settings::<App>(&[("APP__KNOWNHOSTS", text)]).list_separator(",");
@@ -121,7 +123,8 @@ fn a_broken_list_fails_as_without_a_separator() {
     let faulty_json = [r#"["a","b",]"#, r#"[ "a""#, "['a']", r#"["a"],["b"]"#, "[{a}],b"];
     let with_kept_quotes = [r#"'["a", "b"]'"#, r#"'["a"]' # hosts"#, r#" "a,b" "#, r#""a","b""#, "'a"];
     let without_quotes = ["[a,b]", "[a b]", "[a]", "[a", "[[::1]:80 b]"];
-    for text in [faulty_json, with_kept_quotes, without_quotes].concat() {
+    let with_more_text = ["[a b] # hosts", r#""a,b" # hosts"#, "[a,b],", "[a,b]x", "'a' #"];
+    for text in [faulty_json, with_kept_quotes, without_quotes, with_more_text].concat() {
         let settings = || settings::<App>(&[("APP__KNOWNHOSTS", text)]);
         let error = settings().list_separator(",").start().wait().expect_err(text);
         assert_eq!(error.to_string(), settings().start().wait().unwrap_err().to_string());
