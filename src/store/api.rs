@@ -513,7 +513,8 @@ impl Store {
     /// 2. It stops the HTTP server, if the store's [URL](Store::open_url) has started one.
     /// 3. A member transfers its leadership. It stays a member, so that it can restart with its data, unless
     ///    its URL contains `leave_on_stop=true`. The last voter never leaves.
-    /// 4. It [closes](Store::close) the store.
+    /// 4. It [closes](Store::close) the store. Without a quorum, the submitted writes fail, and only their own results
+    ///    say so.
     ///
     /// Once started, the shutdown continues even if you drop the waiter. A further call waits for the first
     /// shutdown, and succeeds. In a callback or a blocking job of this store, use [`Store::close`] instead,

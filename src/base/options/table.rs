@@ -77,7 +77,7 @@ pub(crate) const BUFFER_BYTES: StoreOption = StoreOption::new("buffer_bytes", Si
 pub(crate) const WORKERS: StoreOption = StoreOption::new("workers", PositiveCount, SERVERS)
     .default("8")
     .flag("workers")
-    .help("Maximum number of threads that serve clients; up to it, there is one for each core");
+    .help("Threads that serve clients: one for each core, but at most this many");
 
 // TLS between a server and its clients, which include mirrors.
 pub(crate) const CERT_FILE: StoreOption =

@@ -1,8 +1,9 @@
 //! The note that `serve` logs if the store can outgrow the memory limit of the process.
 //!
 //! Its formula is the one in `docs/operations/deployment.md`. The keys and all histories share their values, so
-//! together they take at most `tree_bytes + 1.5 × history_bytes`. A member holds two such states while it installs a
-//! snapshot, or writes one while all keys change. The rest of each factor is for the gaps in the allocator's heap.
+//! together they take at most `tree_bytes + 1.5 × history_bytes`, where the extra half is for the edits. A member holds
+//! two such states while it installs a snapshot, or writes one while all keys change. The rest of each factor is for
+//! the gaps in the allocator's heap.
 
 use crate::base::options::{BUFFER_BYTES, HISTORY_BYTES, TREE_BYTES};
 
@@ -25,7 +26,10 @@ pub(super) fn small_memory_note(limit_bytes: u64, tree_bytes: u64, history_bytes
 
     let advice = match fitting_sizes(limit_mib, tree_mib, history_mib) {
         Some((tree_mib, history_mib)) => {
-            format!("raise the limit, or set {TREE_BYTES} {tree_mib}M {HISTORY_BYTES} {history_mib}M")
+            format!(
+                "raise the limit, or, if the keys fit and older edits may be dropped, set {TREE_BYTES} {tree_mib}M \
+                {HISTORY_BYTES} {history_mib}M"
+            )
         }
         None => "raise the limit".to_owned(),
     };

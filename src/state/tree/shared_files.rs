@@ -14,7 +14,7 @@ use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::node::{Node, WeakNode};
 
-/// A smaller table is not worth searching for files that were dropped.
+/// The entries of dropped files are removed only once the table has this many entries.
 const SWEPT_FILES_MIN: usize = 1 << 10;
 
 /// The files of the histories that have been loaded so far.
@@ -27,8 +27,8 @@ pub(crate) struct SharedFiles {
     files: HashMap<u64, WeakNode, RandomState>,
     /// The number of entries at which those of dropped files are removed next.
     sweep_at: usize,
-    /// The index of the oldest write in the histories. If they hold an older file, they have replaced or deleted
-    /// it, so most files of a large tree need no lookup.
+    /// The index of the oldest write in the histories. A file of the tree that is older cannot be in them, so most
+    /// files of a large tree need no lookup.
     first_write: Option<Index>,
 }
 
@@ -49,7 +49,7 @@ impl SharedFiles {
         self.first_write = Some(self.first_write.map_or(index, |first| first.min(index)));
     }
 
-    /// Returns the node that `image` describes, and offers it to the rest of the histories.
+    /// Returns the node that `image` describes, and remembers it, so that later copies share it.
     pub(crate) fn share(&mut self, image: NodeImage<'_>) -> Node {
         if image.is_dir() {
             return image.into_node();

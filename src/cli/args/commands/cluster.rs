@@ -89,7 +89,7 @@ pub(crate) struct Proxy {
     /// limit, requests wait or get status 503
     #[arg(long, env = "ETCD_BUFFER_BYTES", value_name = "SIZE", value_parser = size, default_value = "256M")]
     pub(crate) buffer_bytes: u64,
-    /// Maximum number of threads that serve clients; up to it, there is one for each core
+    /// Threads that serve clients: one for each core, but at most this many
     #[arg(long, env = "ETCD_WORKERS", value_name = "N", default_value = "8")]
     pub(crate) workers: std::num::NonZero<usize>,
     /// Reject all requests but GET
