@@ -84,7 +84,7 @@ fn a_recovered_cluster_has_the_data_and_refuses_the_lost_members() {
 }
 
 /// Starts three members. Their election timeout is long, so that a leader without a quorum does not step down
-/// and truncate its log during the test.
+/// and truncate its log during the test. Such a leader must be killed, because a shutdown waits for an election.
 fn start_with_steady_leader() -> Cluster {
     start_cluster(3, |builder| crate::with_steady_leader(with_small_sizes(builder)))
 }
@@ -107,7 +107,7 @@ fn recovery_keeps_entries_that_are_not_known_to_be_committed() {
     let unknown = remaining.put("/n/unknown").value("2").submit();
     wait_until_on_disk(&cluster.path(leader), "/n/unknown");
     assert!(remaining.get("/n/unknown").is_err());
-    cluster.stop(leader);
+    cluster.kill(leader);
     assert!(matches!(unknown.wait(), Err(Error::Unavailable { may_have_applied: true, .. })));
 
     let found = read_directory(&cluster.path(leader)).unwrap();
@@ -306,7 +306,7 @@ fn the_directory_of_any_member_can_be_read_up_to_its_commit_index() {
     // This write has no quorum.
     drop(cluster.store(leader).put("/n/2").value("not committed").submit());
     wait_until_on_disk(&cluster.path(leader), "/n/2");
-    cluster.stop(leader);
+    cluster.kill(leader);
 
     for n in 0..3 {
         let store = retry_while_locked(|| Store::open_read_only(cluster.path(n))).unwrap();

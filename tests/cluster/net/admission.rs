@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use spinney::ClusterId;
 use spinney::internals::BootId;
-use spinney::internals::net::wire::{Challenge, GREETING_BYTES, Hello, Purpose};
+use spinney::internals::net::wire::{Challenge, GREETING_BYTES, Hello, Purpose, VERSION_MAX};
 use spinney::internals::net::{
     Endpoint, Event, LocalIdentity, NetConfig, NetError, Priority, Refusal, Rejection, Secret, join,
 };
@@ -70,7 +70,7 @@ fn foreign_members_are_refused_with_the_reason_and_counted() {
     let same_id = hello(1, 1, 1);
     assert_eq!(challenge_to(&open, same_id).refusal, Some(Refusal::Member));
     assert_eq!(challenge_to(&open, hello(0, 1, 1)).refusal, Some(Refusal::Member));
-    let newer = Hello { version_min: 8, version_max: 9, ..hello(2, 1, 1) };
+    let newer = Hello { version_min: VERSION_MAX + 1, version_max: VERSION_MAX + 2, ..hello(2, 1, 1) };
     assert_eq!(challenge_to(&open, newer).refusal, Some(Refusal::Version));
     // The refusal does not show the identity of the member.
     let refused = challenge_to(&open, newer);
