@@ -349,8 +349,8 @@ impl TableModel {
             found.is_none()
         });
         self.map.remove(&name);
-        self.check(client);
-        Ok(())
+        // Readers see an expiry just before its event is queued. Only a write that has returned includes that event.
+        self.run_together(client, vec![Call { name, ttl: None, action: Action::Remove }])
     }
 
     /// Compares the table and the subscription with the map. The client's store must be up to date.
