@@ -1,4 +1,5 @@
-//! Warns about a list that is replaced by keys which look like an edit of single items.
+//! Warns about a list that is probably misread: keys that look like an edit of single items replace it, or a variable
+//! has broken it.
 
 use super::{LISTED_MAX, without_secret_names};
 use crate::base::model::key::{self, Key};
@@ -103,4 +104,17 @@ fn looks_like_edit(layer: Layer, items: &Children, lower: &Content) -> bool {
         let is_single_field = items.len() == 1 && item.as_directory().is_some() && values == 1;
         item.lacks_field_of(replaced) || is_single_field && lower.contains("1")
     })
+}
+
+/// Warns about each variable that `list_separator` has split although quotes or brackets enclose it, as in `[a,b]`.
+pub(super) fn broken_lists(reader: &SettingsReader, active: &ValueInfo) -> Vec<String> {
+    let environments = active.merged.stack().iter().filter_map(LayerValues::environment);
+    let names = environments.flat_map(|environment| environment.broken_lists(reader.settings_type));
+    let warning = |name| {
+        format!(
+            "the environment variable {name} is no JSON list, so its quotes or brackets have become part of its items; \
+             remove them, or write the list as JSON"
+        )
+    };
+    names.take(LISTED_MAX).map(warning).collect()
 }

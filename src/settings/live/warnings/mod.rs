@@ -39,6 +39,7 @@ impl Warnings {
         let (mut doubts, mut guesses) = variants::changed_variants(reader, active);
         doubts.extend(names::unmatched_variables(reader, active));
         guesses.extend(lists::replaced_lists(reader, active));
+        guesses.extend(lists::broken_lists(reader, active));
         guesses.extend(names::doubled_map_keys(reader, active));
         #[cfg(feature = "settings-file")]
         guesses.extend(blank_files(active));

@@ -63,7 +63,7 @@ fn only_lists_are_split() {
 }
 
 #[test]
-fn any_text_that_is_not_enclosed_is_split() {
+fn any_text_but_a_json_list_is_split() {
     for (text, expected) in [
         ("007", &["007"][..]),
         (" a, b,", &["a", "b"]),
@@ -79,6 +79,7 @@ fn any_text_that_is_not_enclosed_is_split() {
         let settings = settings::<App>(&[("APP__KNOWNHOSTS", text)]).list_separator(",");
         let app = settings.defaults(json!({"knownHosts": ["x", "y", "z"]})).start().wait().unwrap();
         assert_eq!(app.load().known_hosts, expected);
+        assert_eq!(split_hosts(text).1, "");
     }
 }
 
@@ -119,15 +120,31 @@ fn a_variable_that_cannot_reach_into_a_map_is_unknown() {
 }
 
 #[test]
-fn a_broken_list_fails_as_without_a_separator() {
-    let faulty_json = [r#"["a","b",]"#, r#"[ "a""#, "['a']", r#"["a"],["b"]"#, "[{a}],b"];
-    let with_kept_quotes = [r#"'["a", "b"]'"#, r#"'["a"]' # hosts"#, r#" "a,b" "#, r#""a","b""#, "'a"];
-    let without_quotes = ["[a,b]", "[a b]", "[a]", "[a", "[[::1]:80 b]"];
-    let with_more_text = ["[a b] # hosts", r#""a,b" # hosts"#, "[a,b],", "[a,b]x", "'a' #"];
-    for text in [faulty_json, with_kept_quotes, without_quotes, with_more_text].concat() {
+fn a_faulty_json_list_is_not_split() {
+    for text in [r#"["a","b",]"#, r#"[ "a""#, "['a']", r#"["a"],["b"]"#, "[{a}],b"] {
         let settings = || settings::<App>(&[("APP__KNOWNHOSTS", text)]);
         let error = settings().list_separator(",").start().wait().expect_err(text);
         assert_eq!(error.to_string(), settings().start().wait().unwrap_err().to_string());
+    }
+}
+
+/// Returns the items that the separator `,` finds in `text`, and the warnings of the store.
+fn split_hosts(text: &str) -> (Vec<String>, String) {
+    let store = Store::in_memory();
+    let settings = store.settings::<App>("/app").environment("APP").variables([("APP__KNOWNHOSTS", text)]);
+    let app = settings.list_separator(",").start().wait().expect(text);
+    (app.load().known_hosts.clone(), store.status().warnings.concat())
+}
+
+#[test]
+fn a_broken_list_is_split_with_a_warning() {
+    let with_kept_quotes = [r#"'["a", "b"]'"#, r#"'["a"]' # hosts"#, r#" "a,b" "#, r#""a","b""#, "'a"];
+    let without_quotes = ["[a,b]", "[a b]", "[a-z]", "[a", "[[::1]:80 b]"];
+    let with_more_text = ["[a b] # hosts", r#""a,b" # hosts"#, "[a,b],", "[a,b]x", "'a' #"];
+    for text in [with_kept_quotes, without_quotes, with_more_text].concat() {
+        let (items, warnings) = split_hosts(text);
+        assert_eq!(items, Vec::from_iter(text.split_terminator(',').map(str::trim)));
+        assert_contains(warnings, "APP__KNOWNHOSTS is no JSON list");
     }
 }
 
