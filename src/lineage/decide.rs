@@ -85,10 +85,17 @@ impl OwnState {
 /// of probing all known addresses once, or a single profile that a peer has just sent.
 #[must_use]
 pub fn decide(own: &OwnState, config: &JoinConfig, probes: &[Probe]) -> Decision {
-    if own.is_bootstrapping {
-        return decide_without_data(own, config, probes);
-    }
+    let decision = if own.is_bootstrapping {
+        decide_without_data(own, config, probes)
+    } else {
+        decide_as_member(own, config, probes)
+    };
+    super::invariants::check_decision(own, probes, &decision);
+    decision
+}
 
+/// Decides for a member whose place in its cluster is settled, unless a peer shows otherwise.
+fn decide_as_member(own: &OwnState, config: &JoinConfig, probes: &[Probe]) -> Decision {
     // Check all probes before deciding to wait, because a reason to stop takes priority.
     let mut contested = None;
     for probe in probes {

@@ -199,6 +199,8 @@ impl Gate {
         if !peer.is_admitted {
             return false;
         }
+        debug_assert!(peer.greeting.is_some() || peer.is_older_version, "{from} has not described its data");
+        debug_assert!(!peer.has_log_diverged, "{from} is admitted with a diverged log");
 
         match message {
             Message::Append { .. }

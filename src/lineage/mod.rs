@@ -15,6 +15,17 @@
 //! [`decide()`] chooses whether one of them stops, and is the place to start reading. Nothing here uses a
 //! thread, a clock or a socket.
 //!
+//! # Invariants
+//!
+//! Debug assertions check these for each decision and each message:
+//!
+//! - Raft receives a peer's message only after that peer has described its data, and never once the local log has
+//!   proved that the two logs have diverged. Peers before 0.4 describe nothing, and are trusted.
+//! - A member that serves with a leader stops only if it has lost data itself, or is an unjoined standalone.
+//! - Servers without data never stop a member that has data.
+//! - An initial member with an empty directory does not serve until it knows that it has lost nothing. Only such a
+//!   member bootstraps, and besides it, only a removed member joins.
+//!
 //! # Old copies
 //!
 //! An old copy of a directory has the right lineage, so it is recognized by other signs:
@@ -53,6 +64,7 @@
 mod conflict;
 mod decide;
 mod gate;
+mod invariants;
 mod phase;
 mod probe;
 mod profile;

@@ -198,7 +198,7 @@ impl Wal {
         let segment_space = allocator.segment_bytes - RECORDS_START;
         let payload_space = segment_space as usize - OPENING_BYTES_MAX - END_MARKER_BYTES;
 
-        Self {
+        let wal = Self {
             files,
             state,
             sealed_bytes: sealed.iter().map(|segment| u64::from(segment.bytes)).sum(),
@@ -214,7 +214,9 @@ impl Wal {
             buffer: Vec::new(),
             hints_from: None,
             pending_repairs,
-        }
+        };
+        wal.check_segments();
+        wal
     }
 
     /// Appends `data` as one record. When this returns, the record survives a process crash. It survives a
@@ -266,6 +268,8 @@ impl Wal {
 
     /// Writes the record in `self.buffer`.
     fn write(&mut self, watermark: Position) -> Result<(), WalError> {
+        // Recovery would mistake a torn write for corruption.
+        debug_assert!(watermark <= self.active.position(), "a record declares later records durable");
         let written = self.active.write(&mut self.buffer, watermark);
         written.map_err(|source| self.files.io_error("write", &name_of(self.active.sequence))(source))
     }
@@ -357,10 +361,12 @@ impl Wal {
             if oldest.last > upto || watermark <= opening {
                 return;
             }
+            debug_assert!(oldest.last <= self.state.covered().index, "no snapshot covers a released segment");
             self.state.remove_until(oldest.last);
             self.pool.add_released(oldest.sequence, oldest.bytes);
             self.sealed_bytes -= u64::from(oldest.bytes);
             self.sealed.pop_front();
+            self.check_segments();
         }
     }
 
@@ -416,6 +422,11 @@ impl Wal {
     /// the last entry that a snapshot covers.
     pub fn last(&self) -> EntryId {
         self.state.last()
+    }
+
+    /// Returns where the next record will be written, as the sequence number of its segment and an offset.
+    pub(crate) fn end(&self) -> (u64, u32) {
+        (self.active.sequence, self.active.end)
     }
 
     /// Returns the term of the entry at `index`, or `None` if the log does not contain that entry.
@@ -477,6 +488,10 @@ impl Wal {
             return Ok(());
         }
 
+        debug_assert!(
+            watermark == self.active.position(),
+            "an end marker follows records that are not durable"
+        );
         record::encode(&mut self.buffer, &LogAppend::default());
         match self.write(watermark) {
             // The marker is optional. Without it, the log looks as it does after a crash, and can be
@@ -519,6 +534,7 @@ impl Wal {
             self.pool.put_back(next.header, next.region);
             return Err(error);
         }
+        debug_assert!(next.header.identity == self.active.header.identity, "a spare belongs to another log");
         debug_assert!(next.end as usize <= RECORDS_START as usize + OPENING_BYTES_MAX);
 
         let full = std::mem::replace(&mut self.active, next);
@@ -527,7 +543,28 @@ impl Wal {
         let last = self.state.last().index;
         self.sealed.push_back(SealedSegment { sequence: full.sequence, bytes: full.bytes, last });
         self.sealed_bytes += u64::from(full.bytes);
+        self.check_segments();
         Ok(())
+    }
+
+    /// Checks the list of segments after it has changed.
+    fn check_segments(&self) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let sequences = self.sealed.iter().map(|segment| segment.sequence);
+        let expected = self.active.sequence - self.sealed.len() as u64..self.active.sequence;
+        assert!(sequences.eq(expected), "the sequence numbers of the segments have a gap");
+        assert_eq!(
+            self.sealed_bytes,
+            self.sealed.iter().map(|segment| u64::from(segment.bytes)).sum::<u64>()
+        );
+
+        let Ok(watermark) = self.durable.watermark() else { return };
+        for sequence in watermark.sequence..self.active.sequence {
+            let will_be_synced = self.unsynced.iter().any(|segment| segment.sequence == sequence);
+            assert!(will_be_synced, "no fsync would cover the sealed segment {sequence}");
+        }
     }
 
     /// Drops handles of sealed segments that a [`Syncer`] has made durable.

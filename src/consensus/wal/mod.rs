@@ -84,6 +84,9 @@
 //! - All segments belong to the same cluster and member, except for the leftovers of a log that was replaced
 //!   (see [`Recovery::replace_log`]).
 //!
+//! With debug assertions, [`Wal`] checks the sequence numbers, each watermark and end marker, each release, and the
+//! owner of each new segment. What a power loss leaves in the files is checked by the tests, on a simulated disk.
+//!
 //! # Known limit
 //!
 //! Only a later record can prove that a record was durable. So if the bytes of the very last fsync are

@@ -65,6 +65,9 @@
 //! - A message that depends on a log append is never sent before that append is durable.
 //! - Each proposal, read and request gets exactly one response, unless the replica is dropped before.
 //! - No code here reads a clock, sleeps, starts a thread, or depends on the order of a hash map.
+//!
+//! `invariants` checks the first three after each step, except that no response is missing. The simulator checks that,
+//! and the last one.
 
 mod admission;
 mod apply;
@@ -72,6 +75,7 @@ mod background;
 mod clock;
 #[cfg(feature = "testing")]
 mod inspection;
+mod invariants;
 mod lag_file;
 mod log_space;
 mod open;
@@ -354,6 +358,8 @@ pub struct Replica {
     replicated: apply::AppliedState,
     proposals: waiting_callers::WaitingCallers,
     changes: Vec<step::PendingChange>,
+    /// Empty in builds without debug assertions.
+    open_requests: invariants::OpenRequests,
     snapshots: snapshots::Snapshots,
     early_snapshots: snapshots::EarlySnapshots,
     blocked: admission::BlockedProposals,

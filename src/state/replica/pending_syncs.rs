@@ -55,6 +55,10 @@ impl PendingSyncs {
         }
         self.syncing = Some(self.appended);
         let covered = self.waiting.partition_point(|(after, _)| *after <= self.appended);
+        debug_assert!(
+            self.waiting.range(..covered).all(|(after, _)| *after <= self.appended),
+            "a message is sent after an fsync that does not cover its append"
+        );
         Some((self.appended, self.waiting.drain(..covered).map(|(_, envelope)| envelope).collect()))
     }
 
@@ -74,6 +78,7 @@ impl PendingSyncs {
 
     /// Records that the running fsync has finished, and that all appends up to `sequence` are durable.
     pub(super) fn finish_sync(&mut self, sequence: u64) {
+        debug_assert_eq!(self.syncing, Some(sequence), "an fsync has finished that was not running");
         self.syncing = None;
         self.durable = self.durable.max(sequence);
     }
@@ -85,6 +90,17 @@ impl PendingSyncs {
             return None;
         }
         self.waiting.pop_front().map(|(_, envelope)| envelope)
+    }
+
+    /// Call this between two steps. It looks only at the front of each queue, so that it takes constant time.
+    pub(super) fn check_invariants(&self) {
+        debug_assert!(self.durable <= self.appended, "an append is durable before it is written");
+        debug_assert!(self.syncing.is_none_or(|syncing| self.durable < syncing && syncing <= self.appended));
+        debug_assert!(
+            self.waiting.front().is_none_or(|(after, _)| *after > self.durable),
+            "a message is held back although its append is durable"
+        );
+        debug_assert!(self.marks.front().is_none_or(|(sequence, _)| *sequence > self.durable));
     }
 
     /// Removes the snapshot marks that have become durable, and returns the last entry of the newest such

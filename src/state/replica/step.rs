@@ -35,6 +35,13 @@ impl LeaderTime {
 impl Replica {
     /// Handles one input, and appends the resulting outputs.
     pub fn step(&mut self, reading: ClockReading, input: ReplicaInput, outputs: &mut dyn Outputs) {
+        if cfg!(debug_assertions) {
+            self.open_requests.add(&input);
+        }
+        self.checked(outputs, |replica, outputs| replica.handle_input(reading, input, outputs));
+    }
+
+    fn handle_input(&mut self, reading: ClockReading, input: ReplicaInput, outputs: &mut dyn Outputs) {
         let now = self.read_clocks(reading);
         match input {
             ReplicaInput::Tick => self.tick(now, outputs),
@@ -104,6 +111,10 @@ impl Replica {
     /// if one is due. The owner calls this when no more inputs are waiting, so that one fsync covers many
     /// writes.
     pub fn flush(&mut self, reading: ClockReading, outputs: &mut dyn Outputs) {
+        self.checked(outputs, |replica, outputs| replica.start_due_work(reading, outputs));
+    }
+
+    fn start_due_work(&mut self, reading: ClockReading, outputs: &mut dyn Outputs) {
         let now = self.read_clocks(reading);
 
         if self.is_blocked() {
