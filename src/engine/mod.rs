@@ -57,7 +57,7 @@ pub(crate) use cluster::{
     ClusterConfig, ClusterEngine, ClusterStatus, PeerStatus, RunMember, System, block_on, start_threads,
 };
 #[cfg(feature = "cluster")]
-pub use cluster::{Flow, Follower, Latency, Traffic};
+pub use cluster::{Flow, Follower, Latency, Start, Traffic};
 #[cfg(feature = "cluster")]
 pub(crate) use cluster::{host, join_protocol};
 pub use config::Durability;

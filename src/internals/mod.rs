@@ -71,7 +71,7 @@ pub mod mirror {
 pub mod member {
     pub use crate::engine::host::*;
     #[cfg(feature = "testing")]
-    pub use crate::engine::{SimulatedEnvironment, SteppedMember, simulate};
+    pub use crate::engine::{SimulatedEnvironment, Start, SteppedMember, simulate};
     #[cfg(feature = "testing")]
     pub use crate::store::stepped::*;
 }

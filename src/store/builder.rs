@@ -32,6 +32,8 @@ pub struct Builder {
     pub(super) config: StoreConfig,
     #[cfg(feature = "cluster")]
     pub(super) cluster: ClusterConfig,
+    #[cfg(feature = "cluster")]
+    pub(super) start_calls: super::cluster_builder::StartCalls,
 }
 
 impl Builder {
@@ -209,13 +211,13 @@ impl Builder {
     /// Opens the store, but does not wait until a member of a cluster has caught up.
     pub(crate) fn start(self) -> Result<Store, Error> {
         #[cfg(feature = "cluster")]
-        if self.cluster.is_wanted() {
+        if self.is_member() {
             let Some(dir) = &self.dir else {
                 let reason = "is missing: a member of a cluster needs a directory";
                 return Err(Error::invalid_option(options::DIR, reason));
             };
             self.config.check()?;
-            self.cluster.check()?;
+            self.member_config()?.check()?;
             return start_on(Arc::new(FileDisk::open(dir, true)?), self);
         }
 
@@ -254,7 +256,7 @@ pub fn open_on(disk: Arc<dyn Disk>, builder: Builder) -> Result<Store, Error> {
 /// Opens a store on `disk`, but does not wait until a member of a cluster has caught up.
 fn start_on(disk: Arc<dyn Disk>, builder: Builder) -> Result<Store, Error> {
     #[cfg(feature = "cluster")]
-    if builder.cluster.is_wanted() {
+    if builder.is_member() {
         let host: Arc<dyn Host> = Arc::new(System);
         return block_on(start_member_blocking(&host, &start_threads, disk, builder));
     }
@@ -274,9 +276,10 @@ pub(super) async fn start_member_blocking(
 ) -> Result<Store, Error> {
     let warning = disk.warning();
     let opened = Arc::downgrade(&disk);
-    let engine = ClusterEngine::open_on_blocking(host, run, disk, builder.config, &builder.cluster).await?;
+    let cluster = builder.member_config()?;
+    let engine = ClusterEngine::open_on_blocking(host, run, disk, builder.config, &cluster).await?;
     let engine = Engine::from(engine).with_warning(warning).on_disk(opened);
-    Ok(Store::with_election_timeout(engine, builder.cluster.election.1))
+    Ok(Store::with_election_timeout(engine, cluster.election.1))
 }
 
 /// Opens a member of a test cluster, without waiting until it has caught up. The member asks `resolver` for

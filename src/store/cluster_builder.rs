@@ -6,8 +6,58 @@ use std::time::Duration;
 
 use super::Builder;
 use crate::base::model::redact::Redacted;
+use crate::base::options::{JOIN, PEERS, WAIT};
 #[cfg(feature = "tls")]
 use crate::consensus::net::PeerTls;
+use crate::engine::{ClusterConfig, Start};
+use crate::error::Error;
+
+/// The arguments of the calls that say how a member starts. They can come in any order and can contradict each
+/// other, so they become a [`Start`] only when the store is opened.
+#[derive(Clone, Debug, Default)]
+pub(super) struct StartCalls {
+    peers: Vec<(String, String)>,
+    wait_for_peers: Option<Duration>,
+    join: Vec<String>,
+}
+
+impl StartCalls {
+    /// Returns `None` if none of the calls was made.
+    fn to_start(&self) -> Result<Option<Start>, Error> {
+        let Self { peers, wait_for_peers, join } = self.clone();
+        if !peers.is_empty() && !join.is_empty() {
+            let reason =
+                format!("cannot be combined with {PEERS}: a member either creates a cluster or joins one");
+            return Err(Error::invalid_option(JOIN, reason));
+        }
+        if !peers.is_empty() {
+            return Ok(Some(Start::InitialMembers { peers, wait: wait_for_peers }));
+        }
+        if wait_for_peers.is_some() {
+            return Err(Error::invalid_option(WAIT, format!("needs {PEERS}, with the members to wait for")));
+        }
+        if !join.is_empty() {
+            return Ok(Some(Start::Join { addresses: join, wait: None }));
+        }
+        Ok(None)
+    }
+}
+
+impl Builder {
+    /// Whether any option makes the store a member of a cluster rather than standalone.
+    pub(super) fn is_member(&self) -> bool {
+        self.cluster.is_wanted() || !self.start_calls.peers.is_empty() || !self.start_calls.join.is_empty()
+    }
+
+    /// Returns the options of the member. Fails if the calls that say how it starts contradict each other.
+    pub(super) fn member_config(&self) -> Result<ClusterConfig, Error> {
+        let mut config = self.cluster.clone();
+        if let Some(start) = self.start_calls.to_start()? {
+            config.start = start;
+        }
+        Ok(config)
+    }
+}
 
 /// Options for a member of a cluster. [`listen`](Self::listen) makes the store a member. The data directory
 /// remembers its cluster, so `peers` and `join` do not change the membership when it is opened again.
@@ -85,7 +135,7 @@ impl Builder {
     /// permanently lost, empty the directory of the waiting member and let it [`join`](Self::join).
     ///
     /// If another member reports that this member was a member before, or that the members have changed,
-    /// opening fails with [`Error::Forgotten`](crate::Error::Forgotten).
+    /// opening fails with [`Error::Forgotten`].
     ///
     /// If one of the members has run alone before and contains data, use
     /// [`wait_for_peers`](Self::wait_for_peers). Otherwise the others could form an empty cluster while that
@@ -102,7 +152,9 @@ impl Builder {
         mut self,
         members: impl IntoIterator<Item = (N, A)>,
     ) -> Self {
-        self.cluster.peers.extend(members.into_iter().map(|(name, address)| (name.into(), address.into())));
+        self.start_calls
+            .peers
+            .extend(members.into_iter().map(|(name, address)| (name.into(), address.into())));
         self
     }
 
@@ -119,7 +171,7 @@ impl Builder {
     /// through a peer that has the listed name, the same secret and the same
     /// [`cluster_token`](Self::cluster_token).
     ///
-    /// After `timeout`, opening fails with [`Error::NotJoined`](crate::Error::NotJoined), which names the
+    /// After `timeout`, opening fails with [`Error::NotJoined`], which names the
     /// peers that are missing.
     ///
     /// ```no_run
@@ -135,7 +187,7 @@ impl Builder {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn wait_for_peers(mut self, timeout: Duration) -> Self {
-        self.cluster.peers_timeout = Some(timeout);
+        self.start_calls.wait_for_peers = Some(timeout);
         self
     }
 
@@ -172,20 +224,14 @@ impl Builder {
     /// [`secret`](Self::secret), or an administrator adds it first, by [`Cluster::add`](super::Cluster::add)
     /// or `spinney member add`.
     pub fn join(mut self, address: impl Into<String>) -> Self {
-        self.cluster.join.push(address.into());
+        self.start_calls.join.push(address.into());
         self
     }
 
-    /// Keeps trying to [`join`](Self::join) for up to `timeout` while no member responds. A refusal, such as
-    /// for a wrong secret, still fails at once.
-    pub(crate) fn retry_join_for(mut self, timeout: Duration) -> Self {
-        self.cluster.join_timeout = Some(timeout);
-        self
-    }
-
-    /// Makes a new member try to join at `address` for one request timeout, before it creates a cluster of one.
-    pub(crate) fn join_if_running(mut self, address: &str) -> Self {
-        self.cluster.join_if_running.push(address.to_owned());
+    /// Sets the way to start, in place of [`peers`](Self::peers), [`wait_for_peers`](Self::wait_for_peers) and
+    /// [`join`](Self::join).
+    pub(crate) fn first_start(mut self, start: Start) -> Self {
+        self.cluster.start = start;
         self
     }
 

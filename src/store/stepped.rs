@@ -11,7 +11,7 @@ use crate::base::problem::ProblemKind;
 use crate::consensus::raft::Change;
 use crate::consensus::wal::Disk;
 use crate::engine::host::Host;
-use crate::engine::{Clock, Outcome, Pending, RecoverableDirectory, SteppedMember, SubmitMode};
+use crate::engine::{Clock, Outcome, Pending, RecoverableDirectory, Start, SteppedMember, SubmitMode};
 use crate::error::Error;
 use crate::lineage::WaitReason;
 use crate::state::replica::ReplicaConfig;
@@ -74,6 +74,11 @@ pub fn offer_client_urls(cluster: &Cluster, urls: &[String]) {
 pub fn adjust_limits(mut builder: Builder, adjust: fn(&mut ReplicaConfig)) -> Builder {
     builder.cluster.adjust_limits = adjust;
     builder
+}
+
+/// Sets the way to start, as a store URL or the flags of `serve` do.
+pub fn with_start(builder: Builder, start: Start) -> Builder {
+    builder.first_start(start)
 }
 
 /// Runs the checks that `/health` makes before it tries a linearizable read.

@@ -12,7 +12,7 @@ use crate::base::options;
 use crate::base::problem::notices;
 #[cfg(feature = "tls")]
 use crate::consensus::net::PeerTls;
-use crate::engine::Clock;
+use crate::engine::{Clock, Start};
 use crate::error::Error;
 use crate::lineage::WaitReason;
 use crate::store::{Builder, Store};
@@ -59,31 +59,28 @@ fn wait_printer(url: &StoreUrl) -> impl Fn(&WaitReason) + use<> {
 
 fn builder(url: &StoreUrl, wait: Duration) -> Builder {
     let name = url.text(options::NAME).unwrap_or_default();
-    let mut builder = super::builder(url).dir(&url.target).member(name);
-
-    if url.is_set(options::PEERS) {
-        // Always wait for all peers, because a missing peer may have run alone and hold the data.
-        builder = builder.peers(url.peers()).wait_for_peers(wait);
-    } else if url.text(options::FOUNDER) == Some(name) {
-        // The directory of the member that `founder` names is also empty after a lost disk or a typo in its
-        // path. The member must then rejoin its cluster, because creating a second cluster would cause split
-        // brain.
-        for address in url.list(options::JOIN) {
-            builder = builder.join_if_running(address);
-        }
-    } else {
-        builder = builder.retry_join_for(wait);
-        for address in url.list(options::JOIN) {
-            builder = builder.join(address);
-        }
-    }
-
+    let mut builder = super::builder(url).dir(&url.target).member(name).first_start(first_start(url, wait));
     if !url.is_set(options::LISTEN)
         && let Some(address) = url.own_peer_address()
     {
         builder = builder.listen(address);
     }
     builder
+}
+
+fn first_start(url: &StoreUrl, wait: Duration) -> Start {
+    if url.is_set(options::PEERS) {
+        let peers = url.peers().into_iter().map(|(name, address)| (name.to_owned(), address.to_owned()));
+        // Always wait for all peers, because a missing peer may have run alone and hold the data.
+        return Start::InitialMembers { peers: peers.collect(), wait: Some(wait) };
+    }
+
+    let addresses = url.list(options::JOIN).into_iter().map(str::to_owned).collect();
+    if url.is_set(options::FOUNDER) && url.text(options::FOUNDER) == url.text(options::NAME) {
+        Start::FoundOrJoin { addresses, wait }
+    } else {
+        Start::Join { addresses, wait: Some(wait) }
+    }
 }
 
 /// Reads the secrets and certificates with which members authenticate each other, and adds them to `builder`.

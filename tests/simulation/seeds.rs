@@ -41,6 +41,7 @@ long_sweeps! {
     deploys: Deploys, 30;
     joins: Joins, 60;
     growth: Growth, 150;
+    founding: Founding, 40;
     load: Load, 16;
 }
 

@@ -15,6 +15,7 @@ use crate::base::model::url::UrlParts;
 use crate::base::options::{ELECTION_TIMEOUT, HEARTBEAT};
 use crate::cli::args::{ClusterState, MemberTls, Serve, non_empty};
 use crate::consensus::net::{PeerTls, Secret};
+use crate::engine::Start;
 use crate::store::{Builder, MemberInfo, Store};
 
 /// Default of `--listen-peer-urls`, as in etcd.
@@ -44,10 +45,11 @@ pub(super) struct MemberFlags {
     advertise: Vec<PeerAddress>,
     /// Whether `advertise` comes from `--initial-advertise-peer-urls`, and not from `--initial-cluster`.
     is_advertise_given: bool,
-    first_start: FirstStart,
-    /// Set by `--initial-cluster-state auto`: a member with an empty directory joins its peers if they
-    /// already form a cluster, and otherwise waits for all of them before it forms a new cluster.
-    waits_for_peers: bool,
+    start: Start,
+    /// The names and addresses of the members to join.
+    known_peers: Vec<(String, String)>,
+    /// Whether `--initial-cluster-state` allows joining an existing cluster.
+    may_join: bool,
     token: String,
     voters: Option<usize>,
     forget_after: Option<Duration>,
@@ -100,17 +102,6 @@ impl Encryption {
         };
         tls.map(|tls| Some(tls.on_report(log))).map_err(|error| format!("TLS between members: {error}"))
     }
-}
-
-/// What a member does when it starts with an empty data directory. Later starts use the stored membership
-/// instead.
-enum FirstStart {
-    /// Form a cluster of one member, which others can join.
-    FormAlone,
-    /// Form a cluster with these initial members, which include this member.
-    Bootstrap(Vec<(String, PeerAddress)>),
-    /// Join an existing cluster through one of these members.
-    Join(Vec<(String, PeerAddress)>),
 }
 
 /// Address at which other members reach a member, as `host:port`.
@@ -178,6 +169,7 @@ impl PeerConfig {
         };
 
         let is_existing = is_existing && ignored.is_none();
+        let initial: Vec<_> = initial.into_iter().map(|(name, address)| (name, address.0)).collect();
         let others: Vec<_> = initial.iter().filter(|(name, _)| *name != serve.name).cloned().collect();
         // Even an invalid --initial-cluster that is ignored shows that the server is meant to run in a
         // cluster.
@@ -193,10 +185,13 @@ impl PeerConfig {
             });
         }
 
-        let first_start = match (is_existing, initial.is_empty()) {
-            (true, _) => FirstStart::Join(others),
-            (false, false) => FirstStart::Bootstrap(initial),
-            (false, true) => FirstStart::FormAlone,
+        let is_auto = serve.initial_cluster_state == ClusterState::Auto;
+        let start = if is_existing {
+            Start::Join { addresses: others.iter().map(|(_, address)| address.clone()).collect(), wait: None }
+        } else if initial.is_empty() {
+            Start::Alone
+        } else {
+            Start::InitialMembers { peers: initial, wait: is_auto.then_some(Duration::MAX) }
         };
         if serve.previous_peer_secret_file.is_some() && serve.peer_secret_file.is_none() {
             return Err(
@@ -210,8 +205,9 @@ impl PeerConfig {
             listen: listen(serve, &encryption)?,
             advertise: own,
             is_advertise_given: serve.initial_advertise_peer_urls.is_some(),
-            first_start,
-            waits_for_peers: serve.initial_cluster_state == ClusterState::Auto,
+            start,
+            known_peers: if is_existing { others } else { Vec::new() },
+            may_join: is_existing || is_auto,
             token: serve.initial_cluster_token.clone(),
             voters: serve.voters,
             forget_after: serve.forget_after,
@@ -251,8 +247,7 @@ impl MemberFlags {
         let advertise = if self.is_advertise_given {
             &self.advertise
         } else {
-            let may_join = self.waits_for_peers || matches!(self.first_start, FirstStart::Join(_));
-            choose_advertised(&self.advertise, &self.listen, data_dir, may_join)
+            choose_advertised(&self.advertise, &self.listen, data_dir, self.may_join)
         };
         for address in advertise {
             builder = builder.advertise(address.to_string());
@@ -284,28 +279,13 @@ impl MemberFlags {
             builder = builder.allow_insecure_peers();
         }
 
-        Ok(match &self.first_start {
-            FirstStart::FormAlone => builder,
-            FirstStart::Bootstrap(all) => {
-                let builder =
-                    builder.peers(all.iter().map(|(name, address)| (name.as_str(), address.to_string())));
-                if !self.waits_for_peers {
-                    return Ok(builder);
-                }
-                if !has_files(data_dir) {
-                    log(
-                        "the data directory is empty: waiting until another member has a cluster, or all are new",
-                    );
-                }
-                builder.wait_for_peers(Duration::MAX)
-            }
-            FirstStart::Join(members) => {
-                for (name, address) in members {
-                    builder = builder.join(address.as_str()).known_peer(name, address.as_str());
-                }
-                builder
-            }
-        })
+        for (name, address) in &self.known_peers {
+            builder = builder.known_peer(name, address);
+        }
+        if matches!(self.start, Start::InitialMembers { wait: Some(_), .. }) && !has_files(data_dir) {
+            log("the data directory is empty: waiting until another member has a cluster, or all are new");
+        }
+        Ok(builder.first_start(self.start.clone()))
     }
 
     /// Returns the secret and the TLS config with which this member connects to others.
@@ -332,7 +312,7 @@ impl MemberFlags {
     /// If the names of the current `members` differ from those in `--initial-cluster`, returns a description
     /// of the current members for the log. `local` is the id of this member.
     pub(super) fn describe_changed_members(&self, local: MemberId, members: &[MemberInfo]) -> Option<String> {
-        let FirstStart::Bootstrap(initial) = &self.first_start else { return None };
+        let Start::InitialMembers { peers: initial, .. } = &self.start else { return None };
         let name = |member: &MemberInfo| match member.name.as_str() {
             // Use the name from `--name`, because the stored membership may still contain this member's old
             // name.

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use super::first_start::Start;
 use super::join_place::MEMBERS_MAX;
 use crate::base::model::redact::Redacted;
 use crate::base::options::{
     ADVERTISE, ALLOW_INSECURE_PEERS, CLUSTER_TOKEN, ELECTION_TIMEOUT, FORGET_AFTER, HEARTBEAT, JOIN,
     LEADER_LEASES, LEARNER, LISTEN, NAME, OptionValue, PEERS, PREVIOUS_SECRET_FILE, REQUEST_TIMEOUT,
-    SECRET_FILE, StoreOption, VOTERS, WAIT,
+    SECRET_FILE, StoreOption, VOTERS,
 };
 use crate::consensus::net::{NetConfig, NetError, PeerTls, Resolver, Secret};
 use crate::consensus::raft;
@@ -54,20 +55,10 @@ pub(crate) struct ClusterConfig {
     /// URLs at which clients reach the member. They are stored in the membership, so that every member can
     /// list them.
     pub(crate) client_urls: Vec<String>,
-    /// Names and addresses of the initial members, including this one. A name may have several addresses.
-    pub(crate) peers: Vec<(String, String)>,
-    /// The option `wait_for_peers`: how long a member with an empty directory waits for the other initial
-    /// members. If `None`, a quorum of the initial members is enough to start the cluster.
-    pub(crate) peers_timeout: Option<Duration>,
-    /// Names and addresses of further members, which are not among the initial ones in `peers`. They are
-    /// dialled if a member cannot be reached at the addresses stored in the Raft membership.
+    pub(crate) start: Start,
+    /// Names and addresses of further members, which are not among the initial ones. They are dialled if a
+    /// member cannot be reached at the addresses stored in the Raft membership.
     pub(crate) known_peers: Vec<(String, String)>,
-    /// Addresses of members of the cluster to join.
-    pub(crate) join: Vec<String>,
-    /// How long to keep trying the addresses in `join`. If `None`, opening fails after one request timeout.
-    pub(crate) join_timeout: Option<Duration>,
-    /// Addresses at which a new member looks for a running cluster to join, before it creates a cluster of one.
-    pub(crate) join_if_running: Vec<String>,
     /// Becomes true when the caller no longer waits for this member to open. It has no effect afterwards.
     pub(crate) is_open_cancelled: Arc<AtomicBool>,
     /// A string that is hashed into the cluster id, to distinguish clusters with the same initial members.
@@ -126,12 +117,8 @@ impl Default for ClusterConfig {
             also_listen: Vec::new(),
             advertise: Vec::new(),
             client_urls: Vec::new(),
-            peers: Vec::new(),
-            peers_timeout: None,
+            start: Start::Alone,
             known_peers: Vec::new(),
-            join: Vec::new(),
-            join_timeout: None,
-            join_if_running: Vec::new(),
             is_open_cancelled: Arc::default(),
             token: CLUSTER_TOKEN.default.unwrap_or_default().to_owned(),
             secret: None,
@@ -178,8 +165,7 @@ impl ClusterConfig {
     /// Returns true if any option is set that makes the store a member of a cluster rather than standalone.
     pub(crate) fn is_wanted(&self) -> bool {
         self.listen.is_some()
-            || !self.peers.is_empty()
-            || !self.join.is_empty()
+            || self.start != Start::Alone
             || self.voters.is_some()
             || self.forget_after.is_some()
     }
@@ -187,24 +173,18 @@ impl ClusterConfig {
     /// Returns how long to wait for the other initial members. Returns `None` if `wait_for_peers` is not set,
     /// or if `peers` lists no other member.
     pub(super) fn waits_for_peers(&self) -> Option<Duration> {
-        let has_other_peers = self.peers.iter().any(|(name, _)| *name != self.name);
-        if has_other_peers { self.peers_timeout } else { None }
+        let Start::InitialMembers { peers, wait } = &self.start else { return None };
+        let has_other_peers = peers.iter().any(|(name, _)| *name != self.name);
+        if has_other_peers { *wait } else { None }
     }
 
     /// Returns how long a new member keeps trying to form or join a cluster, or `None` if it makes only one
     /// attempt.
     pub(super) fn retries_for(&self) -> Option<Duration> {
-        self.waits_for_peers().or(self.join_timeout)
-    }
-
-    /// Returns the option that lists the other members, `join` or `peers`, or `None` if neither is set.
-    pub(super) fn peers_option(&self) -> Option<StoreOption> {
-        if !self.join.is_empty() {
-            Some(JOIN)
-        } else if !self.peers.is_empty() {
-            Some(PEERS)
-        } else {
-            None
+        match self.start {
+            Start::InitialMembers { .. } => self.waits_for_peers(),
+            Start::Join { wait, .. } => wait,
+            Start::Alone | Start::FoundOrJoin { .. } => None,
         }
     }
 
@@ -231,17 +211,10 @@ impl ClusterConfig {
         if self.listen.is_none() {
             return refuse(LISTEN, "is missing: set the address where peers reach this member");
         }
-        if !self.peers.is_empty() && !self.join.is_empty() {
-            return refuse(
-                JOIN,
-                &format!("cannot be combined with {PEERS}: a member either creates a cluster or joins one"),
-            );
-        }
-        if !self.peers.is_empty() && !self.peers.iter().any(|(name, _)| *name == self.name) {
+        if let Start::InitialMembers { peers, .. } = &self.start
+            && !peers.iter().any(|(name, _)| *name == self.name)
+        {
             return refuse(PEERS, &format!("must include this member, with the name in {NAME}"));
-        }
-        if self.peers_timeout.is_some() && self.peers.is_empty() {
-            return refuse(WAIT, &format!("needs {PEERS}, with the members to wait for"));
         }
         if self.secret.is_none() && !self.previous_secrets.is_empty() {
             return refuse(PREVIOUS_SECRET_FILE, &format!("needs {SECRET_FILE}, which replaces it"));
@@ -296,9 +269,9 @@ impl ClusterConfig {
     /// at the first start. Later starts do not depend on these addresses, so an invalid one must not prevent
     /// them.
     pub(super) fn check_addresses(&self) -> Result<(), Error> {
-        let others = self.peers.iter().filter(|(name, _)| *name != self.name);
+        let others = self.start.peers().iter().filter(|(name, _)| *name != self.name);
         let others = others.map(|(_, address)| (PEERS, address));
-        let joined = self.join.iter().map(|address| (JOIN, address));
+        let joined = self.start.join_addresses().iter().map(|address| (JOIN, address));
         match others.chain(joined).find(|(_, address)| !has_port(address)) {
             Some((option, address)) => {
                 let reason = format!("has the address {address:?} without a port, such as HOST:2380");

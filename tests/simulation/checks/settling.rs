@@ -291,7 +291,7 @@ impl World {
         let (Some(timeline), Some(their_timeline)) = (own.timeline, theirs.timeline) else { return false };
         // Addresses are reused, so an unrelated cluster matters only if clients would take the two for one.
         let has_same_id = own.identity.unwrap().cluster == theirs.identity.unwrap().cluster;
-        let lists_peers = self.machines[at].options.join.is_empty() && self.options.initial_members > 1;
+        let lists_peers = !self.machines[at].options.joins() && self.options.initial_members > 1;
         if timeline.origin != their_timeline.origin && !has_same_id && !lists_peers {
             return false;
         }

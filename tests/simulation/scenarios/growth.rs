@@ -10,6 +10,7 @@ use super::joins::ARRIVAL_TICKS;
 use crate::invariants::Invariant;
 use crate::random::RandomExt;
 use crate::world::actions::Action;
+use crate::world::options::StartRole;
 use crate::world::oracle::CoveragePoint;
 use crate::world::{Directory, MACHINES, Options, World};
 
@@ -70,7 +71,7 @@ pub(super) fn play(world: &mut World) {
 
 impl World {
     pub(crate) fn run_alone(&mut self, at: usize) {
-        self.machines[at].options.is_alone = true;
+        self.machines[at].options.role = StartRole::Alone;
         self.machines[at].directory.has_run_alone = true;
         self.machines[at].is_installed = true;
         self.settle();
@@ -82,7 +83,7 @@ impl World {
 
     pub(crate) fn restart_with_peers(&mut self, at: usize) {
         self.perform(Action::Crash, &[at]);
-        self.machines[at].options = Options::joining_at(at, Vec::new());
+        self.machines[at].options = Options::initial(at);
         self.machines[at].is_installed = true;
     }
 
@@ -97,7 +98,7 @@ impl World {
         leaders.all(|at| self.membership(at).contacts.len() > 1 && self.process(at).reports_split_brain())
     }
 
-    fn check_all_vote(&mut self, servers: &[usize]) {
+    pub(super) fn check_all_vote(&mut self, servers: &[usize]) {
         let acknowledged = self.oracle.acknowledged.clone();
         let voters = self.options.voters.unwrap_or(MACHINES).min(servers.len());
         self.pass_until(

@@ -5,6 +5,7 @@ mod chaos;
 mod corruption;
 mod deploys;
 mod failover;
+mod founding;
 mod growth;
 mod joins;
 mod load;
@@ -36,14 +37,17 @@ pub(crate) enum Scenario {
     Deploys,
     Joins,
     Growth,
+    Founding,
     Load,
 }
 
 use Scenario::*;
 
 impl Scenario {
-    pub(crate) const ALL: [Self; 11] =
-        [Chaos, Tampering, Mistakes, Procedures, Outages, Failover, Space, Deploys, Joins, Growth, Load];
+    pub(crate) const ALL: [Self; 12] = [
+        Chaos, Tampering, Mistakes, Procedures, Outages, Failover, Space, Deploys, Joins, Growth, Founding,
+        Load,
+    ];
 
     /// Draws a scenario. Those with the most different runs come more often.
     pub(crate) fn of(seed: u64) -> Self {
@@ -53,6 +57,7 @@ impl Scenario {
     }
 
     pub(super) fn play(self, world: &mut World) {
+        world.options.retries_joins = Random::stream(world.seed, "joins").one_in(2);
         match self {
             Chaos => chaos::play(world),
             Tampering => tampering::play(world),
@@ -64,6 +69,7 @@ impl Scenario {
             Deploys => deploys::play(world),
             Joins => joins::play(world),
             Growth => growth::play(world),
+            Founding => founding::play(world),
             Load => load::play(world),
         }
     }
@@ -82,6 +88,7 @@ impl Scenario {
             Space => names(space::COVERAGE_POINTS),
             Joins => names(joins::COVERAGE_POINTS),
             Growth => names(growth::COVERAGE_POINTS),
+            Founding => [names(founding::DISK_LOSSES), names(founding::COVERAGE_POINTS)].concat(),
             Load => names(load::COVERAGE_POINTS),
             Deploys => [names(deploys::STEPS), names(deploys::COVERAGE_POINTS)].concat(),
         }

@@ -39,7 +39,7 @@ use crate::random::RandomExt;
 pub(crate) use machine::{Directory, Exit, Machine, Pause};
 use options::ClusterOptions;
 pub(crate) use options::Options;
-use oracle::{MemberFacts, Oracle, Timeline};
+use oracle::{CoveragePoint, MemberFacts, Oracle, Timeline};
 use process::{Outcome, Process};
 
 /// The first machines are the initial members. The others join them, but the last one can also receive copies
@@ -370,11 +370,15 @@ impl World {
         if self.step(at, Process::poll).is_none() {
             return;
         }
+        let is_joining = self.machines[at].options.joins();
         let Some(process) = &mut self.machines[at].process else { return };
         for outcome in process.take_outcomes() {
             let Some(process) = &mut self.machines[at].process else { return };
             match outcome {
                 Outcome::Opened(Ok(store)) => {
+                    if process.explains_wait() && is_joining {
+                        self.oracle.reach(CoveragePoint::JoinedAfterWaiting);
+                    }
                     process.store = Some(store);
                     self.process(at).catch_up.check_opened(self, at);
                 }
@@ -431,7 +435,7 @@ impl World {
             let facts = self.stored_facts(at);
             let has_data = facts.timeline.is_some();
             let mut process = Process::new(self.builder(at), machine.directory.shared_disk(), facts);
-            if has_data || !machine.options.join.is_empty() {
+            if has_data || machine.options.joins() {
                 process.catch_up = CatchUpChecker::new(self.oracle.now, self.reference.tree.index());
             }
             if has_data {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use spinney::internals::member::adjust_limits;
+use spinney::internals::member::{Start, adjust_limits, with_start};
 use spinney::internals::replica::ReplicaConfig;
 use spinney::{Builder, Store};
 
@@ -10,6 +10,9 @@ use super::{FORGET_TICKS, MACHINES, SEGMENT_BYTES, TICK, World, address_of};
 
 /// The size of a segment in a short log. It is below what users can set.
 const SMALL_SEGMENT_BYTES: u32 = 16 << 10;
+
+/// How long a new member waits for its cluster, in the runs in which it does.
+const START_WAIT: Duration = Duration::from_secs(60);
 
 /// The options that all machines share.
 #[derive(Debug, Default)]
@@ -19,6 +22,8 @@ pub(crate) struct ClusterOptions {
     pub(crate) voters: Option<usize>,
     pub(crate) forgets_soon: bool,
     pub(crate) waits_for_peers: bool,
+    /// Whether a join waits for a member to respond, as it does in a store URL.
+    pub(crate) retries_joins: bool,
     /// Otherwise the timeouts are shorter, so that a run needs less work.
     pub(crate) has_default_timeouts: bool,
     pub(crate) history: usize,
@@ -26,14 +31,24 @@ pub(crate) struct ClusterOptions {
     pub(crate) limits: Limits,
 }
 
+/// How the member on a machine finds its cluster. Each role stands for one variant of [`Start`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) enum StartRole {
+    #[default]
+    InitialMember,
+    /// The options name no other machine at all.
+    Alone,
+    /// The member joins at these machines.
+    Joiner(Vec<usize>),
+    /// The member joins at these machines, or creates a cluster if none of them responds.
+    Founder(Vec<usize>),
+}
+
 /// The options in which machines differ.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Options {
     pub(crate) name: String,
-    /// The machines at which the member joins. Empty for an initial member.
-    pub(crate) join: Vec<usize>,
-    /// Whether the options name no other machine at all.
-    pub(crate) is_alone: bool,
+    pub(crate) role: StartRole,
     pub(crate) is_learner: bool,
     pub(crate) has_other_token: bool,
     pub(crate) has_leases: bool,
@@ -44,7 +59,11 @@ pub(crate) struct Options {
 impl Options {
     /// Returns the options with which `machine` was first set up.
     pub(crate) fn first(machine: usize, initial_members: usize) -> Self {
-        if machine < initial_members { Self::joining_at(machine, Vec::new()) } else { Self::joining(machine) }
+        if machine < initial_members { Self::initial(machine) } else { Self::joining(machine) }
+    }
+
+    pub(crate) fn initial(machine: usize) -> Self {
+        Self { name: format!("n{machine}"), ..Self::default() }
     }
 
     /// Returns the options of a member that joins at any other machine.
@@ -53,13 +72,21 @@ impl Options {
     }
 
     pub(crate) fn joining_at(machine: usize, join: Vec<usize>) -> Self {
-        Self { name: format!("n{machine}"), join, ..Self::default() }
+        Self { role: StartRole::Joiner(join), ..Self::initial(machine) }
     }
 
     /// Returns the machines that the options name.
     pub(crate) fn machines(&self, initial_members: usize) -> Vec<usize> {
         let is_other = |machine: &usize| self.name != format!("n{machine}");
-        if self.join.is_empty() { (0..initial_members).filter(is_other).collect() } else { self.join.clone() }
+        match &self.role {
+            StartRole::InitialMember | StartRole::Alone => (0..initial_members).filter(is_other).collect(),
+            StartRole::Joiner(machines) | StartRole::Founder(machines) => machines.clone(),
+        }
+    }
+
+    /// Whether the options have `join`.
+    pub(crate) fn joins(&self) -> bool {
+        matches!(self.role, StartRole::Joiner(_) | StartRole::Founder(_))
     }
 }
 
@@ -155,16 +182,27 @@ impl World {
         if self.options.forgets_soon {
             builder = builder.forget_after(FORGET_TICKS as u32 * TICK);
         }
+        with_start(builder, self.start_of(&own.role))
+    }
 
-        if own.is_alone {
-            return builder;
+    fn start_of(&self, role: &StartRole) -> Start {
+        let addresses = |machines: &[usize]| machines.iter().map(|at| address_of(*at)).collect();
+        match role {
+            StartRole::Alone => Start::Alone,
+            StartRole::InitialMember => Start::InitialMembers {
+                peers: (0..self.options.initial_members)
+                    .map(|at| (format!("n{at}"), address_of(at)))
+                    .collect(),
+                wait: self.options.waits_for_peers.then_some(START_WAIT),
+            },
+            StartRole::Joiner(machines) => Start::Join {
+                addresses: addresses(machines),
+                wait: self.options.retries_joins.then_some(START_WAIT),
+            },
+            StartRole::Founder(machines) => {
+                Start::FoundOrJoin { addresses: addresses(machines), wait: START_WAIT }
+            }
         }
-        if !own.join.is_empty() {
-            return own.join.iter().fold(builder, |builder, other| builder.join(address_of(*other)));
-        }
-        builder = builder
-            .peers((0..self.options.initial_members).map(|peer| (format!("n{peer}"), address_of(peer))));
-        if self.options.waits_for_peers { builder.wait_for_peers(Duration::from_secs(60)) } else { builder }
     }
 
     pub(crate) fn heartbeat_ticks(&self) -> u64 {

@@ -84,6 +84,8 @@ pub(crate) enum CoveragePoint {
     ResumedChecks,
     Joined,
     JoinedWithLongerList,
+    /// A join has found no member within one request timeout, and has succeeded later.
+    JoinedAfterWaiting,
     RefusedJoin,
     VanishedAfterJoin,
     FullTree,

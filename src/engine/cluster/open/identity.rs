@@ -10,6 +10,7 @@ use crate::base::options::{ADVERTISE, DIR};
 use crate::consensus::raft::is_initial_member;
 use crate::consensus::wal::{Disk, Identity, Recovery, saved_hard_state};
 use crate::engine::cluster::config::{ClusterConfig, without_scheme};
+use crate::engine::cluster::first_start::Start;
 use crate::engine::ids::{FIRST_MEMBER, random_cluster};
 use crate::error::Error;
 use crate::lineage::JoinConfig;
@@ -17,6 +18,19 @@ use crate::state::replica::{Replica, StartMode};
 
 /// Key-derivation context of cluster ids. The rest of the input is the initial members and the cluster token.
 const CLUSTER_ID_CONTEXT: &str = "spinney cluster id, version 1";
+
+/// Returns how the member on `disk` starts, if its options say `start`.
+pub(super) fn start_for(disk: &Arc<dyn Disk>, start: &Start) -> Result<Start, Error> {
+    let Start::FoundOrJoin { addresses, wait } = start else { return Ok(start.clone()) };
+
+    // A founder that has joined knows that its cluster exists. So it must never create another, and needs
+    // `addresses` like any other member if the cluster has removed it since.
+    let identity = Recovery::scan(Arc::clone(disk))?.identity();
+    if identity.is_some_and(|identity| !is_initial_member(identity.member)) {
+        return Ok(Start::Join { addresses: addresses.clone(), wait: Some(*wait) });
+    }
+    Ok(start.clone())
+}
 
 /// Returns the identity of the member that owns the directory, or `None` if the directory is to be treated as
 /// new. A leftover log without entries is then deleted, here or after the join.
@@ -31,12 +45,13 @@ pub(super) fn existing_member(
     // This member was added to a cluster, but its first start failed before it received any data. Join again,
     // because the cluster may have removed it since.
     let has_joined = !is_initial_member(existing.member);
-    let may_join = !cluster.join.is_empty() || cluster.waits_for_peers().is_some();
+    let must_join = matches!(cluster.start, Start::Join { .. });
+    let may_join = must_join || cluster.waits_for_peers().is_some();
     if has_joined && may_join && recovery.has_no_entries() {
         // The member may get the same id again, and then needs its hard state. With `join`, the log stays until
         // the cluster has responded. With `peers`, the member may first have to wait as an initial member,
         // which needs a log of its own.
-        if cluster.join.is_empty() {
+        if !must_join {
             if let Some(state) = recovery.hard_state() {
                 saved_hard_state::write(disk, existing, state)?;
             }
@@ -51,7 +66,7 @@ pub(super) fn existing_member(
     // From here on, the directory belongs to one of the cluster's initial members, and its log contains no
     // entries.
     let refuse = |reason: &str| Error::invalid_option(DIR, reason);
-    if !cluster.join.is_empty() {
+    if must_join {
         // Refuse the option `join` with this directory, because it would keep the old member id. The log may
         // be empty because the disk was lost, while the cluster still relies on entries that were
         // acknowledged under that id.
@@ -110,11 +125,12 @@ pub(super) fn join_config(disk: &dyn Disk, cluster: &ClusterConfig) -> JoinConfi
         (identity, StartMode::Bootstrap(members)) => Some((identity, members)),
         _ => None,
     };
+    let join = cluster.start.join_addresses().iter().map(|address| without_scheme(address).to_owned());
     JoinConfig {
         name: cluster.name.clone(),
         directory: disk.path(""),
         peers,
-        join: cluster.join.iter().map(|address| without_scheme(address).to_owned()).collect(),
+        join: join.collect(),
         waits_for_peers: cluster.waits_for_peers().is_some(),
     }
 }
@@ -122,7 +138,7 @@ pub(super) fn join_config(disk: &dyn Disk, cluster: &ClusterConfig) -> JoinConfi
 /// Derives this member's identity and the initial membership from the option `peers`. Initial members with
 /// the same config derive the same cluster id and member ids, without talking to each other.
 pub(super) fn initial_members(cluster: &ClusterConfig, addresses: &MemberAddresses) -> (Identity, StartMode) {
-    let mut names: Vec<&str> = cluster.peers.iter().map(|(name, _)| name.as_str()).collect();
+    let mut names: Vec<&str> = cluster.start.peers().iter().map(|(name, _)| name.as_str()).collect();
     names.sort_unstable();
     names.dedup();
     if names.len() <= 1 {
@@ -191,6 +207,6 @@ pub(super) fn own_addresses(cluster: &ClusterConfig, address: SocketAddr) -> Res
 
 /// Returns the addresses that the option `peers` lists for the member `name`.
 pub(super) fn configured_addresses(cluster: &ClusterConfig, name: &str) -> Vec<String> {
-    let of_member = cluster.peers.iter().filter(|(member, _)| member == name);
+    let of_member = cluster.start.peers().iter().filter(|(member, _)| member == name);
     of_member.map(|(_, address)| without_scheme(address).to_owned()).collect()
 }

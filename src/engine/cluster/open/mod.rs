@@ -3,7 +3,8 @@
 //!
 //! ```text
 //!   stored stop reason ──────────────────────────────────────────────────► refuse
-//!   empty directory, option `join` ──────────────────────────────────────► join, then start
+//!   empty directory, `Start::Join` ──────────────────────────────────────► join, then start
+//!   empty directory, `Start::FoundOrJoin` ───────────────────────────────► join if a member responds, then start
 //!   otherwise: read the directory ──► probe peers ────► decide ─┬─ Serve, Bootstrap ──► start
 //!                       ▲                                       ├─ Join ──────────────► join, then start
 //!                       │                                       ├─ Stop ──────────────► refuse
@@ -23,6 +24,7 @@ use std::time::{Duration, Instant};
 use super::config::ClusterConfig;
 use super::discovery::{InitialMemberTracker, Prober};
 use super::driver::threads::RunMember;
+use super::first_start::Start;
 use super::host::Host;
 use super::join::client::JoinFailure;
 use super::lifecycle::Lifecycle;
@@ -44,7 +46,7 @@ use crate::lineage::{
     decide, stop_file,
 };
 use crate::state::replica::{OpenError, Replica, StartMode, UnopenedReplica};
-use identity::{check_name, existing_member, initial_members, join_config};
+use identity::{check_name, existing_member, initial_members, join_config, start_for};
 use start::{BoundListeners, persist_rejection, replica_config, start};
 
 /// The backoff between attempts to start while a member waits for its peers.
@@ -71,6 +73,7 @@ impl ClusterEngine {
         // the next.
         let cluster = &ClusterConfig {
             resolver: Some(cluster.resolver.clone().unwrap_or_default()),
+            start: start_for(&disk, &cluster.start)?,
             ..cluster.clone()
         };
 
@@ -97,8 +100,7 @@ struct MemberOpener<'a> {
     disk: Arc<dyn Disk>,
     config: StoreConfig,
     cluster: &'a ClusterConfig,
-    /// When to give up waiting for the peers, which a member with an empty directory does if the option
-    /// `wait_for_peers` or `retry_join_for` is set.
+    /// When a member with an empty directory gives up waiting for its cluster.
     deadline: Instant,
     /// If an earlier attempt to form a new cluster was told that the cluster already exists, the address of
     /// the member that said so. The next attempt probes that member too, because the address may not be in
@@ -132,23 +134,18 @@ impl MemberOpener<'_> {
         }
 
         let (configured, configured_mode) = initial_members(cluster, &MemberAddresses::default());
-        match existing {
-            Some(identity) if is_initial_member(identity.member) => {
+        match (existing, &cluster.start) {
+            (Some(identity), _) if is_initial_member(identity.member) => {
                 self.probe_and_start_blocking(identity, configured_mode).await
             }
-            Some(identity) => self.probe_and_start_blocking(identity, StartMode::Join).await,
-            None if !cluster.join.is_empty() => self.join_blocking(&cluster.join).await,
-            None if matches!(configured_mode, StartMode::Bootstrap(_)) => {
+            (Some(identity), _) => self.probe_and_start_blocking(identity, StartMode::Join).await,
+            (None, Start::Join { addresses, .. }) => self.join_blocking(addresses).await,
+            (None, Start::FoundOrJoin { addresses, .. }) => self.found_or_join_blocking(addresses).await,
+            (None, Start::InitialMembers { .. }) if matches!(configured_mode, StartMode::Bootstrap(_)) => {
                 self.probe_and_start_blocking(configured, configured_mode).await
             }
-            None => {
-                // Bind first, because the initial membership of a cluster of one must contain the actual port.
-                let net = BoundListeners::bind(self.host, cluster)?;
-                if let Some(identity) = self.join_if_running_blocking(&net).await? {
-                    return self.start_joined(identity, net);
-                }
-                let (identity, mode) = initial_members(cluster, &net.addresses);
-                self.start_new(identity, mode, net)
+            (None, Start::InitialMembers { .. } | Start::Alone) => {
+                self.start_alone(BoundListeners::bind(self.host, cluster)?)
             }
         }
     }
@@ -228,18 +225,24 @@ impl MemberOpener<'_> {
         self.start_joined(identity, net)
     }
 
-    /// Sends a join request to the addresses in [`ClusterConfig::join_if_running`]. Returns `None` if nobody
-    /// responds. A refusal is an error, because it shows that a cluster exists.
-    async fn join_if_running_blocking(&self, net: &BoundListeners) -> Result<Option<Identity>, Error> {
-        let addresses = &self.cluster.join_if_running;
+    /// Joins the members at `addresses`, or creates a cluster if none of them responds. A refusal is an error,
+    /// because it shows that a cluster exists.
+    async fn found_or_join_blocking(&self, addresses: &[String]) -> Result<OpenAttempt, Error> {
+        let net = BoundListeners::bind(self.host, self.cluster)?;
         if addresses.iter().all(|address| net.addresses.peer_addresses.contains(address)) {
-            return Ok(None);
+            return self.start_alone(net);
         }
         match net.join_client(self.cluster).join_blocking(addresses).await {
-            Ok(identity) => Ok(Some(identity)),
-            Err(JoinFailure { is_final: false, .. }) => Ok(None),
+            Ok(identity) => self.start_joined(identity, net),
+            Err(JoinFailure { is_final: false, .. }) => self.start_alone(net),
             Err(refusal) => Err(refusal.into()),
         }
+    }
+
+    /// Creates a cluster of one. Its membership must contain the actual port, so `net` is already bound.
+    fn start_alone(&self, net: BoundListeners) -> Result<OpenAttempt, Error> {
+        let (identity, mode) = initial_members(self.cluster, &net.addresses);
+        self.start_new(identity, mode, net)
     }
 
     fn start_joined(&self, identity: Identity, net: BoundListeners) -> Result<OpenAttempt, Error> {
@@ -340,7 +343,7 @@ impl MemberOpener<'_> {
             let known_at = reason.known_at().unwrap_or("another member").to_owned();
             return Error::Forgotten { member: self.cluster.name.clone(), known_at };
         }
-        super::open_error(reason, self.cluster.peers_option())
+        super::open_error(reason, self.cluster.start.peers_option())
     }
 }
 

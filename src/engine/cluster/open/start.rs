@@ -194,7 +194,7 @@ pub(super) fn start(
         peer_addresses,
         cluster_existed,
         missed_leader_at: Mutex::default(),
-        peers_option: cluster.peers_option(),
+        peers_option: cluster.start.peers_option(),
         threads: Mutex::new(threads),
     }))
 }
