@@ -214,8 +214,9 @@ impl Builder {
     /// service in Kubernetes does, each of them is tried.
     ///
     /// A new member replaces an old member with the same name, so that a member that has lost its disk can
-    /// return. While the old member is still running, the new member is refused. A cluster is limited to 128
-    /// members, including learners. A new member that does not connect within 20 s is removed again.
+    /// return. While the old member is still running, the new member is refused, unless neither the leader nor
+    /// the member at `address` can reach the old member. A cluster is limited to 128 members, including
+    /// learners. A new member that does not connect within 20 s is removed again.
     ///
     /// Only an empty directory can join. A store that has run alone fails to open if the member at `address`
     /// runs in another cluster.
