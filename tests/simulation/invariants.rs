@@ -90,7 +90,7 @@ pub(crate) enum Invariant {
     no_false_alarms,
     /// With `wait_for_peers`, a cluster does not form until all initial members have responded.
     bootstrap_waits_for_peers,
-    /// Only a `founder` creates a cluster, and only if no member of an existing one responds.
+    /// Only a `founder` creates a cluster, and only if it reaches no member that has a leader.
     founder_creates_one_cluster,
     /// A membership change that has returned `Ok` holds, and a leadership transfer without faults succeeds.
     membership_changes_hold,

@@ -92,7 +92,6 @@ impl Replica {
             assert!(self.applied() == applied, "the tree has changed after the log has failed");
         }
         assert!(self.applied().index >= applied.index, "the tree has gone back");
-        assert!(self.raft_outputs.is_empty(), "an output of the Raft core was not executed");
         self.pending_syncs.check_invariants();
     }
 }

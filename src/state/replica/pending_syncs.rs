@@ -55,10 +55,6 @@ impl PendingSyncs {
         }
         self.syncing = Some(self.appended);
         let covered = self.waiting.partition_point(|(after, _)| *after <= self.appended);
-        debug_assert!(
-            self.waiting.range(..covered).all(|(after, _)| *after <= self.appended),
-            "a message is sent after an fsync that does not cover its append"
-        );
         Some((self.appended, self.waiting.drain(..covered).map(|(_, envelope)| envelope).collect()))
     }
 

@@ -1,7 +1,7 @@
 //! All servers get the same option `join`, and one of them is also the `founder`, as in the manifest for
 //! Kubernetes. They start in any order, and the founder later loses its disk.
 //!
-//! There is only ever one cluster, unless the founder loses its disk while no member responds to it. Even then,
+//! There is only ever one cluster, unless the founder loses its disk while the cluster has no leader. Even then,
 //! the first cluster keeps its data.
 
 use super::joins::ARRIVAL_TICKS;
@@ -21,7 +21,7 @@ pub(super) enum DiskLoss {
     WhileServing,
     /// The founder joins, dies before it has received anything, and stays away until the cluster removes it.
     BeforeAnAbsence,
-    /// All other members are down, and the operator has removed the option `founder`, as the manual says.
+    /// All other members are down or partitioned, and the operator has removed the option `founder`, as the manual says.
     DuringAnOutage,
     /// The same, but the option is still set. So the founder creates a second cluster.
     DuringAnOutageAsFounder,
@@ -35,8 +35,12 @@ pub(super) const DISK_LOSSES: &[DiskLoss] =
 const FAULTS: &[Action] =
     &[Action::Crash, Action::LosePower, Action::Freeze, Action::Partition, Action::Heal];
 
-pub(super) const COVERAGE_POINTS: &[CoveragePoint] =
-    &[CoveragePoint::Joined, CoveragePoint::JoinedAfterWaiting];
+pub(super) const COVERAGE_POINTS: &[CoveragePoint] = &[
+    CoveragePoint::Joined,
+    CoveragePoint::JoinedAfterWaiting,
+    CoveragePoint::VanishedAfterJoin,
+    CoveragePoint::FoundedSecondCluster,
+];
 
 pub(super) fn play(world: &mut World) {
     // A store URL always retries.
@@ -70,8 +74,7 @@ pub(super) fn play(world: &mut World) {
             }
             BeforeAnAbsence => {
                 world.rejoin_with_empty_disk();
-                world.perform(Action::SwitchOff, &[FOUNDER]);
-                world.pass(ARRIVAL_TICKS);
+                world.stay_away_after_join();
             }
             DuringAnOutage => world.wait_through_outage(&servers),
             DuringAnOutageAsFounder => return world.found_second_cluster(&servers),
@@ -116,14 +119,37 @@ impl World {
         check_eq!(founder_creates_one_cluster, joined, cluster, "the founder has not joined");
     }
 
+    fn stay_away_after_join(&mut self) {
+        let member = self.member_at(FOUNDER);
+        self.perform(Action::SwitchOff, &[FOUNDER]);
+        self.pass(ARRIVAL_TICKS);
+        if self.oracle.removed.contains(&member) && self.stored_facts(FOUNDER).timeline.is_none() {
+            self.oracle.reach(CoveragePoint::VanishedAfterJoin);
+        }
+    }
+
     fn wait_for_founder(&mut self) {
         self.pass_until(Invariant::membership_converges, "the founder starts", |world| {
             world.awake(FOUNDER).is_some_and(|process| process.has_started)
         });
     }
 
+    /// Leaves `members` without a leader. Some of them may still run, and reach the founder.
+    fn begin_outage(&mut self, members: &[usize]) {
+        self.perform(Action::SwitchOff, &[FOUNDER]);
+        let voters = self.voters(members);
+        let reachable = *self.random.pick(&voters);
+        for &at in members {
+            if at != reachable || self.random.one_in(2) {
+                let fault = *self.random.pick(&[Action::SwitchOff, Action::Partition]);
+                self.perform(fault, &[at]);
+            }
+        }
+        self.pass(100);
+    }
+
     fn wait_through_outage(&mut self, servers: &[usize]) {
-        self.perform(Action::SwitchOff, &servers[1..]);
+        self.begin_outage(&servers[1..]);
         self.replace_directory(FOUNDER, Directory::default());
         self.machines[FOUNDER].options.role = StartRole::Joiner(servers.to_vec());
         self.pass(3 * self.request_ticks());
@@ -140,7 +166,8 @@ impl World {
 
     fn found_second_cluster(&mut self, servers: &[usize]) {
         let others = &servers[1..];
-        self.perform(Action::SwitchOff, others);
+        let first_cluster = self.facts(FOUNDER).identity.unwrap().cluster;
+        self.begin_outage(others);
         self.replace_directory(FOUNDER, Directory::default());
         let acknowledged = self.oracle.acknowledged.clone();
 
@@ -148,6 +175,9 @@ impl World {
         self.oracle.has_tampered = true;
         self.scope.exclude(FOUNDER);
         self.wait_for_founder();
+        if self.facts(FOUNDER).identity.unwrap().cluster != first_cluster {
+            self.oracle.reach(CoveragePoint::FoundedSecondCluster);
+        }
         self.pass(50);
 
         self.oracle.healthy = others.to_vec();

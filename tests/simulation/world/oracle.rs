@@ -86,6 +86,8 @@ pub(crate) enum CoveragePoint {
     JoinedWithLongerList,
     /// A join has found no member within one request timeout, and has succeeded later.
     JoinedAfterWaiting,
+    /// A founder has lost its disk during an outage, which the manual warns of.
+    FoundedSecondCluster,
     RefusedJoin,
     VanishedAfterJoin,
     FullTree,
