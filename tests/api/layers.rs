@@ -140,6 +140,7 @@ const CLUSTER_MODULES: &[&str] = &[
     "host",
     "blocking",
     "config",
+    "first_start",
     "join_place",
     "join_protocol",
 ];
