@@ -1,0 +1,207 @@
+//! The scenario `memory`: three servers with the manual's options for 256 MiB stay within that `MemoryMax`.
+//!
+//! The tree is filled, deleted and refilled with values of different sizes. A full leader restarts. A follower
+//! with a full tree then receives another full tree as a snapshot, and so holds two. The machine has no swap.
+
+use std::fs;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::client::{Client, Outcome};
+use crate::command::run as run_command;
+use crate::deploy::{self, SERVERS};
+use crate::host::progress;
+use crate::manual;
+use crate::memory_usage::MemoryUsage;
+use crate::unit::{Unit, check_state, stop_cleanly, systemctl};
+use crate::wait::wait_until;
+
+const MEMORY_MAX_MIB: u64 = 256;
+
+/// A server logs this at its start if its limits need more memory than its cgroup allows.
+const SMALL_MEMORY_NOTE: &str = "note: the cgroup limits memory to";
+
+const SMALL_VALUE_BYTES: usize = 100;
+const MEDIUM_VALUE_BYTES: usize = 10_000;
+/// The manual's formula covers values of up to this size.
+const LARGE_VALUE_BYTES: usize = 1 << 20;
+
+/// Smaller values are written in transactions of about this size, which is much faster than one by one.
+const TRANSACTION_BYTES: usize = 100_000;
+
+/// This many transactions are several times as much as the tree can hold, or as the log keeps for a follower.
+const TRANSACTIONS_MAX: usize = 2_000;
+
+pub fn run() -> Result<()> {
+    let servers = Servers::start()?;
+
+    fill("/first", SMALL_VALUE_BYTES)?;
+    let leader = leader()?;
+    servers.stop(leader)?;
+    servers.start_and_catch_up(leader)?;
+    progress(format!("the leader {} restarted with a full tree", leader.name));
+
+    replace_tree_without_a_follower(&servers)?;
+
+    remove("/small")?;
+    fill("/last", LARGE_VALUE_BYTES)?;
+    servers.check_memory()?;
+    check_note()
+}
+
+/// Stops a follower, replaces all keys, and checks that the follower catches up from a snapshot.
+fn replace_tree_without_a_follower(servers: &Servers) -> Result<()> {
+    let leader = leader()?;
+    let follower = if leader == SERVERS[2] { SERVERS[1] } else { SERVERS[2] };
+    servers.stop(follower)?;
+    let others: Vec<_> = SERVERS.into_iter().filter(|&unit| unit != follower).collect();
+    let needed_segments = others.iter().map(|&unit| newest_segment(unit)).collect::<Result<Vec<_>>>()?;
+
+    remove("/first")?;
+    fill("/large", LARGE_VALUE_BYTES)?;
+    remove("/large")?;
+    overwrite_until_dropped(&needed_segments)?;
+    fill("/medium", MEDIUM_VALUE_BYTES)?;
+    remove("/medium/odd")?;
+    fill("/small", SMALL_VALUE_BYTES)?;
+
+    servers.start_and_catch_up(follower)?;
+    let line = follower.wait_for_log("installed a snapshot")?;
+    progress(format!("the follower {} caught up, and logged: {line}", follower.name));
+    Ok(())
+}
+
+/// The running servers, with a record of the memory of each.
+struct Servers {
+    usage: [Arc<MemoryUsage>; 3],
+}
+
+impl Servers {
+    fn start() -> Result<Self> {
+        let (variable, flags) = manual::small_server_options()?;
+        let service_lines = format!("MemoryMax={MEMORY_MAX_MIB}M\nEnvironment={variable}");
+
+        // Only the diagnostic log mentions snapshots.
+        deploy::servers(&format!("{flags} --log-level debug"), &service_lines)?;
+        deploy::reload()?;
+        let usage = SERVERS.map(MemoryUsage::record);
+        systemctl(&["start"], &SERVERS)?;
+
+        for unit in SERVERS {
+            let limit = fs::read_to_string(unit.cgroup().join("memory.max"))?;
+            ensure!(limit.trim() == (MEMORY_MAX_MIB << 20).to_string(), "memory.max is {limit}");
+        }
+        progress(format!("three servers run with MemoryMax={MEMORY_MAX_MIB}M, {variable} and {flags}"));
+        Ok(Self { usage })
+    }
+
+    fn stop(&self, unit: Unit) -> Result<()> {
+        for usage in &self.usage {
+            usage.sample()?;
+        }
+        stop_cleanly(&[unit])
+    }
+
+    fn start_and_catch_up(&self, unit: Unit) -> Result<()> {
+        // Pages that are still cached from the previous run would not count against the new cgroup.
+        run_command("sync", &[])?;
+        fs::write("/proc/sys/vm/drop_caches", "1")?;
+        systemctl(&["start"], &[unit])?;
+        wait_for_equal_trees()
+    }
+
+    fn check_memory(&self) -> Result<()> {
+        wait_for_equal_trees()?;
+        for (unit, usage) in SERVERS.iter().zip(&self.usage) {
+            let peaks = usage.sample()?;
+            progress(format!(
+                "{}: anonymous memory peaked at {} MiB, memory.peak is {} MiB, {} OOM events",
+                unit.name,
+                peaks.anonymous_bytes >> 20,
+                peaks.total_bytes >> 20,
+                peaks.oom_events
+            ));
+            ensure!(peaks.oom_events == 0, "{} has run out of memory", unit.name);
+        }
+        check_state(&SERVERS, "active")
+    }
+}
+
+/// Checks that no server has warned about its memory so far, but that one with the default limits does.
+fn check_note() -> Result<()> {
+    for unit in SERVERS {
+        let log = unit.log()?;
+        ensure!(log.contains("leader"), "the log of {} is incomplete:\n{log}", unit.name);
+        ensure!(!log.contains(SMALL_MEMORY_NOTE), "{} has warned about the manual's limits", unit.name);
+    }
+
+    deploy::servers("", &format!("MemoryMax={MEMORY_MAX_MIB}M"))?;
+    deploy::reload()?;
+    systemctl(&["restart"], &SERVERS[..1])?;
+    let note = SERVERS[0].wait_for_log(&format!("{SMALL_MEMORY_NOTE} {MEMORY_MAX_MIB} MiB"))?;
+    progress(format!("only with the default limits, a server logs: {note}"));
+    Ok(())
+}
+
+/// Writes values of this size until the tree is full. They alternate between the subdirectories `even` and `odd`,
+/// so that removing one of them leaves gaps all over the heap.
+fn fill(directory: &str, value_bytes: usize) -> Result<()> {
+    let value = "x".repeat(value_bytes);
+    let keys_per_transaction = TRANSACTION_BYTES.div_ceil(value_bytes);
+    let key = |number: usize| format!("{directory}/{}/{number}", ["even", "odd"][number % 2]);
+
+    let client = Client::new(SERVERS[0]);
+    for transaction in 0..TRANSACTIONS_MAX {
+        let first = transaction * keys_per_transaction;
+        let write = || client.set_all((first..first + keys_per_transaction).map(key), &value);
+        if wait_until("a write is answered", write)? == Outcome::TreeIsFull {
+            ensure!(first > 0, "the tree was full before {directory} was written");
+            let tree_mib = client.metric("spinney_tree_bytes")? >> 20;
+            progress(format!(
+                "the tree refused writes at {tree_mib} MiB, after {first} values of {value_bytes} bytes"
+            ));
+            return Ok(());
+        }
+    }
+    bail!("the tree has never refused a write")
+}
+
+fn remove(directory: &str) -> Result<()> {
+    wait_until(&format!("{directory} is removed"), || Client::new(SERVERS[0]).remove(directory))
+}
+
+/// Returns a unit together with the name of the last segment of its log.
+fn newest_segment(unit: Unit) -> Result<(Unit, String)> {
+    let name = unit.files()?.into_keys().rfind(|name| name.ends_with(".wal"));
+    Ok((unit, name.context("the data directory has no segment")?))
+}
+
+/// Overwrites a key until these segments are gone. A follower that needs them can then only get a snapshot.
+fn overwrite_until_dropped(segments: &[(Unit, String)]) -> Result<()> {
+    let value = "x".repeat(LARGE_VALUE_BYTES);
+    let client = Client::new(SERVERS[0]);
+    for _ in 0..TRANSACTIONS_MAX {
+        if !segments.iter().any(|(unit, name)| unit.data_directory().join(name).exists()) {
+            return Ok(());
+        }
+        wait_until("a write is accepted", || client.set("/overwritten", &value))?;
+    }
+    bail!("the servers have never dropped their old segments")
+}
+
+fn leader() -> Result<Unit> {
+    let is_leader = |unit: &Unit| Client::new(*unit).metric("etcd_server_is_leader").is_ok_and(|is| is == 1);
+    wait_until("the servers have a leader", || SERVERS.into_iter().find(is_leader).context("none has"))
+}
+
+fn wait_for_equal_trees() -> Result<()> {
+    wait_until("all servers have the same index and size", || {
+        let mut trees = Vec::new();
+        for client in SERVERS.map(Client::new) {
+            trees.push((client.metric("spinney_index")?, client.metric("spinney_tree_bytes")?));
+        }
+        ensure!(trees.iter().all(|tree| *tree == trees[0]), "they have {trees:?}");
+        Ok(())
+    })
+}
