@@ -10,7 +10,8 @@
 //! | `power_cuts` | acknowledged writes survive a power cut | `host/power_cuts.rs` |
 //!
 //! The units, variables and commands come from `examples/deploy/systemd/` and from the manual itself. Each of the
-//! manual's machines becomes a unit with its own name, directories and loopback address.
+//! manual's machines becomes a unit with its own name, directories and loopback address. The guest has no
+//! network manager and no time service, so the units' dependencies on those are not tested.
 
 mod moment;
 mod protocol;

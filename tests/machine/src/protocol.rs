@@ -17,7 +17,7 @@ pub const PORT_NAME: &str = "tests";
 pub type Checksums = BTreeMap<String, u32>;
 
 /// What the guest has to do in one boot.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Task {
     /// Install and exercise the units, and then shut the machine down.
     InstallUnits,

@@ -55,7 +55,7 @@ impl Client {
         match read(self.agent.post(format!("{}/spinney/v1/txn", self.url)).send(request)?)? {
             (true, _) => Ok(Outcome::Written),
             // A full disk has the same error code, so only the text tells.
-            (false, body) if body.contains("the tree is full") => Ok(Outcome::TreeIsFull),
+            (false, body) if body.contains("no space: the tree takes") => Ok(Outcome::TreeIsFull),
             (false, body) => bail!("the transaction has failed: {body}"),
         }
     }

@@ -34,6 +34,6 @@ pub fn progress(line: impl Into<String>) {
 
 /// Reports the error together with the end of the journal.
 pub fn report_failure(error: &Error) {
-    let journal = run("journalctl", &["--lines=80", "--output=with-unit"]).unwrap_or_default();
+    let journal = run("journalctl", &["--lines=30", "--output=with-unit"]).unwrap_or_default();
     report(&Report::Failed(format!("{error:#}\n\nThe guest's journal ends with:\n{journal}")));
 }

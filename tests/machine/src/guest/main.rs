@@ -13,13 +13,16 @@ mod scenarios;
 mod unit;
 mod wait;
 
+use std::thread;
+
 use anyhow::Result;
 use spinney_machine::{Report, Task};
 
 use scenarios::{memory, power_cuts, units};
 
 fn main() -> Result<()> {
-    let result = match host::connect()? {
+    let task = host::connect()?;
+    let result = match task {
         Task::InstallUnits => units::install_and_exercise(),
         Task::CheckUnitsAfterReboot => units::check_after_reboot(),
         Task::FillMemory => memory::run(),
@@ -31,7 +34,11 @@ fn main() -> Result<()> {
         Err(error) => host::report_failure(&error),
     }
 
-    // Threads may still be writing to the stores, and must go on until the power is cut.
-    std::thread::sleep(wait::PATIENCE);
+    if task == Task::InstallUnits {
+        unit::systemctl(&["poweroff"], &[])?;
+    }
+
+    // Threads may still be writing to the stores, and must go on until the power is off.
+    thread::sleep(wait::PATIENCE);
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use spinney_machine::Files;
 
 use crate::command::run;
@@ -62,7 +62,7 @@ impl Unit {
         wait_until(&format!("{} logs `{text}`", self.name), || {
             let log = run("journalctl", &["--output=cat", &format!("_SYSTEMD_INVOCATION_ID={invocation}")])?;
             let line = log.lines().find(|line| line.contains(text));
-            line.map(str::to_owned).ok_or_else(|| anyhow::anyhow!("it has logged:\n{log}"))
+            line.map(str::to_owned).with_context(|| format!("it has logged:\n{log}"))
         })
     }
 }

@@ -19,7 +19,7 @@ use spinney_machine::{PORT_NAME, Report, Task, receive, send};
 const BOOT_DURATION_MAX: Duration = Duration::from_secs(40 * 60);
 
 /// The journal goes to the console, so that the host has it even if the guest hangs.
-const KERNEL_ARGUMENTS: &str = "root=/dev/vda rw quiet panic=1 console=ttyS0 systemd.getty_auto=no \
+const KERNEL_ARGUMENTS: &str = "root=/dev/vda rw quiet panic=1 console=ttyS0 systemd.mask=getty.target \
     systemd.journald.forward_to_console=yes";
 
 /// A machine that is switched off. Its disk lasts from one boot to the next.

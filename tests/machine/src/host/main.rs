@@ -38,7 +38,10 @@ fn main() -> Result<()> {
         let start = Instant::now();
         let mut machine = Machine::create(&directory, name)?;
         scenario(&mut machine).with_context(|| {
-            format!("{name} has failed; its disk and consoles are in {}", machine.directory().display())
+            format!(
+                "{name} has failed; its disk and the journal of each boot are in {}",
+                machine.directory().display()
+            )
         })?;
         machine.remove()?;
         println!("{name} passed in {} s", start.elapsed().as_secs());

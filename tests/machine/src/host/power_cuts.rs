@@ -19,6 +19,9 @@
 //! requires two pieces of evidence: the frozen store had the unfinished file, and the next boot finds the same
 //! file, still unfinished. The guest fsyncs this one file, so that the store has to recover from it.
 //!
+//! At its first start, a store has acknowledged nothing yet. It must open after the cut, and the later cuts then
+//! test the writes in that same directory.
+//!
 //! A frozen process first completes its system calls. So the last cut freezes nothing, and can interrupt an fsync.
 
 use anyhow::{Context, Result, ensure};

@@ -1,7 +1,7 @@
 //! The scenario `memory`: three servers with the manual's options for 256 MiB stay within that `MemoryMax`.
 //!
 //! The tree is filled, deleted and refilled with values of different sizes. A full leader restarts. A follower
-//! with a full tree then receives another full tree as a snapshot, and so holds two. The machine has no swap.
+//! with a full tree then receives another, almost full tree as a snapshot, and so holds two. The machine has no swap.
 
 use std::fs;
 use std::sync::Arc;
@@ -9,7 +9,6 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::client::{Client, Outcome};
-use crate::command::run as run_command;
 use crate::deploy::{self, SERVERS};
 use crate::host::progress;
 use crate::manual;
@@ -52,23 +51,33 @@ pub fn run() -> Result<()> {
 
 /// Stops a follower, replaces all keys, and checks that the follower catches up from a snapshot.
 fn replace_tree_without_a_follower(servers: &Servers) -> Result<()> {
+    // The first server has to keep running, because all writes go through it.
     let leader = leader()?;
     let follower = if leader == SERVERS[2] { SERVERS[1] } else { SERVERS[2] };
     servers.stop(follower)?;
-    let others: Vec<_> = SERVERS.into_iter().filter(|&unit| unit != follower).collect();
-    let needed_segments = others.iter().map(|&unit| newest_segment(unit)).collect::<Result<Vec<_>>>()?;
 
     remove("/first")?;
     fill("/large", LARGE_VALUE_BYTES)?;
     remove("/large")?;
-    overwrite_until_dropped(&needed_segments)?;
+
+    // A full tree would refuse the overwrites below, so keep room for them.
+    write_large_value("/room/1")?;
+    write_large_value("/room/2")?;
+    write_large_value("/room/3")?;
     fill("/medium", MEDIUM_VALUE_BYTES)?;
     remove("/medium/odd")?;
     fill("/small", SMALL_VALUE_BYTES)?;
+    remove("/room")?;
+    overwrite_until_log_is_replaced(SERVERS.into_iter().filter(|&unit| unit != follower))?;
 
     servers.start_and_catch_up(follower)?;
     let line = follower.wait_for_log("installed a snapshot")?;
-    progress(format!("the follower {} caught up, and logged: {line}", follower.name));
+    let (_, bytes) = newest_file(follower, ".snap")?;
+    progress(format!(
+        "the follower {} caught up from a snapshot of {} MiB: {line}",
+        follower.name,
+        bytes >> 20
+    ));
     Ok(())
 }
 
@@ -105,7 +114,7 @@ impl Servers {
 
     fn start_and_catch_up(&self, unit: Unit) -> Result<()> {
         // Pages that are still cached from the previous run would not count against the new cgroup.
-        run_command("sync", &[])?;
+        rustix::fs::sync();
         fs::write("/proc/sys/vm/drop_caches", "1")?;
         systemctl(&["start"], &[unit])?;
         wait_for_equal_trees()
@@ -171,23 +180,33 @@ fn remove(directory: &str) -> Result<()> {
     wait_until(&format!("{directory} is removed"), || Client::new(SERVERS[0]).remove(directory))
 }
 
-/// Returns a unit together with the name of the last segment of its log.
-fn newest_segment(unit: Unit) -> Result<(Unit, String)> {
-    let name = unit.files()?.into_keys().rfind(|name| name.ends_with(".wal"));
-    Ok((unit, name.context("the data directory has no segment")?))
+fn write_large_value(key: &str) -> Result<()> {
+    let value = "x".repeat(LARGE_VALUE_BYTES);
+    wait_until("a write is accepted", || Client::new(SERVERS[0]).set(key, &value))
 }
 
-/// Overwrites a key until these segments are gone. A follower that needs them can then only get a snapshot.
-fn overwrite_until_dropped(segments: &[(Unit, String)]) -> Result<()> {
-    let value = "x".repeat(LARGE_VALUE_BYTES);
-    let client = Client::new(SERVERS[0]);
+/// Overwrites a key until the units have dropped all log segments that they have now. A follower can then get
+/// the present keys only from a snapshot.
+fn overwrite_until_log_is_replaced(units: impl Iterator<Item = Unit>) -> Result<()> {
+    let mut last_segments = Vec::new();
+    for unit in units {
+        let (name, _) = newest_file(unit, ".wal")?;
+        last_segments.push(unit.data_directory().join(name));
+    }
+
     for _ in 0..TRANSACTIONS_MAX {
-        if !segments.iter().any(|(unit, name)| unit.data_directory().join(name).exists()) {
+        if !last_segments.iter().any(|path| path.exists()) {
             return Ok(());
         }
-        wait_until("a write is accepted", || client.set("/overwritten", &value))?;
+        write_large_value("/overwritten")?;
     }
     bail!("the servers have never dropped their old segments")
+}
+
+/// Returns the name and size of the unit's newest segment or snapshot. Their names are ascending numbers.
+fn newest_file(unit: Unit, suffix: &str) -> Result<(String, u64)> {
+    let file = unit.files()?.into_iter().rfind(|(name, _)| name.ends_with(suffix));
+    file.with_context(|| format!("{} has no file that ends in {suffix}", unit.name))
 }
 
 fn leader() -> Result<Unit> {

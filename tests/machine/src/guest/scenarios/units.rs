@@ -7,7 +7,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 
 use crate::client::Client;
 use crate::command::run;
@@ -35,7 +35,8 @@ pub fn install_and_exercise() -> Result<()> {
     stop_cleanly(&[&web_units()[..], &[WRAPPED]].concat())?;
     stop_cleanly(&SERVERS)?;
     for unit in web_units() {
-        ensure!(unit.log()?.contains("has stopped"), "{} has not shut its store down", unit.name);
+        // `web` logs this after it has shut its store down. systemd would also accept death by SIGTERM.
+        unit.wait_for_log("has stopped")?;
     }
     systemctl(&["start"], &all_units())?;
     check_services("Hi")?;
@@ -48,17 +49,22 @@ pub fn install_and_exercise() -> Result<()> {
     set_greeting(LAST_GREETING)?;
     check_services(LAST_GREETING)?;
     progress("each unit restarted cleanly while the others ran, and a further edit reached all");
-
-    // The shutdown waits for this program to end, which must first tell the host that it is done.
-    run("systemd-run", &["--on-active=2", "--timer-property=AccuracySec=1", "systemctl", "poweroff"])?;
     Ok(())
 }
 
 pub fn check_after_reboot() -> Result<()> {
     wait_until("all units have started", || check_state(&all_units(), "active"))?;
     check_services(LAST_GREETING)?;
-    let earlier_boot = run("journalctl", &["--boot=-1", "--output=cat", "--unit", STANDALONE.name])?;
-    ensure!(earlier_boot.contains(LAST_GREETING), "the journal has forgotten the first boot");
+    for unit in all_units() {
+        let log = run("journalctl", &["--boot=-1", "--output=cat", "--unit", unit.name])?;
+        let last_change =
+            log.lines().rfind(|line| line.starts_with("Started ") || line.starts_with("Stopped "));
+        ensure!(
+            last_change.is_some_and(|line| line.starts_with("Stopped ")),
+            "the shutdown did not stop {}",
+            unit.name
+        );
+    }
     progress("all units stopped cleanly at a shutdown, and started at the next boot");
     Ok(())
 }
@@ -102,7 +108,7 @@ fn enable_authentication() -> Result<()> {
     // Otherwise the mirror and the wrapper would also work with wrong credentials.
     wait_until("a client without a password is refused", || match Client::new(SERVERS[0]).list("/app") {
         Err(error) if error.to_string().contains("requires user authentication") => Ok(()),
-        other => anyhow::bail!("it gets {other:?}"),
+        other => bail!("it gets {other:?}"),
     })
 }
 
