@@ -27,7 +27,7 @@ const LIMITS: [&str; 6] = [
 ];
 
 /// glibc's allocator has bounded buffers too. These options make a member's memory follow what it has allocated.
-const ALLOCATOR_OPTIONS: [&str; 3] = [
+const ALLOCATOR_OPTIONS: [&str; 5] = [
     // One heap for all threads, as docs/operations/deployment.md advises.
     "glibc.malloc.arena_max=1",
     // By default, each thread keeps up to seven freed blocks of each small size, about 240 KiB in all. Rare sizes make
@@ -35,6 +35,9 @@ const ALLOCATOR_OPTIONS: [&str; 3] = [
     "glibc.malloc.tcache_count=0",
     // Large buffers go back to the system when they are freed. In the heap, they would leave holes that hide a leak.
     "glibc.malloc.mmap_threshold=16384",
+    // The heap keeps no spare room at its end, because large buffers would be placed there after all.
+    "glibc.malloc.top_pad=0",
+    "glibc.malloc.trim_threshold=16384",
 ];
 
 /// These ports lie below those of the project's other tests, and below those that Linux gives to outgoing connections.
