@@ -22,6 +22,7 @@ mod service;
 mod tasks;
 
 use std::path::Path;
+use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -40,7 +41,20 @@ const MINUTES_DEFAULT: u32 = 30;
 /// In a shorter soak, each half of the last third would not see both restarted members stopped and killed.
 const MINUTES_MIN: u32 = 6;
 
-fn main() -> Result<()> {
+fn main() -> ExitCode {
+    match run() {
+        Ok(()) => {
+            println!("The soak has passed.");
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("The soak has failed: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let (example, minutes) = match arguments.as_slice() {
         [example] => (example, MINUTES_DEFAULT),
@@ -54,7 +68,6 @@ fn main() -> Result<()> {
         eprintln!("The members' data and logs are kept in {}", directory.keep().display());
         return Err(error);
     }
-    println!("The soak has passed.");
     Ok(())
 }
 

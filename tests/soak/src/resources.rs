@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use crate::cluster::Cluster;
 use crate::flatness::Trend;
 
-/// The allocator's heap still grows by a few pages now and then, when its free space happens to be too fragmented.
+/// Without a leak, the floor still moves by about 30 KiB, with the layout of the heap and the depth of the stacks.
 const MEMORY_TOLERANCE_KIB: u64 = 64;
 
 /// One segment of the log. The number of segments depends on how far a member lags.
