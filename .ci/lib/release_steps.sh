@@ -154,6 +154,32 @@ step_raft_searches() {
         fail "raft_searches in .ci/lib/release_steps.sh names other tests than tests/raft has"
 }
 
+# The CLI and the examples that the next two steps run compile, as users build them.
+step_build_release() {
+    cargo build --locked --quiet --release --features cli,stream --bin spinney --example service --example tenants
+}
+
+# The example units run under systemd, fit their memory limit, and keep their writes through power cuts, in qemu.
+step_machine() {
+    if [ "$(id -u)" -ne 0 ] || [ "$(uname -m)" != x86_64 ]; then
+        require_in_ci "the emulated machine needs root on x86-64"
+        return
+    fi
+    if ! command -v debootstrap >/dev/null || ! command -v qemu-system-x86_64 >/dev/null; then
+        apt_install debootstrap e2fsprogs qemu-system-x86
+    fi
+    step_build_release
+    SPINNEY_BUILT=$CARGO_TARGET_DIR/release timeout 45m tests/machine/run </dev/null
+}
+
+# Three members of a service run for 30 minutes through restarts and kills, and their use of resources stays flat.
+step_soak() {
+    step_build_release
+    share_versions tests/soak
+    cargo test --quiet --manifest-path tests/soak/Cargo.toml
+    SPINNEY_BUILT=$CARGO_TARGET_DIR/release timeout 45m tests/soak/run
+}
+
 # The CLI installs from the package and from a git URL, outside the checkout, and works.
 step_install() {
     local repository=$PWD outside

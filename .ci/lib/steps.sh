@@ -8,7 +8,7 @@ built=$CARGO_TARGET_DIR/sweep
 step_format() {
     cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
     local package
-    for package in . benches/peers fuzz tests/clients tests/etcd_suites/etcd_client; do
+    for package in . benches/peers fuzz tests/clients tests/etcd_suites/etcd_client tests/machine tests/soak; do
         cargo fmt --manifest-path "$package/Cargo.toml" --check
     done
     # `cargo fmt` would need the sources of the earlier versions.
@@ -152,13 +152,18 @@ step_demo() {
     timeout 20 "$CARGO_TARGET_DIR/debug/demo"
 }
 
-# Clippy passes on the benches beside other databases, the fuzz targets and the comparison with the previous version.
+# Clippy passes on the other packages: the benches beside other databases, the fuzz targets, and the tests of a release.
 step_packages() {
     share_versions benches/peers
     cargo clippy --quiet --manifest-path benches/peers/Cargo.toml -- -D warnings
     share_versions fuzz
     # Lints link nothing, so libFuzzer need not be compiled. tests/fuzz_corpora.rs replays the corpora.
     CUSTOM_LIBFUZZER_PATH=/none/libfuzzer.a cargo clippy --quiet --manifest-path fuzz/Cargo.toml -- -D warnings
+    local package
+    for package in tests/machine tests/soak; do
+        share_versions "$package"
+        cargo clippy --quiet --manifest-path "$package/Cargo.toml" --all-targets -- -D warnings
+    done
     has_history || return 0
     tests/releases/run --prepare
     cargo clippy --quiet --manifest-path tests/releases/Cargo.toml -- -D warnings
