@@ -21,7 +21,7 @@ const LIMITS: [&str; 6] = [
     // Each write must fit into a segment.
     "value_bytes=16K",
     "transaction_bytes=16K",
-    // The clients make about 100 changes and 45 edits a second.
+    // The clients make about 150 changes and 45 edits a second.
     "history=1000",
     "edits=1000",
 ];

@@ -16,11 +16,12 @@ use crate::flatness::Trend;
 /// Without a leak, the floor still moves by about 30 KiB, with the layout of the heap and the depth of the stacks.
 const MEMORY_TOLERANCE_KIB: u64 = 64;
 
-/// One segment of the log. The number of segments depends on how far a member lags.
-const DISK_TOLERANCE_KIB: u64 = 64;
+/// The three snapshots grow once, by 84 KiB in all, when the store's index passes 65,535 and takes two more bytes. At
+/// full pace that happens in the eighth minute. The next such step is at four billion.
+const DISK_TOLERANCE_KIB: u64 = 128;
 
-/// Threads and descriptors come and go with connections, so their floor can differ by one.
-const COUNT_TOLERANCE: u64 = 1;
+/// Threads and descriptors come and go with connections, and a leader has more of them than a follower.
+const COUNT_TOLERANCE: u64 = 2;
 
 pub struct Sample {
     /// The requests that all members have answered so far.
