@@ -69,9 +69,10 @@ pub mod mirror {
 /// A whole member, with the clocks, the network and the threads of a simulation.
 #[cfg(feature = "cluster")]
 pub mod member {
+    pub use crate::engine::Start;
     pub use crate::engine::host::*;
     #[cfg(feature = "testing")]
-    pub use crate::engine::{SimulatedEnvironment, Start, SteppedMember, simulate};
+    pub use crate::engine::{SimulatedEnvironment, SteppedMember, simulate};
     #[cfg(feature = "testing")]
     pub use crate::store::stepped::*;
 }
