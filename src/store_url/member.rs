@@ -39,7 +39,19 @@ pub(super) fn open(url: &StoreUrl, is_cancelled: &Arc<AtomicBool>) -> Result<Sto
     }
 
     wait_until_usable(&store, deadline, is_cancelled)?;
+    if is_founder(url) && store.cluster().is_some_and(|cluster| cluster.members().len() == 1) {
+        // After a lost disk, this line is the only sign of a second cluster.
+        notices::print(format!(
+            "the founder in {} is the only member of its cluster; if it should have joined an existing one, stop it, \
+             move that directory away, remove `founder`, and list other members in `join`",
+            url.target
+        ));
+    }
     Ok(store)
+}
+
+fn is_founder(url: &StoreUrl) -> bool {
+    url.is_set(options::FOUNDER) && url.text(options::FOUNDER) == url.text(options::NAME)
 }
 
 /// Returns a function that prints why the member waits. Otherwise the application would seem to hang, and it
@@ -76,7 +88,7 @@ fn first_start(url: &StoreUrl, wait: Duration) -> Start {
     }
 
     let addresses = url.list(options::JOIN).into_iter().map(str::to_owned).collect();
-    if url.is_set(options::FOUNDER) && url.text(options::FOUNDER) == url.text(options::NAME) {
+    if is_founder(url) {
         Start::FoundOrJoin { addresses, wait }
     } else {
         Start::Join { addresses, wait: Some(wait) }

@@ -265,6 +265,21 @@ fn a_waiting_member_says_why() {
 }
 
 #[test]
+fn a_founder_says_that_it_is_alone() {
+    if std::env::var_os("SPINNEY_TEST_REPLICA").is_some() {
+        return Store::from_env().wait().unwrap().shutdown().wait().unwrap();
+    }
+
+    let data = directory();
+    let [url, _] = joining_urls(data.path(), "");
+    let mut child = this_program::command();
+    child.args(["--exact", thread::current().name().unwrap(), "--nocapture"]);
+    let output = child.env("SPINNEY_TEST_REPLICA", "1").env("SPINNEY_STORE", url).run();
+    let printed = String::from_utf8(output.stderr).unwrap();
+    assert!(printed.contains("/n0 is the only member of its cluster"), "{printed}");
+}
+
+#[test]
 fn a_wrong_secret_fails_without_waiting() {
     let data = directory();
     let secret = data.path().join("secret");
