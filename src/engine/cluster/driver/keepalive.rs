@@ -35,6 +35,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(25);
 /// The driver's handle to the keepalive thread, `spinney-pulse`. The thread exits when the handle is dropped.
 pub(super) struct Keepalive {
     latest: Arc<Mutex<KeepaliveState>>,
+    interval: Duration,
     _is_open: Sender<Infallible>,
 }
 
@@ -66,7 +67,7 @@ impl Keepalive {
         let latest = Arc::new(Mutex::new(none));
         let (is_open, closed) = bounded(0);
         (
-            Self { latest: Arc::clone(&latest), _is_open: is_open },
+            Self { latest: Arc::clone(&latest), interval, _is_open: is_open },
             KeepaliveSender { latest, closed, interval, watchdog },
         )
     }
@@ -86,6 +87,16 @@ impl Keepalive {
         latest.last_tick = now;
         latest.budget = BUSY_TIME_MAX.min(latest.budget + TICK);
         elapsed
+    }
+
+    /// Returns how many ticks of the `gap` between two ticks count towards an fsync in progress.
+    ///
+    /// A long gap counts only as far as the thread has seen the driver `blocked`, because the whole process may have
+    /// been paused. But the thread misses up to one interval at each end of a gap. That time has to count, or many
+    /// short blocks would make a slow disk look fast.
+    pub(super) fn missed_ticks(&self, gap: Duration, blocked: Duration) -> u32 {
+        let missed = gap.saturating_sub(TICK).min(blocked + 2 * self.interval);
+        u32::try_from(missed.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX)
     }
 }
 
