@@ -122,8 +122,8 @@ pub(crate) enum Invariant {
     /// Whatever happens to one member's disk, a client that knows all members is served again within 10 s,
     /// misses no event, and keeps a lease of 15 s.
     clients_survive_one_bad_disk,
-    /// Only a member with a faulty disk sheds its clients. It stops shedding soon after its recovery, or once
-    /// there is no leader.
+    /// Only a member with a faulty disk sheds its clients. It stops shedding soon after its recovery and the last
+    /// chunk of a snapshot, or once there is no leader.
     shedding_is_justified,
     /// While it has a leader, a member does not stop shedding before it has applied the entries that it had missed.
     shedding_lasts_until_caught_up,
