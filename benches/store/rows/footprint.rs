@@ -13,6 +13,9 @@ use crate::{Bench, Result, thresholds};
 /// Long enough for a spare segment to be written, and for surplus threads to exit.
 pub(super) const SETTLING: Duration = Duration::from_millis(1_500);
 
+/// Number of flags in the directory of settings.
+const FLAGS: usize = 500;
+
 /// Number of waiters in the short queue.
 const WAITERS: usize = 200;
 
@@ -28,6 +31,9 @@ pub(super) fn disk(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
             &Series::of([bytes_in(&directory)?]),
         );
     }
+
+    let bytes = log_bytes_of_an_edit(&bench.scratch.join("flags"))?;
+    table.add(format!("log for an edit of one of {FLAGS} flags"), Unit::Bytes, &Series::of([bytes]));
 
     let mut number = 0;
     let create_and_reopen = || {
@@ -45,6 +51,31 @@ pub(super) fn disk(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
 
 pub(super) fn bytes_in(directory: &Path) -> Result<f64> {
     fs::read_dir(directory)?.map(|file| Ok(file?.metadata()?.len() as f64)).sum()
+}
+
+fn log_bytes_of_an_edit(directory: &Path) -> Result<f64> {
+    let store = Store::open_without_snapshots(directory)?;
+    let keys: Vec<_> = (0..FLAGS).map(|number| format!("/flags/feature_{number:03}")).collect();
+    store.set_together(&keys, b"false")?;
+    let _flags = store.flags("/flags")?;
+
+    let mut used = [0.0; 2];
+    for (key, used) in keys.iter().zip(&mut used) {
+        store.set(key, b"true")?;
+        // The store records its active settings in the background.
+        std::thread::sleep(SETTLING);
+        *used = used_bytes_in(directory)?;
+    }
+    Ok(used[1] - used[0])
+}
+
+/// Like [`bytes_in`], but without the zeros at the end of each file, which a segment has before it is full.
+fn used_bytes_in(directory: &Path) -> Result<f64> {
+    let mut used = 0;
+    for file in fs::read_dir(directory)? {
+        used += fs::read(file?.path())?.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    }
+    Ok(used as f64)
 }
 
 fn milliseconds_of_a_use(directory: &Path) -> Result<f64> {

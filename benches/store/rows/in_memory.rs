@@ -1,13 +1,15 @@
 //! Writes to a store in memory.
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
-use super::{fill, setter, ttl_setter};
+use super::{MILLION, fill, setter, ttl_setter};
 use crate::baselines::TwoMaps;
-use crate::shared::keys::{self, Values};
+use crate::shared::keys::{self, VALUE, Values};
 use crate::shared::table::{Table, Threshold, Unit};
 use crate::shared::throughput::per_second;
-use crate::shared::turns::in_warm_turns;
+use crate::shared::turns::{in_turns, in_warm_turns};
 use crate::subject::Store;
 use crate::{Bench, Result, thresholds};
 
@@ -53,6 +55,37 @@ fn sets_of(
         .add(format!("set with a TTL in memory, {label} keys"), Unit::PerSecond, &sets_with_ttl)
         .baseline("two maps and a list", &replaces);
     Ok(())
+}
+
+/// Measures the pause in which a growing store rehashes its keys.
+pub(super) fn rehash(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
+    let map = || {
+        let mut map = HashMap::new();
+        longest_insert(|key| {
+            map.insert(key, VALUE.to_vec());
+            Ok(())
+        })
+    };
+    let store = || {
+        let store = Store::in_memory();
+        longest_insert(|key| store.set(&key, &VALUE))
+    };
+    let [[map], [store]] = in_turns(bench.slow_rounds(5), [Box::new(map), Box::new(store)])?;
+    table
+        .add("longest set while a store grows to 1M keys", Unit::Milliseconds, &store)
+        .baseline("a hash map", &map);
+    Ok(())
+}
+
+/// Inserts a million keys, and returns the milliseconds of the slowest insert.
+fn longest_insert(mut insert: impl FnMut(String) -> Result<()>) -> Result<[f64; 1]> {
+    let mut longest = Duration::ZERO;
+    for key in (0..MILLION).map(keys::key) {
+        let start = Instant::now();
+        insert(key)?;
+        longest = longest.max(start.elapsed());
+    }
+    Ok([longest.as_secs_f64() * 1e3])
 }
 
 /// Measures a writer beside threads that read without a pause. Each write first lets in the readers that wait.

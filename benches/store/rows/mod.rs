@@ -41,6 +41,7 @@ pub(crate) const GROUPS: &[(&str, Group)] = &[
     ("process", process::sets),
     ("in-memory", in_memory::sets),
     ("contended", in_memory::sets_beside_readers),
+    ("rehash", in_memory::rehash),
     #[cfg(feature = "v3")]
     ("revisions", in_memory::sets_with_v3),
     ("get", get::gets),

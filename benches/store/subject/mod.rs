@@ -3,6 +3,7 @@
 mod crowds;
 pub(crate) mod growth;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -141,6 +142,11 @@ impl Store {
     /// Follows a key.
     pub(crate) fn settings(&self, key: &str) -> Result<Settings> {
         Ok(Settings(self.0.settings(key).start().wait()?))
+    }
+
+    /// Follows a directory of flags.
+    pub(crate) fn flags(&self, dir: &str) -> Result<spinney::Live<BTreeMap<String, bool>>> {
+        Ok(self.0.settings(dir).start().wait()?)
     }
 
     /// Submits a write without waiting.
