@@ -187,6 +187,7 @@ impl Cluster {
     pub(super) async fn change_blocking(&self, change: Change) -> Result<Option<MemberId>, Error> {
         self.check_change(&change)?;
         let deadline = self.engine.request_deadline();
+        let before = self.engine_status();
         let is_removed = |status: &ClusterStatus| status.has_stopped_as(StopKind::Removed);
         let (entry, added) = match self.request_change_blocking(&change, deadline).await {
             Ok(LeaderResponse::Change { entry, added }) => (entry, added),
@@ -199,13 +200,19 @@ impl Cluster {
                     .map_err(|_| unknown)?;
                 return Ok(None);
             }
+            // If the voter leads, this member may learn of the next election before the response arrives.
+            Err(unknown @ Error::Unavailable { .. }) if takes_vote(&change, &before) => {
+                let timeout = self.engine.until(deadline).min(FAIL_FAST_TIMEOUT);
+                let is_done = |status: &ClusterStatus| is_settled(status) && is_in_effect(&change, status);
+                self.engine.wait_for_blocking(timeout, is_done).await.map_err(|_| unknown)?;
+                return Ok(None);
+            }
             Err(error) => return Err(error),
         };
 
         // The status has yet to show the change, and a change of the voters takes a second entry.
         let is_complete = |status: &ClusterStatus| {
-            let is_settled = status.is_membership_committed && !status.membership.is_joint();
-            is_removed(status) || (is_settled && status.membership_index >= entry.index)
+            is_removed(status) || (is_settled(status) && status.membership_index >= entry.index)
         };
         match self.engine.wait_for_blocking(self.engine.until(deadline), is_complete).await {
             Ok(()) => Ok(added),
@@ -261,6 +268,25 @@ impl Cluster {
                 return Err(Error::Denied { reason: denied });
             }
         }
+    }
+}
+
+/// Whether no membership change is in progress.
+fn is_settled(status: &ClusterStatus) -> bool {
+    status.is_membership_committed && !status.membership.is_joint()
+}
+
+/// Whether `change` removes or demotes a voter.
+fn takes_vote(change: &Change, status: &ClusterStatus) -> bool {
+    matches!(*change, Change::Remove(member) | Change::Demote(member) if status.membership.is_voter(member))
+}
+
+/// Whether `change` is a removal or a demotion that the membership already has.
+fn is_in_effect(change: &Change, status: &ClusterStatus) -> bool {
+    match *change {
+        Change::Remove(member) => !status.membership.contains(member),
+        Change::Demote(member) => status.membership.learners.contains(&member),
+        _ => false,
     }
 }
 
