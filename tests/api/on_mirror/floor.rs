@@ -196,27 +196,42 @@ const WATCHED_CHANGES: usize = 100;
 
 /// Settings that a missing directory does not satisfy.
 #[derive(Deserialize)]
-struct Tenant<Surge> {
+struct Tenant<Number> {
     database: String,
-    surge: Option<Surge>,
+    surge: Option<Number>,
 }
 
-/// Lets a running mirror refuse a key with a TTL, makes `other_writes`, and recreates the directory with invalid
-/// content. Then starts a mirror whose type accepts that key, and returns the value that it gets for the key.
-fn surge_after_recreation(other_writes: usize) -> Option<i32> {
+/// What happens to a key with a TTL after a running mirror has applied its value 1. That mirror refuses -1.
+#[derive(PartialEq)]
+enum Surge {
+    IsRenewed,
+    IsSetToMinusOne,
+    IsUpdatedToMinusOne,
+}
+
+/// Writes the key with a TTL, makes `other_writes`, and recreates the directory with invalid content. Then starts a
+/// mirror whose type accepts -1, and returns the value that it gets for the key.
+fn surge_after_recreation(surge: Surge, other_writes: usize) -> Option<i32> {
     let member = Member::serve(Store::builder().history(WATCHED_CHANGES).open().unwrap());
     // The watch history takes writes of the same millisecond for one transaction.
     let let_time_pass = || {
         let before = member.store.now();
         wait_until("the time has advanced", || member.store.now() > before);
     };
+    let put_surge = || member.store.put("/app/surge").ttl(10 * super::TIMEOUT);
     member.store.set("/app/database", "deleted").unwrap();
+    put_surge().value("1").send().unwrap();
     let running = start::<Tenant<u32>>(&member).unwrap();
     running.wait_for_reports(1, false);
 
     let_time_pass();
-    member.store.put("/app/surge").value("-1").ttl(10 * super::TIMEOUT).send().unwrap();
-    running.wait_for_reports(1, true);
+    let write = match surge {
+        Surge::IsRenewed => put_surge().refresh(),
+        Surge::IsSetToMinusOne => put_surge().value("-1"),
+        Surge::IsUpdatedToMinusOne => put_surge().value("-1").if_exists(),
+    };
+    write.send().unwrap();
+    running.wait_for_reports(1, surge != Surge::IsRenewed);
     for n in 0..other_writes {
         member.store.set("/other", n.to_string()).unwrap();
     }
@@ -226,19 +241,30 @@ fn surge_after_recreation(other_writes: usize) -> Option<i32> {
     member.store.set("/app/comment", "recreated").unwrap();
 
     let late = start::<Tenant<i32>>(&member).unwrap();
-    assert_eq!(running.app.load().surge, None);
+    assert_eq!(running.app.load().surge, Some(1));
     assert_eq!(late.app.load().database, "deleted");
     late.app.load().surge
 }
 
 #[test]
 fn a_mirror_starts_with_only_those_deleted_values_that_are_in_use() {
-    assert_eq!(surge_after_recreation(0), None);
+    assert_eq!(surge_after_recreation(Surge::IsSetToMinusOne, 0), Some(1));
+    assert_eq!(surge_after_recreation(Surge::IsUpdatedToMinusOne, 0), Some(1));
 }
 
-/// An accepted exception, which `docs/reference/guarantees.md` describes. The edit log omits keys with a TTL, so
-/// the states before and after the write of such a key look the same once the watch history has dropped the write.
 #[test]
-fn a_deleted_key_with_a_ttl_counts_as_in_use_once_its_write_has_left_the_watch_history() {
-    assert_eq!(surge_after_recreation(3 * WATCHED_CHANGES), Some(-1));
+fn a_deleted_value_with_a_ttl_is_not_in_use_although_its_write_has_left_the_watch_history() {
+    assert_eq!(surge_after_recreation(Surge::IsSetToMinusOne, 3 * WATCHED_CHANGES), Some(1));
+}
+
+#[test]
+fn deleted_values_stay_in_use_after_a_renewal() {
+    assert_eq!(surge_after_recreation(Surge::IsRenewed, 3 * WATCHED_CHANGES), Some(1));
+}
+
+/// An accepted exception, which `docs/reference/guarantees.md` describes. The edit log omits keys with a TTL, and
+/// the node does not show whether its value was updated or its TTL renewed.
+#[test]
+fn an_update_of_a_key_with_a_ttl_counts_as_a_renewal_once_it_has_left_the_watch_history() {
+    assert_eq!(surge_after_recreation(Surge::IsUpdatedToMinusOne, 3 * WATCHED_CHANGES), Some(-1));
 }

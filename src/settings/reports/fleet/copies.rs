@@ -95,11 +95,12 @@ pub(crate) fn save(store: &Store, dir: &Key, history: &DirectoryHistory, kept: I
     }
 
     let Some(edit) = history.next_edit(kept) else { return Ok(()) };
-    if kept < history.last_earlier_write || edit.previous < history.rebuildable_since() {
+    let last_edit = history.previous_edit(kept).map_or(history.last_earlier_write, |edit| edit.index);
+    let from = last_edit.max(history.last_unwatched_write);
+    if kept < from || edit.previous < history.rebuildable_since() {
         return Ok(());
     }
 
-    let from = history.previous_edit(kept).map_or(history.last_earlier_write, |edit| edit.index);
     let Ok(content) = store.get_at(dir, edit.previous) else { return Ok(()) };
     let until = edit.previous.max(kept);
     let entries: Entries = content.as_ref().map(record::entries_of).unwrap_or_default();

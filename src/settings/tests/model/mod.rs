@@ -103,6 +103,10 @@ fn rare_deletions_keep_the_invariants() {
     run_seed(179_870_161_900_637, false, &applications);
     // Here, a stopped member's record has the values from before a deletion that the edit log has dropped.
     run_seed(179_873_604_900_433, false, &applications);
+    // Here, a running replica has missed the write of a key with a TTL, and the watch history has dropped that write.
+    for seed in [179_909_009_801_557, 179_909_009_801_583, 179_909_009_802_213] {
+        run_seed(seed, true, &applications);
+    }
 }
 
 /// In this seed, a mirror starts from a member's record, and later needs its cache to start without a member.
