@@ -1,23 +1,19 @@
 //! The operator follows the manual, one procedure at a time, and the cluster settles after each.
 
+use spinney::MemberId;
 use spinney::internals::entry::MemberAddresses;
 use spinney::internals::member;
 use spinney::internals::raft::{Change, is_initial_member};
 use spinney::internals::wal::Disk;
-use spinney::{Error, MemberId};
 
 use crate::invariants::Invariant;
 use crate::random::RandomExt;
-use crate::world::actions::Action;
+use crate::world::actions::{Action, CALL_TICKS_MAX};
 use crate::world::oracle::CoveragePoint;
 use crate::world::process::Outcome;
 use crate::world::{Directory, MACHINES, Options, World, address_of};
 
 const PROCEDURES_PER_RUN: usize = 10;
-
-/// Number of ticks within which a call has a result: the timeout of a request, and that of a leadership
-/// transfer.
-const CALL_TICKS_MAX: u64 = 500;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Procedure {
@@ -301,22 +297,5 @@ impl World {
         if is_demoted {
             self.oracle.reach(CoveragePoint::Demoted);
         }
-    }
-
-    fn change(&mut self, via: usize, change: Change) -> Result<Option<MemberId>, Error> {
-        self.begin_change(via, change);
-        self.wait_for_change(via)
-    }
-
-    fn wait_for_change(&mut self, via: usize) -> Result<Option<MemberId>, Error> {
-        for _ in 0..CALL_TICKS_MAX {
-            self.pass(1);
-            let Some(process) = &mut self.machines[via].process else { return Err(Error::Closed) };
-            if let Some(result) = process.change.take() {
-                self.oracle.log(format!("m{via} returns {result:?}"));
-                return result;
-            }
-        }
-        fail!(calls_return_in_time, "a call at m{via} does not return");
     }
 }

@@ -4,12 +4,16 @@ use spinney::internals::lineage::{NewTimeline, StopKind, backup_of, stop_file};
 use spinney::internals::member;
 use spinney::internals::raft::Change;
 use spinney::internals::wal::WalConfig;
-use spinney::{ClusterId, Error};
+use spinney::{ClusterId, Error, MemberId};
 
 use super::oracle::{CoveragePoint, RestoreStage, Timeline};
 use super::process::Outcome;
 use super::{Directory, MACHINES, Options, Pause, SEGMENT_BYTES, SPARE, World};
 use crate::random::RandomExt;
+
+/// Number of ticks within which a call has a result: the timeout of a request, and that of a leadership
+/// transfer.
+pub(crate) const CALL_TICKS_MAX: u64 = 500;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
@@ -175,6 +179,24 @@ impl World {
         self.request(via, |store| async move {
             Outcome::Changed(member::change(&store.cluster().unwrap(), change).await)
         });
+    }
+
+    /// Asks the member on a machine for a change, and lets time pass until the call returns.
+    pub(crate) fn change(&mut self, via: usize, change: Change) -> Result<Option<MemberId>, Error> {
+        self.begin_change(via, change);
+        self.wait_for_change(via)
+    }
+
+    pub(crate) fn wait_for_change(&mut self, via: usize) -> Result<Option<MemberId>, Error> {
+        for _ in 0..CALL_TICKS_MAX {
+            self.pass(1);
+            let Some(process) = &mut self.machines[via].process else { return Err(Error::Closed) };
+            if let Some(result) = process.change.take() {
+                self.oracle.log(format!("m{via} returns {result:?}"));
+                return result;
+            }
+        }
+        fail!(calls_return_in_time, "a call at m{via} does not return");
     }
 
     /// Asks each leader to remove the member on a machine, whether that member runs or not.
