@@ -10,6 +10,7 @@ use spinney::settings::Live;
 use spinney::{Error, Store};
 
 use super::Member;
+use crate::support::http_client::Client;
 use crate::support::{directory, wait_until};
 
 #[derive(Debug, Default, Deserialize)]
@@ -201,6 +202,12 @@ struct Tenant<Number> {
     surge: Option<Number>,
 }
 
+/// Separates two writes, because the watch history takes those of the same millisecond for one transaction.
+fn let_time_pass(member: &Member) {
+    let before = member.store.now();
+    wait_until("the time has advanced", || member.store.now() > before);
+}
+
 /// What happens to a key with a TTL after a running mirror has applied its value 1. That mirror refuses -1.
 #[derive(PartialEq)]
 enum Surge {
@@ -213,18 +220,13 @@ enum Surge {
 /// mirror whose type accepts -1, and returns the value that it gets for the key.
 fn surge_after_recreation(surge: Surge, other_writes: usize) -> Option<i32> {
     let member = Member::serve(Store::builder().history(WATCHED_CHANGES).open().unwrap());
-    // The watch history takes writes of the same millisecond for one transaction.
-    let let_time_pass = || {
-        let before = member.store.now();
-        wait_until("the time has advanced", || member.store.now() > before);
-    };
     let put_surge = || member.store.put("/app/surge").ttl(10 * super::TIMEOUT);
     member.store.set("/app/database", "deleted").unwrap();
     put_surge().value("1").send().unwrap();
     let running = start::<Tenant<u32>>(&member).unwrap();
     running.wait_for_reports(1, false);
 
-    let_time_pass();
+    let_time_pass(&member);
     let write = match surge {
         Surge::IsRenewed => put_surge().refresh(),
         Surge::IsSetToMinusOne => put_surge().value("-1"),
@@ -236,7 +238,7 @@ fn surge_after_recreation(surge: Surge, other_writes: usize) -> Option<i32> {
         member.store.set("/other", n.to_string()).unwrap();
     }
 
-    let_time_pass();
+    let_time_pass(&member);
     member.store.remove("/app").recursive().send().unwrap();
     member.store.set("/app/comment", "recreated").unwrap();
 
@@ -267,4 +269,28 @@ fn deleted_values_stay_in_use_after_a_renewal() {
 #[test]
 fn an_update_of_a_key_with_a_ttl_counts_as_a_renewal_once_it_has_left_the_watch_history() {
     assert_eq!(surge_after_recreation(Surge::IsUpdatedToMinusOne, 3 * WATCHED_CHANGES), Some(-1));
+}
+
+/// Without `prevExist`, a renewal through the v2 API replaces the node, and so looks like a write that the mirror has missed.
+#[test]
+fn a_mirror_starts_from_the_copy_although_the_running_mirror_seems_to_have_missed_a_write() {
+    let member = Member::serve(Store::builder().history(WATCHED_CHANGES).open().unwrap());
+    let forget_changes = || (0..WATCHED_CHANGES).for_each(|n| drop(member.store.set("/other", n).unwrap()));
+    member.store.set("/app/database", "current").unwrap();
+    member.store.put("/app/surge").value("1").ttl(10 * super::TIMEOUT).send().unwrap();
+    let running = start::<Tenant<u32>>(&member).unwrap();
+    running.wait_for_reports(1, false);
+
+    let mut client = Client::new(member.server.addresses()[0]).unwrap();
+    let renewal = client.call("PUT", "/v2/keys/app/surge?refresh=true&ttl=600", None).unwrap();
+    assert_eq!(renewal.head.status, 200);
+    forget_changes();
+
+    let_time_pass(&member);
+    member.store.remove("/app/database").send().unwrap();
+    running.wait_for_reports(1, true);
+    forget_changes();
+
+    let late = start::<Tenant<u32>>(&member).unwrap();
+    assert_eq!((late.app.load().database.as_str(), late.app.load().surge), ("current", Some(1)));
 }

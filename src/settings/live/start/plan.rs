@@ -164,8 +164,8 @@ fn is_running_with(index: Index, fleet: &Fleet, history: &DirectoryHistory) -> b
     // A deletion before the known history leaves no trace, so an earlier index may mean any state.
     let state = if index < history.rebuildable_since() { None } else { Some(history.state_number(index)) };
     let is_same = |active| {
-        active == index
-            || active >= history.last_unwatched_write && Some(history.state_number(active)) == state
+        let has_missed_a_write = active < history.last_unwatched_write;
+        active == index || (Some(history.state_number(active)) == state && !has_missed_a_write)
     };
     fleet.copies_in_use.contains(&index)
         || fleet.groups_that_are(&[Liveness::Running]).any(|group| is_same(group.progress.active))

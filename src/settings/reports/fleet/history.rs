@@ -20,8 +20,9 @@
 //!   replica reports exactly the record's index. A replica with such an old index may also have seen the
 //!   directory missing, so while it runs, another replica may start with the defaults.
 //! - The edit log omits keys with a TTL or a lease. If the directory is known to have had such a key, only
-//!   the states that the watch history covers are rebuilt. Of the earlier writes of such a key, only the last
-//!   one is known, from the node's indexes. An update that keeps the node of a key with a TTL looks like a renewal.
+//!   the states that the watch history covers are rebuilt. An earlier write of such a key is inferred from the
+//!   indexes of its node. So a conditional update, which keeps `created`, looks like a renewal. A renewal through
+//!   the v2 API without `prevExist` resets `created`, so it looks like a write and hides the real one.
 //! - If `edits(0)` disables the edit log, the watch history is used instead, and two writes in the same
 //!   millisecond count as one edit.
 
@@ -48,7 +49,7 @@ pub(crate) struct DirectoryHistory {
     pub(crate) watched_since: Index,
     /// Whether the directory is known to have, or to have had, a key with a TTL or a lease.
     pub(crate) has_ttl_keys: bool,
-    /// The index of the last write of such a key up to `watched_since`. `edits` may lack this write, so an
+    /// The index of the last known write of such a key up to `watched_since`. `edits` may lack this write, so an
     /// earlier index can have the [number](Self::state_number) of a later state, but not its content.
     pub(crate) last_unwatched_write: Index,
     /// The index of the directory's last write before the listed edits. It is inferred from the nodes'
@@ -142,7 +143,7 @@ impl DirectoryHistory {
         for file in current.into_iter().chain(replaced).flat_map(files) {
             if !is_permanent(file) && file.key().is_within(dir) {
                 has_ttl_keys = true;
-                // A renewal of a TTL changes `modified`, but not the value.
+                // Renewing a TTL changes `modified`. Renewing a lease leaves the nodes of its keys alone.
                 let written = if file.deadline().is_some() { file.created() } else { file.modified() };
                 if written <= watched_since {
                     last_unwatched_write = last_unwatched_write.max(written);
