@@ -103,6 +103,19 @@ const BEFORE_0_8: &[Allowed] = &[
         },
         ends_comparison: false,
     },
+    // Both versions refuse the edit. 0.6 let the new variant inherit a field, and so missed only another field.
+    Allowed {
+        name: "a refusal names the field that a new variant does not inherit",
+        applies: |found, _| {
+            let kind = |observation: &Observation| observation.get(Aspect::Result).get("error").cloned();
+            found.dates_from_0_7
+                && found.aspect == Aspect::Result
+                && has_failed(found.old)
+                && kind(found.old) == kind(found.new)
+                && says(found.new, "may be meant for the other variant")
+        },
+        ends_comparison: false,
+    },
     // 0.6 passed the fields of a replaced variant to the new variant, which did not know them.
     Allowed {
         name: "the fields of a replaced variant are not unknown keys",

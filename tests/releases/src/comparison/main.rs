@@ -48,6 +48,7 @@ const RARE_SEEDS: &[u64] = &[
     179_886_497_979,
     179_886_498_031,
     179_886_681_544,
+    179_909_642_700_306,
 ];
 
 /// More than one, because clusters and mirrors mostly wait.
