@@ -211,9 +211,9 @@ fn let_time_pass(member: &Member) {
 /// What happens to a key with a TTL after a running mirror has applied its value 1. That mirror refuses -1.
 #[derive(PartialEq)]
 enum Surge {
-    IsRenewed,
-    IsSetToMinusOne,
-    IsUpdatedToMinusOne,
+    Renewed,
+    SetToMinusOne,
+    UpdatedToMinusOne,
 }
 
 /// Writes the key with a TTL, makes `other_writes`, and recreates the directory with invalid content. Then starts a
@@ -228,12 +228,12 @@ fn surge_after_recreation(surge: Surge, other_writes: usize) -> Option<i32> {
 
     let_time_pass(&member);
     let write = match surge {
-        Surge::IsRenewed => put_surge().refresh(),
-        Surge::IsSetToMinusOne => put_surge().value("-1"),
-        Surge::IsUpdatedToMinusOne => put_surge().value("-1").if_exists(),
+        Surge::Renewed => put_surge().refresh(),
+        Surge::SetToMinusOne => put_surge().value("-1"),
+        Surge::UpdatedToMinusOne => put_surge().value("-1").if_exists(),
     };
     write.send().unwrap();
-    running.wait_for_reports(1, surge != Surge::IsRenewed);
+    running.wait_for_reports(1, surge != Surge::Renewed);
     for n in 0..other_writes {
         member.store.set("/other", n.to_string()).unwrap();
     }
@@ -250,25 +250,25 @@ fn surge_after_recreation(surge: Surge, other_writes: usize) -> Option<i32> {
 
 #[test]
 fn a_mirror_starts_with_only_those_deleted_values_that_are_in_use() {
-    assert_eq!(surge_after_recreation(Surge::IsSetToMinusOne, 0), Some(1));
-    assert_eq!(surge_after_recreation(Surge::IsUpdatedToMinusOne, 0), Some(1));
+    assert_eq!(surge_after_recreation(Surge::SetToMinusOne, 0), Some(1));
+    assert_eq!(surge_after_recreation(Surge::UpdatedToMinusOne, 0), Some(1));
 }
 
 #[test]
 fn a_deleted_value_with_a_ttl_is_not_in_use_although_its_write_has_left_the_watch_history() {
-    assert_eq!(surge_after_recreation(Surge::IsSetToMinusOne, 3 * WATCHED_CHANGES), Some(1));
+    assert_eq!(surge_after_recreation(Surge::SetToMinusOne, 3 * WATCHED_CHANGES), Some(1));
 }
 
 #[test]
 fn deleted_values_stay_in_use_after_a_renewal() {
-    assert_eq!(surge_after_recreation(Surge::IsRenewed, 3 * WATCHED_CHANGES), Some(1));
+    assert_eq!(surge_after_recreation(Surge::Renewed, 3 * WATCHED_CHANGES), Some(1));
 }
 
 /// An accepted exception, which `docs/reference/guarantees.md` describes. The edit log omits keys with a TTL, and
 /// the node does not show whether its value was updated or its TTL renewed.
 #[test]
 fn an_update_of_a_key_with_a_ttl_counts_as_a_renewal_once_it_has_left_the_watch_history() {
-    assert_eq!(surge_after_recreation(Surge::IsUpdatedToMinusOne, 3 * WATCHED_CHANGES), Some(-1));
+    assert_eq!(surge_after_recreation(Surge::UpdatedToMinusOne, 3 * WATCHED_CHANGES), Some(-1));
 }
 
 /// Without `prevExist`, a renewal through the v2 API replaces the node, and so looks like a write that the mirror has missed.
