@@ -8,8 +8,6 @@ accepted_failures=(
     # The test expects a write to another key to wait for as long as a contended update runs, which is what made 0.8
     # deadlock. That write is now applied after 0.5 s, as it was after 2 s in 0.7.
     '0.8 settings::live::contention::delayed_writes_of_leased_keys_do_not_stop_the_renewals'
-    # The test records an exception to a guarantee: a mirror started with a deleted key that no replica had applied.
-    '0.9 on_mirror::floor::a_deleted_key_with_a_ttl_counts_as_in_use_once_its_write_has_left_the_watch_history'
 )
 
 # A test that takes longer counts as hung. The slowest test repeats many others on a mirror, which takes minutes on a
