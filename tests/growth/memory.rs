@@ -178,6 +178,7 @@ fn a_mirror_with_a_cache_holds_one_copy() {
 
     let _alone = ONE_TEST_AT_A_TIME.lock();
     let directory = tempfile::tempdir().unwrap();
+    let before = HELD_BYTES.load(Relaxed);
     let member = Store::in_memory();
     let ((), state) = measure(|| (0..2).for_each(|_| write_keys(&member, 300, 10_000)));
     let listen = || TcpListener::bind("127.0.0.1:0").unwrap();
@@ -195,4 +196,13 @@ fn a_mirror_with_a_cache_holds_one_copy() {
     let silent = listen();
     let offline = || connect(silent.local_addr().unwrap(), Duration::from_millis(50));
     assert_one_copy(&measure(offline).1, state.held);
+
+    // Other threads may free the stores later. The next test would subtract those bytes from its own.
+    drop(server);
+    let mut waited_ms = 0;
+    while HELD_BYTES.load(Relaxed) > before + BUFFER_BYTES / 4 {
+        assert!(waited_ms < 60_000, "the stores are not freed");
+        std::thread::sleep(Duration::from_millis(1));
+        waited_ms += 1;
+    }
 }
