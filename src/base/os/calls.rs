@@ -195,7 +195,7 @@ pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
 /// Returns whether an open file has been deleted. Always false on systems other than Unix.
 #[cfg_attr(not(unix), allow(unused_variables, reason = "such a system is not asked"))]
 pub(crate) fn is_unlinked(file: &File) -> io::Result<bool> {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[cfg(target_os = "linux")]
     if let Some(links) = linux::links(file) {
         return Ok(links == 0);
     }
@@ -224,28 +224,23 @@ pub(crate) fn connect_unix(
 /// Raises the soft limit on open files, which is only 256 on macOS, as far as every system allows.
 #[cfg(all(unix, feature = "testing"))]
 pub(crate) fn raise_open_file_limit() {
-    /// macOS can refuse a higher soft limit, even if the hard limit is infinite.
-    const OPEN_MAX: libc::rlim_t = 10_240;
+    use rustix::process::{Resource, getrlimit, setrlimit};
 
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: The structure outlives both calls.
-    unsafe {
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) == 0 && limit.rlim_cur < OPEN_MAX {
-            limit.rlim_cur = limit.rlim_max.min(OPEN_MAX);
-            libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit);
-        }
+    /// macOS can refuse a higher soft limit, even if the hard limit is infinite.
+    const OPEN_MAX: u64 = 10_240;
+
+    // A limit of `None` is infinite.
+    let mut limit = getrlimit(Resource::Nofile);
+    if limit.current.is_some_and(|current| current < OPEN_MAX) {
+        limit.current = Some(limit.maximum.unwrap_or(OPEN_MAX).min(OPEN_MAX));
+        let _ = setrlimit(Resource::Nofile, limit);
     }
 }
 
 /// Returns the name of this machine, or `None` if the system does not report it.
 #[cfg(unix)]
 pub(crate) fn host_name() -> Option<String> {
-    let mut buffer = [0_u8; 256];
-    // SAFETY: the call writes at most `buffer.len()` bytes to the buffer, which outlives it.
-    if unsafe { libc::gethostname(buffer.as_mut_ptr().cast(), buffer.len()) } != 0 {
-        return None;
-    }
-    Some(std::ffi::CStr::from_bytes_until_nul(&buffer).ok()?.to_str().ok()?.to_owned())
+    Some(rustix::system::uname().nodename().to_str().ok()?.to_owned())
 }
 
 /// Returns the name of this machine, or `None` if the system does not report it.
@@ -287,18 +282,23 @@ pub(crate) use portable::DirHandle;
 
 #[cfg(target_os = "linux")]
 mod linux {
-    use std::ffi::{CStr, CString, c_int};
+    use std::ffi::{CString, c_int};
     use std::fs::{File, Metadata, OpenOptions, Permissions};
     use std::io;
-    use std::os::fd::{AsRawFd, FromRawFd, IntoRawFd};
+    use std::os::fd::{AsRawFd, FromRawFd};
     use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
     use std::path::Path;
+
+    use rustix::fs::{AtFlags, Dir, StatxFlags, fstatfs, statx};
 
     use super::{Access, inherit_owner};
 
     /// An open directory. Files are opened relative to its descriptor, so it keeps referring to the same
     /// directory even if its path is renamed or replaced, or the process changes its working directory or
     /// root.
+    ///
+    /// Files are opened, renamed and removed through the C library, which rustix bypasses. That lets
+    /// `tests/system_calls.rs` intercept these calls, and check their order relative to the fsyncs.
     #[derive(Debug)]
     pub(crate) struct DirHandle(File);
 
@@ -355,11 +355,10 @@ mod linux {
         /// Returns the available space and the total size of the file system in bytes, or `None` if the query
         /// fails.
         pub(crate) fn space(&self) -> Option<(u64, u64)> {
-            let system = file_system_of(&self.0)?;
-            // The types of the fields differ between architectures.
-            let block = u128::try_from(system.f_bsize).ok()?;
-            let bytes = |blocks: libc::fsblkcnt_t| u64::try_from(u128::from(blocks) * block).ok();
-            Some((bytes(system.f_bavail)?, bytes(system.f_blocks)?))
+            let system = fstatfs(&self.0).ok()?;
+            // The type of the field differs between architectures.
+            let block = u64::try_from(system.f_bsize).ok()?;
+            Some((system.f_bavail.checked_mul(block)?, system.f_blocks.checked_mul(block)?))
         }
 
         pub(crate) fn set_permissions(&self, permissions: Permissions) -> io::Result<()> {
@@ -368,38 +367,10 @@ mod linux {
 
         /// Returns the names of all files in the directory, in order.
         pub(crate) fn names(&self) -> io::Result<Vec<String>> {
-            // Use a new descriptor, because reading a directory moves its position.
-            let listed = self.open_file(".", Access::Read)?;
-            // SAFETY: The descriptor refers to an open directory. If the call succeeds, the stream owns it.
-            let stream = unsafe { libc::fdopendir(listed.as_raw_fd()) };
-            if stream.is_null() {
-                return Err(io::Error::last_os_error());
-            }
-            // `closedir` will close the descriptor, so the `File` must not.
-            let _ = listed.into_raw_fd();
-
             let mut names = Vec::new();
-            let ended = loop {
-                // SAFETY: The stream is open, and no other thread uses it. Only `errno`, which is local to
-                // this thread, distinguishes an error from the end.
-                let entry = unsafe {
-                    *libc::__errno_location() = 0;
-                    libc::readdir64(stream)
-                };
-                if entry.is_null() {
-                    break io::Error::last_os_error();
-                }
-                // SAFETY: The entry is valid until the next call, and its name ends with a zero.
-                let name = unsafe { CStr::from_ptr((*entry).d_name.as_ptr()) };
-                names.push(name.to_string_lossy().into_owned());
-            };
-
-            // SAFETY: The stream is open and not used again.
-            unsafe { libc::closedir(stream) };
-            if ended.raw_os_error() != Some(0) {
-                return Err(ended);
+            for entry in Dir::read_from(&self.0)? {
+                names.push(entry?.file_name().to_string_lossy().into_owned());
             }
-
             names.retain(|name| name != "." && name != "..");
             names.sort_unstable();
             Ok(names)
@@ -410,29 +381,9 @@ mod linux {
     ///
     /// Unlike `File::metadata`, this does not query the timestamps. After such a query, the kernel has to
     /// store a fine-grained timestamp at the next write, which makes the following fsync about 50% slower.
-    #[cfg(target_env = "gnu")]
     pub(crate) fn links(file: &File) -> Option<u32> {
-        let mut found = std::mem::MaybeUninit::<libc::statx>::zeroed();
-        let path = c"".as_ptr();
-        let mask = libc::STATX_NLINK;
-        // glibc before 2.28 has no function `statx`, so a program that called it would not link there.
-        // SAFETY: The path is a C string, and the structure outlives the call that fills it. It contains only
-        // numbers, so all zeros are valid.
-        let found = unsafe {
-            let result = libc::syscall(
-                libc::SYS_statx,
-                file.as_raw_fd(),
-                path,
-                libc::AT_EMPTY_PATH,
-                mask,
-                found.as_mut_ptr(),
-            );
-            if result != 0 {
-                return None;
-            }
-            found.assume_init()
-        };
-        if found.stx_mask & mask != 0 { Some(found.stx_nlink) } else { None }
+        let found = statx(file, c"", AtFlags::EMPTY_PATH, StatxFlags::NLINK).ok()?;
+        (found.stx_mask & StatxFlags::NLINK.bits() != 0).then_some(found.stx_nlink)
     }
 
     /// Whether the file system always writes to the existing blocks of a file. True for ext2, ext3, ext4 and
@@ -441,16 +392,7 @@ mod linux {
         const EXT: u32 = 0xef53;
         const TMPFS: u32 = 0x0102_1994;
         // The type of the field differs between architectures.
-        file_system_of(file).is_some_and(|system| [EXT, TMPFS].contains(&(system.f_type as u32)))
-    }
-
-    /// The file system that a file is on.
-    fn file_system_of(file: &File) -> Option<libc::statfs> {
-        // SAFETY: The structure contains only numbers, so all zeros are valid.
-        let mut system: libc::statfs = unsafe { std::mem::zeroed() };
-        // SAFETY: The structure outlives the call that fills it.
-        let result = unsafe { libc::fstatfs(file.as_raw_fd(), &raw mut system) };
-        (result == 0).then_some(system)
+        fstatfs(file).is_ok_and(|system| [EXT, TMPFS].contains(&(system.f_type as u32)))
     }
 
     /// Request for the extents of a file, as defined in `linux/fiemap.h`.
@@ -523,26 +465,13 @@ mod linux {
         path: &Path,
         timeout: std::time::Duration,
     ) -> io::Result<std::os::unix::net::UnixStream> {
-        let name = CString::new(path.as_os_str().as_encoded_bytes())?;
-        let mut address = libc::sockaddr_un { sun_family: libc::AF_UNIX as _, sun_path: [0; 108] };
-        if name.count_bytes() >= address.sun_path.len() {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "the path is too long for a socket"));
-        }
-        for (slot, &byte) in address.sun_path.iter_mut().zip(name.as_bytes()) {
-            *slot = byte as _;
-        }
+        use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with};
 
-        // SAFETY: The call has no pointers.
-        let socket = retry_on_eintr(|| unsafe {
-            libc::socket(libc::AF_UNIX, libc::SOCK_STREAM | libc::SOCK_CLOEXEC, 0)
-        })?;
-        // SAFETY: The descriptor is new, and nothing else owns it.
-        let stream = unsafe { std::os::unix::net::UnixStream::from_raw_fd(socket) };
+        let address = SocketAddrUnix::new(path)?;
+        let socket = socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+        let stream = std::os::unix::net::UnixStream::from(socket);
         stream.set_write_timeout(Some(timeout))?;
-        // SAFETY: The address has the given size, and outlives the call.
-        retry_on_eintr(|| unsafe {
-            libc::connect(socket, (&raw const address).cast(), size_of_val(&address) as _)
-        })?;
+        rustix::io::retry_on_intr(|| connect(&stream, &address))?;
         Ok(stream)
     }
 
