@@ -1,5 +1,8 @@
 //! Decodes files in the encodings that editors and spreadsheets use.
 
+use encoding_rs::UTF_8;
+use encoding_rs::mem::decode_latin1;
+
 use crate::cli::args::TextFormat;
 
 /// The magic bytes at the start of compressed files, each with the name of the format and the command that
@@ -15,42 +18,49 @@ const COMPRESSED: [(&[u8], &str, &str); 5] = [
 /// Decodes a file into text, and removes its byte order mark. Line endings are converted to `\n`, so that a
 /// multi-line value contains no carriage returns just because the file was saved on Windows.
 ///
-/// Accepts UTF-8 and UTF-16, and Latin-1 for `.properties` files. Other encodings are rejected, because a
-/// wrong guess would silently change letters.
+/// Accepts UTF-8, UTF-16 with a byte order mark, and Latin-1 for `.properties` files. Other encodings are
+/// rejected, because a wrong guess would silently change letters.
 pub(crate) fn decode(bytes: Vec<u8>, format: TextFormat) -> Result<String, String> {
     if let Some((_, name, command)) = COMPRESSED.iter().find(|(start, ..)| bytes.starts_with(start)) {
         return Err(format!("the file is compressed with {name}; unpack it first, such as with `{command}`"));
     }
 
-    let text = match utf16_is_little_endian(&bytes) {
-        Some(is_little) => utf16(&bytes, is_little)?,
-        None => utf8(bytes, format)?,
-    };
-    let text = text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text);
+    // A byte order mark overrides the encoding that is given here.
+    let (mut text, encoding, is_malformed) = UTF_8.decode(&bytes);
+
+    // UTF-16 without its mark can be valid UTF-8, and UTF-32 can be valid UTF-16. Their zeros give them away.
+    if text.chars().take(2).any(|character| character == '\0') {
+        return Err(
+            "the file begins with zero bytes, like UTF-32 or UTF-16 without a byte order mark; save it as \
+                    UTF-8, or convert it, such as with `iconv -f UTF-16LE -t UTF-8`"
+                .to_owned(),
+        );
+    }
+    if encoding != UTF_8 {
+        if is_malformed || text.contains('\0') {
+            return Err("the file begins like UTF-16 but is not valid; save it as UTF-8".to_owned());
+        }
+    } else if let Err(error) = str::from_utf8(&bytes) {
+        // Java defines Latin-1 as the encoding of .properties files.
+        if format != TextFormat::Properties || !is_latin1(&bytes) {
+            return Err(not_utf8(&bytes, error.valid_up_to()));
+        }
+        text = decode_latin1(&bytes);
+    }
 
     // Some old editors end lines with a carriage return alone. Convert those too, or the first comment would
     // extend to the end of the file.
     Ok(if text.contains('\n') { text.replace("\r\n", "\n") } else { text.replace('\r', "\n") })
 }
 
-fn utf8(bytes: Vec<u8>, format: TextFormat) -> Result<String, String> {
-    match String::from_utf8(bytes) {
-        Ok(text) => Ok(text),
-        // Java defines Latin-1 as the encoding of .properties files. For other formats, the error below
-        // suggests converting from a Windows code page.
-        Err(error) if format == TextFormat::Properties && is_latin1(error.as_bytes()) => {
-            Ok(error.as_bytes().iter().map(|byte| char::from(*byte)).collect())
-        }
-        Err(error) => {
-            let at = error.utf8_error().valid_up_to();
-            let line = error.as_bytes()[..at].iter().filter(|byte| **byte == b'\n').count() + 1;
-            let byte = error.as_bytes()[at];
-            Err(format!(
-                "line {line} has the byte 0x{byte:02X}, which is not UTF-8; save the file as UTF-8, or convert it, such as a \
-                 file from Windows with `iconv -f WINDOWS-1252 -t UTF-8`"
-            ))
-        }
-    }
+/// Returns the message for a file whose first invalid byte is at the offset `at`.
+fn not_utf8(bytes: &[u8], at: usize) -> String {
+    let line = bytes[..at].iter().filter(|byte| **byte == b'\n').count() + 1;
+    let byte = bytes[at];
+    format!(
+        "line {line} has the byte 0x{byte:02X}, which is not UTF-8; save the file as UTF-8, or convert it, such as a \
+         file from Windows with `iconv -f WINDOWS-1252 -t UTF-8`"
+    )
 }
 
 /// Returns whether a file that is not valid UTF-8 is plausibly Latin-1.
@@ -63,37 +73,12 @@ fn is_latin1(bytes: &[u8]) -> bool {
     !has_utf8 && !bytes.iter().any(|byte| matches!(byte, 0x80..0xa0))
 }
 
-/// Detects UTF-16 from the byte order mark, or from a zero byte in the first character. Returns `Some(true)`
-/// for little-endian, `Some(false)` for big-endian, and `None` if the file is not UTF-16.
-fn utf16_is_little_endian(bytes: &[u8]) -> Option<bool> {
-    match bytes {
-        [0xff, 0xfe, ..] => Some(true),
-        [0xfe, 0xff, ..] => Some(false),
-        [first, 0, ..] if *first != 0 => Some(true),
-        [0, second, ..] if *second != 0 => Some(false),
-        _ => None,
-    }
-}
-
-fn utf16(bytes: &[u8], is_little: bool) -> Result<String, String> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let units = pairs.iter().map(|[first, second]| {
-        let (high, low) = if is_little { (second, first) } else { (first, second) };
-        u16::from(*high) << 8 | u16::from(*low)
-    });
-    let text: Result<String, _> = char::decode_utf16(units).collect();
-    match text {
-        Ok(text) if rest.is_empty() && !text.contains('\0') => Ok(text),
-        _ => Err("the file begins like UTF-16 but is not valid; save it as UTF-8".to_owned()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn utf16_and_byte_order_marks_are_decoded() {
+    fn utf16_is_decoded_only_with_its_byte_order_mark() {
         let text = "{\"a\": \"Grüße 😀\"}\n";
         let units: Vec<u16> = text.encode_utf16().collect();
         let little = |units: &[u16]| {
@@ -103,23 +88,26 @@ mod tests {
             units.iter().flat_map(|unit| [(*unit >> 8) as u8, *unit as u8]).collect::<Vec<_>>()
         };
         let marked = [&[0xfeff], &units[..]].concat();
-        for bytes in [
-            text.as_bytes().to_vec(),
-            format!("\u{feff}{text}").into_bytes(),
-            little(&units),
-            big(&units),
-            little(&marked),
-            big(&marked),
-        ] {
+        for bytes in
+            [text.as_bytes().to_vec(), format!("\u{feff}{text}").into_bytes(), little(&marked), big(&marked)]
+        {
             assert_eq!(decode(bytes, TextFormat::Json).as_deref(), Ok(text));
         }
+
+        // Without the mark, the first two are valid UTF-8, and the others are valid Latin-1.
+        for bytes in [little(&units[..4]), big(&units[..4]), little(&units[..12]), big(&units[..12])] {
+            let error = decode(bytes, TextFormat::Properties).unwrap_err();
+            assert!(error.contains("UTF-16 without a byte order mark") && error.contains("iconv"), "{error}");
+        }
+        let half_a_pair = little(&marked[..marked.len() - 4]);
+        assert!(decode(half_a_pair, TextFormat::Json).unwrap_err().contains("not valid"));
     }
 
     #[test]
     fn carriage_returns_end_lines() {
         let text = "A=\"one\r\ntwo\"\r\nB=\"\r\"\r\n";
         assert_eq!(decode(text.into(), TextFormat::Env).as_deref(), Ok("A=\"one\ntwo\"\nB=\"\r\"\n"));
-        let units = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let units = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(decode(units, TextFormat::Env).as_deref(), Ok("A=\"one\ntwo\"\nB=\"\r\"\n"));
         assert_eq!(decode(b"# c\ra=1\r".to_vec(), TextFormat::Env).as_deref(), Ok("# c\na=1\n"));
     }
