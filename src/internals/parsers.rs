@@ -52,7 +52,7 @@ pub fn read_private_key(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Parses a DER-encoded certificate. Returns its raw subject and its common name, each if it can be read.
 #[must_use]
-pub fn read_subject(der: &[u8]) -> (Option<&[u8]>, Option<String>) {
+pub fn read_subject(der: &[u8]) -> (Option<Vec<u8>>, Option<String>) {
     (Certificate::parse(der).map(|certificate| certificate.subject), certificate::common_name(&der.into()))
 }
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 
-use super::certificate::{Certificate, common_name_in};
+use super::certificate::Certificate;
 use super::pem::shown;
 use super::verifier::timestamp;
 use crate::base::model::ids::Timestamp;
@@ -131,14 +131,14 @@ impl Validity {
     }
 }
 
-fn parse(file: Option<CertificateFile<'_>>) -> (String, Vec<Certificate<'_>>) {
+fn parse(file: Option<CertificateFile<'_>>) -> (String, Vec<Certificate>) {
     let Some((path, certificates)) = file else { return Default::default() };
     (shown(path), certificates.iter().filter_map(|der| Certificate::parse(der)).collect())
 }
 
 impl CertificateDates {
-    fn new(file: &str, role: CertificateRole, certificate: &Certificate<'_>) -> Self {
-        let name = common_name_in(certificate.subject).unwrap_or_default();
+    fn new(file: &str, role: CertificateRole, certificate: &Certificate) -> Self {
+        let name = certificate.common_name.clone().unwrap_or_default();
         Self {
             file: file.to_owned(),
             role,

@@ -1,7 +1,7 @@
 //! Formats and parses timestamps according to RFC 3339, in UTC. As in etcd, fractional seconds are printed
 //! without trailing zeros.
 //!
-//! These few lines save a dependency on a date crate.
+//! Every build needs these functions, so a date crate would lengthen the build of every application.
 
 use std::fmt;
 
@@ -44,7 +44,7 @@ pub(crate) fn parse(text: &str) -> Option<Timestamp> {
 
 /// Converts year, month, day, hour, minute and second in UTC. Returns `None` if that time does not exist, or is
 /// before 1970.
-pub(crate) fn from_calendar(fields: [u64; 6]) -> Option<Timestamp> {
+fn from_calendar(fields: [u64; 6]) -> Option<Timestamp> {
     let [year @ 1970..1_000_000, month, day, hour @ 0..24, minute @ 0..60, second @ 0..60] = fields else {
         return None;
     };
