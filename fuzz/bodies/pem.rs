@@ -4,8 +4,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use spinney::internals::parsers::{read_certificates, read_private_key, read_subject};
 
-/// Line endings that editors, environment variables and YAML produce.
-const LINE_ENDS: [&str; 6] = ["\n", "\r\n", "", " ", "\\n", "\n    "];
+/// Line endings that editors and YAML produce.
+const LINE_ENDS: [&str; 4] = ["\n", "\r\n", "\r", "\n    "];
 
 pub(crate) fn run(bytes: &[u8]) {
     let file = tempfile::NamedTempFile::new().unwrap();

@@ -1,11 +1,7 @@
 //! Certificates and private keys in PEM files.
 //!
-//! ```text
-//!   file ─► text (UTF-8 or UTF-16) ─► sections: -----BEGIN LABEL----- base64 -----END LABEL----- ─► DER
-//! ```
-//! PEM text is often mangled by editors, environment variables and YAML: line breaks get lost, and byte order
-//! marks or spaces are added. Unlike the parser of rustls, this parser tolerates such changes. For a file in
-//! another format, its error explains how to convert the file.
+//! encoding_rs decodes a file, and rustls parses its sections. If a file has another format, the error explains
+//! how to convert it.
 //!
 //! Invariant: no error message quotes the content of a file, since the content may be a private key.
 
@@ -14,26 +10,24 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use rustls::Error;
 use rustls::crypto::ring::sign::any_supported_type;
-use rustls::pki_types::{
-    CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
-};
+use rustls::pki_types::pem::{self, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::verifier::explain;
 
 /// Maximum size of a file in bytes. The CAs that a system trusts take about 300 KB.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
+const BEGIN: &str = "-----BEGIN ";
+
 /// Reads all certificates in a file. Fails if there is none.
 pub(crate) fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
+    let text = read(path, "x509")?;
     let mut certificates = Vec::new();
-    for section in sections(path, "x509")? {
-        if matches!(section.label.as_str(), "CERTIFICATE" | "X509 CERTIFICATE") {
-            certificates.push(section.der(path)?.into());
-        }
+    for section in sections(&text).filter(|section| !section.is_private_key()) {
+        certificates.extend(section.parse::<CertificateDer<'_>>(path)?);
     }
     if certificates.is_empty() {
         return Err(unusable(path, "it holds no certificate"));
@@ -43,31 +37,30 @@ pub(crate) fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static
 
 /// Reads the first private key in a file.
 pub(crate) fn private_key(path: &Path) -> io::Result<PrivateKeyDer<'static>> {
-    for section in sections(path, "pkey")? {
-        if section.is_encrypted() {
-            let convert = format!("`openssl pkey -in {} -out new.pem`", shown(path));
-            let why = format!("its private key is encrypted; {convert} writes it without its password");
-            return Err(unusable(path, why));
-        }
-
-        let key: PrivateKeyDer<'static> = match section.label.as_str() {
-            "PRIVATE KEY" => PrivatePkcs8KeyDer::from(section.der(path)?).into(),
-            "RSA PRIVATE KEY" => PrivatePkcs1KeyDer::from(section.der(path)?).into(),
-            "EC PRIVATE KEY" => PrivateSec1KeyDer::from(section.der(path)?).into(),
-            "OPENSSH PRIVATE KEY" => {
-                return Err(unusable(
-                    path,
-                    "its private key is in OpenSSH's format; make one with `openssl genpkey`",
-                ));
-            }
-            _ => continue,
-        };
-        return match any_supported_type(&key) {
-            Ok(_) => Ok(key),
-            Err(_) => Err(unusable(path, unsupported(key.secret_der()))),
-        };
+    let text = read(path, "pkey")?;
+    let Some(section) = sections(&text).find(Section::is_private_key) else {
+        return Err(unusable(path, "it holds no private key"));
+    };
+    if section.is_encrypted() {
+        let convert = format!("`openssl pkey -in {} -out new.pem`", shown(path));
+        let why = format!("its private key is encrypted; {convert} writes it without its password");
+        return Err(unusable(path, why));
     }
-    Err(unusable(path, "it holds no private key"))
+    if section.label() == "OPENSSH PRIVATE KEY" {
+        return Err(unusable(
+            path,
+            "its private key is in OpenSSH's format; make one with `openssl genpkey`",
+        ));
+    }
+
+    match section.parse(path)? {
+        Some(key) if any_supported_type(&key).is_ok() => Ok(key),
+        _ => Err(unusable(
+            path,
+            "its private key is of a kind that is not supported, or damaged; RSA of 2048 to 4096 bits, ECDSA of \
+             P-256 or P-384, and Ed25519 can be used",
+        )),
+    }
 }
 
 /// Converts an error that rustls returned for a certificate and its private key into an error that names the
@@ -99,47 +92,55 @@ pub(crate) fn shown(path: &Path) -> String {
     text.into_owned()
 }
 
-/// The part of a PEM file from `-----BEGIN LABEL-----` to `-----END LABEL-----`.
-struct Section {
-    label: String,
-    body: String,
+/// The text between one `-----BEGIN ` and the next.
+struct Section<'a>(&'a str);
+
+/// Splits a PEM file into its sections.
+///
+/// If rustls got the whole file, it would silently skip a section that does not begin at the start of a line.
+/// That happens if the text is indented, or if `cat` has joined files that have a byte order mark or no final
+/// line break.
+fn sections(text: &str) -> impl Iterator<Item = Section<'_>> {
+    text.split(BEGIN).skip(1).map(Section)
 }
 
-impl Section {
+impl Section<'_> {
+    fn label(&self) -> &str {
+        self.0.split('-').next().unwrap_or_default()
+    }
+
+    fn is_private_key(&self) -> bool {
+        self.label().ends_with("PRIVATE KEY")
+    }
+
     fn is_encrypted(&self) -> bool {
-        self.label == "ENCRYPTED PRIVATE KEY" || self.body.contains("Proc-Type: 4,ENCRYPTED")
+        self.label() == "ENCRYPTED PRIVATE KEY" || self.0.contains("Proc-Type: 4,ENCRYPTED")
     }
 
-    /// Decodes the section's Base64 body to DER. `path` is only used in the error message.
-    fn der(&self, path: &Path) -> io::Result<Vec<u8>> {
-        // Text from an environment variable or a JSON string may contain line breaks as a literal backslash
-        // and `n`.
-        let body = self.body.replace("\\r", "").replace("\\n", "");
-        let digits: String = body.chars().filter(|digit| !digit.is_whitespace()).collect();
-        let corrupt = |_| unusable(path, format_args!("its {} is damaged", self.label.to_lowercase()));
-        STANDARD.decode(digits).map_err(corrupt)
+    /// Returns `None` if the section holds something other than a `T`. `path` is only used in error messages.
+    fn parse<T: PemObject>(&self, path: &Path) -> io::Result<Option<T>> {
+        // rustls knows neither an indented last line nor the old label of certificates.
+        let rest = self.0.replace("-----END ", "\n-----END ").replace("X509 CERTIFICATE", "CERTIFICATE");
+
+        // The errors of rustls quote the file, so they must not be shown.
+        let why = match T::from_pem_slice(format!("{BEGIN}{rest}").as_bytes()) {
+            Ok(object) => return Ok(Some(object)),
+            Err(pem::Error::NoItemsFound) => return Ok(None),
+            Err(pem::Error::MissingSectionEnd { .. }) => {
+                "a section of it has no end, as if the file was cut off"
+            }
+            Err(pem::Error::IllegalSectionStart { .. }) => {
+                "a BEGIN line of it is cut off, or lacks its line break; if the line breaks were removed or \
+                 written as `\\n`, restore them"
+            }
+            Err(_) => "a section of it is damaged, and is not valid Base64; copy the file again",
+        };
+        Err(unusable(path, why))
     }
 }
 
-/// Reads the sections of a PEM file. If the file turns out to be DER, the error suggests converting it with
-/// the openssl subcommand `command`.
-fn sections(path: &Path, command: &str) -> io::Result<Vec<Section>> {
-    let text = read(path, command)?;
-    let mut sections = Vec::new();
-    let mut parts = text.split("-----");
-    while let Some(part) = parts.next() {
-        let Some(label) = part.strip_prefix("BEGIN ") else { continue };
-        let body = parts.next().unwrap_or_default();
-        if parts.next().and_then(|end| end.strip_prefix("END ")) != Some(label) {
-            return Err(unusable(path, "a section of it has no end, as if the file was cut off"));
-        }
-        sections.push(Section { label: label.to_owned(), body: body.to_owned() });
-    }
-    Ok(sections)
-}
-
-/// Reads a file as UTF-8 or UTF-16 text. If it is DER or PKCS#12, the error explains how to convert it to
-/// PEM.
+/// Reads a file as UTF-8, or as UTF-16 if it has that byte order mark. If it is DER or PKCS#12, the error
+/// explains how to convert it to PEM. `command` is the openssl subcommand that converts DER.
 fn read(path: &Path, command: &str) -> io::Result<String> {
     let mut bytes = Vec::new();
     let outcome = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
@@ -160,74 +161,15 @@ fn read(path: &Path, command: &str) -> io::Result<String> {
             let convert = format!("`{convert} -in {} -out new.pem`", shown(path));
             Err(unusable(path, format_args!("it is in {form}, not PEM; {convert} converts it")))
         }
-        [0xff, 0xfe, text @ ..] => Ok(utf16(text, u16::from_le_bytes)),
-        [0xfe, 0xff, text @ ..] => Ok(utf16(text, u16::from_be_bytes)),
-        text => Ok(String::from_utf8_lossy(text).into_owned()),
+        text => Ok(encoding_rs::UTF_8.decode(text).0.into_owned()),
     }
-}
-
-#[allow(clippy::big_endian_bytes, reason = "the byte order mark tells the order")]
-pub(super) fn utf16(text: &[u8], unit: fn([u8; 2]) -> u16) -> String {
-    let units: Vec<_> = text.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
-    String::from_utf16_lossy(&units)
-}
-
-/// Explains why rustls cannot use the private key `der`, and lists the kinds of keys that it supports.
-fn unsupported(der: &[u8]) -> String {
-    const USABLE: &str = "RSA of 2048 to 4096 bits, ECDSA of P-256 or P-384, and Ed25519 can be used";
-    /// The DER-encoded object identifier of the elliptic curve P-521.
-    const P521: &[u8] = &[0x06, 0x05, 0x2b, 0x81, 0x04, 0x00, 0x23];
-    let what = if der.windows(P521.len()).any(|part| part == P521) {
-        "is of the curve P-521".to_owned()
-    } else if let Some(bits) = rsa_bits(der) {
-        format!("is RSA of {bits} bits")
-    } else {
-        "is of a kind that is not supported, or damaged".to_owned()
-    };
-    format!("its private key {what}; {USABLE}")
-}
-
-/// Returns the size in bits of an RSA private key in PKCS#1 or PKCS#8, or `None` if `der` is not such a key.
-fn rsa_bits(der: &[u8]) -> Option<usize> {
-    const INTEGER: u8 = 0x02;
-    const OCTETS: u8 = 0x04;
-    /// Returns the fields of a key after its version.
-    fn after_version(der: &[u8]) -> Option<&[u8]> {
-        let (_, sequence, _) = field(der)?;
-        let (_, _version, rest) = field(sequence)?;
-        Some(rest)
-    }
-    let mut key = after_version(der)?;
-
-    // In PKCS#8, the algorithm comes next, followed by an octet string that wraps the PKCS#1 key.
-    let (_, _, after_algorithm) = field(key)?;
-    if let (OCTETS, inner, _) = field(after_algorithm)? {
-        key = after_version(inner)?;
-    }
-
-    let (INTEGER, modulus, _) = field(key)? else { return None };
-    let first = modulus.iter().position(|&byte| byte != 0)?;
-    Some((modulus.len() - first) * 8 - modulus[first].leading_zeros() as usize)
-}
-
-/// Parses the first tag-length-value field in `der`. Returns its tag, its content and the bytes after it, or
-/// `None` if the field is truncated.
-pub(super) fn field(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (&[tag, length], rest) = der.split_first_chunk()?;
-    let (length, rest) = match length {
-        0..0x80 => (usize::from(length), rest),
-        // In the long form, the low seven bits give the number of bytes that encode the length.
-        _ => {
-            let (digits, rest) = rest.split_at_checked(usize::from(length & 0x7f))?;
-            (digits.iter().fold(0, |length: usize, &digit| length << 8 | usize::from(digit)), rest)
-        }
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    Some((tag, content, rest))
 }
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+
     use super::*;
 
     /// An Ed25519 key of 48 bytes.
@@ -251,9 +193,8 @@ mod tests {
         utf16.extend(lines.encode_utf16().flat_map(|unit| [unit as u8, (unit >> 8) as u8]));
         for text in [
             lines.clone().into_bytes(),
-            lines.replace('\n', "").into_bytes(),
-            lines.replace('\n', " ").into_bytes(),
-            lines.replace('\n', "\\n").into_bytes(),
+            format!("Bag Attributes\n    friendlyName: Jürgen\n{lines}").into_bytes(),
+            lines.replace('\n', "\r").into_bytes(),
             lines.replace('\n', "\r\n").into_bytes(),
             lines.replace('\n', "\n    ").into_bytes(),
             format!("\u{feff}{lines}").into_bytes(),
@@ -270,6 +211,9 @@ mod tests {
         for (text, cause) in [
             (format!("{begin}\n{KEY}"), "cut off"),
             (format!("{begin}{KEY}-----END"), "cut off"),
+            (format!("{begin}{KEY}{end}"), "line break"),
+            (format!("{begin} {KEY} {end}"), "line break"),
+            (format!("{begin}\\n{KEY}\\n{end}\\n"), "line break"),
             (format!("{begin}\n{KEY}!\n{end}"), "damaged"),
             (format!("{begin}\n{}\n{end}", &KEY[4..]), "not supported, or damaged"),
             (KEY.to_owned(), "no private key"),
@@ -288,12 +232,31 @@ mod tests {
     }
 
     #[test]
-    fn the_size_of_an_rsa_key_is_read_from_both_forms() {
-        let wrap = |tag, content: &[u8]| [&[tag, content.len() as u8], content].concat();
-        let pkcs1 = wrap(0x30, &[2, 1, 0, 2, 3, 0, 0x80, 1, 2, 1, 3]);
-        let pkcs8 = |key: &[u8]| wrap(0x30, &[&[2, 1, 0, 0x30, 0], &wrap(4, key)[..]].concat());
-        assert_eq!((rsa_bits(&pkcs1), rsa_bits(&pkcs8(&pkcs1))), (Some(16), Some(16)));
-        assert_eq!(rsa_bits(&pkcs8(&pkcs8(&pkcs1))), None, "the depth is limited");
+    fn no_certificate_of_a_bundle_is_skipped() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let count = |text: String| {
+            std::fs::write(file.path(), text).unwrap();
+            certificates(file.path())
+                .map(|certificates| certificates.len())
+                .map_err(|error| error.to_string())
+        };
+        let one = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+        let locked =
+            "-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nAAAA\n-----END EC PRIVATE KEY-----\n";
+        for other in [
+            format!("\u{feff}{one}"),
+            format!("# Example CA\n  {}", one.replace('\n', "\n  ")),
+            format!("{locked}{one}"),
+            one.trim_end().to_owned(),
+            one.replace("CERTIFICATE", "X509 CERTIFICATE"),
+        ] {
+            assert_eq!(count(format!("{other}{one}{other}")), Ok(3), "{other}");
+        }
+        for (other, cause) in
+            [(&one[..33], "cut off"), (&one[..16], "cut off"), (&one.replace('\n', " "), "line break")]
+        {
+            assert!(count(format!("{one}{other}{one}")).unwrap_err().contains(cause), "{other}");
+        }
     }
 
     #[test]
