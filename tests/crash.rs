@@ -15,7 +15,8 @@ use std::time::Duration;
 
 use test_sizes::quick_and_long;
 
-use spinney::{Durability, Error, Pending, Store, WalError};
+use spinney::error::WalError;
+use spinney::{Durability, Error, Pending, Store};
 
 const CHILD: &str = "SPINNEY_CRASH_CHILD";
 const WRITERS: usize = 3;

@@ -15,7 +15,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use spinney::{Live, Store};
+use spinney::Store;
+use spinney::settings::Live;
 
 type Numbers = BTreeMap<String, u32>;
 

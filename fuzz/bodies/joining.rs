@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use spinney::Timestamp;
+use spinney::cluster::{ClusterId, Identity, MemberId};
 use spinney::internals::SmallMap;
 use spinney::internals::codec;
 use spinney::internals::entry::Membership;
@@ -18,7 +20,6 @@ use spinney::internals::replica::{
     ClockReading, Replica, ReplicaConfig, ReplicaInput, ReplicaOutput, StartMode,
 };
 use spinney::internals::wal::{Disk, SimulatedDisk, WalConfig};
-use spinney::{ClusterId, Identity, MemberId, Timestamp};
 
 const ME: MemberId = MemberId::new(1);
 
@@ -50,7 +51,7 @@ pub(crate) fn run(bytes: &[u8]) {
             JoinResponse::NotSeen { position, .. } => BootstrapResponse::Position(position),
             JoinResponse::Refused(_)
             | JoinResponse::Welcome { .. }
-            | JoinResponse::Members(_)
+            | JoinResponse::Unused
             | JoinResponse::HasToken(_)
             | JoinResponse::CommitIndex(_) => BootstrapResponse::NoPosition,
             JoinResponse::WrongMember => BootstrapResponse::Unreachable,

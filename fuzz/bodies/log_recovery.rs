@@ -6,9 +6,10 @@
 
 use std::sync::{Arc, OnceLock};
 
+use spinney::Timestamp;
+use spinney::cluster::{ClusterId, Identity, LogIndex, MemberId, Term};
 use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Payload};
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, Wal, WalConfig};
-use spinney::{ClusterId, Identity, LogIndex, MemberId, Term, Timestamp};
 
 const SETTINGS: WalConfig = WalConfig { segment_bytes: 16 << 10, salt_seed: 1 };
 const NAMES: [&str; 2] = ["0000000000000001.wal", "0000000000000002.wal"];

@@ -7,6 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use spinney::Timestamp;
+use spinney::cluster::{ClusterId, Identity, MemberId};
 use spinney::internals::codec;
 use spinney::internals::entry::Membership;
 use spinney::internals::raft::Envelope;
@@ -15,7 +17,6 @@ use spinney::internals::replica::{
 };
 use spinney::internals::tree::Command;
 use spinney::internals::wal::{Disk, SimulatedDisk, WalConfig};
-use spinney::{ClusterId, Identity, MemberId, Timestamp};
 
 const ME: MemberId = MemberId::new(1);
 

@@ -4,6 +4,8 @@
 use std::io::Write;
 use std::sync::Arc;
 
+use spinney::Store;
+use spinney::cluster::{ClusterId, Identity, LogIndex, MemberId, Term};
 use spinney::internals::codec;
 use spinney::internals::entry::{EntryId, Membership};
 use spinney::internals::open_on;
@@ -11,7 +13,6 @@ use spinney::internals::wal::{
     Disk, SimulatedDisk, SnapshotFormat, SnapshotHeader, SnapshotKind, SnapshotWriter, Wal, WalConfig,
     write_snapshot,
 };
-use spinney::{ClusterId, Identity, LogIndex, MemberId, Store, Term};
 
 pub(crate) fn run(bytes: &[u8]) {
     let Some((kind, bytes)) = bytes.split_first() else { return };

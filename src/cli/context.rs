@@ -131,8 +131,7 @@ impl CommandContext {
             return Ok(());
         }
 
-        // In v3 mode, etcdctl prints `ETCDCTL_USERNAME`, so that variable gets only the user name. Scripts
-        // for version 0.5 copy it to `ETCDCTL_USER`.
+        // In v3 mode, etcdctl prints `ETCDCTL_USERNAME`, so that variable gets only the user name.
         command.env("ETCDCTL_USER", user).env("ETCDCTL_PASSWORD", &password.0);
         if variable("ETCDCTL_USER").is_none() || self.username().is_some() {
             command.env("ETCDCTL_USERNAME", user);

@@ -35,7 +35,7 @@ mod ids;
 #[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) mod mirror;
 mod offline;
-mod required_version;
+
 mod result;
 mod shared;
 mod standalone;

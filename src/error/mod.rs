@@ -259,11 +259,9 @@ pub enum Error {
         /// Why the lease or the place in the queue was lost.
         loss: Loss,
     },
-    /// The request requires a feature that all members must support, but one member runs an earlier version.
-    /// This is also returned if a member's version is unknown, because it has not been reached since this
-    /// member started, unless the cluster refuses such earlier versions anyway. Nothing was changed.
+    /// The request requires a feature that a server lacks, because it runs an earlier version. Nothing was changed.
     NotUpgraded {
-        /// Name of the member whose version is too old or unknown.
+        /// Name of the member whose version is too old.
         member: String,
     },
     /// The leader refused to change the membership or to transfer leadership. Nothing was changed.

@@ -147,7 +147,7 @@ impl<'a> Route<'a> {
     /// Returns true if [`Cors::Any`](crate::http::Cors::Any) opens this route to web pages of every origin. A
     /// page of another origin may use the remaining routes only if its origin is explicitly listed.
     ///
-    /// This list exists for compatibility with etcd and with earlier versions. Do not add a new route to it.
+    /// This list exists for compatibility with etcd. Do not add a new route to it.
     pub(crate) fn is_open_to_all_pages(&self) -> bool {
         use StatusRoute::{Health, LeaderStats, Machines, MemberStatus, OwnStats, StoreStats, Version};
         matches!(

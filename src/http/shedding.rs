@@ -74,7 +74,7 @@ fn mark_as_refusal(mut response: ApiResponse, parts: &Parts) -> ApiResponse {
 }
 
 /// Whether a request is for one of etcd's APIs, and comes neither from our CLI, nor from our proxy or web page.
-/// Mirrors use paths of their own. Version 0.7 sends the same headers, so it is recognized too.
+/// Mirrors use paths of their own.
 fn is_from_etcd_client(Parts { uri, headers, .. }: &Parts) -> bool {
     let is_cli = headers.get(USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"spinney/"));
     let is_proxy =

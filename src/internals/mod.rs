@@ -1,6 +1,13 @@
 //! Internal modules, for the tests, benches and fuzz targets of this crate. They are not part of the API and
 //! can change with any version.
 
+use std::sync::Arc;
+
+use crate::base::model::event::Change;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::store::Store;
+
 /// Map of members.
 pub use crate::base::collections::SmallMap;
 /// Seeded random numbers.
@@ -17,8 +24,6 @@ pub mod entry {
 }
 /// Tree of keys.
 pub mod tree {
-    /// `benches/compare` builds the benchmarks with earlier versions too, which have this name.
-    pub use crate::state::tree::PutCommand as Put;
     pub use crate::state::tree::*;
     pub use crate::state::wheel;
 }
@@ -94,4 +99,10 @@ pub mod parsers;
 /// Raft implementation.
 pub mod raft {
     pub use crate::consensus::raft::*;
+}
+
+/// Returns the index just before the watch history begins, and the history's changes at and below `key`.
+#[must_use]
+pub fn recorded_changes(store: &Store, key: &Key) -> (Index, Vec<Arc<Change>>) {
+    store.recorded_changes(key, true)
 }

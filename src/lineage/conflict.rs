@@ -21,8 +21,7 @@ use crate::state::replica::Replica;
 pub struct DataSummary {
     /// The cluster that the member's directory belongs to.
     pub cluster: ClusterId,
-    /// The creation, restores and recoveries that led to this data. Unknown if the member is empty, or runs a
-    /// version before 0.4.
+    /// The creation, restores and recoveries that led to this data. Unknown if the member is empty.
     pub lineage: Lineage,
     /// Index of the last change of the tree, which is the index that users see.
     pub index: Index,

@@ -347,7 +347,7 @@ fn precedence_of_clusters(state: &OwnState, peer: &Profile, probe: &Probe) -> Pr
     // member with the younger store.
     let rank = |member: &Profile| (member.is_unjoined_standalone(), member.data.lineage.origin());
     match (own.phase, peer.phase) {
-        (Phase::Starting, Phase::Starting) => theirs_if(peer.is_older_version() || rank(own) > rank(peer)),
+        (Phase::Starting, Phase::Starting) => theirs_if(rank(own) > rank(peer)),
         // The other cluster was there first, even if it has no leader at the moment, as during an upgrade.
         (Phase::Starting, _) => Precedence::Theirs,
         (_, Phase::Starting) => Precedence::Own,
@@ -356,7 +356,7 @@ fn precedence_of_clusters(state: &OwnState, peer: &Profile, probe: &Probe) -> Pr
         _ if own.is_unjoined_standalone() => {
             theirs_if(!peer.is_unjoined_standalone() || probe.target().is_some())
         }
-        _ if peer.is_unjoined_standalone() || peer.is_older_version() => Precedence::Own,
+        _ if peer.is_unjoined_standalone() => Precedence::Own,
         _ => Precedence::Equal,
     }
 }

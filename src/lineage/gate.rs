@@ -51,9 +51,6 @@ pub struct Gate {
 
 #[derive(Clone, Debug, Default)]
 struct GatePeer {
-    /// True if the peer runs a version before 0.4. Those versions do not describe their data, so they are
-    /// trusted without a check.
-    is_older_version: bool,
     /// The newest greeting on this connection.
     greeting: Option<Greeting>,
     connected_at: u64,
@@ -101,14 +98,8 @@ impl Gate {
     }
 
     /// Handles a new connection, which replaces any earlier one with that member.
-    pub fn connected(&mut self, member: MemberId, is_older_version: bool) {
-        let peer = GatePeer {
-            is_older_version,
-            is_admitted: is_older_version,
-            is_greeting_due: true,
-            connected_at: self.now,
-            ..GatePeer::default()
-        };
+    pub fn connected(&mut self, member: MemberId) {
+        let peer = GatePeer { is_greeting_due: true, connected_at: self.now, ..GatePeer::default() };
         self.peers.insert(member, peer);
     }
 
@@ -151,7 +142,7 @@ impl Gate {
         let Some(peer) = self.peers.get(&member) else { return false };
         let is_new_leader =
             raft.role() == Role::Leader && peer.greeted_as_leader != Some(raft.hard_state().term);
-        !peer.is_older_version && (peer.is_greeting_due || is_new_leader)
+        peer.is_greeting_due || is_new_leader
     }
 
     /// Sends this member's current `profile` to `member` by calling `send`. If `send` returns `false`, the
@@ -199,7 +190,7 @@ impl Gate {
         if !peer.is_admitted {
             return false;
         }
-        debug_assert!(peer.greeting.is_some() || peer.is_older_version, "{from} has not described its data");
+        debug_assert!(peer.greeting.is_some(), "{from} has not described its data");
         debug_assert!(!peer.has_log_diverged, "{from} is admitted with a diverged log");
 
         match message {
@@ -215,7 +206,7 @@ impl Gate {
                 let has_greeted_as_leader = peer.greeting.as_ref().is_some_and(|greeting| {
                     greeting.profile.data.is_leader && greeting.profile.data.term == *term
                 });
-                if !has_greeted_as_leader && !peer.is_older_version {
+                if !has_greeted_as_leader {
                     return false;
                 }
                 // Compare the data again, because this member may have received entries from another leader

@@ -20,7 +20,7 @@
 //! Debug assertions check these for each decision and each message:
 //!
 //! - Raft receives a peer's message only after that peer has described its data, and never once the local log has
-//!   proved that the two logs have diverged. Peers before 0.4 describe nothing, and are trusted.
+//!   proved that the two logs have diverged.
 //! - A member that serves with a leader stops only if it has lost data itself, or is an unjoined standalone.
 //! - Servers without data never stop a member that has data.
 //! - An initial member with an empty directory does not serve until it knows that it has lost nothing. Only such a

@@ -38,8 +38,7 @@ pub struct Profile {
     /// True if the sender or the receiver of this profile has found, with
     /// [`log_proves_divergence`](super::log_proves_divergence), that their logs have diverged.
     pub has_log_diverged: bool,
-    /// Ignored, and only here to keep the encoding. With this field, a member of 0.4 tells its peers to stop
-    /// for a restored cluster.
+    /// Always `None`. It keeps the encoding of the later fields.
     pub successor: Option<Lineage>,
     /// True if the member has confirmed that it has the receiver's cluster token. The receiver fills this in,
     /// and only while it looks for a cluster to join.
@@ -139,12 +138,6 @@ impl Profile {
     #[must_use]
     pub fn runs_with_data(&self) -> bool {
         !matches!(self.phase, Phase::Empty | Phase::Stopped)
-    }
-
-    /// Whether the member has data, but runs a version before 0.4.
-    #[must_use]
-    pub fn is_older_version(&self) -> bool {
-        self.runs_with_data() && !self.data.lineage.is_known()
     }
 
     /// Whether the member ran as a standalone store, was then configured for a cluster, and has not become

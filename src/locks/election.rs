@@ -71,25 +71,6 @@ impl Election {
 
     /// Returns the current leader according to the local copy of the data, or `None` if there is no leader.
     ///
-    /// # Panics
-    ///
-    /// If the store is a mirror that does not follow the election's key, because returning `None` would
-    /// wrongly claim that there is no leader. Code that may run on a mirror should call
-    /// [`Election::try_leader`].
-    #[doc(hidden)]
-    #[deprecated(since = "0.4.0", note = "it can panic on a mirror: use `try_leader`")]
-    #[must_use]
-    #[track_caller]
-    pub fn leader(&self) -> Option<Leader> {
-        match self.try_leader() {
-            Ok(leader) => leader,
-            Err(Error::InvalidKey { .. }) => None,
-            Err(error) => panic!("{error}; `Election::try_leader` returns this as an error"),
-        }
-    }
-
-    /// Returns the current leader according to the local copy of the data, or `None` if there is no leader.
-    ///
     /// # Errors
     ///
     /// [`Error::InvalidKey`], or [`Error::NotMirrored`] if the store is a mirror that does not follow the

@@ -233,24 +233,4 @@ impl Store {
         let store = self.clone();
         Waiter::new(async move { Lease::start(&store, ttl, ledger::LeaseKind::Keys, None) })
     }
-
-    /// Like [`Store::announce`], but waits until the key is written, and fails if that is not possible now.
-    /// Superseded by `announce`, with which a service can start during an outage.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidLock`] if `ttl` is too short, and any error of
-    /// [`Lease::put`].
-    #[doc(hidden)]
-    pub fn register(
-        &self,
-        key: impl AsRef<str>,
-        value: impl IntoValue,
-        ttl: Duration,
-    ) -> Waiter<Registration> {
-        let store = self.clone();
-        let key = key.as_ref().to_owned();
-        let value = value.into_value();
-        Waiter::new(async move { Registration::start(&store, &key, value, ttl).await })
-    }
 }

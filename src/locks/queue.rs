@@ -30,7 +30,7 @@ pub(super) const ID_MARKER: u128 = 0x5c9f0;
 pub(super) const ID_TIME_MASK: u64 = (1 << 44) - 1;
 
 /// The name of the key in which a periodic job records its last completed period. The key is hidden, so that
-/// earlier versions accept it in the directory of a lock.
+/// it is not mistaken for a contender.
 pub(super) const JOB_RECORD_NAME: &str = "_done";
 
 /// Maximum number of keys that [`check`] examines. A directory of other data is recognized by its first few keys.

@@ -54,16 +54,17 @@ pub struct Registration {
 }
 
 impl Registration {
-    pub(super) async fn start(
-        store: &Store,
-        key: &str,
-        value: Vec<u8>,
-        ttl: Duration,
-    ) -> Result<Self, Error> {
-        let key = super::parse(key)?;
-        let lease = Lease::start(store, ttl, LeaseKind::Registration, Some(&key))?;
-        lease.put(&key, value).await?;
-        Ok(Self { lease, key })
+    /// Like [`Store::announce`], but waits until the key is written, and fails if that is not possible now.
+    pub(crate) fn start(store: &Store, key: &str, value: &[u8], ttl: Duration) -> Waiter<Self> {
+        let store = store.clone();
+        let key = super::parse(key);
+        let value = value.to_vec();
+        Waiter::new(async move {
+            let key = key?;
+            let lease = Lease::start(&store, ttl, LeaseKind::Registration, Some(&key))?;
+            lease.put(&key, value).await?;
+            Ok(Self { lease, key })
+        })
     }
 
     pub(super) fn announce(store: &Store, key: &str, value: Vec<u8>, ttl: Duration) -> Result<Self, Error> {

@@ -636,16 +636,6 @@ impl Store {
         let store = self.clone();
         Waiter::on_thread("spinney-call", move || store.enable_v3())
     }
-
-    /// Like [`Store::close`], but can be awaited. Superseded by [`Store::shutdown`].
-    #[doc(hidden)]
-    pub fn close_async(&self) -> Waiter<()> {
-        let store = self.clone();
-        Waiter::on_thread("spinney-close", move || {
-            store.close();
-            Ok(())
-        })
-    }
 }
 
 // Checks that the request builders share.

@@ -13,7 +13,7 @@ use crate::consensus::net::RejectedConnections;
 use crate::consensus::raft::Role;
 use crate::engine::{ClusterEngine, ClusterStatus, Engine, PeerStatus, Traffic, block_on};
 use crate::error::Error;
-use crate::lineage::{StopKind, StopReason};
+use crate::lineage::StopReason;
 
 /// # Cluster membership
 impl Store {
@@ -214,55 +214,6 @@ impl Cluster {
         self.engine_status().stop_reason()
     }
 
-    /// Whether this member has learned that it was removed. It no longer takes part. To use it again, empty
-    /// its directory and let it join as a new member.
-    ///
-    /// Superseded by [`Cluster::stop_reason`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_removed(&self) -> bool {
-        self.engine_status().has_stopped_as(StopKind::Removed)
-    }
-
-    /// Whether this member has learned that its disk lost acknowledged data. It no longer takes part. To use
-    /// it again, empty its directory and let it join as a new member.
-    ///
-    /// Superseded by [`Cluster::stop_reason`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_lost_data(&self) -> bool {
-        self.engine_status().has_stopped_as(StopKind::LostData)
-    }
-
-    /// Whether this member has stopped, and must rejoin as a new member. This happens if it was started with
-    /// an empty directory to form a new cluster, but a peer reports that it was a member before, or that the
-    /// membership has changed since. If that report arrives while the store is opening,
-    /// [`Builder::open`](super::Builder::open) returns [`Error::Forgotten`] instead.
-    ///
-    /// Superseded by [`Cluster::stop_reason`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn must_rejoin(&self) -> bool {
-        self.engine_status().has_stopped_as(StopKind::MustRejoin)
-    }
-
-    /// Whether this member has stopped because one of its [`peers`](super::Builder::peers) belongs to another
-    /// cluster, or has continued the same cluster with different writes. If both kept running, both would
-    /// accept writes and grant the same locks. [`stop_reason`](Self::stop_reason) names the peer, and says
-    /// what to do.
-    ///
-    /// Inspect the data directory before you empty it, because it may contain the only copy of the data.
-    ///
-    /// Superseded by [`Cluster::stop_reason`].
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_found_other_cluster(&self) -> bool {
-        let status = self.engine_status();
-        [StopKind::OtherCluster, StopKind::Superseded, StopKind::Forked]
-            .into_iter()
-            .any(|kind| status.has_stopped_as(kind))
-    }
-
     /// Returns the names of the peers that this member is waiting for before it helps to form the cluster. A
     /// member that starts with an empty directory takes part only after they have reported their state: see
     /// [`Builder::peers`](super::Builder::peers). Empty if this member is not waiting.
@@ -386,12 +337,6 @@ impl Cluster {
                 .is_none_or(|contact| !contact.client_addresses.is_empty())
         };
         status.has_published_addresses && status.peers.iter().filter(|peer| peer.is_connected).all(has_url)
-    }
-
-    /// Whether any peer is known to speak a protocol version older than `version`. Peers whose version is
-    /// still unknown do not count.
-    pub(crate) fn has_member_below(&self, version: u16) -> bool {
-        self.engine_status().peers.iter().any(|peer| (1..version).contains(&peer.version))
     }
 
     /// Returns a copy of the status that the engine has published last.

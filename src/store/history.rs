@@ -89,52 +89,6 @@ impl Store {
         (log.oldest(), log.edits(until, |change| filter.matches_key(change)).take(limit).collect())
     }
 
-    /// Superseded by [`Store::edits`].
-    ///
-    /// Returns the changes at and below `key` that the store still remembers, oldest first. As in a recursive
-    /// watch, deletions of directories above `key` are included, while renewals of TTLs and hidden keys are
-    /// not.
-    ///
-    /// The [recent changes](crate::Builder::history) cover all keys. Older changes come from the
-    /// [edits](Store::edits), so they cover only keys without a TTL. A mirror blocks while it fetches the
-    /// edits from its member, and returns only the recent changes if that fails.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidKey`]. On a mirror, [`Error::NotMirrored`] if `key` is outside its prefixes.
-    ///
-    /// ```
-    /// let store = spinney::Store::in_memory();
-    /// store.set("/app/port", 80)?;
-    /// store.set("/other", 1)?;
-    /// store.set("/app/port", 8080)?;
-    /// let ports: Vec<u16> = store.history("/app")?.iter().filter_map(|change| change.node.parse()).collect();
-    /// assert_eq!(ports, [80, 8080]);
-    /// # Ok::<(), spinney::Error>(())
-    /// ```
-    #[doc(hidden)]
-    pub fn history(&self, key: impl AsRef<str>) -> Result<Vec<Arc<Change>>, Error> {
-        self.history_async(key).wait()
-    }
-
-    /// Like [`Store::history`], but can be awaited.
-    #[doc(hidden)]
-    pub fn history_async(&self, key: impl AsRef<str>) -> Waiter<Vec<Arc<Change>>> {
-        let store = self.clone();
-        let key = parse(key.as_ref());
-        Waiter::new(async move {
-            let key = key?;
-            store.engine().check_mirrored(&key)?;
-            let recent = store.recorded_changes(&key, true);
-            let edits = if store.engine().is_connected() {
-                store.edits(&key).await.unwrap_or_default()
-            } else {
-                Vec::new()
-            };
-            Ok(Self::prepend_edits(edits.into_iter(), recent))
-        })
-    }
-
     /// Extends the result of [`Store::recorded_changes`] into the past. Returns the changes in `edits` up to
     /// the index `start`, except for TTL refreshes, followed by `recent`.
     pub(crate) fn prepend_edits(
@@ -366,12 +320,10 @@ impl Store {
             let wanted = store.earlier_node(&dir, index)?;
 
             let mut changes = Vec::new();
-            let mut is_strict = true;
+
             let mut failure = Error::Busy;
             'attempts: for attempt in 0..ATTEMPTS_MAX {
-                if attempt >= STRICT_ATTEMPTS {
-                    is_strict = false;
-                }
+                let is_strict = attempt < STRICT_ATTEMPTS;
 
                 // Each attempt starts from the current tree, so it skips what earlier attempts have restored.
                 let commands = match store.revert_commands(&dir, &wanted, is_strict, &note, bytes_max) {
@@ -388,12 +340,6 @@ impl Store {
                         Err(Error::CompareFailed { .. } | Error::KeyExists { .. }) => continue 'attempts,
                         // Another writer has created, deleted or replaced a key since it was read.
                         Err(error) if !is_strict && error.index().is_some() => continue 'attempts,
-                        // A member is too old to support `check_unchanged`. Retry without that condition, so
-                        // the last writer wins.
-                        Err(Error::NotUpgraded { .. }) if is_strict => {
-                            is_strict = false;
-                            continue 'attempts;
-                        }
                         Err(error) => {
                             failure = error;
                             break 'attempts;

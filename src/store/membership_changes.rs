@@ -110,8 +110,9 @@ impl Cluster {
     }
 
     pub(super) async fn leave_blocking(&self) -> Result<(), Error> {
+        let is_removed = || self.engine_status().has_stopped_as(StopKind::Removed);
         self.engine.transfer_roles_blocking(Intent::Leave).await;
-        if self.is_removed() {
+        if is_removed() {
             return Ok(());
         }
 
@@ -128,7 +129,7 @@ impl Cluster {
         }
 
         let removed = self.change_blocking(Change::Remove(self.member_id())).await.map(drop);
-        if removed.is_ok() || self.is_removed() {
+        if removed.is_ok() || is_removed() {
             return Ok(());
         }
 

@@ -150,7 +150,7 @@ impl<'a> Put<'a> {
     /// Submits the write and returns at once, so that one thread can keep hundreds of durable writes in
     /// flight. The writes through one store are applied in the order in which they were submitted, by whichever thread.
     /// But a write that waits for [a guard](crate::Store::guard) does not hold up writes to keys outside that directory,
-    /// and a write that waits for a contended [`Live::update`](crate::Live::update) does not hold up TTL renewals of
+    /// and a write that waits for a contended [`Live::update`](crate::settings::Live::update) does not hold up TTL renewals of
     /// unrelated keys.
     ///
     /// [`Pending::wait`] returns all errors, including [`Error::Busy`] if too many writes are waiting.

@@ -122,7 +122,7 @@ impl ClusterRecovery {
 
     /// Rewrites the data directory, so that this member is the only member of a new cluster. The old members
     /// are rejected if they return, because the cluster id changes. The index jumps beyond any that clients
-    /// have seen: see [`RESTORE_INDEX_JUMP`](crate::RESTORE_INDEX_JUMP).
+    /// have seen: see [`RESTORE_INDEX_JUMP`](crate::backup::RESTORE_INDEX_JUMP).
     ///
     /// Open the directory as before. With [`Builder::listen`](crate::Builder), other members can join,
     /// including lost ones whose directories were emptied.

@@ -41,13 +41,11 @@ impl Store {
     /// then serves current `etcdctl` and client libraries, which see the same keys as this library. Further
     /// calls do nothing.
     ///
-    /// This cannot be undone. Versions before 0.3 can then neither open the data, nor restore a backup of it,
-    /// nor be members of the cluster.
+    /// This cannot be undone.
     ///
     /// # Errors
     ///
-    /// [`Error::NotUpgraded`] while a member runs an earlier version, or has not been reached since this
-    /// member started. [`Error::InvalidRequest`] on a mirror. Otherwise the errors of [`Store::set`].
+    /// [`Error::InvalidRequest`] on a mirror. Otherwise the errors of [`Store::set`].
     ///
     /// ```
     /// let store = spinney::Store::in_memory();

@@ -316,7 +316,7 @@ impl Cluster {
     /// when a machine is suspended: afterwards the member does not know that time has passed.
     ///
     /// This returns at once. During the pause, the member sends and receives nothing. Calls on its store that
-    /// read its clock, such as writes and [`Lock::is_held`](crate::Lock::is_held), block until the pause
+    /// read its clock, such as writes and [`Lock::is_held`](crate::locks::Lock::is_held), block until the pause
     /// ends.
     pub fn freeze(&self, member: usize, pause: Duration, clocks_stop: bool) {
         let end = Clock::deadline(pause);

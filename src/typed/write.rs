@@ -8,12 +8,12 @@ use serde::de::DeserializeOwned;
 use super::convert::content::{self, Content};
 use super::convert::{de, ser};
 use super::secret::{REDACTED, REDACTED_ERROR};
-use crate::base::model::ids::Index;
+
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::node::leased::is_leased;
 use crate::error::Error;
-use crate::state::tree::VERSION_WITH_UNCHANGED;
+
 use crate::store::{Store, Transaction, View, parse};
 
 /// The error message for a value that would deserialize to something other than what was written.
@@ -21,7 +21,7 @@ pub(crate) const ROUND_TRIP_ERROR: &str = "this value would be read back differe
 
 impl Transaction<'_> {
     /// Replaces the content of the directory or file `dir` with `value`. Only the differences are written, so
-    /// an unchanged key keeps its TTL. A [`Secret`](crate::Secret) is written with its real value.
+    /// an unchanged key keeps its TTL. A [`Secret`](crate::settings::Secret) is written with its real value.
     ///
     /// Keys that `value` does not contain are deleted: `None` deletes a key, and a new variant of an enum
     /// deletes the old variant. Hidden keys are kept, unless their directory is deleted. The keys of locks,
@@ -36,7 +36,7 @@ impl Transaction<'_> {
     /// call also verifies that the keys read back as the same value.
     ///
     /// The transaction fails with [`Error::CompareFailed`] if another writer changes `dir` in the meantime.
-    /// To edit settings that several applications change, use [`Live::update`](crate::Live::update), which
+    /// To edit settings that several applications change, use [`Live::update`](crate::settings::Live::update), which
     /// retries. Renewing a TTL in `dir` also counts as a change, so on a mirror call [`Store::latest`] first.
     ///
     /// ```
@@ -117,7 +117,7 @@ impl Transaction<'_> {
             Ok((dir, view, changes))
         };
         match prepare() {
-            Ok((dir, view, changes)) => changes.add_to(self, &dir, &view, ConflictScope::AllKeys),
+            Ok((dir, view, changes)) => changes.add_to(self, &dir, &view),
             Err(error) => self.fail(error),
         }
     }
@@ -129,29 +129,11 @@ pub(crate) fn refuse_at(dir: &Key, path: Option<String>, reason: &str) -> Result
     Err(Error::Refused { key: content::below(dir, &path)?, reason: reason.to_owned() })
 }
 
-/// A write of settings normally fails if anyone has changed their directory since it was read. While some
-/// cluster members are too old to support that condition, individual keys are checked instead. This selects
-/// which keys.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ConflictScope {
-    /// Detect conflicts with other writers only on the keys that this write sets or deletes.
-    ChangedKeys,
-    /// Fail if another writer has changed a key that this write changes, or a key that it skips because the
-    /// key already holds the desired value. That value was read from a local copy of the store, which may be
-    /// stale.
-    AllKeys,
-}
-
 /// The operations that turn the current content of a directory into the desired content.
 #[derive(Default)]
 pub(crate) struct DirectoryDiff {
     is_mirror: bool,
     operations: Vec<WriteOperation>,
-    /// The keys that the operations change. If a whole directory is created or removed, only its own key is
-    /// listed.
-    keys: Vec<Key>,
-    /// The stored keys that need no write, because they already hold the desired value.
-    kept: Vec<Key>,
     /// A write of settings never deletes a key that belongs to a lock or lease. For each file or directory
     /// that had to stay for this reason, this lists one such key.
     spared: Vec<Key>,
@@ -203,9 +185,7 @@ impl DirectoryDiff {
 
         match (node, content) {
             (None, None) | (Some(_), Some(Content::TooDeep)) => {}
-            (Some(node), Some(Content::Value(leaf))) if !node.is_dir() && node.value() == leaf.bytes => {
-                self.kept.push(key.clone());
-            }
+            (Some(node), Some(Content::Value(leaf))) if !node.is_dir() && node.value() == leaf.bytes => {}
             _ => self.overwrite(key, node, content)?,
         }
         Ok(())
@@ -231,7 +211,6 @@ impl DirectoryDiff {
             return Ok(());
         }
 
-        self.keys.push(key.clone());
         if to_remove.is_some() {
             self.operations.push(WriteOperation::Remove(key.clone()));
         }
@@ -249,10 +228,7 @@ impl DirectoryDiff {
         while let Some(node) = open.pop() {
             match self.first_leased(node) {
                 Some(_) => open.extend(node.children()),
-                None => {
-                    self.keys.push(node.key().clone());
-                    self.operations.push(WriteOperation::Remove(node.key().clone()));
-                }
+                None => self.operations.push(WriteOperation::Remove(node.key().clone())),
             }
         }
     }
@@ -291,24 +267,9 @@ impl DirectoryDiff {
     }
 
     /// Adds the operations to `transaction`, with the condition that nothing at or below `dir` has changed
-    /// since `view`. If some cluster members run a version that lacks that condition, the keys selected by
-    /// `scope` are checked instead.
-    pub(crate) fn add_to<'a>(
-        &self,
-        mut transaction: Transaction<'a>,
-        dir: &Key,
-        view: &View,
-        scope: ConflictScope,
-    ) -> Transaction<'a> {
-        let modified = |key: &Key| view.root().descendant(key).map_or(Index::default(), Node::modified);
-        if transaction.store().engine().all_members_support(VERSION_WITH_UNCHANGED) {
-            transaction = transaction.check_unchanged(dir, view);
-        } else {
-            let kept: &[Key] = if scope == ConflictScope::AllKeys { &self.kept } else { &[] };
-            for key in self.keys.iter().chain(kept) {
-                transaction = transaction.check(key).at(modified(key));
-            }
-        }
+    /// since `view`.
+    pub(crate) fn add_to<'a>(&self, transaction: Transaction<'a>, dir: &Key, view: &View) -> Transaction<'a> {
+        let mut transaction = transaction.check_unchanged(dir, view);
 
         for operation in &self.operations {
             transaction = match operation {

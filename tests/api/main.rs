@@ -6,10 +6,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-// The tests of later versions use the macros of this module, so it comes first.
-#[macro_use]
-mod v0_2;
-
 mod bench_comparison;
 mod closing;
 mod errors;
@@ -24,7 +20,6 @@ mod manual;
 mod model;
 #[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
 mod on_mirror;
-mod paths;
 mod problems;
 mod settings;
 mod store;
@@ -37,14 +32,6 @@ mod threads;
 mod tracing;
 mod tree_model;
 mod tree_scripts;
-mod v0_1;
-mod v0_3;
-mod v0_4;
-mod v0_5;
-mod v0_6;
-mod v0_7;
-mod v0_8;
-mod v0_9;
 mod v3;
 mod waiting;
 #[cfg(all(feature = "connect", feature = "http", feature = "testing"))]

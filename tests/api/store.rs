@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::support::NEW_STORE_INDEX;
-use spinney::{Action, Difference, Error, Event, KeyError, Pending, Store};
+use spinney::error::KeyError;
+use spinney::{Action, Difference, Error, Event, Pending, Store};
 
 use crate::any_store;
 
@@ -489,7 +490,7 @@ fn the_end_of_a_watch_is_an_error_of_the_store() {
     let store = any_store();
     let watch = store.watch("/a").start().unwrap();
     drop(store);
-    assert_eq!(watch.try_recv().unwrap_err(), spinney::TryRecvError::Disconnected);
+    assert_eq!(watch.try_recv().unwrap_err(), spinney::error::TryRecvError::Disconnected);
     assert!(matches!(next(&watch), Err(Error::Closed)));
 }
 

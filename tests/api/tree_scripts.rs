@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use goldenscript::ArgumentConsumer;
 use spinney::internals::tree::{
-    AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Effect, Expect, Mismatch, Operation, Put,
-    PutMode, Transaction, Tree, TreeError, Value,
+    AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Effect, Expect, Mismatch, Operation,
+    PutCommand, PutMode, Transaction, Tree, TreeError, Value,
 };
 use spinney::{Index, Key, Node, Timestamp};
 
@@ -114,7 +114,7 @@ impl goldenscript::Runner for Runner {
                     "update" => PutMode::Update,
                     _ => PutMode::Swap(condition(&mut args)?.unwrap_or_default()),
                 };
-                let put = Put {
+                let put = PutCommand {
                     key: key(&mut args)?,
                     mode,
                     value: Value::new(args.next_pos().unwrap_or_default().as_bytes()),

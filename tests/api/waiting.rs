@@ -9,7 +9,7 @@ use std::time::Duration;
 use spinney::{Error, Store, Waiter};
 
 use crate::any_store;
-use crate::support::{directory, small_builder, wait_until};
+use crate::support::{directory, register, small_builder, wait_until};
 
 const TTL: Duration = Duration::from_secs(600);
 
@@ -70,14 +70,14 @@ fn a_waiter_does_nothing_before_it_is_awaited() {
     let (lease, lock) =
         (store.lease(TTL).wait().unwrap(), store.lock("/held").ttl(TTL).acquire().wait().unwrap());
     lease.put("/leased", 1).wait().unwrap();
-    let here = store.register("/here", 1, TTL).wait().unwrap();
+    let here = register(&store, "/here", 1, TTL);
     let before = store.index();
     let waiters = (
         (store.latest(), store.revert("/workers", first), store.txn().set("/a", 1).dry_run()),
         (store.settings::<u32>("/workers").start(), store.guard("/last", |_| Err("never".to_owned()))),
         (workers.update(|workers| *workers += 1), workers.applied(before)),
         (store.lock("/a").acquire(), store.lock("/b").try_acquire(), store.election("/c").campaign("me")),
-        (store.register("/d", 1, TTL), here.set(2), here.lost(), lock.lost(), lock.release()),
+        (here.set(2), here.lost(), lock.lost(), lock.release()),
         (store.lease(TTL), lease.put("/e", 1), lease.lost(), lease.clone().revoke()),
     );
     assert_eq!(store.set("/last", 1).unwrap().index(), before.next());
@@ -120,7 +120,7 @@ fn a_cancelled_receive_loses_nothing() {
     assert_eq!(*block_on(updates.recv_async()).unwrap(), 2);
     assert_eq!(block_on(leaders.recv_async()).unwrap().unwrap().value, "me");
 
-    block_on(store.close_async()).unwrap();
+    block_on(store.shutdown()).unwrap();
     assert!(block_on(watch.recv_async()).is_err());
     assert!(block_on(updates.recv_async()).is_none());
 }
@@ -142,7 +142,7 @@ fn a_task_opens_saves_and_closes_a_store() {
         let verified = Waiter::blocking(move || Store::verify_backup(&bytes[..])).await.unwrap();
         assert_eq!(verified.unwrap(), info);
 
-        store.close_async().await.unwrap();
+        store.shutdown().await.unwrap();
         assert!(matches!(store.put("/a").await.unwrap_err().root_cause(), Error::Closed));
     });
 }

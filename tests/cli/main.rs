@@ -15,7 +15,6 @@ mod endpoints;
 mod faults;
 mod files;
 mod files_of_programs;
-mod first_version;
 mod guards;
 mod history;
 mod lists;
@@ -27,6 +26,7 @@ mod operating;
 mod outgoing;
 mod own;
 mod processes;
+mod rare_options;
 #[cfg(all(target_os = "linux", feature = "settings-file"))]
 mod readme;
 mod render;

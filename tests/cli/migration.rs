@@ -291,7 +291,7 @@ fn an_earlier_export_changes_no_lock_and_no_registration() {
     const TTL: Duration = Duration::from_secs(600);
     let store = Store::in_memory();
     let (_server, url) = serve(&store);
-    let register = |name: &str| store.register(format!("/services/{name}"), "up", TTL).wait().unwrap();
+    let register = |name: &str| crate::support::register(&store, format!("/services/{name}"), "up", TTL);
     let (former, gone, staying) =
         (store.lock("/locks/a").ttl(TTL).acquire().wait().unwrap(), register("gone"), register("staying"));
     store.set("/port", 1).unwrap();

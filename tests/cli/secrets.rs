@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use spinney::{Secret, Store};
+use spinney::Store;
+use spinney::settings::Secret;
 
 use crate::history::{serve, without_numbers};
 use crate::own::run;

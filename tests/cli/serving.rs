@@ -223,8 +223,8 @@ fn ignored_flags_are_logged() {
 }
 
 #[test]
-fn later_flags_of_etcd_and_invalid_limits_are_logged_and_do_not_prevent_the_start() {
-    let flags = ["--unsafe-no-fsync", "--log-format=json", "--feature-gates=A=true", "--max-txn-ops=many"];
+fn later_flags_of_etcd_are_logged_and_do_not_prevent_the_start() {
+    let flags = ["--unsafe-no-fsync", "--log-format=json", "--feature-gates=A=true"];
     let server = Server::spinney(&flags);
     assert!(server.request("POST", "/v3/kv/put", r#"{"key":"YQ=="}"#).starts_with("HTTP/1.1 200"));
 
@@ -238,18 +238,22 @@ fn later_flags_of_etcd_and_invalid_limits_are_logged_and_do_not_prevent_the_star
 }
 
 #[test]
-fn unusable_variables_that_earlier_versions_ignored_do_not_prevent_the_start() {
+fn invalid_values_of_flags_prevent_the_start() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let taken_url = format!("http://{}", taken.local_addr().unwrap());
 
-    for urls in ["nonsense", "https://127.0.0.1:0", &taken_url] {
-        let mut command = spinney();
-        command.env("ETCD_LISTEN_CLIENT_HTTP_URLS", urls);
-        let server = Server::serve(command, tempfile::tempdir().unwrap(), &[]);
-        assert!(
-            server.request("POST", "/v3/kv/put", r#"{"key":"YQ=="}"#).starts_with("HTTP/1.1 200"),
-            "{urls}"
-        );
+    for (flag, value) in [
+        ("--max-txn-ops", "many"),
+        ("--max-concurrent-streams", "-1"),
+        ("--max-request-bytes", "1 MB"),
+        ("--quota-backend-bytes", "lots"),
+        ("--watch-progress-notify-interval", "soon"),
+        ("--tls-max-version", "TLS9"),
+        ("--listen-client-http-urls", "nonsense"),
+        ("--listen-client-http-urls", &taken_url),
+    ] {
+        let said = refused(&["--listen-client-urls=http://127.0.0.1:0", &format!("{flag}={value}")]);
+        assert!(said.contains(flag), "{flag}={value}: {said}");
     }
 }
 

@@ -259,7 +259,7 @@ fn a_restore_of_a_directory_leaves_locks_and_registrations_alone() {
         |words: &[&str]| run(patient_client(), &[&["--endpoints", &url, "snapshot"], words].concat(), "");
     let minute = std::time::Duration::from_secs(60);
     let lock = |key| store.lock(key).ttl(minute).acquire().wait().unwrap();
-    let register = |key, value| store.register(key, value, minute).wait().unwrap();
+    let register = |key, value| crate::support::register(&store, key, value, minute);
     store.set("/app/port", "80").unwrap();
     let before =
         ([lock("/app/once"), lock("/app/job")], ["/app/gone", "/app/host"].map(|key| register(key, "old")));

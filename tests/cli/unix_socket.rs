@@ -117,7 +117,7 @@ fn a_store_url_serves_at_a_private_socket_until_the_last_handle_is_dropped() {
     assert_eq!(run(&url, "set /app/port 80"), (0, "80\n".to_owned()));
     assert_eq!(run(&url, "get /app/port"), (0, "80\n".to_owned()));
     assert_eq!(run(&url, "ls /app"), (0, "/app/port\n".to_owned()));
-    let app: spinney::Live<App> = store.settings("/app").start().wait().unwrap();
+    let app: spinney::settings::Live<App> = store.settings("/app").start().wait().unwrap();
     assert_eq!(app.load().port, 80);
     crate::support::wait_until("the settings are reported", || run(&url, "settings /app").0 == 0);
     drop(app);

@@ -9,10 +9,11 @@ use std::time::Duration;
 use crate::support::addresses::initial_members;
 use crate::support::member_builders::MemberBuilders;
 use crate::support::{directory, wait_until, with_small_sizes};
+use spinney::cluster::{ClusterId, Identity, MemberId, Term};
 use spinney::internals::entry::{HardState, LogAppend};
 use spinney::internals::wal::{FileDisk, Recovery, Wal, WalConfig};
 use spinney::testing::internals::Proxy;
-use spinney::{Builder, ClusterId, Error, Identity, MemberId, Store, Term};
+use spinney::{Builder, Error, Store};
 
 type Peers = [(String, String)];
 

@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
+use spinney::cluster::StopKind;
 use spinney::{Builder, Error, Store};
 
 use crate::support::member_builders::MemberBuilders;
@@ -43,7 +44,13 @@ fn assert_refused_while_leaderless(outsider: &Builder, member: &Store) {
         thread::sleep(Duration::from_secs(1));
         assert_refused(outsider.clone());
     }
-    assert!(!member.cluster().unwrap().has_found_other_cluster());
+    assert!(
+        !member
+            .cluster()
+            .unwrap()
+            .stop_reason()
+            .is_some_and(|reason| reason.kind() == StopKind::OtherCluster)
+    );
 }
 
 fn wait_for_three_voters(store: &Store) {
@@ -82,7 +89,9 @@ fn a_former_single_process_does_not_ignore_the_cluster_that_it_should_join() {
     let first = joining.clone().open().unwrap();
     let _second =
         small_builder().dir(members.path(1)).member("n2").listen(&members.peers[1].1).open().unwrap();
-    wait_until("the first member stops", || first.cluster().unwrap().has_found_other_cluster());
+    wait_until("the first member stops", || {
+        first.cluster().unwrap().stop_reason().is_some_and(|reason| reason.kind() == StopKind::OtherCluster)
+    });
     drop(first);
     assert!(matches!(joining.open(), Err(Error::InvalidSetting { setting: "join", .. })));
 }
@@ -118,7 +127,9 @@ fn a_replica_that_must_rejoin_is_told_at_its_next_open() {
     let members = after_one_process();
     let second = members.open(1);
     let _first = members.open(0);
-    wait_until("the second member learns of the first", || second.cluster().unwrap().must_rejoin());
+    wait_until("the second member learns of the first", || {
+        second.cluster().unwrap().stop_reason().is_some_and(|reason| reason.kind() == StopKind::MustRejoin)
+    });
     drop(second);
     assert!(matches!(members.builder(1).open(), Err(Error::Forgotten { .. })));
     // The member needs no empty directory to join.

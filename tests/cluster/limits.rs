@@ -6,7 +6,7 @@ use spinney::testing::Cluster;
 use spinney::{Builder, Error, Pending, Store};
 
 use crate::start_cluster;
-use crate::support::wait_until;
+use crate::support::{register, wait_until};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -96,7 +96,7 @@ fn neither_the_own_writes_of_a_store_nor_a_kill_wait_for_an_election() {
     cluster.add().unwrap();
     let stores = [0, 1].map(|member| cluster.store(member));
     wait_until("both vote", || stores[0].cluster().unwrap().members().iter().all(|member| member.is_voter));
-    let _lease = stores[0].register("/services", "", 10 * HOUR).wait().unwrap();
+    let _lease = register(&stores[0], "/services", "", 10 * HOUR);
     let _guard = stores[1].guard("/guarded", |_| Ok(())).wait().unwrap();
     cluster.isolate(&[1]);
 

@@ -9,13 +9,14 @@ use std::task::{Context, Waker};
 use std::thread;
 use std::time::Duration;
 
+use spinney::locks::{Lock, Loss};
 use spinney::testing::Cluster;
-use spinney::{Builder, Error, Key, Lock, Loss, Store};
+use spinney::{Builder, Error, Key, Store};
 
 use crate::start_three;
 use crate::support::launcher::{Process, signal_process};
 use crate::support::member_builders::{MemberBuilders, spawned_member};
-use crate::support::{make_leader, now, quick_and_long, retry_while_locked, wait_until};
+use crate::support::{make_leader, now, quick_and_long, register, retry_while_locked, wait_until};
 
 /// Timeout of waits that must end earlier.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -74,7 +75,7 @@ fn a_cancelled_acquire_at_a_follower_leaves_no_contender() {
 fn a_registration_survives_two_sets_whose_tasks_run_in_the_other_order() {
     let cluster = Cluster::start(1).unwrap();
     let store = cluster.store(0);
-    let here = store.register("/web/1", "starting", TTL).wait().unwrap();
+    let here = register(&store, "/web/1", "starting", TTL);
     cluster.slow_disk(0, Duration::from_millis(60));
     let mut first = here.set("busy");
     let polled = Pin::new(&mut first).poll(&mut Context::from_waker(Waker::noop()));
@@ -121,7 +122,7 @@ fn a_removed_member_learns_that_its_lock_has_ended() {
 #[ignore = "long"]
 fn a_registered_key_returns_after_its_member_was_partitioned() {
     let (cluster, stores) = start_three();
-    let here = stores[0].register("/web/1", "10.0.0.1:80", TTL).wait().unwrap();
+    let here = register(&stores[0], "/web/1", "10.0.0.1:80", TTL);
     cluster.isolate(&[0]);
     wait_until("the key has expired", || stores[1].get_latest("/web/1").is_err());
     cluster.heal();
@@ -231,7 +232,7 @@ fn contend(name: &str, builder: &Builder) {
     let store = retry_while_locked(|| builder.clone().open()).unwrap();
     let cluster = store.cluster().unwrap();
     wait_until("all members have a vote", || cluster.bootstrap_waiting_for().is_empty());
-    let _here = store.register(format!("/web/{name}"), "here", TTL).wait().unwrap();
+    let _here = register(&store, format!("/web/{name}"), "here", TTL);
     thread::scope(|scope| {
         let store = &store;
         CONTESTED.iter().for_each(|key| drop(scope.spawn(move || hold(store, key, name))));

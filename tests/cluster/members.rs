@@ -16,10 +16,11 @@ use crate::support::quick_and_long;
 use crate::support::{directory, now, wait_until, with_quick_sizes};
 #[cfg(target_os = "linux")]
 use crate::support::{in_own_process, store_threads};
+use spinney::cluster::{MemberId, Rejection};
 use spinney::internals::net::{self, Endpoint, LocalIdentity, Priority};
 use spinney::internals::{BootId, open_on};
 use spinney::testing::internals::{FaultyDisk, Syncs};
-use spinney::{Builder, Error, Event, MemberId, Rejection, Store};
+use spinney::{Builder, Error, Event, Store};
 use tempfile::TempDir;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -46,18 +47,15 @@ fn a_write_by_one_member_reaches_all() {
 }
 
 #[test]
-fn the_index_can_be_raised_once_all_members_support_it() {
+fn the_index_is_raised_on_all_members() {
     let cluster = grow_to_three();
     restart_without_the_last(&cluster);
-    let raise = |store: &Store| store.txn().set("/a", "1").advance_index(5_000).commit();
-    wait_until("only the third member is missing", || match raise(&cluster.store(1)) {
-        Err(Error::NotUpgraded { member }) => member == "n3",
-        other => panic!("{other:?}"),
+    wait_until("the index is raised", || {
+        cluster.store(1).txn().set("/a", "1").advance_index(5_000).commit().is_ok()
     });
-    assert!(cluster.store(1).get_latest("/a").is_err());
 
     restart(&cluster, 2);
-    wait_until("all members are connected", || raise(&cluster.store(1)).is_ok());
+    wait_until("all members have it", || cluster.running().all(|store| store.index().get() == 5_000));
     let watches: Vec<_> =
         cluster.running().map(|store| store.watch("/a").since(5_001).start().unwrap()).collect();
     assert_eq!(cluster.store(2).set("/a", "2").unwrap().index().get(), 5_001);
@@ -65,17 +63,6 @@ fn the_index_can_be_raised_once_all_members_support_it() {
         let event = watch.recv_timeout(TIMEOUT).unwrap();
         assert_eq!(event.change().expect("no change was missed").index().get(), 5_001);
     }
-}
-
-/// Such a cluster refuses earlier versions, so it need not know the version of a member that is down.
-#[test]
-fn a_cluster_that_was_created_together_uses_new_commands_while_a_member_is_down() {
-    let cluster = start_cluster(3, |builder| builder);
-    wait_until("the cluster has begun", || cluster.store(0).set("/a", 1).is_ok());
-    restart_without_the_last(&cluster);
-    wait_until("the index is raised", || {
-        cluster.store(0).txn().set("/a", 2).advance_index(5_000).commit().is_ok()
-    });
 }
 
 #[test]

@@ -7,7 +7,10 @@ use crate::support::addresses::{free_addresses, is_free};
 use crate::support::cluster::{start_cluster, wait_for_leader};
 use crate::support::{directory, wait_until, with_quick_sizes};
 use crate::{refusal, with_steady_leader};
-use spinney::{Builder, Error, LeaderError, MemberId, NetError, Store};
+use spinney::cluster::MemberId;
+use spinney::cluster::StopKind;
+use spinney::error::{LeaderError, NetError};
+use spinney::{Builder, Error, Store};
 use tempfile::TempDir;
 
 /// A member with its directory.
@@ -32,7 +35,7 @@ impl Member {
         Self { store: builder.open().unwrap(), _directory: directory }
     }
 
-    fn cluster(&self) -> spinney::Cluster {
+    fn cluster(&self) -> spinney::cluster::Cluster {
         self.store.cluster().unwrap()
     }
 
@@ -86,7 +89,9 @@ fn members_are_promoted_demoted_and_removed_and_the_leadership_is_transferred() 
     assert_eq!(second.store.get_latest("/a").unwrap().text(), Some("2"));
     second.store.set("/a", "3").unwrap();
     first.cluster().remove(second.id()).unwrap();
-    wait_until("the member learns of its removal", || second.cluster().is_removed());
+    wait_until("the member learns of its removal", || {
+        second.cluster().stop_reason().is_some_and(|reason| reason.kind() == StopKind::Removed)
+    });
     assert_eq!(first.cluster().members().len(), 1);
 }
 

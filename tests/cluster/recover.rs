@@ -9,13 +9,13 @@ use std::time::Duration;
 use crate::support::cluster::{start_cluster, wait_for_leader};
 use crate::support::member_builders::MemberBuilders;
 use crate::support::{backup_of, directory, retry_while_locked, wait_until, with_small_sizes};
+use spinney::backup::{BackupInfo, ClusterRecovery, RESTORE_INDEX_JUMP};
+use spinney::error::WalError;
 use spinney::internals::entry::{EntryId, HardState, LogAppend, LogPosition};
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, WalConfig};
 use spinney::internals::{open_on, recover_cluster_on};
 use spinney::testing::Cluster;
-use spinney::{
-    BackupInfo, Builder, ClusterRecovery, Error, Event, Index, RESTORE_INDEX_JUMP, Store, WalError,
-};
+use spinney::{Builder, Error, Event, Index, Store};
 
 /// Three initial members with small logs, not started yet.
 fn trio() -> MemberBuilders {

@@ -4,47 +4,28 @@ use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::Duration;
 
-use spinney::{Error, Live, Node, Store};
+use spinney::settings::Live;
+use spinney::{Error, Node, Store};
 
-use crate::support::cluster::{grow_to_three, restart, restart_without_the_last, start_cluster};
+use crate::support::cluster::{grow_to_three, restart_without_the_last, start_cluster};
 use crate::support::{Random, quick_and_long, wait_until};
 
-/// A member that was never reached may run an earlier version, which cannot decode the condition.
 #[test]
-fn a_directory_is_compared_once_all_members_are_known_to_support_it() {
+fn a_directory_is_compared_while_a_member_has_never_been_reached() {
     let cluster = grow_to_three();
     restart_without_the_last(&cluster);
-    cluster.store(0).set("/app/a", 1).unwrap();
-    let view = cluster.store(0).view();
-    let early = cluster.store(0).txn().check_unchanged("/app", &view).set("/app/a", 2).commit();
-    assert!(matches!(&early, Err(Error::NotUpgraded { member }) if member == "n3"), "{early:?}");
-    // A typed value is written under a condition that all versions know.
-    let first = cluster.store(0);
-    let late = first.txn().write("/app", &[1, 2]);
-    cluster.store(0).set("/app/a", 2).unwrap();
-    assert!(matches!(late.commit(), Err(Error::CompareFailed { key, .. }) if key == "/app/a"));
-    cluster.store(0).txn().write("/app", &[1, 2]).commit().unwrap();
-    cluster.store(0).set("/app/a", 1).unwrap();
+    let store = cluster.store(0);
+    store.set("/app/a", 1).unwrap();
 
-    restart(&cluster, 2);
-    for n in 0..3 {
-        let store = cluster.store(n);
-        store.get_latest("/app").unwrap();
-        let view = store.view();
-        let write = || store.txn().check_unchanged("/app", &view).set("/app/a", n).commit();
-        let mut result = write();
-        wait_until("all members are known", || {
-            if matches!(result, Err(Error::NotUpgraded { .. })) {
-                result = write();
-            }
-            !matches!(result, Err(Error::NotUpgraded { .. }))
-        });
-        result.unwrap();
-        assert!(matches!(write(), Err(Error::CompareFailed { key, .. }) if key == "/app"));
+    // Each write conflicts with a key that it does not write.
+    let view = store.view();
+    let checked = store.txn().check_unchanged("/app", &view).set("/app/a", 2);
+    let typed = store.txn().write("/app", &[1, 2]);
+    store.set("/app/new", 1).unwrap();
+    for late in [checked, typed] {
+        assert!(matches!(late.commit(), Err(Error::CompareFailed { key, .. }) if key == "/app"));
     }
-    wait_until("all members have applied it", || {
-        cluster.running().all(|store| store.index() == cluster.store(2).index())
-    });
+    store.txn().check_unchanged("/app", &store.view()).set("/app/a", 2).commit().unwrap();
 }
 
 fn workers(store: &Store) -> Result<Live<u32>, Error> {

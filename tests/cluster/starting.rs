@@ -66,12 +66,3 @@ fn a_member_cannot_both_create_a_cluster_and_join_one() {
     let error = builder.open().unwrap_err();
     assert!(error.to_string().contains("option `join` cannot be combined with option `peers`"), "{error}");
 }
-
-#[test]
-fn the_former_names_of_calls_give_the_same_results() {
-    let scratch = directory();
-    let store = listening(&scratch, "n1").leases().open().unwrap();
-    let cluster = store.cluster().unwrap();
-    assert_eq!(cluster.this(), cluster.member_id());
-    assert!(cluster.waits_for().is_empty() && cluster.turned_away().is_empty() && !cluster.is_forgotten());
-}

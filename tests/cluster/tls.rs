@@ -13,9 +13,11 @@ use crate::support::cluster::{restart, start_cluster, wait_for_leader};
 use crate::support::{directory, quick_and_long, wait_until, with_quick_sizes};
 use rcgen::CertificateParams;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use spinney::cluster::{PeerTls, Rejection};
+use spinney::error::Refusal;
 use spinney::internals::BootId;
 use spinney::internals::net::{Endpoint, LocalIdentity, NetConfig};
-use spinney::{Builder, Error, PeerTls, Refusal, Rejection, Store};
+use spinney::{Builder, Error, Store};
 use tempfile::TempDir;
 
 const SECRET: &str = "a secret of many words";
@@ -491,6 +493,6 @@ fn certificates_replace_the_secret_beyond_loopback_and_encryption_alone_does_not
     authority.sign_for("first", &place.host());
     let builder = place.builder("n1").listen("0.0.0.0:0").advertise(place.address.to_string());
     let alone = builder.clone().peer_tls(PeerTls::without_files().unwrap()).open();
-    assert!(matches!(alone, Err(Error::Net(spinney::NetError::Insecure { .. }))), "{alone:?}");
+    assert!(matches!(alone, Err(Error::Net(spinney::error::NetError::Insecure { .. }))), "{alone:?}");
     builder.peer_tls(tls(&authority, "first")).open().unwrap();
 }

@@ -237,7 +237,7 @@ fn the_history_needs_the_permissions_of_reads_and_writes() {
 fn the_state_of_settings_has_no_values() {
     let store = Store::in_memory();
     store.set("/app/password", "hunter2").unwrap();
-    type App = std::collections::BTreeMap<String, spinney::Secret<u32>>;
+    type App = std::collections::BTreeMap<String, spinney::settings::Secret<u32>>;
     let (_server, address) = serve(&store);
     let none = json!({"members": [], "keys": {}, "unknown": {}, "unknown_local": [], "unreported": [], "is_truncated": false});
     assert_eq!(call(address, "GET", "/spinney/v1/settings/app"), (200, none));

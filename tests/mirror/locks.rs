@@ -3,8 +3,9 @@
 use std::thread::sleep;
 use std::time::Duration;
 
+use spinney::Error;
+use spinney::locks::Lock;
 use spinney::testing::{Cluster, Mirror};
-use spinney::{Error, Lock};
 
 use crate::support::{now, wait_until, with_quick_sizes};
 

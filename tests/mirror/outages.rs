@@ -3,11 +3,14 @@
 use std::thread::{self, sleep};
 use std::time::Duration;
 
+use spinney::Store;
 use spinney::internals::tree::v3::Action;
+use spinney::locks::Loss;
 use spinney::testing::Cluster;
-use spinney::{Loss, Store};
 
-use crate::support::{directory, retry_while_locked, small_builder, v3, wait_until, with_quick_sizes};
+use crate::support::{
+    directory, register, retry_while_locked, small_builder, v3, wait_until, with_quick_sizes,
+};
 
 /// A TTL that leaves a busy machine time to renew.
 const TTL: Duration = Duration::from_secs(8);
@@ -23,7 +26,7 @@ fn registrations_outlast(outage: fn(&Cluster)) {
     wait_until("v3 is enabled", || cluster.store(0).enable_v3().is_ok());
     let mirror = cluster.mirror().unwrap();
     let store = mirror.store();
-    let _here = store.register("/services/registered", "up", TTL).wait().unwrap();
+    let _here = register(&store, "/services/registered", "up", TTL);
     let lock = store.lock("/job").ttl(TTL).acquire().wait().unwrap();
     store.put("/plain").ttl(TTL).send().unwrap();
     write_leased_key(&cluster.store(0), TTL);

@@ -13,8 +13,8 @@ use spinney::{Error, Store, Waiter};
 use crate::support::addresses::{free_addresses, is_free};
 use crate::support::http_client::Client;
 use crate::support::run::Run as _;
-use crate::support::this_program;
 use crate::support::{directory, retry_while_locked, wait_until};
+use crate::support::{register, this_program};
 
 /// A TTL that outlasts any test, so that a key which disappears must have been released.
 const TTL: Duration = Duration::from_secs(3600);
@@ -167,7 +167,7 @@ fn a_replaced_member_releases_its_keys_and_leaves_but_the_last_one_stays() {
     let old = open(&urls[0]);
     let new = joining.wait().unwrap();
 
-    let _here = old.register("/services/old", "", TTL).wait().unwrap();
+    let _here = register(&old, "/services/old", "", TTL);
     let _lock = old.lock("/job").ttl(TTL).acquire().wait().unwrap();
     all_at_once(&[&old, &old], |store| {
         store.shutdown().wait().unwrap();
@@ -189,7 +189,7 @@ fn a_shutdown_during_an_outage_closes_the_store_and_reports_that_it_could_not_le
     let urls = joining_urls(data.path(), "").map(|url| url.replace("voters=1", "voters=3"));
     let first = open(&urls[0]);
     let second = open(&urls[1]);
-    let _here = second.register("/here", "", TTL).wait().unwrap();
+    let _here = register(&second, "/here", "", TTL);
     wait_until("both vote", || voters(&second) == 2);
     first.close();
 

@@ -1,8 +1,8 @@
 //! The responses to membership changes.
 
+use spinney::cluster::{LogIndex, MemberId};
 use spinney::internals::raft::{Change, LeaderError, LeaderResponse, Request};
 use spinney::internals::replica::{CallerResponse, ReplicaInput};
-use spinney::{LogIndex, MemberId};
 
 use crate::replicas::{FIRST, Replicas, contact, three_voters};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::replicas::{FIRST, Replicas, three_voters};
-use spinney::MemberId;
+use spinney::cluster::MemberId;
 use spinney::internals::codec;
 use spinney::internals::raft::{Envelope, Message, Role};
 use spinney::internals::replica::{CallerResponse, ReplicaConfig, ReplicaInput};

@@ -1,11 +1,12 @@
 //! Registrations and v3 leases get time to be renewed after each kind of outage, and other keys do not.
 
+use spinney::Key;
+use spinney::cluster::MemberId;
 use spinney::internals::codec;
 use spinney::internals::raft::Role;
 use spinney::internals::replica::{ReplicaConfig, ReplicaInput};
 use spinney::internals::tree::v3::Action;
-use spinney::internals::tree::{Command, Operation, Put, PutMode, Transaction, Value};
-use spinney::{Key, MemberId};
+use spinney::internals::tree::{Command, Operation, PutCommand, PutMode, Transaction, Value};
 
 use crate::replicas::Replicas;
 use crate::support::v3;
@@ -40,16 +41,23 @@ fn write_keys(replicas: &mut Replicas) {
     }
 }
 
-fn set(key: &str) -> Put {
+fn set(key: &str) -> PutCommand {
     let key = Key::parse(key).unwrap();
-    Put { key, mode: PutMode::Set, value: Value::default(), ttl_ms: Some(TTL_MS), dir: false, refresh: false }
+    PutCommand {
+        key,
+        mode: PutMode::Set,
+        value: Value::default(),
+        ttl_ms: Some(TTL_MS),
+        dir: false,
+        refresh: false,
+    }
 }
 
-fn refresh(key: &str) -> Put {
-    Put { mode: PutMode::Update, refresh: true, ..set(key) }
+fn refresh(key: &str) -> PutCommand {
+    PutCommand { mode: PutMode::Update, refresh: true, ..set(key) }
 }
 
-fn keep_alive(key: &str) -> Put {
+fn keep_alive(key: &str) -> PutCommand {
     let mut put = refresh(key);
     put.mark_as_registration();
     put

@@ -11,8 +11,8 @@
 use std::collections::BTreeSet;
 
 use crate::cores::{Cluster, Event};
+use spinney::cluster::{LogIndex, MemberId, Term};
 use spinney::internals::raft::{Input, Proposal, RaftConfig, Role};
-use spinney::{LogIndex, MemberId, Term};
 
 /// Minimum election timeout in ticks. The maximum is twice as long.
 const ELECTION_TICKS: u64 = 10;

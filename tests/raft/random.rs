@@ -6,13 +6,14 @@ use std::sync::Arc;
 use crate::cores::{Cluster, Event, contact};
 use crate::support::quick_and_long;
 use proptest::prelude::*;
+use spinney::Timestamp;
+use spinney::cluster::{LogIndex, MemberId, Term};
 use spinney::internals::BootId;
 use spinney::internals::entry::{Entry, EntryId, Membership, Payload, ProposalId};
 use spinney::internals::raft::{
     AppendOutcome, Change, Command, Envelope, Input, LeaderError, LeaderResponse, Lease, LogSpace, Message,
     Output, RaftConfig, Request, Role,
 };
-use spinney::{LogIndex, MemberId, Term, Timestamp};
 
 /// Proptest configuration for this number of cases. `SPINNEY_CASES` overrides it.
 fn cases(count: u32) -> ProptestConfig {

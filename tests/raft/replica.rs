@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::replicas::{Replicas, VALUE_BYTES, key_of, three_voters};
+use spinney::cluster::{LogIndex, MemberId, Term};
 use spinney::internals::codec;
 use spinney::internals::raft::{self, Change, Envelope, Message, ProposalError, Request};
 use spinney::internals::replica::{
@@ -11,7 +12,6 @@ use spinney::internals::replica::{
 };
 use spinney::internals::tree::Command;
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, SnapshotReader, WalConfig, WalError};
-use spinney::{LogIndex, MemberId, Term};
 
 const LEADER: MemberId = MemberId::new(1);
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use spinney::cluster::{ClusterId, LogIndex, MemberId};
 use spinney::internals::codec;
 use spinney::internals::entry::{MemberAddresses, Membership};
 use spinney::internals::raft::{Change, Envelope, Request};
@@ -11,9 +12,9 @@ use spinney::internals::replica::{
     BackgroundJob, CallerCommand, CallerResponse, ClockReading, Replica, ReplicaConfig, ReplicaInput,
     ReplicaOutput, StartMode, SyncJob,
 };
-use spinney::internals::tree::{Command, Put, PutMode, Value};
+use spinney::internals::tree::{Command, PutCommand, PutMode, Value};
 use spinney::internals::wal::{Disk, Identity, SimulatedDisk, WalError};
-use spinney::{ClusterId, Key, LogIndex, MemberId, Timestamp};
+use spinney::{Key, Timestamp};
 
 const CLUSTER: ClusterId = ClusterId::new(7);
 
@@ -79,7 +80,7 @@ fn put_of(token: u64) -> Arc<[u8]> {
 
 fn put_with_ttl(token: u64, ttl_ms: Option<u64>) -> Arc<[u8]> {
     let (key, value) = (key_of(token), Value::new(vec![token as u8; VALUE_BYTES]));
-    let put = Put { key, mode: PutMode::Set, value, ttl_ms, dir: false, refresh: false };
+    let put = PutCommand { key, mode: PutMode::Set, value, ttl_ms, dir: false, refresh: false };
     codec::encode(&Command::Put(put)).into()
 }
 

@@ -43,8 +43,9 @@
 //! ```
 
 use goldenscript::ArgumentConsumer;
+use spinney::Timestamp;
+use spinney::cluster::{LogIndex, MemberId};
 use spinney::internals::raft::{Change, Input, Lease, LogSpace, Message, Proposal, RaftConfig, Request};
-use spinney::{LogIndex, MemberId, Timestamp};
 
 use crate::cores::{Cluster, Event, contact};
 use crate::support::scripts::{Outcome, key, number, run_scripts};

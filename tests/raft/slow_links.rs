@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use spinney::MemberId;
+use spinney::cluster::MemberId;
 use spinney::internals::raft::{Envelope, Input, Message, Proposal, RaftConfig};
 
 use crate::cores::Cluster;

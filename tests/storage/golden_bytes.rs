@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use spinney::cluster::{LogIndex, MemberId, Term};
 use spinney::internals::BootId;
 use spinney::internals::codec::{decode, encode};
 use spinney::internals::dedup::AppliedProposals;
@@ -22,11 +23,11 @@ use spinney::internals::replica::ClockReading;
 use spinney::internals::replica::wire::{self, Extras, SpaceReport};
 use spinney::internals::tree::{
     AdvanceIndex, AttributedTransaction, Attribution, Check, Command, Condition, CreateInOrder, Delete,
-    Expect, NodeImages, Operation, Put, PutMode, Transaction, Tree, Value,
+    Expect, NodeImages, Operation, PutCommand, PutMode, Transaction, Tree, Value,
 };
-use spinney::{Index, LogIndex, MemberId, Store, Term, Timestamp};
+use spinney::{Index, Store, Timestamp};
 
-use crate::support::{backup_of, directory, hex, key, small_builder, wait_until};
+use crate::support::{backup_of, directory, hex, key, register, small_builder, wait_until};
 
 /// Checks that `value` has this encoding, and that it can be decoded.
 fn assert_golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, bytes: &str) {
@@ -34,19 +35,19 @@ fn assert_golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T,
     assert_eq!(&decode::<T>(&encode(value)).unwrap(), value);
 }
 
-fn put(mode: PutMode) -> Put {
-    Put { key: key("/a"), mode, value: Value::new(*b"v"), ttl_ms: None, dir: false, refresh: false }
+fn put(mode: PutMode) -> PutCommand {
+    PutCommand { key: key("/a"), mode, value: Value::new(*b"v"), ttl_ms: None, dir: false, refresh: false }
 }
 
 #[test]
 fn commands() {
     assert_golden(&Command::Put(put(PutMode::Set)), "00022f61000176000000");
     assert_golden(
-        &Command::Put(Put { ttl_ms: Some(30_000), dir: true, ..put(PutMode::Create) }),
+        &Command::Put(PutCommand { ttl_ms: Some(30_000), dir: true, ..put(PutMode::Create) }),
         "00022f6101017601fb30750100",
     );
     assert_golden(
-        &Command::Put(Put { ttl_ms: Some(1), refresh: true, ..put(PutMode::Update) }),
+        &Command::Put(PutCommand { ttl_ms: Some(1), refresh: true, ..put(PutMode::Update) }),
         "00022f6102017601010001",
     );
     let condition = Condition { value: Some(Value::new(*b"w")), index: Some(Index::new(300)) };
@@ -82,7 +83,7 @@ fn commands() {
     );
     assert_golden(&Command::Expire, "04");
     assert_golden(&Command::EnableGrace, "09");
-    let mut renewal = Put { ttl_ms: Some(1), refresh: true, ..put(PutMode::Update) };
+    let mut renewal = PutCommand { ttl_ms: Some(1), refresh: true, ..put(PutMode::Update) };
     renewal.mark_as_registration();
     assert_golden(&Command::Put(renewal), "00022f610201ff01010001");
     let operations = vec![Operation::CreateInOrder(create)];
@@ -206,11 +207,9 @@ fn messages() {
     let space = SpaceReport { full: Some("disk".to_owned()), is_waiting: true, ..SpaceReport::default() };
     let stall = wire::StallReport { is_disk_unhealthy: true, why_no_commit: Some("n2".to_owned()) };
     let stalled = SpaceReport { stall, ..space.clone() };
-    for (space, expected) in [
-        (None, "06010700"),
-        (Some(space), "0601070001046469736b0100"),
-        (Some(stalled), "0601070001046469736b01000101026e32"),
-    ] {
+    for (space, expected) in
+        [(space, "0601070001046469736b0100"), (stalled, "0601070001046469736b01000101026e32")]
+    {
         let extras = Some(Extras::new(reading, Some(clock), space));
         let bytes = wire::encode(&envelope, extras.clone());
         assert_eq!(hex(&bytes), format!("{}{expected}", hex(&encode(&envelope))));
@@ -245,8 +244,8 @@ fn sessions() {
 fn images_of_trees() {
     let mut tree = Tree::new();
     let mut effects = Vec::new();
-    let dir = Put { ttl_ms: Some(5), dir: true, key: key("/d"), ..put(PutMode::Set) };
-    for put in [dir, Put { key: key("/d/f"), ..put(PutMode::Set) }, put(PutMode::Set)] {
+    let dir = PutCommand { ttl_ms: Some(5), dir: true, key: key("/d"), ..put(PutMode::Set) };
+    for put in [dir, PutCommand { key: key("/d/f"), ..put(PutMode::Set) }, put(PutMode::Set)] {
         tree.apply(Timestamp::new(1000), Command::Put(put), &mut effects).unwrap();
     }
     let chunks: Vec<_> = NodeImages::new(tree.root(), 2).collect();
@@ -284,7 +283,7 @@ fn backups() {
     );
 }
 
-/// A snapshot lists the keys that get a grace period, in a format that 0.3 refuses. A backup does not.
+/// A snapshot lists the keys that get a grace period. A backup does not.
 #[test]
 fn grace_periods() {
     let hour = Duration::from_secs(3_600);
@@ -292,7 +291,7 @@ fn grace_periods() {
     let store = small_builder().dir(directory.path()).open().unwrap();
     let _announced = store.announce("/b", "", hour).unwrap();
     wait_until("the announced key is written", || store.get("/b").is_ok());
-    let _registered = store.register("/a", "", hour).wait().unwrap();
+    let _registered = register(&store, "/a", "", hour);
     store.snapshot().unwrap();
 
     let paths = fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().path());
@@ -307,6 +306,6 @@ fn grace_periods() {
     assert!(hex(&snapshot).contains(&block.replace(' ', "")), "{}", hex(&snapshot));
 
     let backup = backup_of(&store);
-    assert_eq!(backup[8], 3, "the number of the format");
+    assert_eq!(backup[8], 5, "the number of the format");
     assert!(!hex(&backup).contains(&name));
 }

@@ -14,7 +14,9 @@ use crate::support::{
     NEW_STORE_INDEX, Random, SMALL_SEGMENT_BYTES, backup_of, directory_bytes, directory_on_disk,
     in_own_process, now, quick_and_long, retry_while_locked, small_builder, wait_until,
 };
-use spinney::{BackupInfo, Error, Event, RESTORE_INDEX_JUMP, Store, WalError};
+use spinney::backup::{BackupInfo, RESTORE_INDEX_JUMP};
+use spinney::error::WalError;
+use spinney::{Error, Event, Store};
 
 fn open(path: &Path) -> Result<Store, Error> {
     retry_while_locked(|| small_builder().dir(path).open())

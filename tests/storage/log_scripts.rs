@@ -17,9 +17,11 @@
 
 use std::sync::Arc;
 
+use spinney::Timestamp;
+use spinney::cluster::{ClusterId, Identity, LogIndex, MemberId, Term};
+use spinney::error::WalError;
 use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Payload};
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk, Wal, WalConfig, WriteClass};
-use spinney::{ClusterId, Identity, LogIndex, MemberId, Term, Timestamp, WalError};
 
 use crate::support::scripts::{Outcome, key, number, run_scripts};
 

@@ -18,14 +18,13 @@ use std::time::Duration;
 
 use crate::support::quick_and_long;
 use crate::support::{Random, small_builder};
+use spinney::cluster::LogIndex;
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, Payload};
 use spinney::internals::open_on;
 use spinney::internals::tree::{Command, Operation, Tree};
 use spinney::internals::wal::{Disk, Recovery, Region, SimulatedDisk, Sink, Source};
-use spinney::{
-    Builder, Change, Durability, Error, Event, Index, LogIndex, Node, Outcome, Pending, Store, View,
-};
+use spinney::{Builder, Change, Durability, Error, Event, Index, Node, Outcome, Pending, Store, View};
 
 const HISTORY: usize = 40;
 

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::{SMALL_SEGMENT_BYTES, backup_of, directory_on_disk, quick_and_long};
+use spinney::cluster::{ClusterId, Identity, LogIndex, MemberId, Term};
+use spinney::error::WalError;
 use spinney::internals::BootId;
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Membership, Payload, ProposalId};
@@ -13,9 +15,7 @@ use spinney::internals::tree::{Command, CreateInOrder, Value};
 use spinney::internals::wal::{
     Disk, FileDisk, SnapshotFormat, SnapshotHeader, SnapshotKind, Wal, WalConfig, write_snapshot,
 };
-use spinney::{
-    Builder, ClusterId, Error, Event, Identity, Key, LogIndex, MemberId, Store, Term, Timestamp, WalError,
-};
+use spinney::{Builder, Error, Event, Key, Store, Timestamp};
 
 fn small(path: &Path) -> Builder {
     Store::builder()

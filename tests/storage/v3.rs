@@ -1,13 +1,12 @@
 //! Data with etcd's v3 API enabled: its format, reopening, backups, and full disks.
 
-use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 
+use spinney::backup::RESTORE_INDEX_JUMP;
 use spinney::internals::tree::v3::{self, Action, KeyRange, Op};
 use spinney::internals::wal::SimulatedDisk;
 use spinney::internals::{open_on, submit_v3};
-use spinney::{Author, Error, RESTORE_INDEX_JUMP, Store};
+use spinney::{Author, Error, Store};
 
 use crate::support::v3::{
     get, grant, open, put, put_with_lease, revision, revoke, run, try_run, txn_of, value_and_lease, write,
@@ -21,25 +20,6 @@ fn fill(store: &Store) {
     run(store, grant(1));
     write(store, put_with_lease("/a/lock", "me", 1));
     run(store, Action::Compact { revision: 2 });
-}
-
-/// Returns the format version of the newest snapshot.
-fn snapshot_version(directory: &Path) -> u8 {
-    let paths = fs::read_dir(directory).unwrap().map(|file| file.unwrap().path());
-    let newest = paths.filter(|path| path.extension().is_some_and(|extension| extension == "snap")).max();
-    fs::read(newest.unwrap()).unwrap()[8]
-}
-
-#[test]
-fn snapshots_and_backups_get_version_4_only_with_v3() {
-    let directory = directory();
-    let store = small_builder().dir(directory.path()).open().unwrap();
-    store.set("/a", 1).unwrap();
-    store.snapshot().unwrap();
-    assert_eq!((snapshot_version(directory.path()), backup_of(&store)[8]), (3, 3));
-    store.enable_v3().unwrap();
-    store.snapshot().unwrap();
-    assert_eq!((snapshot_version(directory.path()), backup_of(&store)[8]), (4, 4));
 }
 
 #[test]
@@ -70,7 +50,6 @@ fn a_restore_raises_the_revision_and_keeps_v3_metadata_and_leases() {
     assert_eq!(Store::verify_backup(&backup[..]).unwrap().files, 4);
     assert_eq!(v3::revision(Store::read_backup(&backup[..]).unwrap().root()), 3);
     Store::restore(&backup[..], directory.path()).unwrap();
-    assert_eq!(snapshot_version(directory.path()), 4);
 
     let restored = retry_while_locked(|| small_builder().dir(directory.path()).open()).unwrap();
     let raised = revision(&restored);
@@ -85,7 +64,6 @@ fn a_restore_raises_the_revision_and_keeps_v3_metadata_and_leases() {
 fn a_restore_does_not_enable_v3() {
     let directory = directory();
     Store::restore(&backup_of(&Store::in_memory())[..], directory.path()).unwrap();
-    assert_eq!(snapshot_version(directory.path()), 3);
     assert!(!retry_while_locked(|| small_builder().dir(directory.path()).open()).unwrap().is_v3_enabled());
 }
 

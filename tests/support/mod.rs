@@ -43,11 +43,14 @@ mod sizes;
 
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use spinney::error::WalError;
 #[allow(unused_imports, reason = "not every test binary has seeded tests")]
 pub(crate) use spinney::internals::Random;
-use spinney::{Builder, Error, Key, Store, WalError};
+use spinney::locks::Registration;
+use spinney::{Builder, Change, Error, IntoValue, Key, Store};
 use tempfile::TempDir;
 
 use run::Run as _;
@@ -64,6 +67,23 @@ pub(crate) fn backup_of(store: &Store) -> Vec<u8> {
     let mut backup = Vec::new();
     store.backup(&mut backup).unwrap();
     backup
+}
+
+/// Announces `key`, and waits until the store has confirmed it.
+pub(crate) fn register(
+    store: &Store,
+    key: impl AsRef<str>,
+    value: impl IntoValue,
+    ttl: Duration,
+) -> Registration {
+    let registration = store.announce(key, value, ttl).unwrap();
+    wait_until(format!("{} is registered", registration.key()), || registration.problem().is_none());
+    registration
+}
+
+/// Returns the changes of all edits at and below `key`, oldest first.
+pub(crate) fn edited(store: &Store, key: &str) -> Vec<Arc<Change>> {
+    store.edits(key).wait().unwrap().into_iter().flat_map(|edit| edit.changes).collect()
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {

@@ -1,6 +1,6 @@
 //! Compares what users can reach, such as flags and routes, with the lists in `tests/surface/`.
 //!
-//! Whatever a release has offered must keep working, so each addition should be a decision that shows in a diff. The
+//! Each change of what users can reach should be a decision that shows in a diff. The
 //! lists are generated from the definitions. Those are private, so the tests are unit tests, which include this file.
 
 use std::path::Path;

@@ -20,7 +20,8 @@ use shuttle::sync::{Condvar, Mutex};
 use shuttle::thread;
 use spinney::internals::ledger::{self, LeaseKind, Now, Target, Time, WriteResult};
 use spinney::internals::tree::{Command, Transaction, Tree};
-use spinney::{Error, Key, Loss, Timestamp};
+use spinney::locks::Loss;
+use spinney::{Error, Key, Timestamp};
 
 use crate::test_sizes::quick_and_long;
 use subject::{Backend, Renewer, RenewerHandle};

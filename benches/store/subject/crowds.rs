@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Sender, unbounded};
 use spinney::locks::{Lock, Schedule};
-use spinney::{Live, Subscription, Waiter};
+use spinney::settings::Live;
+use spinney::{Subscription, Waiter};
 
 use super::Store;
 use crate::Result;

@@ -37,7 +37,7 @@ struct LogClock {
 }
 
 /// Number that follows a key of the store.
-pub(crate) struct Settings(spinney::Live<u64>);
+pub(crate) struct Settings(spinney::settings::Live<u64>);
 
 impl Settings {
     pub(crate) fn load(&self) -> u64 {
@@ -134,7 +134,7 @@ impl Store {
     }
 
     /// Starts a guard whose check takes no time.
-    pub(crate) fn guard(&self, dir: &str) -> Result<spinney::Guard> {
+    pub(crate) fn guard(&self, dir: &str) -> Result<spinney::settings::Guard> {
         let check = |dir: Option<&spinney::Node>| dir.map(drop).ok_or_else(|| "it is missing".to_owned());
         Ok(self.0.guard(dir, check).wait()?)
     }
@@ -145,7 +145,7 @@ impl Store {
     }
 
     /// Follows a directory of flags.
-    pub(crate) fn flags(&self, dir: &str) -> Result<spinney::Live<BTreeMap<String, bool>>> {
+    pub(crate) fn flags(&self, dir: &str) -> Result<spinney::settings::Live<BTreeMap<String, bool>>> {
         Ok(self.0.settings(dir).start().wait()?)
     }
 

@@ -30,7 +30,7 @@ use smol_str::SmolStr;
 /// assert_eq!(key.name(), "1");
 /// assert_eq!(key.parent().unwrap().as_str(), "/message");
 /// assert!(Key::parse("/message//1").is_err());
-/// # Ok::<(), spinney::KeyError>(())
+/// # Ok::<(), spinney::error::KeyError>(())
 /// ```
 #[derive(Clone)]
 pub struct Key(KeyText);
@@ -164,7 +164,7 @@ impl Key {
     /// ```
     /// # use spinney::Key;
     /// assert_eq!(Key::root().join("a")?.join("b/c")?.as_str(), "/a/b/c");
-    /// # Ok::<(), spinney::KeyError>(())
+    /// # Ok::<(), spinney::error::KeyError>(())
     /// ```
     pub fn join(&self, name: &str) -> Result<Self, KeyError> {
         if name.is_empty() {
@@ -186,7 +186,7 @@ impl Key {
     /// let key = Key::parse("/foo/bar")?;
     /// assert!(key.is_below(&Key::parse("/foo")?));
     /// assert!(!key.is_below(&Key::parse("/fo")?) && !key.is_below(&key));
-    /// # Ok::<(), spinney::KeyError>(())
+    /// # Ok::<(), spinney::error::KeyError>(())
     /// ```
     #[must_use]
     pub fn is_below(&self, directory: &Self) -> bool {

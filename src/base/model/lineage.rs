@@ -149,8 +149,7 @@ impl Lineage {
     }
 
     /// Returns whether the current cluster is identified by a random incarnation id in addition to its
-    /// cluster id. Versions before 0.4 cannot be members of such a cluster, because their snapshots would
-    /// drop the incarnation id.
+    /// cluster id.
     #[must_use]
     pub fn has_incarnation(&self) -> bool {
         self.0.last().is_some_and(|current| current.incarnation != 0)

@@ -152,8 +152,8 @@ pub(crate) struct Serve {
     /// Serve the web page at /ui/. It is on by default: --ui=false turns it off
     #[arg(long, env = "ETCD_UI", value_parser = values::switch, default_value = "true", help_heading = "Clients")]
     pub(crate) ui: bool,
-    /// Serve etcd's v3 API. This cannot be undone, and versions before 0.3 can no longer open the data or
-    /// join. It is on for a new store or cluster unless --enable-v3=false is set
+    /// Serve etcd's v3 API. This cannot be undone. It is on for a new store or cluster unless
+    /// --enable-v3=false is set
     #[arg(
         long,
         env = "ETCD_ENABLE_V3",

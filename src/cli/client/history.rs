@@ -14,7 +14,7 @@ pub(crate) struct HistoryResponse {
     pub(crate) oldest: u64,
     #[serde(default)]
     pub(crate) changes: Vec<RecordedChange>,
-    /// The edits, newest first. A server of version 0.2 does not report edits, and fills `changes` instead.
+    /// The edits, newest first.
     #[serde(default)]
     pub(crate) edits: Vec<RecordedEdit>,
 }

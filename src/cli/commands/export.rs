@@ -43,7 +43,6 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Comma
         all: export.all,
         // Only Spinney can list hidden keys, so this tells it apart from etcd.
         has_leases: has_hidden,
-        with_ttl: export.all || export.with_ttl,
         metadata: Metadata { index: Some(index), ..Metadata::default() },
         omitted: OmittedKeys::default(),
     };
@@ -58,12 +57,6 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Comma
         eprintln!("{note}");
     }
     omitted.report(if export.entries { "--all instead of --entries" } else { "--all" });
-    if export.with_ttl && !export.all && !metadata.ttl.is_empty() {
-        let keys = count(metadata.ttl.len(), "key", "keys");
-        eprintln!(
-            "{keys} will not expire after an import, since --with-ttl exports values only; use --all to keep TTLs"
-        );
-    }
     if !has_hidden && (export.all || key == "/") {
         eprintln!(
             "omitted hidden keys, if there are any: this server cannot list them; use `spinney export --all /_NAME` for each \
@@ -83,7 +76,6 @@ pub(super) fn plain_document(key: &str, node: StoredNode, format: TextFormat) ->
         format,
         all: false,
         has_leases: false,
-        with_ttl: false,
         metadata: Metadata::default(),
         omitted: OmittedKeys::default(),
     };
@@ -174,8 +166,6 @@ struct Exporter<'a> {
     /// Whether keys with a renewed TTL are marked in the metadata as belonging to a running process. This is
     /// true for an export from Spinney, and false for an export from etcd.
     has_leases: bool,
-    /// Whether keys with a TTL are included.
-    with_ttl: bool,
     metadata: Metadata,
     omitted: OmittedKeys,
 }
@@ -220,7 +210,7 @@ impl Exporter<'_> {
                         self.omitted.hidden.push(node.key);
                     } else if node.has_lease {
                         self.omitted.leased += 1;
-                    } else if !self.with_ttl && node.ttl.is_some() {
+                    } else if !self.all && node.ttl.is_some() {
                         self.omitted.with_ttl += 1;
                     } else if let Some(document) = self.document(node) {
                         children.insert(name, document);

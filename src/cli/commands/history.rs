@@ -64,7 +64,7 @@ pub(crate) fn history(context: &CommandContext, history: &History) -> Result<(),
     }
 
     // There are no edits to show, so fall back to the list of recent changes. No edits are recorded for keys
-    // with a TTL, and older servers record none at all.
+    // with a TTL.
     let found = read(false)?;
     show(&mut out, &found.changes, "")?;
     out.flush()?;

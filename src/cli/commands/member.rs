@@ -70,9 +70,7 @@ fn members_with_roles(context: &CommandContext) -> Result<Vec<Member>, CommandFa
 /// Returns the text that `--roles` appends to the line of a member.
 fn role_fields(context: &CommandContext, member: &Member) -> Result<String, CommandFailure> {
     let Some(is_voter) = member.is_voter else {
-        return Err(CommandFailure::plain(
-            "The server does not report roles: upgrade it to Spinney 0.4, or omit --roles",
-        ));
+        return Err(CommandFailure::plain("The server does not report roles: omit --roles"));
     };
     let role = if is_voter { "voter" } else { "standby" };
     let version = version_of(context, member)?.unwrap_or_else(|| "unknown".to_owned());
@@ -86,7 +84,7 @@ fn version_of(context: &CommandContext, member: &Member) -> Result<Option<String
     struct VersionStatus {
         member: String,
         name: String,
-        version: Option<String>,
+        version: String,
     }
 
     // Each absent member could cost a timeout.
@@ -102,7 +100,7 @@ fn version_of(context: &CommandContext, member: &Member) -> Result<Option<String
     });
     // A URL with `localhost`, or that of a load balancer, may lead to another member.
     let status = statuses.find(|status| status.member == member.id && status.name == member.name);
-    Ok(status.map(|status| status.version.unwrap_or_else(|| "0.4-or-earlier".to_owned())))
+    Ok(status.map(|status| status.version))
 }
 
 fn add(context: &CommandContext, names: &[String]) -> Result<(), CommandFailure> {

@@ -117,7 +117,9 @@ impl RegistrationState {
                 Self::Held(registration) if registration.check() => return Ok(self),
                 Self::Held(_) => Self::Absent(retry_at),
                 Self::Absent(until) if now() < *until => return Ok(self),
-                Self::Absent(_) => Self::Writing(store.register(key, value.as_encoded_bytes(), *ttl)),
+                Self::Absent(_) => {
+                    Self::Writing(Registration::start(store, key, value.as_encoded_bytes(), *ttl))
+                }
             };
         }
     }

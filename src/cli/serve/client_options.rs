@@ -1,8 +1,4 @@
 //! Interprets the flags of etcd that affect the client API, such as `--max-txn-ops`.
-//!
-//! An invalid value causes a warning instead of an error. Versions up to 0.3 ignored these options, and a
-//! server that started with them must still start after an upgrade. Flags that restrict access are the
-//! exception, because the server would otherwise be more open than its operator believes.
 
 use std::time::Duration;
 
@@ -25,7 +21,7 @@ pub(super) struct ClientOptions {
     /// Value of `--quota-backend-bytes`.
     pub(super) quota_bytes: Option<u64>,
     pub(super) tls_versions: Vec<&'static SupportedProtocolVersion>,
-    /// A line for the log about each value that takes effect only in part, or not at all.
+    /// A line for the log about each value that takes effect only in part.
     pub(super) warnings: Vec<String>,
 }
 
@@ -34,28 +30,29 @@ impl ClientOptions {
         let mut options = Self::default();
         options.limits.v3_allows_json = flags.enable_grpc_gateway;
         options.limits.allows_v2 = flags.enable_v2;
-        options.read_sizes(flags);
-        options.read_progress_interval(flags);
+        options.read_sizes(flags)?;
+        options.read_progress_interval(flags)?;
         options.read_tokens(flags)?;
         options.read_tls_versions(flags)?;
         Ok(options)
     }
 
-    fn read_sizes(&mut self, flags: &ClientFlags) {
-        if let Some(count) = self.count("max-txn-ops", &flags.max_txn_ops) {
+    fn read_sizes(&mut self, flags: &ClientFlags) -> Result<(), String> {
+        if let Some(count) = count("max-txn-ops", &flags.max_txn_ops)? {
             self.limits.v3_txn_ops = count;
         }
-        if let Some(count) = self.count("max-concurrent-streams", &flags.max_concurrent_streams) {
+        if let Some(count) = count("max-concurrent-streams", &flags.max_concurrent_streams)? {
             self.limits.streams = count;
         }
-        self.limits.v3_write_bytes = self.count("max-request-bytes", &flags.max_request_bytes);
+        self.limits.v3_write_bytes = count("max-request-bytes", &flags.max_request_bytes)?;
 
         // In etcd, a negative quota means that there is no limit.
-        let quota = self.count::<i64>("quota-backend-bytes", &flags.quota_backend_bytes);
+        let quota = count::<i64>("quota-backend-bytes", &flags.quota_backend_bytes)?;
         self.quota_bytes = quota.map(|bytes| if bytes < 0 { i64::MAX } else { bytes }.cast_unsigned());
+        Ok(())
     }
 
-    fn read_progress_interval(&mut self, flags: &ClientFlags) {
+    fn read_progress_interval(&mut self, flags: &ClientFlags) -> Result<(), String> {
         // etcd's config file gives a duration as a number of nanoseconds.
         let parse =
             |text: &str| text.parse().map(Duration::from_nanos).or_else(|_| values::duration(text)).ok();
@@ -66,12 +63,13 @@ impl ClientOptions {
             ),
             ("watch-progress-notify-interval", &flags.watch_progress_notify_interval),
         ] {
-            if let Some(interval) = self.parse(flag, value, "a duration such as 5s", parse)
+            if let Some(interval) = parse_flag(flag, value, "a duration such as 5s", parse)?
                 && !interval.is_zero()
             {
                 self.limits.v3_progress_interval = interval;
             }
         }
+        Ok(())
     }
 
     fn read_tokens(&mut self, flags: &ClientFlags) -> Result<(), String> {
@@ -79,14 +77,14 @@ impl ClientOptions {
         let expected = "simple, or jwt with options such as ttl=10m";
         let seconds = |text: &str| u64::try_from(values::integer(text).ok()?).ok();
         if !is_simple
-            && let Some(lifetime) = restriction("auth-token", &flags.auth_token, expected, jwt_lifetime)?
+            && let Some(lifetime) = parse_flag("auth-token", &flags.auth_token, expected, jwt_lifetime)?
         {
             self.limits.v3_token_lifetime = lifetime;
             self.limits.v3_extends_tokens = false;
             let warning = "only the ttl of --auth-token is obeyed: the server issues and accepts its own tokens, which are not JWTs";
             self.warnings.push(warning.to_owned());
         } else if let Some(seconds @ 1..) =
-            restriction("auth-token-ttl", &flags.auth_token_ttl, "a number of seconds", seconds)?
+            parse_flag("auth-token-ttl", &flags.auth_token_ttl, "a number of seconds", seconds)?
         {
             self.limits.v3_token_lifetime = Duration::from_secs(seconds);
         }
@@ -98,45 +96,29 @@ impl ClientOptions {
         // A minimum below the oldest supported version is always met.
         let minimum = |text: &str| if matches!(text, "TLS1.0" | "TLS1.1") { Some(0) } else { position(text) };
         let oldest =
-            restriction("tls-min-version", &flags.tls_min_version, "TLS1.2 or TLS1.3", minimum)?.unwrap_or(0);
+            parse_flag("tls-min-version", &flags.tls_min_version, "TLS1.2 or TLS1.3", minimum)?.unwrap_or(0);
 
         let expected = "TLS1.2 or TLS1.3, and at least --tls-min-version";
         let not_older = |text: &str| position(text).filter(|newest| *newest >= oldest);
-        let newest = self.parse("tls-max-version", &flags.tls_max_version, expected, not_older);
+        let newest = parse_flag("tls-max-version", &flags.tls_max_version, expected, not_older)?;
         let newest = newest.unwrap_or(TLS_VERSIONS.len() - 1);
         self.tls_versions = TLS_VERSIONS[oldest..=newest].iter().map(|(_, version)| *version).collect();
         Ok(())
     }
-
-    /// Parses the number in a flag. Zero stands for the default, so it also yields `None`.
-    fn count<T: TryFrom<i64> + Default + PartialEq>(
-        &mut self,
-        flag: &str,
-        value: &Option<String>,
-    ) -> Option<T> {
-        let number = self
-            .parse(flag, value, "a positive number", |text| T::try_from(values::integer(text).ok()?).ok());
-        number.filter(|number| *number != T::default())
-    }
-
-    /// Parses the value of a flag, if it is set. If it is invalid, adds a warning that says what is `expected`.
-    fn parse<T>(
-        &mut self,
-        flag: &str,
-        value: &Option<String>,
-        expected: &str,
-        parse: impl Fn(&str) -> Option<T>,
-    ) -> Option<T> {
-        let parsed = parse(value.as_deref().filter(|text| !text.is_empty())?);
-        if parsed.is_none() {
-            self.warnings.push(format!("--{flag} is ignored: its value should be {expected}"));
-        }
-        parsed
-    }
 }
 
-/// Parses the value of a flag that restricts access, if it is set. The error says what is `expected`.
-fn restriction<T>(
+/// Parses the number in a flag. Zero stands for the default, so it also yields `None`.
+fn count<T: TryFrom<i64> + Default + PartialEq>(
+    flag: &str,
+    value: &Option<String>,
+) -> Result<Option<T>, String> {
+    let number =
+        parse_flag(flag, value, "a positive number", |text| T::try_from(values::integer(text).ok()?).ok())?;
+    Ok(number.filter(|number| *number != T::default()))
+}
+
+/// Parses the value of a flag, if it is set. The error says what is `expected`.
+fn parse_flag<T>(
     flag: &str,
     value: &Option<String>,
     expected: &str,

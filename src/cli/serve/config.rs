@@ -99,7 +99,8 @@ impl ServeConfig {
     pub(super) fn from_flags(serve: &Serve) -> Result<Self, String> {
         let mut clients = ClientOptions::from_flags(&serve.client_flags)?;
         let listen = urls("listen-client-urls", &serve.listen_client_urls)?;
-        let listen_http = usable_http_urls(serve, &mut clients.warnings);
+        let listen_http =
+            optional_urls("listen-client-http-urls", &serve.client_flags.listen_client_http_urls)?;
 
         let advertise = serve.advertise_client_urls.as_deref();
         let advertise = advertise.map(|text| urls("advertise-client-urls", text)).transpose()?;
@@ -140,20 +141,25 @@ impl ServeConfig {
         };
         serve.limits.check()?;
 
+        if listen_http.iter().any(Url::is_tls) && non_empty(&serve.tls.cert_file).is_none() {
+            return Err("https:// in --listen-client-http-urls needs --cert-file and --key-file".to_owned());
+        }
         let (mut tls, mut warnings) = tls(&serve.tls, &[&listen[..], &listen_http].concat())?;
         if let Some(tls) = &mut tls {
             tls.versions.clone_from(&clients.tls_versions);
         }
         warnings.append(&mut clients.warnings);
+        if !listen_http.is_empty() {
+            let warning =
+                "--listen-client-http-urls separates nothing: all client URLs serve both HTTP and gRPC";
+            warnings.push(warning.to_owned());
+        }
         let value_bytes = serve.limits.value_bytes_max(peers.membership.is_some());
         if clients.limits.v3_write_bytes.is_some_and(|bytes| bytes as u64 > value_bytes) {
             warnings.push(format!("--max-request-bytes takes effect only up to {value_bytes} bytes; raise --value-bytes on all members"));
         }
 
-        let listen_metrics = match serve.listen_metrics_urls.as_deref() {
-            None | Some("") => Vec::new(),
-            Some(text) => urls("listen-metrics-urls", text)?,
-        };
+        let listen_metrics = optional_urls("listen-metrics-urls", &serve.listen_metrics_urls)?;
         if tls.is_none() && listen_metrics.iter().any(Url::is_tls) {
             return Err("https:// in --listen-metrics-urls needs --cert-file and --key-file".to_owned());
         }
@@ -188,30 +194,6 @@ impl ServeConfig {
     }
 }
 
-/// Parses `--listen-client-http-urls`. Versions up to 0.3 ignored this option, and a server that started with
-/// it must still start. So an unusable value only adds to the `warnings`.
-fn usable_http_urls(serve: &Serve, warnings: &mut Vec<String>) -> Vec<Url> {
-    let text = serve.client_flags.listen_client_http_urls.as_deref().unwrap_or_default();
-    if text.is_empty() {
-        return Vec::new();
-    }
-
-    let why = match urls("listen-client-http-urls", text) {
-        Ok(urls) if urls.iter().any(Url::is_tls) && non_empty(&serve.tls.cert_file).is_none() => {
-            "https:// in --listen-client-http-urls needs --cert-file and --key-file".to_owned()
-        }
-        Ok(urls) => {
-            let warning =
-                "--listen-client-http-urls separates nothing: all client URLs serve both HTTP and gRPC";
-            warnings.push(warning.to_owned());
-            return urls;
-        }
-        Err(why) => why,
-    };
-    warnings.push(format!("{why}; the flag is ignored"));
-    Vec::new()
-}
-
 /// Returns whether the directory at `path` belongs to a member that has run before: its log has entries.
 fn belongs_to_member(path: &Path) -> bool {
     path.is_dir()
@@ -224,6 +206,14 @@ pub(super) fn urls(flag: &str, text: &str) -> Result<Vec<Url>, String> {
         Url::parse(url.trim()).map_err(|why| format!("--{flag} {:?}: {why}", without_password(url)))
     };
     text.split(',').map(parse).collect()
+}
+
+/// Like [`urls`], for a flag that may be missing or empty.
+fn optional_urls(flag: &str, text: &Option<String>) -> Result<Vec<Url>, String> {
+    match text.as_deref() {
+        None | Some("") => Ok(Vec::new()),
+        Some(text) => urls(flag, text),
+    }
 }
 
 /// Returns the certificate files, if the flags name any, and warnings about listeners without TLS.

@@ -125,8 +125,8 @@ const FLAGS: &[Flag] = &[
 
 /// The flags that etcd has added after 3.4.23, up to 3.6, and that this server ignores.
 ///
-/// As a variable or in a config file, each only causes a note in the log, because earlier versions of Spinney
-/// started with it.
+/// As a variable or in a config file, each only causes a note in the log, so that etcd's configuration works
+/// unchanged.
 const LATER_FLAGS: &[Flag] = &[
     ("backend-bbolt-freelist-type", true, Ignored(BACKEND)),
     ("memory-mlock", false, Ignored(BACKEND)),
@@ -193,7 +193,7 @@ const LATER_FLAGS: &[Flag] = &[
 ];
 
 /// Flags of etcd 2.3 that no longer exist in 3.4. Unlike [`FLAGS`], they are not read from environment
-/// variables. Such a variable only causes a note in the log, as it did in earlier versions of Spinney.
+/// variables. Such a variable only causes a note in the log, as in etcd 3.4.
 const OLD_FLAGS: &[Flag] = &[
     ("addr", true, Refused("use --advertise-client-urls")),
     ("bind-addr", true, Refused("use --listen-client-urls")),

@@ -144,8 +144,7 @@ fn why_refused(
 /// Queries the cluster id of a supposedly lost `member`: the id of the cluster being recovered, or of a
 /// cluster that has replaced it. Returns `None` if the member does not respond, or stores no data.
 ///
-/// This reuses the request that members send each other when they form a cluster, because it changes nothing
-/// and all versions understand it.
+/// Unlike a probe, this request changes nothing at the member.
 fn cluster_of(
     recovery: &ClusterRecovery,
     member: &LostMember,
@@ -160,7 +159,7 @@ fn cluster_of(
     let request = codec::encode(&JoinMessage::new(request));
     member.peer_addresses.iter().find_map(|address| {
         let (net::RemoteIdentity { cluster, .. }, response) =
-            net::send_request(address, &|_| request.clone(), secret, config).ok()?;
+            net::send_request(address, &request, secret, config).ok()?;
         match codec::decode(&response).ok()? {
             JoinResponse::AlreadyMember => Some(cluster),
             JoinResponse::NotSeen { position, .. } if position != LogPosition::default() => Some(cluster),

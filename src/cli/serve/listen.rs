@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use socket2::{Domain, Socket, Type};
 
 use super::config::TlsFiles;
-use super::log;
 use crate::base::model::redact::without_password;
 use crate::base::model::url::{UrlParts, join_port, split_port, unix_path};
 use crate::cli::client::with_brackets;
@@ -128,17 +127,11 @@ pub(super) fn urls_of(listeners: &[Listener]) -> Vec<Url> {
     listeners.iter().flat_map(|listener| listener.urls.clone()).collect()
 }
 
-/// Binds the sockets for the URLs in `--listen-client-urls`.
-pub(super) fn bind(urls: &[Url]) -> Result<Vec<Listener>, String> {
-    bind_flag("listen-client-urls", urls)
-}
-
-/// Binds a socket for each of `urls`. URLs that differ only in their scheme share a socket. `flag` names the
-/// flag that the URLs came from, for error messages.
-pub(super) fn bind_flag(flag: &str, urls: &[Url]) -> Result<Vec<Listener>, String> {
-    let mut listeners = Vec::new();
+/// Binds a socket for each of `urls`, and adds it to `listeners`. URLs that differ only in their scheme share a
+/// socket. `flag` names the flag that the URLs came from, for error messages.
+pub(super) fn bind(listeners: &mut Vec<Listener>, flag: &str, urls: &[Url]) -> Result<(), String> {
     for url in urls {
-        add_listener(&mut listeners, url).map_err(|error| match error.kind() {
+        add_listener(listeners, url).map_err(|error| match error.kind() {
             io::ErrorKind::AddrInUse if !url.is_unix() => {
                 format!(
                     "cannot listen on {url}: another program uses the port; set another one with --{flag}"
@@ -147,17 +140,7 @@ pub(super) fn bind_flag(flag: &str, urls: &[Url]) -> Result<Vec<Listener>, Strin
             _ => format!("cannot listen on {url}: {error}"),
         })?;
     }
-    Ok(listeners)
-}
-
-/// Adds the sockets for `--listen-client-http-urls` to `listeners`. A failure is only logged, because versions
-/// up to 0.3 ignored this option, and so started even if its port was taken.
-pub(super) fn add_http_listeners(listeners: &mut Vec<Listener>, urls: &[Url]) {
-    for url in urls {
-        if let Err(error) = add_listener(listeners, url) {
-            log(&format!("warning: {url} in --listen-client-http-urls is ignored: {error}"));
-        }
-    }
+    Ok(())
 }
 
 fn add_listener(listeners: &mut Vec<Listener>, url: &Url) -> io::Result<()> {

@@ -121,11 +121,14 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
         log(&note);
     }
 
-    let mut listeners = listen::bind(&config.listen).map_err(CommandFailure::plain)?;
-    let for_metrics =
-        listen::bind_flag("listen-metrics-urls", &config.listen_metrics).map_err(CommandFailure::plain)?;
+    let bind =
+        |listeners: &mut _, flag, urls| listen::bind(listeners, flag, urls).map_err(CommandFailure::plain);
+    let mut listeners = Vec::new();
+    let mut for_metrics = Vec::new();
+    bind(&mut listeners, "listen-client-urls", &config.listen)?;
+    bind(&mut for_metrics, "listen-metrics-urls", &config.listen_metrics)?;
     let client_urls = config.advertised(&listeners);
-    listen::add_http_listeners(&mut listeners, &config.listen_http);
+    bind(&mut listeners, "listen-client-http-urls", &config.listen_http)?;
     let urls = listen::urls_of(&listeners);
     let metrics_urls = listen::urls_of(&for_metrics);
 

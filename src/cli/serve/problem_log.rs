@@ -1,6 +1,5 @@
 //! Logs the problems of a server: one line when a problem begins, and one when it is resolved. Also logs a
-//! jump of the wall clock, the writes that prevent a downgrade, and a store that authentication has
-//! left open to guests.
+//! jump of the wall clock, and a store that authentication has left open to guests.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -8,7 +7,7 @@ use super::log;
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::ProblemKind;
 use crate::base::problem::tracker::{ProblemEvent, ProblemTracker};
-use crate::state::tree::VERSION_WITH_KEPT_DEADLINES;
+
 use crate::store::Store;
 
 /// For this long after a member of a cluster starts, only urgent problems are logged, because the other
@@ -34,25 +33,7 @@ pub(super) async fn until_log_fails(store: &Store) -> String {
     let mut last_check = read_clocks();
     let mut tracker = ProblemTracker::default();
     let mut was_open = false;
-    let mut could_downgrade = !store.engine().tree().is_grace_enabled();
-    let keeps_deadlines = || store.engine().required_version() >= VERSION_WITH_KEPT_DEADLINES;
-    let mut kept_deadlines = keeps_deadlines();
     loop {
-        if !kept_deadlines && keeps_deadlines() {
-            kept_deadlines = true;
-            log(
-                "note: a program has updated an entry through `Table::with_ttl`; from now on, going back to Spinney 0.9 \
-                 or earlier needs the restore of a backup",
-            );
-        }
-        if could_downgrade && is_downgrade_blocked(store) {
-            could_downgrade = false;
-            log(
-                "note: a lease or registration has enabled grace periods; from now on, going back to Spinney 0.3 or \
-                 earlier needs the restore of a backup",
-            );
-        }
-
         let mut problems = store.engine().problems();
         if let Some(failure) = problems.iter().find(|problem| problem.kind == ProblemKind::LogFailed) {
             return failure.text.clone();
@@ -78,13 +59,6 @@ pub(super) async fn until_log_fails(store: &Store) -> String {
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
-}
-
-/// Whether a write has made a downgrade to 0.3 impossible. A cluster whose lineage has an incarnation id
-/// could never be downgraded to 0.3.
-fn is_downgrade_blocked(store: &Store) -> bool {
-    let tree = store.engine().tree();
-    tree.is_grace_enabled() && !tree.lineage().has_incarnation()
 }
 
 /// Whether a problem is logged without the usual delay. This applies to a peer with conflicting data, which

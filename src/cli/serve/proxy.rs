@@ -29,7 +29,8 @@ pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Command
     // members.
     let is_tls = listen.iter().any(Url::is_tls);
     let tls = if is_tls { tls(&proxy.tls, &listen).map_err(CommandFailure::plain)?.0 } else { None };
-    let listeners = listen::bind(&listen).map_err(CommandFailure::plain)?;
+    let mut listeners = Vec::new();
+    listen::bind(&mut listeners, "listen-client-urls", &listen).map_err(CommandFailure::plain)?;
     let kind = if proxy.readonly { "a read-only proxy" } else { "a proxy" };
     let urls = listen::urls_of(&listeners);
     let listeners = listeners.into_iter().map(|listener| listener.into_http(tls.as_ref()));

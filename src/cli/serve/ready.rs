@@ -10,10 +10,9 @@ use super::log;
 use crate::cli::args::{ClusterState, EnableV3, Serve};
 use crate::cli::failure::explain;
 use crate::engine::Clock;
-use crate::error::Error;
 use crate::http::NotReadyReason;
 use crate::lineage::WaitReason;
-use crate::state::tree::VERSION_WITH_V3;
+
 use crate::state::tree::v3::Action;
 use crate::store::{Cluster, Store};
 
@@ -115,9 +114,8 @@ impl WaitLog {
 
 /// Enables v3 if the flags and the state of the store call for it, and logs whether v3 is on.
 ///
-/// Enabling v3 cannot be undone, and prevents a downgrade to versions of Spinney without v3. So without
-/// `--enable-v3`, the server enables v3 only for a store that has never been written, and gives up if another
-/// member turns out to run an earlier version.
+/// Enabling v3 cannot be undone. So without `--enable-v3`, the server enables v3 only for a store that has never
+/// been written.
 ///
 /// Start polling this future after the member has caught up, but before it serves clients, because the first
 /// poll decides whether the store is still new.
@@ -144,18 +142,8 @@ async fn propose_v3_if_due(store: &Store, serve: &Serve) {
     let mut waited = Duration::ZERO;
     while !store.is_v3_enabled() {
         let Err(error) = store.submit_v3(Action::Enable, None).await else { return };
-        if !is_requested && store.cluster().is_some_and(|cluster| cluster.has_member_below(VERSION_WITH_V3)) {
-            return log(
-                "note: the v3 API is not enabled automatically, because a member runs an earlier version",
-            );
-        }
         if waited == V3_WAIT_MAX {
-            log(&match error {
-                Error::NotUpgraded { member } => {
-                    format!("note: the v3 API is served once member {member} is reached and has this version")
-                }
-                _ => format!("warning: the v3 API is not enabled yet: {}", explain(&error)),
-            });
+            log(&format!("warning: the v3 API is not enabled yet: {}", explain(&error)));
         }
         tokio::time::sleep(V3_RETRY_INTERVAL).await;
         waited += V3_RETRY_INTERVAL;

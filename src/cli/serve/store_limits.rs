@@ -15,7 +15,7 @@ use crate::store::{Builder, Store};
 const VALUE_BYTES_ALONE: u64 = 10 << 20;
 
 /// Default maximum size of a value in a cluster. A value must fit into one log file on every member, and
-/// members with an earlier version use files of 8 MiB.
+/// members that embed the library use files of 8 MiB by default.
 const VALUE_BYTES_IN_CLUSTER: u64 = 7 << 20;
 
 /// Highest limit that can be configured for a key with its value, or for a transaction. A write must fit into
@@ -94,7 +94,7 @@ impl StoreLimits {
         let value_bytes = self.value_bytes_max(is_member);
 
         // --max-request-bytes allows larger transactions, but none larger than a value. Otherwise they might
-        // not fit into the log files of members that ignore this flag, as earlier versions do.
+        // not fit into the log files of members without this flag.
         let requested = clients.limits.v3_write_bytes.unwrap_or_default() as u64;
         let transaction_bytes = self
             .given(TRANSACTION_BYTES)

@@ -208,7 +208,10 @@ pub struct DialError {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Version => "the members have no protocol version in common",
+            Self::Version => {
+                "the members have no protocol version in common (to upgrade from a version before 0.10, stop all \
+                 members first, or go through 0.10)"
+            }
             Self::Cluster => "the members belong to different clusters",
             Self::Member => "the address belongs to another member",
             Self::SecretMissing => "only one of the members has a secret",

@@ -28,21 +28,10 @@ use crate::base::model::ids::{BootId, ClusterId, MemberId};
 /// First bytes of each message.
 const MAGIC: [u8; 8] = *b"SPINPEER";
 
-/// The oldest version of the protocol between members that this build supports.
-pub const VERSION_MIN: u16 = 1;
+/// The oldest version of the protocol between members that this build supports: that of Spinney 0.10.
+pub const VERSION_MIN: u16 = 8;
 
 /// The newest version of the protocol between members that this build supports.
-///
-/// What each version added:
-/// - 2: Each Raft message is followed by the sender's clock readings.
-/// - 3: A transaction can require that a directory is unchanged.
-/// - 4: Members report their number of voters, and writes can carry an author and a note.
-/// - 5: The commands of etcd's v3 API.
-/// - 6: Lineages, which record where a store's data came from. Each session begins with a greeting that
-///   describes the sender's data. It is a message of its own, because earlier versions refuse a handshake
-///   whose reserved bytes are not zero. Also grace periods for registrations and v3 leases.
-/// - 7: Members report a stalled disk, and leaders that they cannot commit.
-/// - 8: A put can keep the deadline of its key.
 pub const VERSION_MAX: u16 = 8;
 
 /// The encoded length of a [`Hello`] or a [`Challenge`], the first two messages of a handshake.

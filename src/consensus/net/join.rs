@@ -33,8 +33,6 @@ pub struct RemoteIdentity {
     pub cluster: ClusterId,
     /// The id of the responding member.
     pub member: MemberId,
-    /// Newest version of the protocol that both sides know.
-    pub version: u16,
 }
 
 /// Sends a request to the member at `address` (`127.0.0.1:7001`, `host:7001`), whichever member that is, and
@@ -60,30 +58,24 @@ pub fn join(
     if request.len() > JOIN_BYTES_MAX {
         return Err(NetError::TooLarge { bytes: request.len(), limit: JOIN_BYTES_MAX });
     }
-    send_request(address, &|_| request.to_vec(), secret, config).map(|(_, response)| response)
+    send_request(address, request, secret, config).map(|(_, response)| response)
 }
 
-/// Like [`join`], but builds the request after the handshake: `request_for` is told which member has accepted
-/// the connection, and returns the bytes to send. Returns that member and its response.
+/// Like [`join`], but also returns the member that has responded.
 pub fn send_request(
     address: &str,
-    request_for: &dyn Fn(RemoteIdentity) -> Vec<u8>,
+    request: &[u8],
     secret: Option<&Secret>,
     config: &NetConfig,
 ) -> Result<(RemoteIdentity, Vec<u8>), NetError> {
     config.check()?;
 
-    // The request is built only after a handshake. A server that falls silent during the handshake has not
-    // received the request.
+    // A server that falls silent during the handshake has not received the request.
     let may_be_sent = Cell::new(false);
-    let build_request = |responder| {
-        may_be_sent.set(true);
-        request_for(responder)
-    };
 
     let mut failed = None;
     for candidate in config.resolver.resolve(address, config.connect_timeout, config.clock)? {
-        let error = match send_request_at(address, candidate, &build_request, secret, config) {
+        let error = match dial_and_send(address, candidate, request, secret, config, &may_be_sent) {
             // The member may have received the request, so do not send it to another address.
             Err(error) if may_be_sent.get() => return Err(error),
             Err(error) => error,
@@ -100,16 +92,37 @@ pub fn send_request(
 pub(crate) fn send_request_at(
     address: &str,
     candidate: SocketAddr,
-    request_for: &dyn Fn(RemoteIdentity) -> Vec<u8>,
+    request: &[u8],
     secret: Option<&Secret>,
     config: &NetConfig,
+) -> Result<(RemoteIdentity, Vec<u8>), NetError> {
+    dial_and_send(address, candidate, request, secret, config, &Cell::new(false))
+}
+
+/// Implements [`send_request_at`], and sets `may_be_sent` when a handshake has succeeded.
+fn dial_and_send(
+    address: &str,
+    candidate: SocketAddr,
+    request: &[u8],
+    secret: Option<&Secret>,
+    config: &NetConfig,
+    may_be_sent: &Cell<bool>,
 ) -> Result<(RemoteIdentity, Vec<u8>), NetError> {
     let is_refused = |error: &NetError| matches!(error, NetError::Refused(Refusal::SecretDiffers));
     Secret::dial_with_each(secret, is_refused, |secret| {
         let socket = TcpStream::connect_timeout(&candidate, config.connect_timeout)
             .and_then(|socket| Connection::dialled(socket, address, config.tls.as_ref()))
             .map_err(|source| NetError::Io { action: "connect to the member", source })?;
-        send_request_on(&socket, request_for, secret, config)
+        let mut stream = DeadlineStream::new(&socket, config.handshake_timeout, config.clock)?;
+        let handshake = handshake_io::dial(&mut stream, secret, DialTarget::Any, 0)?;
+        let responder = RemoteIdentity { cluster: handshake.cluster, member: handshake.member };
+
+        may_be_sent.set(true);
+        match exchange(&mut stream, handshake, request, config) {
+            Ok(response) => Ok((responder, response)),
+            Err(HandshakeError::Io(_) | HandshakeError::Invalid(_)) => Err(NetError::Unanswered),
+            Err(other) => Err(other.into()),
+        }
     })
 }
 
@@ -144,25 +157,6 @@ pub fn is_family_unsupported(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EAFNOSUPPORT)
 }
 
-/// Runs the handshake on an open connection, sends the request, and waits for the response.
-fn send_request_on(
-    connection: &Connection,
-    request_for: &dyn Fn(RemoteIdentity) -> Vec<u8>,
-    secret: Option<&Secret>,
-    config: &NetConfig,
-) -> Result<(RemoteIdentity, Vec<u8>), NetError> {
-    let mut stream = DeadlineStream::new(connection, config.handshake_timeout, config.clock)?;
-    let handshake = handshake_io::dial(&mut stream, secret, DialTarget::Any, 0)?;
-    let responder =
-        RemoteIdentity { cluster: handshake.cluster, member: handshake.member, version: handshake.version };
-
-    match exchange(&mut stream, handshake, &request_for(responder), config) {
-        Ok(response) => Ok((responder, response)),
-        Err(HandshakeError::Io(_) | HandshakeError::Invalid(_)) => Err(NetError::Unanswered),
-        Err(other) => Err(other.into()),
-    }
-}
-
 /// Sends the request as one frame, and reads the response.
 fn exchange(
     stream: &mut DeadlineStream<'_>,
@@ -193,8 +187,8 @@ pub(super) fn serve(
     let (response, responses) = crossbeam_channel::bounded(1);
     let socket = connection.socket().try_clone()?;
     let is_abandoned = Box::new(move || has_hung_up(&socket));
-    let version = handshake.version;
-    if !shared.emit(Event::Join(JoinRequest { bytes, version, credential, response, is_abandoned })) {
+
+    if !shared.emit(Event::Join(JoinRequest { bytes, credential, response, is_abandoned })) {
         return Ok(());
     }
     shared.notify_owner();

@@ -13,7 +13,8 @@ use super::segment::Identity;
 /// store must be reopened, and an operator may have to fix the cause first.
 ///
 /// ```
-/// use spinney::{Error, Store, WalError};
+/// use spinney::error::WalError;
+/// use spinney::{Error, Store};
 ///
 /// # let directory = tempfile::tempdir().unwrap();
 /// # let path = directory.path();

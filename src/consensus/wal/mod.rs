@@ -52,15 +52,14 @@
 //! | `*.snap` | snapshots |
 //! | `*.tmp` | files that are still being written or received |
 //! | `lock` | locked exclusively by a writer, and shared by readers |
-//! | `.hard-state` | the hard state of an unfinished join: see `saved_hard_state`. Versions before 0.7 ignore it |
+//! | `.hard-state` | the hard state of an unfinished join: see `saved_hard_state` |
 //! | `clock-lag` | how far log time lags the wall clock: see `src/state/replica/lag_file.rs` |
 //! | `stop-reason` | why the member has stopped permanently: see `src/lineage/stop_file.rs` |
 //! | `demoted` | empty; keeps the member from requesting promotion after `Cluster::demote` |
 //! | `forced-new-cluster` | empty; records that `--force-new-cluster` was already applied or refused |
 //!
 //! Each file with content carries a format version. A version of Spinney that cannot read a directory refuses
-//! it and changes nothing. The commands in the log have the versions of the protocol between members: 0.1 and
-//! 0.2 refuse a log with a command of protocol 4 or later, and 0.3 one with a command of protocol 6.
+//! it and changes nothing.
 //!
 //! # Assumptions
 //!

@@ -17,7 +17,6 @@ use super::segment::Identity;
 use crate::base::model::codec;
 use crate::base::model::entry::HardState;
 
-/// The file is hidden, because versions before 0.7 refuse a directory with an unknown visible file and no log.
 const FILE: &str = ".hard-state";
 
 const TEMPORARY_FILE: &str = ".hard-state.tmp";

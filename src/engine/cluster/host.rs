@@ -26,8 +26,8 @@ pub struct RpcRequest<'a> {
     pub address: &'a str,
     /// The IP address to connect to, which `address` resolves to.
     pub candidate: SocketAddr,
-    /// Encodes the request, once the handshake has identified the server.
-    pub request_for: &'a (dyn Fn(RemoteIdentity) -> Vec<u8> + Sync),
+    /// The encoded request.
+    pub bytes: &'a [u8],
     /// The cluster's secret.
     pub secret: Option<&'a Secret>,
     /// The timeouts, and TLS.
@@ -82,9 +82,6 @@ pub trait Network: Send + Sync {
 
     /// Dials one of the learners that have been unreachable for a while.
     fn redial_learner(&self);
-
-    /// Refuses peers with an older protocol from now on.
-    fn require_version(&self, version: u16);
 
     /// Records that a peer has violated the protocol.
     fn count_bad_message(&self, from: MemberId, what: &str);

@@ -9,30 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::collections::SmallMap;
 use crate::base::model::entry::{LogPosition, MemberAddresses};
-use crate::base::model::ids::{ClusterId, Index, LogIndex, MemberId};
+use crate::base::model::ids::{ClusterId, LogIndex, MemberId};
 use crate::lineage::Profile;
 
 /// Version of this protocol.
 pub const VERSION: u16 = 4;
-
-/// Ids from this value upwards are never given to members. In a request to a version before 0.4, such a
-/// sender id says that the sender's data belongs to another cluster: see [`foreign_sender_id`].
-pub const FOREIGN_SENDER: MemberId = MemberId::new(1 << 63);
-
-/// Returns the pseudo id that a server uses as the sender of a [`JoinRequestBody::CheckInitialMember`] when its
-/// data belongs to a different cluster than the recipient's. The id encodes `index`, the change counter of
-/// the sender's tree. A version that does not know such ids responds as it would to any new member.
-#[must_use]
-pub fn foreign_sender_id(index: Index) -> MemberId {
-    MemberId::new(FOREIGN_SENDER.get() | index.get())
-}
-
-/// If `from` is a pseudo id made by [`foreign_sender_id`], returns the tree index encoded in it. Returns `None` for
-/// the id of a real member.
-#[must_use]
-pub fn foreign_sender_index(from: MemberId) -> Option<Index> {
-    from.get().checked_sub(FOREIGN_SENDER.get()).map(Index::new)
-}
 
 /// Addresses at which members listen for their peers.
 pub type Addresses = SmallMap<MemberId, Vec<String>>;
@@ -51,9 +32,8 @@ pub struct JoinMessage {
 pub enum JoinRequestBody {
     /// Add a member with this name and these addresses.
     Join(MemberAddresses),
-    /// Sent by an initial member that starts with an empty directory. It asks whether it may help to form the
-    /// cluster, which it may not if it has taken part before and lost its data. Only the member `to` may
-    /// respond.
+    /// Asks the member `to` whether it holds data of a cluster that `from` belongs to. `--force-new-cluster` sends
+    /// this request, because it has no effect on the recipient.
     CheckInitialMember {
         /// The cluster to which the sender expects both members to belong.
         cluster: ClusterId,
@@ -62,21 +42,16 @@ pub enum JoinRequestBody {
         /// The intended recipient.
         to: MemberId,
     },
-    /// Requests the running members of a cluster. Versions before 0.3 refuse the request.
-    FindMembers {
-        /// The cluster of the sender, which is looking for members because it cannot reach a leader.
-        cluster: ClusterId,
-    },
+    /// Checks that a member runs at the address. Any response shows that. The id is unused, and keeps the encoding.
+    Ping(ClusterId),
     /// A probe: carries the sender's profile and requests the recipient's, so that both can detect
-    /// conflicting data. Since version 0.4, members use this instead of `CheckInitialMember` and
-    /// `FindMembers`.
+    /// conflicting data.
     Probe(Box<Profile>),
     /// Checks whether the recipient has this cluster token. A member with an empty directory sends this
-    /// request if the cluster ids differ, because a newer list of peers also changes the id. Versions before
-    /// 0.5 refuse the request.
+    /// request if the cluster ids differ, because a newer list of peers also changes the id.
     CheckToken(String),
     /// Requests the commit index. A member sends this request while its disk blocks it from reading Raft's
-    /// messages. Versions before 0.7 refuse the request.
+    /// messages.
     CommitIndex,
 }
 
@@ -92,20 +67,20 @@ pub enum JoinResponse {
     },
     /// The request was refused, for this reason.
     Refused(String),
-    /// The requesting initial member may not start with an empty directory, because it has taken part before
-    /// or the membership has changed since the cluster was formed. It must join as a new member.
+    /// The sender of `CheckInitialMember` has taken part in the cluster, or the membership has changed since the
+    /// cluster was formed.
     AlreadyMember,
-    /// As far as the responder knows, the requesting initial member has not taken part in the cluster before.
+    /// As far as the responder knows, the sender of `CheckInitialMember` has not taken part in the cluster.
     NotSeen {
         /// Newest term and log entry of the responder.
         position: LogPosition,
         /// Current addresses of the other members.
         addresses: Addresses,
     },
-    /// The request was for another member, or for another cluster.
+    /// The request was for another member, or for another cluster. This is also the response to a ping.
     WrongMember,
-    /// Addresses of the responder, and of the peers that it is connected to.
-    Members(Addresses),
+    /// Never sent. It keeps the numbers of the later variants.
+    Unused,
     /// The responder's profile.
     Profile(Box<Profile>),
     /// The response to [`JoinRequestBody::CheckToken`].
@@ -113,13 +88,6 @@ pub enum JoinResponse {
     /// The response to [`JoinRequestBody::CommitIndex`]. `None` unless the responder and its leader are both
     /// healthy.
     CommitIndex(Option<LogIndex>),
-}
-
-impl JoinResponse {
-    /// Response of a member that has stopped.
-    pub(crate) fn stopped() -> Self {
-        Self::Refused("this member does not take part in the cluster any more".to_owned())
-    }
 }
 
 impl JoinMessage {
@@ -166,10 +134,6 @@ mod tests {
         assert_eq!(response(JoinResponse::HasToken(true)), "0701");
         assert_eq!(message(JoinRequestBody::CommitIndex), "0405");
         assert_eq!(response(JoinResponse::CommitIndex(Some(last.index))), "080109");
-        assert_eq!(message(JoinRequestBody::FindMembers { cluster }), "040207");
-        assert_eq!(
-            response(JoinResponse::Members([(member, vec!["h:7".to_owned()])].into())),
-            "0501020103683a37"
-        );
+        assert_eq!(message(JoinRequestBody::Ping(cluster)), "040207");
     }
 }

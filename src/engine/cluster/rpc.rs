@@ -50,13 +50,13 @@ impl RpcClient {
         address: &str,
         candidate: SocketAddr,
         timeouts: RpcTimeouts,
-        body_for: &(dyn Fn(RemoteIdentity) -> JoinRequestBody + Sync),
+        body: JoinRequestBody,
     ) -> Result<RpcResponse, NetError> {
-        let request_for = |remote| codec::encode(&JoinMessage::new(body_for(remote)));
+        let bytes = codec::encode(&JoinMessage::new(body));
         let request = RpcRequest {
             address: without_scheme(address),
             candidate,
-            request_for: &request_for,
+            bytes: &bytes,
             secret: self.secret.as_ref(),
             config: NetConfig {
                 handshake_timeout: timeouts.handshake,

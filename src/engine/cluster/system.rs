@@ -49,8 +49,8 @@ impl Host for System {
         &'a self,
         request: RpcRequest<'a>,
     ) -> Task<'a, Result<(RemoteIdentity, Vec<u8>), NetError>> {
-        let RpcRequest { address, candidate, request_for, secret, config } = request;
-        Box::pin(async move { net::send_request_at(address, candidate, request_for, secret, &config) })
+        let RpcRequest { address, candidate, bytes, secret, config } = request;
+        Box::pin(async move { net::send_request_at(address, candidate, bytes, secret, &config) })
     }
 
     fn spawn(&self, name: &str, task: Task<'static, ()>) -> io::Result<()> {
@@ -136,10 +136,6 @@ impl Network for Endpoint {
 
     fn redial_learner(&self) {
         self.redial_learner();
-    }
-
-    fn require_version(&self, version: u16) {
-        self.require_version(version);
     }
 
     fn count_bad_message(&self, from: MemberId, what: &str) {

@@ -42,12 +42,11 @@
 //!
 //! A member closes the connection if it receives a request that it does not know. `MemberVersions::check` in
 //! `client/requests.rs` therefore fails such a request with `Error::NotUpgraded`. A new kind of command needs nothing
-//! more, because members report the version that their cluster supports. Add any other request to that function.
+//! more, because members report the version that their cluster supports.
 //!
-//! That is enough only while the version in `protocol::UPGRADE` is unreleased. After its release, a new
-//! request needs a new version. Offer it in `client/connection.rs` and accept it in `src/http/mirror/mod.rs`,
-//! beside the older versions, and describe it in `protocol/mod.rs`. The mirror must then remember the
-//! member's version, because `is_old_member` can tell only two versions apart.
+//! Any other new request needs a new version in `protocol::UPGRADE`. Offer it in `client/connection.rs` and accept it
+//! in `src/http/mirror/mod.rs`, beside the previous version, and describe it in `protocol/mod.rs`. The mirror must then
+//! remember which version its member has chosen, and `MemberVersions::check` must refuse the request for the older one.
 
 #[cfg(feature = "connect")]
 pub(crate) mod client;

@@ -90,15 +90,11 @@ pub(super) fn restore_as(
 ) -> Result<BackupSummary, Error> {
     // Keep all edits, because the limits of the restored store are not known yet.
     let limits = LoadLimits { history: HistoryLimits::NONE, edits: EditLimits::UNLIMITED };
-    let (LoadedSnapshot { mut tree, mut edits, .. }, backed_up) =
-        snapshot_content::open_with_shifted_deadlines(
-            SnapshotReader::new(reader, "backup")?,
-            new.now,
-            limits,
-        )?;
-    // `was_attributed` says that a write has recorded its author, which is taken as proof that all voters support
-    // such writes. Reset it, because members of earlier versions may join the new cluster.
-    edits.was_attributed = false;
+    let (LoadedSnapshot { mut tree, edits, .. }, backed_up) = snapshot_content::open_with_shifted_deadlines(
+        SnapshotReader::new(reader, "backup")?,
+        new.now,
+        limits,
+    )?;
 
     // The restored data is stored as a Raft snapshot, which must name the last log entry that it covers. Make
     // up an entry at index 1 for that. The new log begins after it.
@@ -126,7 +122,7 @@ pub(super) fn restore_as(
         revisions: Vec::new(),
         edits: Some(edits),
         lineage: tree.lineage().descendant(identity.cluster, time),
-        // Members of earlier versions may join the new cluster. The first renewal enables grace periods again.
+        // The first renewal enables grace periods again.
         grace: None,
         terms: TermHistory::default(),
         applied_proposals: AppliedProposals::default(),

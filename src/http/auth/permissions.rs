@@ -17,9 +17,7 @@ use crate::error::{Error, excerpt};
 #[cfg(feature = "v3")]
 use crate::state::tree::v3::KeyRange;
 use crate::state::tree::v3::OWN_VALUE;
-use crate::state::tree::{
-    Check, Command, Delete, Expect, OperationRef, PutCommand, PutMode, VERSION_WITH_UNCHANGED,
-};
+use crate::state::tree::{Check, Command, Delete, Expect, OperationRef, PutCommand, PutMode};
 use crate::store::Store;
 
 /// A user name is truncated to this many characters when it is recorded as the author of an edit. A longer
@@ -297,8 +295,6 @@ impl EffectivePermissions {
 
     /// Returns the conditions to attach to a write that these permissions allow. Every member evaluates them
     /// when it applies the write, so the write fails if the permissions have changed earlier in the log.
-    ///
-    /// They are ordinary conditions of a transaction, which members of all versions understand.
     pub(in crate::http) fn write_conditions(&self, store: &Store) -> Vec<Check> {
         // A store without a cluster never lags. If authentication is disabled now, the write has arrived
         // before it was enabled.
@@ -306,17 +302,10 @@ impl EffectivePermissions {
             return Vec::new();
         }
 
-        let mut conditions = self.dependencies();
-        let mut key_bytes = 0;
-        conditions.retain(|condition| {
-            key_bytes += condition.key.len();
-            key_bytes <= CONDITION_KEY_BYTES_MAX
-        });
-
-        // If the user holds too many roles to list, require that no record changes at all. Members of the
-        // oldest versions cannot evaluate this condition, so until they are upgraded, only the user and its
-        // first roles count.
-        if key_bytes > CONDITION_KEY_BYTES_MAX && store.engine().all_members_support(VERSION_WITH_UNCHANGED) {
+        // If the user holds too many roles to list, require that no record changes at all.
+        let conditions = self.dependencies();
+        let key_bytes: usize = conditions.iter().map(|condition| condition.key.len()).sum();
+        if key_bytes > CONDITION_KEY_BYTES_MAX {
             return vec![self.registry().all_is_unchanged()];
         }
         conditions

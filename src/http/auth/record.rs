@@ -17,7 +17,7 @@ pub(in crate::http) const ROOT: &str = "root";
 pub(super) const GUEST: &str = "guest";
 
 /// The pattern for the v3 prefix `/`. Unlike `/*`, it leaves out the directory `/~`, which stores the keys
-/// without a leading slash. It does not end in `*`, so members of earlier versions take it for a single key.
+/// without a leading slash.
 pub(super) const SLASH_PREFIX: &str = "/* except /~";
 
 /// A list of names. As in etcd's JSON, an absent list is `null`, not an empty list.

@@ -24,7 +24,7 @@ use crate::store::Store;
 pub(in crate::http) const AUTH_DIRECTORY: &str = "/_spinney/auth";
 
 /// The marker that the v3 API writes right after it has enabled authentication. The marker applies only until
-/// the flag `enabled` is written again, so that members of earlier versions do not have to remove it.
+/// the flag `enabled` is written again.
 pub(super) const NO_GUESTS: &str = "/_spinney/auth/no-guests";
 
 #[derive(Clone, Copy)]

@@ -105,17 +105,16 @@ pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiRespo
         return response;
     }
 
-    // Protocol version 2 only adds new kinds of frames to version 1, so the same code serves both.
-    let known = [protocol::UPGRADE, protocol::UPGRADE_1];
-    let Some(protocol) = known.into_iter().find(|protocol| upgrade::is_offered(parts, protocol)) else {
+    if !upgrade::is_offered(parts, protocol::UPGRADE) {
         let message = format!(
-            "this path is for `Store::connect`, and needs the header `Upgrade: {}`; a proxy has to pass it on",
+            "this path is for `Store::connect`, and needs the header `Upgrade: {}`; a proxy has to pass it on, \
+             and an older mirror needs an upgrade",
             protocol::UPGRADE
         );
         let mut response = response::message(StatusCode::UPGRADE_REQUIRED, message);
         response.headers_mut().insert(UPGRADE, HeaderValue::from_static(protocol::UPGRADE));
         return response;
-    };
+    }
     let Some(upgrade) = Upgrade::of(parts) else {
         let message = "this connection cannot be upgraded: use HTTP/1.1, and a server with upgrades, such as \
                        `axum::serve` or `Server::start`";
@@ -144,9 +143,13 @@ pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiRespo
     };
 
     let shared = Arc::clone(context);
-    upgrade.accept(HeaderValue::from_static(protocol), context.limits(), move |stream, stop| async move {
-        session::serve(&shared, protocol, login, stream, stop).await;
-    })
+    upgrade.accept(
+        HeaderValue::from_static(protocol::UPGRADE),
+        context.limits(),
+        move |stream, stop| async move {
+            session::serve(&shared, login, stream, stop).await;
+        },
+    )
 }
 
 /// Minimum interval between two log lines about refused mirrors. There can be thousands of them, and they

@@ -24,8 +24,8 @@ use crate::base::model::ids::{Index, Timestamp, millis};
 use crate::base::model::lineage::Lineage;
 use crate::base::os::waiting;
 use crate::engine::mirror::protocol::{
-    self, Changes, HEARTBEAT_BUSY, HEARTBEAT_IDLE, Hello, Image, MemberResponse, Position, Request,
-    SentError, ToMember, ToMirror,
+    Changes, HEARTBEAT_BUSY, HEARTBEAT_IDLE, Hello, Image, MemberResponse, Position, Request, SentError,
+    ToMember, ToMirror,
 };
 use crate::error::Error;
 use crate::http::context::ApiContext;
@@ -74,13 +74,12 @@ impl From<Error> for SessionEnd {
 /// Serves a mirror until its connection closes.
 pub(super) async fn serve(
     context: &ApiContext,
-    protocol: &str,
     mut login: MirrorLogin,
     stream: UpgradedStream,
     mut stop: StopSignal,
 ) {
     let mut socket = MirrorSocket::new(context, stream);
-    let mut announcer = LineageAnnouncer::new(protocol);
+    let mut announcer = LineageAnnouncer::default();
 
     let handshake = async {
         let hello = receive_hello(context, &mut socket).await?;
@@ -511,28 +510,21 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
 }
 
 /// Sends the store's lineage (the origin of its data) to one mirror, and remembers what was last sent.
+#[derive(Default)]
 struct LineageAnnouncer {
-    /// Whether the mirror's protocol version includes the `Lineage` frame. A mirror built with Spinney 0.3
-    /// does not know that frame, and would close the connection.
-    is_understood: bool,
     announced: Option<Lineage>,
 }
 
 impl LineageAnnouncer {
-    fn new(protocol: &str) -> Self {
-        Self { is_understood: protocol != protocol::UPGRADE_1, announced: None }
-    }
-
-    /// Returns true if the mirror understands lineages but has not been sent one yet. This happens with a new
+    /// Returns true if the mirror has not been sent a lineage yet. This happens with a new
     /// store, whose lineage is only created together with its first change.
     fn is_pending(&self) -> bool {
-        self.is_understood && self.announced.is_none()
+        self.announced.is_none()
     }
 
-    /// Sends the lineage of `store`, unless it was already sent or the mirror is too old to understand it.
+    /// Sends the lineage of `store`, unless it was already sent.
     async fn announce(&mut self, store: &Store, socket: &mut MirrorSocket<'_>) -> io::Result<()> {
-        if self.is_understood
-            && let Some(lineage) = store.served_lineage()
+        if let Some(lineage) = store.served_lineage()
             && self.announced.as_ref() != Some(&lineage)
         {
             self.announced = Some(lineage.clone());

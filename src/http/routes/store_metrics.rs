@@ -41,12 +41,9 @@ pub(crate) async fn handle(context: &ApiContext) -> ApiResponse {
     }
 
     if let Some((connections, bad_messages)) = rejected_connections(context.store()) {
-        // Each counter is also exported as a gauge under its former name, for compatibility.
         let help = "Rejected connections at the port for members.";
-        text.gauge("spinney_peers_turned_away", help, connections);
         text.counter("spinney_peer_rejected_connections_total", help, connections);
         let help = "Invalid messages at the port for members.";
-        text.gauge("spinney_peers_nonsense", help, bad_messages);
         text.counter("spinney_peer_bad_messages_total", help, bad_messages);
     }
 
@@ -74,9 +71,7 @@ fn write_store(text: &mut MetricsText, context: &ApiContext, status: &Status) {
     let help = "Limit of `spinney_tree_bytes`. Beyond it, only deletes are accepted.";
     text.gauge("spinney_tree_bytes_max", help, context.store().tree_bytes_max());
 
-    // `spinney_expired` is the former name of the counter, and is kept for compatibility.
     let help = "Keys that have expired since the store was opened.";
-    text.gauge("spinney_expired", help, expired);
     text.counter("spinney_expired_keys_total", help, expired);
 
     text.gauge("spinney_watchers", "Open watches.", watches.watchers + context.v3_watches());

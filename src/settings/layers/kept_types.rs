@@ -1,5 +1,5 @@
 //! Decides which values keep their types with
-//! [`SettingsBuilder::keep_types`](crate::SettingsBuilder::keep_types), and finds a value that loses its type
+//! [`SettingsBuilder::keep_types`](crate::settings::SettingsBuilder::keep_types), and finds a value that loses its type
 //! without that call.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Turns a value of [`SettingsBuilder::override_value`](crate::SettingsBuilder::override_value) into a layer.
+//! Turns a value of [`SettingsBuilder::override_value`](crate::settings::SettingsBuilder::override_value) into a layer.
 
 use super::settings_type::SettingsType;
 use super::stack::LayerValues;

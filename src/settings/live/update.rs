@@ -22,7 +22,7 @@ use crate::store::{Store, Transaction, View, Waiter};
 use crate::typed::convert::content::Content;
 use crate::typed::convert::ser::{self, WriteError};
 use crate::typed::directory;
-use crate::typed::write::{ConflictScope, DirectoryDiff};
+use crate::typed::write::DirectoryDiff;
 
 /// Maximum number of optimistic attempts at an update. If each attempt conflicts with another write, the
 /// update blocks the other writers on this member until it is done.
@@ -103,7 +103,7 @@ impl<T: Send + Sync + 'static> Live<T> {
     ///   `Serialize`, so fields with `skip` do not count. Nothing is written after a refusal.
     /// - [`Error::Refused`] also if the result does not pass the check, or if the edit would:
     ///   - store `Some(None)`, or `None` in a list or map;
-    ///   - copy a [`Secret`](crate::Secret) from the file or the environment to the store;
+    ///   - copy a [`Secret`](crate::settings::Secret) from the file or the environment to the store;
     ///   - copy a list and lose a part of the list, such as an unknown key or a field with
     ///     `skip_serializing`;
     ///   - pass such a value on to an item of a set that differs in several fields, including all that identify it;
@@ -209,7 +209,7 @@ impl SharedSettings {
                     .await
                 {
                     Ok(()) => return Ok(shared.apply_newest(&store)),
-                    Err(Error::CompareFailed { .. } | Error::NotUpgraded { .. }) => {}
+                    Err(Error::CompareFailed { .. }) => {}
                     Err(error) => return Err(error),
                 }
             }
@@ -351,7 +351,7 @@ impl SharedSettings {
         if changes.is_empty() && due.is_none() {
             return Ok(None);
         }
-        let transaction = changes.add_to(store.txn(), dir, view, ConflictScope::ChangedKeys);
+        let transaction = changes.add_to(store.txn(), dir, view);
         match due {
             Some(plan) => plan.add_record_to(transaction, &in_store).map(Some),
             None => Ok(Some(transaction)),

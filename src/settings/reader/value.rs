@@ -56,7 +56,7 @@ pub(crate) trait ValueSlot: Any + Send + Sync {
     fn replace(&self, checked: CheckedValue);
 }
 
-/// Keeps the value with its type, so that [`Live::load`](crate::Live::load) needs no downcast.
+/// Keeps the value with its type, so that [`Live::load`](crate::settings::Live::load) needs no downcast.
 pub(crate) type TypedSlot<T> = ArcSwap<TypedValue<T>>;
 
 /// A [`CheckedValue`] with its type.

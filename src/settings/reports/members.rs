@@ -22,7 +22,7 @@ use crate::store::Store;
 const REACHABILITY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The status of settings on one member, or on all mirrors of one member, from
-/// [`Live::members`](crate::Live::members).
+/// [`Live::members`](crate::settings::Live::members).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Applied {
@@ -38,20 +38,19 @@ pub struct Applied {
     pub index: Index,
     /// Why the member refuses the newest edit, if it does.
     pub problem: Option<Problem>,
-    /// Whether the member refuses bad edits: see [`SettingsBuilder::guard`](crate::SettingsBuilder::guard).
+    /// Whether the member refuses bad edits: see [`SettingsBuilder::guard`](crate::settings::SettingsBuilder::guard).
     pub has_guard: bool,
     /// Whether the member that produced this list can currently reach the member in this row.
     pub is_reachable: bool,
 }
 
-/// Lets serde omit a mirror count of zero, so that a member's own row is serialized exactly as in version
-/// 0.2.
+/// Lets serde omit a mirror count of zero, which is that of a member's own row.
 pub(crate) fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 
 /// Waits until all reachable replicas of `dir` have applied the change `index`. This implements
-/// [`Live::applied`](crate::Live::applied) on a member. Fails if a replica refuses the change, and stops
+/// [`Live::applied`](crate::settings::Live::applied) on a member. Fails if a replica refuses the change, and stops
 /// waiting for another replica that stays silent for 30 seconds.
 pub(crate) async fn applied(store: Store, dir: Key, index: Index) -> Result<(), Error> {
     let watch = store.watch(record::directory_of(&dir)).recursive().start()?;

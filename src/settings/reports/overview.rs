@@ -17,7 +17,7 @@ use {
     crate::store::Store,
 };
 
-/// Body of `GET /spinney/v1/settings/DIR`. Version 0.2 sends only `members`.
+/// Body of `GET /spinney/v1/settings/DIR`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Overview {
@@ -29,7 +29,7 @@ pub(crate) struct Overview {
     /// if any.
     pub(crate) unknown: BTreeMap<Key, Option<Key>>,
     /// The keys that settings files and environment variables set, but that no replica reads, such as
-    /// misspelt keys. Version 0.3 does not send this field.
+    /// misspelt keys.
     pub(crate) unknown_local: Vec<UnknownLocalKey>,
     /// The paths of the files that set each key of `unknown_local`, as far as the replicas report them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]

@@ -8,7 +8,7 @@
 //!
 //! Mirrors do not write settings records of their own, because with 10,000 mirrors, one edit would cause
 //! 10,000 writes and push everything else out of the watch history. Instead, each member writes one summary
-//! for all its mirrors. Version 0.2 skips this key, because its name does not begin with a member id.
+//! for all its mirrors.
 
 use serde::{Deserialize, Serialize};
 
@@ -118,8 +118,8 @@ impl MirrorSummary {
 
 /// Counts the mirrors of one member that use one settings directory, grouped by their status.
 ///
-/// A [`MirrorSummary`] contains only the oldest active index and a few problems, and cannot be extended,
-/// because version 0.3 must still be able to read it. So the member writes the counts to a second key, in the
+/// A [`MirrorSummary`] contains only the oldest active index and a few problems, and its stored format
+/// is fixed. So the member writes the counts to a second key, in the
 /// same transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MirrorCounts {

@@ -8,7 +8,7 @@
 //! ```text
 //!   │ "SPINLAG1" │ lag in milliseconds u64 │ crc32 u32 │
 //! ```
-//! The file is separate from the log, so that versions before 0.6 ignore it. It is overwritten in place,
+//! The file is overwritten in place,
 //! which needs no free space, and fsynced before the entries whose log time reflects the new lag. A recorded
 //! lag may be too large, which makes keys expire late, but never too small for an fsynced entry.
 

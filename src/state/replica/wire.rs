@@ -1,14 +1,10 @@
 //! Encoding of messages between members.
 //!
 //! ```text
-//!   version 1   │ envelope │
-//!   version 2   │ envelope │ extras │
-//!   version 3   │ envelope │ extras │ space report │
-//!   version 7   │ envelope │ extras │ space report │ stall report, unless all is well │
+//!   │ envelope │ extras │ space report │ stall report, unless all is well │
 //! ```
-//! The envelope is the Raft message with its sender, receiver and term. A sender appends only the parts that
-//! the peer's version of the protocol understands. The receiver needs no version number, because it decodes
-//! further parts as long as bytes remain.
+//! The envelope is the Raft message with its sender, receiver and term. The threads that send without the replica,
+//! such as keepalives, send the envelope alone. The receiver decodes further parts as long as bytes remain.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,19 +12,6 @@ use super::clock::ClockReading;
 use crate::base::model::codec::{self, DecodeError};
 use crate::base::model::ids::Timestamp;
 use crate::consensus::raft::{Envelope, Message};
-
-/// First version of the protocol with [`Extras`] and with
-/// [`Command::AdvanceIndex`](crate::state::tree::Command::AdvanceIndex).
-#[cfg(feature = "cluster")]
-pub(crate) const VERSION_WITH_EXTRAS: u16 = 2;
-
-/// First version of the protocol with a [`SpaceReport`].
-#[cfg(feature = "cluster")]
-pub(crate) const VERSION_WITH_SPACE_REPORT: u16 = 3;
-
-/// First version of the protocol with a [`StallReport`].
-#[cfg(feature = "cluster")]
-pub(crate) const VERSION_WITH_STALL_REPORT: u16 = 7;
 
 /// What a member tells its peers about the free space in its log. The default value means that all is well.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +22,7 @@ pub struct SpaceReport {
     pub is_waiting: bool,
     /// If the sender is the leader and refuses writes for lack of space, the reason that it gives.
     pub refusal: Option<String>,
-    /// Encoded separately after the other fields, because only version 7 and later understand it.
+    /// Encoded separately, after the other fields.
     #[serde(skip)]
     pub stall: StallReport,
 }
@@ -53,7 +36,7 @@ pub struct StallReport {
     pub why_no_commit: Option<String>,
 }
 
-/// Additional fields that are sent after a Raft message, since version 2 of the protocol.
+/// Additional fields that are sent after a Raft message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extras {
     /// Wall clock of the sender, to warn users if clocks differ.
@@ -63,16 +46,15 @@ pub struct Extras {
     /// The deadline of a [`Message::Forward`]. It is sent here because the encoding of the message itself
     /// leaves it out.
     deadline: Option<Timestamp>,
-    /// The sender's report on its log space. It is encoded separately after the other fields, because only
-    /// version 3 and later understand it.
+    /// The sender's report on its log space. It is encoded separately, after the other fields.
     #[serde(skip)]
-    pub space: Option<SpaceReport>,
+    pub space: SpaceReport,
 }
 
 impl Extras {
     /// Creates the extras for a message that is sent at this clock reading.
     #[must_use]
-    pub fn new(reading: ClockReading, log_time: Option<Timestamp>, space: Option<SpaceReport>) -> Self {
+    pub fn new(reading: ClockReading, log_time: Option<Timestamp>, space: SpaceReport) -> Self {
         Self { wall: reading.wall, log_time, deadline: None, space }
     }
 }
@@ -86,11 +68,9 @@ pub fn encode(envelope: &Envelope, extras: Option<Extras>) -> Vec<u8> {
             extras.deadline = deadline;
         }
         codec::encode_into(&extras, &mut bytes);
-        if let Some(space) = &extras.space {
-            codec::encode_into(space, &mut bytes);
-            if space.stall != StallReport::default() {
-                codec::encode_into(&space.stall, &mut bytes);
-            }
+        codec::encode_into(&extras.space, &mut bytes);
+        if extras.space.stall != StallReport::default() {
+            codec::encode_into(&extras.space.stall, &mut bytes);
         }
     }
     bytes
@@ -104,12 +84,10 @@ pub fn decode(bytes: &[u8]) -> Result<(Envelope, Option<Extras>), DecodeError> {
     }
     let (mut extras, extras_length) = codec::decode_prefix::<Extras>(&bytes[read..])?;
     let reports = &bytes[read + extras_length..];
-    if !reports.is_empty() {
-        let (mut space, space_length) = codec::decode_prefix::<SpaceReport>(reports)?;
-        if space_length < reports.len() {
-            space.stall = codec::decode(&reports[space_length..])?;
-        }
-        extras.space = Some(space);
+    let (space, space_length) = codec::decode_prefix::<SpaceReport>(reports)?;
+    extras.space = space;
+    if space_length < reports.len() {
+        extras.space.stall = codec::decode(&reports[space_length..])?;
     }
     if let Message::Forward { deadline, .. } = &mut envelope.message {
         *deadline = extras.deadline;

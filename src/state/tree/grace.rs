@@ -14,10 +14,10 @@
 //! period has checks of its own, which detect the next outage. A holder that renews in time never reaches a
 //! check.
 //!
-//! A registration is identified by a marker in the value field of its refresh command, which earlier versions
-//! ignore. The marker has an effect only after the command `EnableGrace`, so older logs replay unchanged. A
-//! member proposes that command just before a registration or lease is written or renewed, once all members
-//! support it. `docs/design.md` gives the reasons for grace periods.
+//! A registration is identified by a marker in the value field of its refresh command.
+//! The marker has an effect only after the command `EnableGrace`, so older logs replay unchanged. A
+//! member proposes that command just before a registration or lease is written or renewed.
+//! `docs/design.md` gives the reasons for grace periods.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

@@ -71,8 +71,7 @@ pub(crate) use command::OperationRef;
 pub use command::{
     ADVANCED_INDEX_MAX, AdvanceIndex, AttributedTransaction, Check, Command, Condition, CreateInOrder,
     Delete, Expect, Operation, PutCommand, PutMode, Transaction, VERSION_WITH_ALL_COMMANDS,
-    VERSION_WITH_ATTRIBUTION, VERSION_WITH_GRACE, VERSION_WITH_KEPT_DEADLINES, VERSION_WITH_KEPT_LEASES,
-    VERSION_WITH_LINEAGE, VERSION_WITH_UNCHANGED, VERSION_WITH_V3, Value,
+    VERSION_WITH_BASIC_COMMANDS, Value,
 };
 pub(crate) use edit_log::is_permanent;
 pub use edit_log::{EditLimits, EditLog, is_edit};
@@ -337,20 +336,6 @@ impl Tree {
     pub(crate) fn set_default_lineage(&mut self, cluster: ClusterId) {
         if !self.lineage.is_known() {
             self.lineage = Lineage::of_cluster(cluster);
-        }
-    }
-
-    /// Returns the oldest version of the protocol between members that supports all features that this tree
-    /// has irreversibly enabled.
-    pub fn required_version(&self) -> u16 {
-        if self.is_grace_enabled() {
-            VERSION_WITH_GRACE
-        } else if self.lineage().has_incarnation() {
-            VERSION_WITH_LINEAGE
-        } else if self.revision() != 0 {
-            VERSION_WITH_V3
-        } else {
-            1
         }
     }
 

@@ -58,14 +58,14 @@ impl Node {
     /// A few types need care:
     ///
     /// - Tuples and arrays are lists. Extra items are an error, except that settings report extra items in
-    ///   the store as [unknown](crate::Live::unknown).
-    /// - `serde_json::Value` is read as text and maps only. So [`Live::update`](crate::Live::update) and
+    ///   the store as [unknown](crate::settings::Live::unknown).
+    /// - `serde_json::Value` is read as text and maps only. So [`Live::update`](crate::settings::Live::update) and
     ///   [`write_checked`](crate::Transaction::write_checked) refuse numbers, bools and lists in it.
-    ///   Settings can [keep the types](crate::SettingsBuilder::keep_types).
+    ///   Settings can [keep the types](crate::settings::SettingsBuilder::keep_types).
     /// - With `flatten`, `tag` or `untagged`, the items of a list must be named `0`, `1`, `2` and so on. Each
     ///   number or list costs one more pass over the type, so the time is quadratic: 1,000 numbers in one
     ///   such value take seconds. Give a large map a field of its own.
-    /// - Under `flatten` or `tag`, a `bool` inside a [`Secret`](crate::Secret) or a JSON list must be `true`
+    /// - Under `flatten` or `tag`, a `bool` inside a [`Secret`](crate::settings::Secret) or a JSON list must be `true`
     ///   or `false`.
     /// - A flattened `Option` is `None` if one of its required keys is missing. An invalid value is an error.
     /// - An untagged enum becomes the first variant that matches. In a flattened untagged enum, a value is an
@@ -110,7 +110,7 @@ impl Store {
     ///
     /// This call **does not see the layers of [settings](Store::settings)**, such as defaults, files and
     /// environment variables. It also returns a stored value that the settings have rejected. For the values
-    /// in effect, use [`Live::load`](crate::Live::load).
+    /// in effect, use [`Live::load`](crate::settings::Live::load).
     ///
     /// # Errors
     ///

@@ -1,5 +1,5 @@
 //! [`ValueTypes`]: the types that values have in their file, for
-//! [`SettingsBuilder::keep_types`](crate::SettingsBuilder::keep_types).
+//! [`SettingsBuilder::keep_types`](crate::settings::SettingsBuilder::keep_types).
 //!
 //! They matter only where serde does not say which type it expects. If a value does not keep its type,
 //! [`hints`](super::hints) searches for a type, as it does without this module.

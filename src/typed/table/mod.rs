@@ -115,7 +115,7 @@ impl Store {
     }
 
     /// Like [`Store::table`], but stores each entry as one value in a format of your choice. `write` sees the real
-    /// value of a [`Secret`](crate::Secret).
+    /// value of a [`Secret`](crate::settings::Secret).
     ///
     /// With serde_json, enable its feature `float_roundtrip`. Otherwise some fractions read back slightly changed, and
     /// are refused.
@@ -163,10 +163,6 @@ impl<T> Table<T> {
     /// | `update` or [`TableTransaction::insert`] without | permanent | is refused | stays permanent |
     ///
     /// An expiry is a write. So a member or mirror without a quorum keeps serving an entry whose time is up.
-    ///
-    /// The first update of an entry that expires [rules out a downgrade](crate::manual::operations::upgrading#downgrade)
-    /// to 0.9. So it fails with [`Error::NotUpgraded`] until this member has seen each of its peers run 0.10 or later.
-    /// Later updates need only a quorum.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -307,7 +303,7 @@ impl<T: PartialEq> Table<T> {
     /// **The edit is written whatever `edit` returns, even an `Err`.** To write nothing after an error, or to let the
     /// closure borrow, use `transact`.
     ///
-    /// **The write drops fields that `T` does not know**, unlike [`Live::update`](crate::Live::update). With serde's
+    /// **The write drops fields that `T` does not know**, unlike [`Live::update`](crate::settings::Live::update). With serde's
     /// `deny_unknown_fields`, the call fails instead.
     ///
     /// # Errors

@@ -87,8 +87,6 @@ impl<R, E: From<Error>, F: FnMut(&mut TableTransaction) -> Result<R, E>> Transac
     ///   [`Builder::transaction_bytes`](crate::Builder::transaction_bytes). A transaction that only reads has no limit.
     /// - [`Error::Refused`] from a [guard](Store::guard).
     /// - [`Error::Busy`] if the transaction conflicts a thousand times.
-    /// - [`Error::NotUpgraded`], as for [`Transaction::check_unchanged`](crate::Transaction::check_unchanged) and
-    ///   [`Table::with_ttl`](crate::Table::with_ttl).
     pub fn wait(mut self) -> Result<R, E> {
         block_on(|context| Pin::new(&mut self).poll(context))
     }

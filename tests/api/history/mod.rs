@@ -7,7 +7,7 @@ use std::time::Duration;
 use spinney::{Error, Index, NOTE_BYTES_MAX, Store};
 
 use crate::any_store_with;
-use crate::support::{backup_of, directory, retry_while_locked, wait_until};
+use crate::support::{backup_of, directory, edited, retry_while_locked, wait_until};
 
 const TTL: Duration = Duration::from_secs(900);
 
@@ -33,7 +33,7 @@ fn locks_registrations_and_settings_records_push_out_no_edit() {
     }
     assert_eq!(notes(&store, "/"), ["good", "bad"]);
     let ports: Vec<u16> =
-        store.history("/app/port").unwrap().iter().filter_map(|one| one.node.parse::<u16>()).collect();
+        edited(&store, "/app/port").iter().filter_map(|one| one.node.parse::<u16>()).collect();
     assert_eq!(ports, [80, 81]);
     assert_eq!(text_at(&store, "/app/port", good).as_deref(), Some("80"));
     store.revert_with_note("/app", good, "back").wait().unwrap();

@@ -6,7 +6,7 @@ use spinney::{Error, Store};
 
 use super::TIMEOUT;
 use crate::any_store;
-use crate::support::wait_until;
+use crate::support::{register, wait_until};
 
 #[test]
 fn bad_input_fails_at_once() {
@@ -43,7 +43,7 @@ fn a_registration_yields_to_its_successor_and_returns_when_that_gives_up() {
     let store = any_store();
     let old = store.announce("/web/1", "old", TIMEOUT).unwrap();
     wait_until("the key is written", || old.problem().is_none());
-    let new = store.register("/web/1", "new", TIMEOUT).wait().unwrap();
+    let new = register(&store, "/web/1", "new", TIMEOUT);
     assert!(old.problem().unwrap().starts_with("another client has written /web/1"));
     assert_eq!((new.problem(), store.status().warnings.len()), (None, 1));
 

@@ -5,7 +5,8 @@ use std::thread;
 use std::time::Duration;
 
 use spinney::internals::ledger::{CallId, Input, LeaseId, LeaseKind, Ledger, Now, Output, Target, Time};
-use spinney::{Error, Key, Lock, Store, Timestamp};
+use spinney::locks::Lock;
+use spinney::{Error, Key, Store, Timestamp};
 
 use super::TIMEOUT;
 use crate::support::wait_until;
@@ -75,7 +76,7 @@ fn a_lease_with_more_data_than_a_transaction_is_renewed() {
 fn many_leases_are_renewed_if_transactions_are_small() {
     let store = Store::builder().transaction_bytes(1 << 10).open().unwrap();
     let locks: Vec<Lock> = (0..50).map(|n| acquire(&store, &format!("/jobs/{n}"))).collect();
-    let register = |n| store.register(format!("/services/{n}"), "x".repeat(500), TTL).wait().unwrap();
+    let register = |n| crate::support::register(&store, format!("/services/{n}"), "x".repeat(500), TTL);
     let registrations: Vec<_> = (0..50).map(register).collect();
     let keys = locks.iter().map(Lock::key).chain(registrations.iter().map(|here| here.key()));
     await_renewal(&store, &keys.map(|key| key.as_str()).collect::<Vec<_>>());
@@ -85,7 +86,7 @@ fn many_leases_are_renewed_if_transactions_are_small() {
 #[test]
 fn a_guard_refuses_no_renewal() {
     let store = any_store();
-    let here = store.register("/app/replicas/1", "10.0.0.1:80", TTL).wait().unwrap();
+    let here = crate::support::register(&store, "/app/replicas/1", "10.0.0.1:80", TTL);
     let lock = acquire(&store, "/job");
     let _guard = store.guard("/app", |_| Ok(())).wait().unwrap();
     await_renewal(&store, &[here.key(), lock.key()]);
@@ -105,7 +106,7 @@ fn a_full_tree_refuses_no_renewal_and_no_release() {
 #[test]
 fn a_registration_survives_threads_that_set_it() {
     let store = any_store();
-    let here = store.register("/web/1", "starting", TTL).wait().unwrap();
+    let here = crate::support::register(&store, "/web/1", "starting", TTL);
     thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| (0..50).for_each(|n| here.set(n).wait().unwrap()));
@@ -121,7 +122,7 @@ fn a_registration_survives_threads_that_set_it() {
 #[test]
 fn a_registration_leaves_its_key_to_a_successor_with_the_same_value() {
     let store = any_store();
-    let register = || store.register("/web/1", "10.0.0.1:80", TIMEOUT).wait().unwrap();
+    let register = || crate::support::register(&store, "/web/1", "10.0.0.1:80", TIMEOUT);
     let (old, _new) = (register(), register());
     let node = store.get("/web/1").unwrap();
     assert!(matches!(old.set("stopping").wait(), Err(Error::LeaseLost { .. })));

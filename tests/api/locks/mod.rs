@@ -14,10 +14,12 @@ use std::task::{Context, Waker};
 use std::thread;
 use std::time::Duration;
 
-use spinney::{Durability, Error, Key, Lock, Loss, RecvTimeoutError, Store, Waiter};
+use spinney::error::RecvTimeoutError;
+use spinney::locks::{Lock, Loss};
+use spinney::{Durability, Error, Key, Store, Waiter};
 
 use crate::any_store;
-use crate::support::{directory, quick_and_long, wait_until};
+use crate::support::{directory, quick_and_long, register, wait_until};
 
 /// Timeout of waits that must end earlier.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -267,7 +269,7 @@ fn each_change_of_the_leader_is_seen() {
 fn a_registered_key_returns_until_another_process_takes_it() {
     let store = Store::in_memory();
     store.set("/web/1", "left by an earlier process").unwrap();
-    let here = store.register("/web/1", "10.0.0.1:80", TTL_MIN).wait().unwrap();
+    let here = register(&store, "/web/1", "10.0.0.1:80", TTL_MIN);
     assert_eq!(store.get("/web/1").unwrap().text(), Some("10.0.0.1:80"));
     here.set("10.0.0.1:81").wait().unwrap();
 
@@ -359,7 +361,7 @@ fn closing_the_store_ends_all_waits_and_releases_all_locks() {
     let path = directory.path().join("data");
     let store = Store::open(&path).unwrap();
     let lock = store.lock("/lock").acquire().wait().unwrap();
-    let here = store.register("/here", 1, TTL_MIN).wait().unwrap();
+    let here = register(&store, "/here", 1, TTL_MIN);
     let watch = store.watch("/here").start().unwrap();
     let (watcher, loser) = (store.clone(), store.clone());
     let contender = contend(&store, store.lock("/lock").acquire(), 2);

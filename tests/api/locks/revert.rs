@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use spinney::{Error, Lock, Store};
+use spinney::locks::Lock;
+use spinney::{Error, Store};
 
 use super::queue;
 use crate::any_store;
@@ -61,7 +62,7 @@ fn a_revert_removes_a_ttl_that_an_update_has_added() {
 #[test]
 fn a_revert_leaves_registrations_and_leases_to_their_processes() {
     let store = any_store();
-    let register = |key: &str| store.register(key, "starting", TTL).wait().unwrap();
+    let register = |key: &str| crate::support::register(&store, key, "starting", TTL);
     let [gone, changed] = ["/app/web/1", "/app/web/2"].map(register);
     let revoked = store.lease(TTL).wait().unwrap();
     let good = revoked.put("/app/sessions/7", "ann").wait().unwrap().index();

@@ -179,7 +179,7 @@ fn a_mirror_starts_long_after_a_replica_has_announced_a_bad_address() {
     type Addresses = BTreeMap<String, SocketAddr>;
     let member = Member::serve(Store::builder().history(20).open().unwrap());
     let register =
-        |key, address| member.store.register(key, address, Duration::from_secs(600)).wait().unwrap();
+        |key, address| crate::support::register(&member.store, key, address, Duration::from_secs(600));
     let _good = register("/app/web-1", "10.0.0.1:80");
     let running = start::<Addresses>(&member).unwrap();
     running.wait_for_reports(1, false);

@@ -1,6 +1,5 @@
 //! Locks and leases on a mirror, whose tree has only some keys and no renewals.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use spinney::{Error, Store};
 
 use super::{Member, TIMEOUT, assert_not_mirrored};
 use crate::support::jobs::{JobThread, LONG_TTL, YEARLY, completed_periods};
-use crate::support::wait_until;
+use crate::support::{register, wait_until};
 
 /// Shortest TTL on a mirror with default options.
 const TTL_MIN: Duration = Duration::from_millis(4_800);
@@ -22,7 +21,7 @@ fn await_renewal(member: &Store, key: &str) {
 }
 
 #[test]
-#[allow(deprecated, reason = "`Election::leader` has to keep its behaviour")]
+
 fn a_lock_outside_the_prefixes_is_never_taken_for_free() {
     let member = Member::start();
     let _held = member.store.lock("/jobs/nightly").ttl(10 * TIMEOUT).acquire().wait().unwrap();
@@ -34,13 +33,11 @@ fn a_lock_outside_the_prefixes_is_never_taken_for_free() {
         assert_not_mirrored(mirror.election(key).campaign("me").wait(), key);
         assert_not_mirrored(mirror.election(key).leaders(), key);
         assert_not_mirrored(mirror.election(key).try_leader(), key);
-        let panic = catch_unwind(AssertUnwindSafe(|| mirror.election(key).leader())).unwrap_err();
-        assert!(panic.downcast_ref::<String>().unwrap().contains("`Election::try_leader`"));
     }
     assert_eq!(mirror.election("/jobs/weekly").try_leader().unwrap(), None);
     let invalid = mirror.election("/jobs/weekly/\0");
-    assert!(matches!(invalid.try_leader(), Err(Error::InvalidKey { .. })) && invalid.leader().is_none());
-    assert_not_mirrored(mirror.register("/web/1", "", TIMEOUT).wait(), "/web/1");
+    assert!(matches!(invalid.try_leader(), Err(Error::InvalidKey { .. })));
+
     assert_not_mirrored(mirror.announce("/web/1", "", TIMEOUT), "/web/1");
     let lease = mirror.lease(TIMEOUT).wait().unwrap();
     assert_not_mirrored(lease.put("/web/1", "").wait(), "/web/1");
@@ -79,7 +76,7 @@ fn mirrors_and_members_share_one_queue() {
 fn a_replica_registers_the_only_key_that_it_mirrors() {
     let member = Member::start();
     let mirror = member.mirror("/services/web/7");
-    let here = mirror.register("/services/web/7", "starting", TTL_MIN).wait().unwrap();
+    let here = register(&mirror, "/services/web/7", "starting", TTL_MIN);
     here.set("ready").wait().unwrap();
     member.store.remove("/services").recursive().send().unwrap();
     wait_until("it is back", || {
@@ -95,7 +92,7 @@ fn a_key_that_another_client_has_renewed_is_still_written_and_released() {
     let member = Member::start();
     let mirror = member.mirror("/jobs");
     let renew = |key: &str| member.store.put(key).refresh().ttl(10 * TIMEOUT).send().unwrap();
-    let here = mirror.register("/jobs/runner", "idle", 10 * TIMEOUT).wait().unwrap();
+    let here = register(&mirror, "/jobs/runner", "idle", 10 * TIMEOUT);
     renew("/jobs/runner");
     here.set("busy").wait().unwrap();
 
@@ -152,11 +149,11 @@ fn locks_end_when_the_cluster_is_restored() {
 #[test]
 fn a_registration_replaces_the_key_of_its_predecessor_again_after_a_restore() {
     let member = Member::start();
-    let _yesterday = member.store.register("/web/1", "old", LONG_TTL).wait().unwrap();
+    let _yesterday = register(&member.store, "/web/1", "old", LONG_TTL);
     let (mut backup, directory) = (Vec::new(), crate::support::directory());
     member.store.backup(&mut backup).unwrap();
     let (mirror, proxy) = member.mirror_behind_proxy("/web");
-    let here = mirror.register("/web/1", "new", TTL_MIN).wait().unwrap();
+    let here = register(&mirror, "/web/1", "new", TTL_MIN);
 
     Store::restore(&backup[..], directory.path()).unwrap();
     let restored = Member::serve(Store::open(directory.path()).unwrap());

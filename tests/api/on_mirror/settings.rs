@@ -8,7 +8,7 @@ use spinney::settings::Live;
 use spinney::{Error, Index, Store};
 
 use super::{Member, TIMEOUT, assert_not_mirrored};
-use crate::support::{directory, now, wait_until};
+use crate::support::{directory, edited, now, register, wait_until};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -43,7 +43,6 @@ fn settings_outside_the_prefixes_are_never_the_defaults() {
         assert_not_mirrored(mirror.txn().write(dir, &App::default()).commit(), dir);
     }
     assert_not_mirrored(mirror.txn().set("/app/workers", 8).dry_run().wait(), "/app/workers");
-    assert_not_mirrored(mirror.history("/app"), "/app");
     assert_eq!(*mirror.settings::<u16>("/app/port").start().wait().unwrap().load(), 80);
 }
 
@@ -322,13 +321,13 @@ fn writes_and_reverts_through_a_mirror_spare_the_registrations_of_others() {
     let member = Member::start();
     let mirror = member.mirror("/app");
     let good = edit(&member.store, "80", 4);
-    let _here = member.store.register("/app/web-1", "up", 10 * TIMEOUT).wait().unwrap();
+    let _here = register(&member.store, "/app/web-1", "up", 10 * TIMEOUT);
     mirror.latest().wait().unwrap();
     mirror.txn().set("/edited", "by me").write("/app", &BTreeMap::from([("port", 81)])).commit().unwrap();
     let names = || mirror.list("/app").unwrap().iter().map(|node| node.name().to_owned()).collect::<Vec<_>>();
     assert_eq!(names(), ["port", "web-1"]);
     assert_eq!(mirror.get_at("/app/workers", good).unwrap().unwrap().parse(), Some(4));
-    assert_eq!(mirror.history("/app/port").unwrap().len(), 2);
+    assert_eq!(edited(&mirror, "/app/port").len(), 2);
 
     assert_eq!(mirror.revert("/app", good).wait().unwrap().len(), 2);
     assert_eq!(names(), ["port", "web-1", "workers"]);

@@ -20,7 +20,7 @@ fn calls_of_a_mirror_do_not_block_while_its_member_is_silent() {
     proxy.downstream().freeze();
     let latest = begin(mirror.get_latest_async("/app/workers"));
     let earlier = begin(mirror.get_at_async("/app/workers", old));
-    let history = begin(mirror.history_async("/app/workers"));
+    let edits = begin(mirror.edits("/app/workers"));
     let members = begin(workers.members_async());
     let update = begin(workers.update(|workers| *workers += 1));
     let connected = begin(connector.connect_async());
@@ -31,7 +31,7 @@ fn calls_of_a_mirror_do_not_block_while_its_member_is_silent() {
     block_on(async {
         assert_eq!(latest.await.unwrap().parse(), Some(2));
         assert_eq!(earlier.await.unwrap().unwrap().parse(), Some(1));
-        assert_eq!(history.await.unwrap().len(), 2);
+        assert_eq!(edits.await.unwrap().len(), 2);
         assert!(members.await.unwrap().iter().all(|row| row.problem.is_none()));
         assert_eq!(connected.await.unwrap().get("/app/workers").unwrap().parse(), Some(2));
         update.await.unwrap();

@@ -1,7 +1,8 @@
 //! Environment variables below the store. `invariants` covers their combinations with the other layers.
 
 use serde::{Deserialize, Serialize};
-use spinney::{Error, Live, Origin, Secret, Store};
+use spinney::settings::{Live, Origin, Secret};
+use spinney::{Error, Store};
 
 use super::variables::has_variables;
 use crate::any_store;

@@ -9,7 +9,8 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
-use spinney::{Live, SettingsBuilder, Store};
+use spinney::Store;
+use spinney::settings::{Live, SettingsBuilder};
 
 use crate::support::{directory, wait_until};
 

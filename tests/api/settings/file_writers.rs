@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-use spinney::{Live, Store};
+use spinney::Store;
+use spinney::settings::Live;
 use tempfile::TempDir;
 
 use crate::support::{directory, wait_until};

@@ -6,7 +6,8 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use spinney::{Error, Live, Origin, Secret, Store};
+use spinney::settings::{Live, Origin, Secret};
+use spinney::{Error, Store};
 use tempfile::TempDir;
 
 use crate::any_store;

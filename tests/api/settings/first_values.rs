@@ -5,7 +5,8 @@ use std::sync::Once;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use spinney::{Error, Live, Secret, Store};
+use spinney::settings::{Live, Secret};
+use spinney::{Error, Store};
 
 use super::variables::has_variables;
 use crate::{any_store, any_store_with};

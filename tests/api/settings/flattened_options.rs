@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 
 use serde::Deserialize;
-use spinney::{Error, Secret, Store};
+use spinney::settings::Secret;
+use spinney::{Error, Store};
 
 use crate::any_store;
 

@@ -8,7 +8,7 @@ use spinney::{Error, Store, View};
 
 use super::types::change;
 use crate::any_store;
-use crate::support::{Random, directory, quick_and_long};
+use crate::support::{Random, directory, edited, quick_and_long};
 
 /// Asserts that `get_at` returns what the views have shown.
 #[track_caller]
@@ -61,8 +61,7 @@ fn the_history_ends_with_its_limit_and_keeps_deleted_directories() {
     assert_eq!(at(indexes[1]).unwrap(), Some(1));
     assert!(matches!(at(indexes[0]), Err(Error::HistoryGone { oldest }) if oldest == indexes[1]));
     assert!(matches!(at(store.index().next()), Err(Error::InvalidRequest { .. })));
-    let values: Vec<_> =
-        store.history("/a").unwrap().iter().map(|change| change.node.parse::<u32>()).collect();
+    let values: Vec<_> = edited(&store, "/a").iter().map(|change| change.node.parse::<u32>()).collect();
     assert_eq!(values, [Some(2), Some(3), Some(4)]);
 
     let data = directory();

@@ -11,7 +11,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use spinney::http::{Running, Server};
 use spinney::internals::codec;
-use spinney::{Index, Live, Problem, Secret, Store};
+use spinney::settings::{Live, Problem, Secret};
+use spinney::{Index, Store};
 
 use crate::support::http_client::Client;
 use crate::support::wait_until;

@@ -8,7 +8,8 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use spinney::{Error, Live, Store};
+use spinney::settings::Live;
+use spinney::{Error, Store};
 
 use crate::any_store;
 use crate::support::quick_and_long;

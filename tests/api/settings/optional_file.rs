@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use spinney::{Error, Origin};
+use spinney::Error;
+use spinney::settings::Origin;
 
 use crate::any_store;
 use crate::support::{directory, wait_until};

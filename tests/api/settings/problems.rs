@@ -5,7 +5,7 @@ use std::sync::{Arc, mpsc};
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
-use spinney::RecvTimeoutError;
+use spinney::error::RecvTimeoutError;
 use spinney::settings::{Problem, Problems};
 
 use crate::any_store;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use spinney::{Origin, Secret, Store};
+use spinney::Store;
+use spinney::settings::{Origin, Secret};
 
 use super::first_values::{assert_unreadable, start};
 use crate::support::wait_until;

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
-use spinney::{Difference, Error, Secret, Store, View};
+use spinney::settings::Secret;
+use spinney::{Difference, Error, Store, View};
 
 use crate::support::{Random, quick_and_long};
 

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use spinney::internals::codec;
-use spinney::{Index, Key, Live, Origin, Problem, Secret, Store};
+use spinney::settings::{Live, Origin, Problem, Secret};
+use spinney::{Index, Key, Store};
 use tempfile::TempDir;
 
 use super::keys::Api;

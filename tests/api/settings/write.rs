@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
-use spinney::{Error, Secret, Store};
+use spinney::settings::Secret;
+use spinney::{Error, Store};
 
 use crate::any_store;
 
@@ -136,7 +137,7 @@ fn a_transaction_shows_its_keys_but_no_secret() {
 fn locks_and_registrations_are_not_deleted() {
     let (store, ttl) = (any_store(), Duration::from_secs(600));
     let lock = store.lock("/app/jobs/nightly").ttl(ttl).acquire().wait().unwrap();
-    let _here = store.register("/app/hosts/web-1", "10.0.0.1", ttl).wait().unwrap();
+    let _here = crate::support::register(&store, "/app/hosts/web-1", "10.0.0.1", ttl);
     store.set("/app/jobs/last", "yesterday").unwrap();
     store.txn().write("/app", &BTreeMap::from([("rate", 1)])).commit().unwrap();
     assert!(store.get(lock.key()).is_ok() && store.get("/app/jobs/last").is_err());

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use spinney::{Error, Event, Loss};
+use spinney::locks::Loss;
+use spinney::{Error, Event};
 
 use super::model::EntriesModel;
 use super::{DIR, HOUR, TIMEOUT, fill};

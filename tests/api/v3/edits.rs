@@ -25,7 +25,8 @@ fn a_write_is_an_edit_with_its_author_and_the_use_of_a_lease_is_none() {
     run(&store, revoke(1));
     let edits = store.edits("/").wait().unwrap();
     assert_eq!(Vec::from_iter(edits.iter().map(|edit| (&edit.author, edit.changes.len()))), [(&author, 2)]);
-    assert!(store.history("/app/locks").unwrap().len() >= 4, "the history has all changes");
+    let replay = store.watch("/app/locks").recursive().since(1).start().unwrap();
+    assert!(replay.try_iter().count() >= 4, "the history has all changes");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use spinney::Timestamp;
 use spinney::internals::codec;
 use spinney::internals::tree::v3::{self, Action, CommandOutput, Error, KeyRange, Op, PARTS_MAX, Txn};
 use spinney::internals::tree::{
-    Check, Command, Delete, Expect, NodeImages, Operation, Put, PutMode, Transaction, Tree, Value,
+    Check, Command, Delete, Expect, NodeImages, Operation, PutCommand, PutMode, Transaction, Tree, Value,
 };
 
 use crate::support::hex;
@@ -27,8 +27,14 @@ fn enabled() -> Tree {
 }
 
 fn directory(tree: &mut Tree, path: &str, mode: PutMode, ttl_ms: Option<u64>) {
-    let put =
-        Put { key: path.parse().unwrap(), mode, value: Value::default(), ttl_ms, dir: true, refresh: false };
+    let put = PutCommand {
+        key: path.parse().unwrap(),
+        mode,
+        value: Value::default(),
+        ttl_ms,
+        dir: true,
+        refresh: false,
+    };
     tree.apply(Timestamp::new(0), Command::Put(put), &mut Vec::new()).unwrap();
 }
 
@@ -95,8 +101,8 @@ fn directories_of_the_library_and_those_with_a_ttl_stay() {
     assert_eq!((paths(&tree), tree.revision()), (vec!["/library"], revision + 1));
 }
 
-fn set(path: &str) -> Put {
-    Put {
+fn set(path: &str) -> PutCommand {
+    PutCommand {
         key: path.parse().unwrap(),
         mode: PutMode::Set,
         value: Value::default(),

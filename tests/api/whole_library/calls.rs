@@ -104,11 +104,7 @@ impl Call {
             }
             Self::Campaign => drop(store.election("/leader").ttl(TTL).campaign("here").await?),
             Self::Register => {
-                store
-                    .register(format!("/services/{}", random.next_u64()), "up", TTL)
-                    .await?
-                    .set("down")
-                    .await?;
+                store.announce(format!("/services/{}", random.next_u64()), "up", TTL)?.set("down").await?;
             }
             Self::Lease => {
                 let lease = store.lease(TTL).await?;

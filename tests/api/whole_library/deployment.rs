@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use spinney::error::WalError;
 use spinney::testing::Cluster;
-use spinney::{Builder, Error, Store, WalError};
+use spinney::{Builder, Error, Store};
 use tempfile::TempDir;
 
 use super::ledger::Numbers;

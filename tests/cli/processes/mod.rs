@@ -33,6 +33,7 @@ mod snapshots;
 mod starting;
 mod statistics;
 mod storm;
+mod upgrades;
 mod voters;
 mod watchers;
 

@@ -440,7 +440,7 @@ fn force_new_cluster_stayed_in_the_unit_file() {
     write(&cluster, 0, "/alone");
 }
 
-/// Needs the binary of an earlier version in `SPINNEY_OLD_PROGRAM`. Without it, all members run this version.
+/// Needs the binary of the previous release in `SPINNEY_OLD_PROGRAM`. Without it, all members run this version.
 #[test]
 #[ignore = "long"]
 fn wiped_disks_and_a_recovery_are_recognized_across_an_upgrade() {

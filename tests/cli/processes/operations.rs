@@ -46,7 +46,7 @@ pub(super) const LIMITS: [&str; 12] = [
     "4M",
 ];
 
-/// Size of the disk of a member: enough for a log with default limits, which earlier versions have.
+/// Size of the disk of a member. It is large enough that only the phase of the full disks fills it.
 const DISK_BYTES: u64 = 64 << 20;
 
 /// Size of a value that fills the log.
@@ -305,7 +305,7 @@ impl Operations<'_> {
     }
 }
 
-/// With the variable `SPINNEY_OLD_PROGRAM`, the cluster starts with that earlier version, and is upgraded.
+/// With the variable `SPINNEY_OLD_PROGRAM`, the cluster starts with the previous release, and is upgraded.
 #[test]
 #[ignore = "long"]
 fn writes_are_applied_once_during_all_operations() {
@@ -317,20 +317,13 @@ fn writes_are_applied_once_during_all_operations() {
     });
     let secret = ["--peer-secret-file", &old_secret];
     let old_program = std::env::var_os("SPINNEY_OLD_PROGRAM").map(PathBuf::from);
-    // The first version has no flags for limits.
-    let limits = if old_program.is_some() { &[][..] } else { &LIMITS };
     let mut cluster = Cluster::prepared(3, &[]);
     for member in 0..3 {
         cluster.members[member].program.clone_from(&old_program);
         disks.clear(member, &cluster.data(member));
-        cluster.start_with(member, "new", &[limits, &secret].concat());
+        cluster.start_with(member, "new", &[&LIMITS[..], &secret].concat());
     }
     cluster.wait_until_healthy();
-    if old_program.is_some() {
-        // New clusters of that version start at index 0.
-        assert!(cluster.set(0, "/before", "1") && cluster.set(0, "/before", "2"));
-        assert_eq!(cluster.request(0, "DELETE", "/v2/keys/before", None).unwrap().head.status, 200);
-    }
     for _ in 3..MEMBERS {
         let member = cluster.new_member();
         disks.clear(member, &cluster.data(member));

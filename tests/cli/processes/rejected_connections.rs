@@ -47,7 +47,7 @@ fn send_http(member: SocketAddr) {
 
 /// Returns the number of connections that a member has rejected.
 pub(crate) fn rejected_connections(cluster: &Cluster, member: usize) -> u64 {
-    metric(cluster, member, "spinney_peers_turned_away")
+    metric(cluster, member, "spinney_peer_rejected_connections_total")
 }
 
 /// Returns a metric of a member.

@@ -1,7 +1,6 @@
 //! `member list --roles`, and the other places that show a member's version.
 
 use super::cluster::{Cluster, spinney, url};
-use super::rolling::grant_lease;
 use crate::support::run::Run as _;
 use crate::support::wait_until;
 
@@ -62,15 +61,11 @@ fn roles_show_the_missing_voter_of_a_cluster_without_a_leader() {
 }
 
 #[test]
-fn a_member_reports_its_version_and_when_a_downgrade_becomes_impossible() {
-    const NOTE: &str = "going back to Spinney 0.3";
+fn a_member_reports_its_version() {
     let mut cluster = Cluster::prepared(1, &[]);
     cluster.bootstrap();
     let metrics = cluster.request(0, "GET", "/metrics", None).unwrap().text();
     assert!(metrics.contains(&format!("\nspinney_build_info{{version=\"{VERSION}\"}} 1\n")), "{metrics}");
     let said = cluster.said(0);
-    assert!(said.contains(&format!("this is Spinney {VERSION}\n")) && !said.contains(NOTE), "{said}");
-
-    grant_lease(&cluster);
-    wait_until("the log has the note", || cluster.said(0).contains(NOTE));
+    assert!(said.contains(&format!("this is Spinney {VERSION}\n")), "{said}");
 }

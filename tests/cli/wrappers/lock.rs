@@ -109,7 +109,7 @@ fn holders_waiters_and_registrations_are_listed() {
     // The id of an older client has no time.
     site.store.create_in_order("/old", format!("exclusive {:032x}\nold", u128::MAX / 3)).unwrap();
     site.store.set("/plain", 1).unwrap();
-    let _here = site.store.register("/web/1", "h:80", LONG).wait().unwrap();
+    let _here = crate::support::register(&site.store, "/web/1", "h:80", LONG);
 
     let entries: Vec<Value> = serde_json::from_str(&site.run("spinney locks -o json").1).unwrap();
     let summary = |entry: &Value| {

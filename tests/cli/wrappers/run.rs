@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 
 use super::{LONG, Site};
-use crate::support::wait_until;
+use crate::support::{register, wait_until};
 
 #[test]
 fn without_on_change_the_command_replaces_the_wrapper_and_values_stay_text() {
@@ -120,14 +120,14 @@ fn several_directories_are_followed_and_the_later_one_wins() {
 fn locks_and_registrations_are_no_variables_but_a_setting_with_a_ttl_is() {
     let site = Site::new();
     site.store.set("/app/a", 1).unwrap();
-    let _early = site.store.register("/app/early", "h:80", LONG).wait().unwrap();
+    let _early = register(&site.store, "/app/early", "h:80", LONG);
     site.script("job", "echo $(env | grep ^APP__ | sort) >> log; idle");
     let _job = site.start(
         "spinney run --env /app --on-change restart --quiet-for 0 -- spinney lock --ttl 600 /app/lock -- sh job",
     );
     site.wait_for("log", "APP__A=1");
 
-    let _late = site.store.register("/app/late", "h:81", LONG).wait().unwrap();
+    let _late = register(&site.store, "/app/late", "h:81", LONG);
     assert_eq!(site.run("spinney set --ttl 600 /app/token t").0, 0);
     site.wait_for("log", "APP__TOKEN=t");
     assert_eq!(site.read("log"), "APP__A=1\nAPP__A=1 APP__TOKEN=t\n");

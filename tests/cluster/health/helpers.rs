@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use spinney::Builder;
+use spinney::cluster::{MemberId, Term};
 use spinney::testing::Cluster;
 use spinney::testing::internals::Syncs;
-use spinney::{Builder, MemberId, Term};
 
 use crate::support::cluster::start_cluster;
 use crate::support::{becomes_true, now, wait_until};

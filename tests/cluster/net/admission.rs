@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-use spinney::ClusterId;
+use spinney::cluster::ClusterId;
 use spinney::internals::BootId;
 use spinney::internals::net::wire::{Challenge, GREETING_BYTES, Hello, Purpose, VERSION_MAX};
 use spinney::internals::net::{
@@ -72,6 +72,9 @@ fn foreign_members_are_refused_with_the_reason_and_counted() {
     assert_eq!(challenge_to(&open, hello(0, 1, 1)).refusal, Some(Refusal::Member));
     let newer = Hello { version_min: VERSION_MAX + 1, version_max: VERSION_MAX + 2, ..hello(2, 1, 1) };
     assert_eq!(challenge_to(&open, newer).refusal, Some(Refusal::Version));
+    // Version 0.9 speaks the protocols 1 to 7.
+    let older = challenge_to(&open, Hello { version_max: 7, ..hello(2, 1, 1) }).refusal.unwrap();
+    assert!(older == Refusal::Version && older.to_string().contains("go through 0.10"), "{older}");
     // The refusal does not show the identity of the member.
     let refused = challenge_to(&open, newer);
     assert_eq!((refused.cluster, refused.from, refused.boot), (ClusterId::new(0), id(0), BootId::new(0)));
@@ -89,7 +92,7 @@ fn foreign_members_are_refused_with_the_reason_and_counted() {
 pub(super) fn hello(from: u64, to: u64, boot: u64) -> Hello {
     Hello {
         version_min: 1,
-        version_max: 1,
+        version_max: VERSION_MAX,
         purpose: Purpose::Messages,
         has_secret: false,
         cluster: CLUSTER,

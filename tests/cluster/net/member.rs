@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crossbeam_channel::Receiver;
+use spinney::cluster::{ClusterId, MemberId};
 use spinney::internals::BootId;
 use spinney::internals::net::{
     Endpoint, Event, LocalIdentity, NetConfig, Priority, Refusal, Secret, SendError, SessionId,
 };
-use spinney::{ClusterId, MemberId};
 
 pub(crate) use crate::support::addresses::listener;
 use crate::support::{now, wait_until};

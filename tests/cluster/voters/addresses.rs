@@ -4,6 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::Duration;
 
+use spinney::cluster::StopKind;
 use spinney::{Builder, Error, Store};
 
 use super::{has_problem, names, wait_for_roles, write};
@@ -47,7 +48,7 @@ fn requests_wait_while_a_removed_member_cannot_join_anew_and_it_can_leave() {
     assert!(matches!(old.set("/a", "1"), Err(Error::Unavailable { may_have_applied: false, .. })));
     assert!(began.elapsed() >= timeout / 2, "callers that try again would spin");
     old.cluster().unwrap().leave().unwrap();
-    assert!(old.cluster().unwrap().is_removed());
+    assert!(old.cluster().unwrap().stop_reason().is_some_and(|reason| reason.kind() == StopKind::Removed));
 }
 
 #[test]

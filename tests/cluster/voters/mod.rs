@@ -5,8 +5,11 @@ mod reports;
 
 use std::time::Duration;
 
+use spinney::cluster::MemberId;
+use spinney::cluster::StopKind;
+use spinney::error::LeaderError;
 use spinney::testing::Cluster;
-use spinney::{Error, Event, LeaderError, MemberId, Store};
+use spinney::{Error, Event, Store};
 
 use crate::start_cluster;
 use crate::support::{directory, make_leader, small_builder, wait_until, with_small_sizes};
@@ -69,7 +72,14 @@ fn members_leave_for_good_until_one_is_left_and_join_anew_when_they_are_opened()
     make_leader(&cluster.store(0));
     wait_until("the leader has left", || leave(0).is_ok());
     wait_for_roles(&last, &["n2", "n3", "n4"], &[]);
-    wait_until("it stays out", || cluster.store(0).cluster().unwrap().is_removed());
+    wait_until("it stays out", || {
+        cluster
+            .store(0)
+            .cluster()
+            .unwrap()
+            .stop_reason()
+            .is_some_and(|reason| reason.kind() == StopKind::Removed)
+    });
     // The voter that is killed does not keep the other two from becoming one.
     cluster.kill(1);
     wait_until("the member has left", || leave(2).is_ok());
@@ -109,7 +119,14 @@ fn a_forgotten_member_joins_anew_while_it_runs_and_its_watches_go_on() {
     write(&other, "/meanwhile");
     cluster.heal();
     wait_for_roles(&away, &["n2", "n3", "n4"], &["n1"]);
-    assert!(id(&away) > old_id && !away.cluster().unwrap().is_removed());
+    assert!(
+        id(&away) > old_id
+            && !away
+                .cluster()
+                .unwrap()
+                .stop_reason()
+                .is_some_and(|reason| reason.kind() == StopKind::Removed)
+    );
     assert!(matches!(watch.recv_timeout(Duration::from_secs(60)), Ok(Event::Change(_))));
     write(&away, "/after");
     wait_until("no problem", || away.status().problems.is_empty());
@@ -139,14 +156,12 @@ fn absence_outlasts_the_members_that_have_seen_it_begin() {
 
 #[test]
 #[ignore = "long"]
-fn absent_members_hold_back_neither_the_log_nor_new_commands() {
+fn absent_members_do_not_hold_back_the_log() {
     let cluster = start_cluster(1, |builder| with_small_sizes(builder).log_bytes(1 << 20).voters(1));
     cluster.kill(cluster.add().unwrap());
     let new = cluster.store(cluster.add().unwrap());
     cluster.stop(0);
-    // This member has never seen the version of n2.
     write(&new, "/app/a");
-    new.txn().check_unchanged("/app", &new.view()).set("/app/a", "2").commit().unwrap();
     wait_until("a snapshot", || {
         new.set("/big", "x".repeat(30_000)).is_ok() && new.status().log.unwrap().saved.get() > 0
     });

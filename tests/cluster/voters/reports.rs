@@ -1,9 +1,10 @@
 //! Knowledge that members pass on in their reports, without threads and clock.
 
+use spinney::Timestamp;
+use spinney::cluster::MemberId;
 use spinney::internals::entry::{MemberAddresses, Membership};
 use spinney::internals::raft::{Change, InitialState, Input, Output, Raft, RaftConfig, Request};
 use spinney::internals::voters::{Intent, REMOVALS_MAX, Report, Voters, VotersConfig};
-use spinney::{MemberId, Timestamp};
 
 const CONFIG: VotersConfig = VotersConfig { count: 1, replace_ticks: 10, forget_ticks: 100 };
 const LEADER: MemberId = MemberId::new(1);

@@ -132,7 +132,6 @@ impl Checker<'_> {
                 format!("{choice:?} is lost: from {floor} on, {modes:?}")
             });
         }
-        // Without versions of all members, only the keys that an edit changes are compared. That suffices here.
         let counts = self.values_of("/app/count");
         let skip = counts.windows(2).find(|pair| pair[0].1 > 0 && pair[1].1 != pair[0].1 + 1);
         self.require(skip.is_none(), || format!("an increment is lost: {skip:?}"));

@@ -6,7 +6,8 @@ use std::thread::{self, sleep};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use spinney::{Error, Lock, Store};
+use spinney::locks::Lock;
+use spinney::{Error, Store};
 
 use super::records::{Choice, Hold, Life, Outcome, Read, Revert, Span, Write};
 use super::{MEMBERS, Run, TTL};
@@ -232,7 +233,7 @@ fn work(client: &mut Client<'_>, lock: &Lock, step: impl Fn() -> bool + Sync) ->
 /// Changes a registration from two threads at once. In the end the key must be there, whatever has happened.
 fn register(client: &mut Client<'_>) -> Result<(), Error> {
     let key = format!("{WORK}/services/{}", unique());
-    let here = client.store.register(&key, 0, client.ttl()).wait()?;
+    let here = client.store.announce(&key, 0, client.ttl())?;
     while client.continues(300) {
         let results = thread::scope(|scope| {
             [(); 2].map(|()| scope.spawn(|| here.set(unique()).wait())).map(|setter| setter.join().unwrap())

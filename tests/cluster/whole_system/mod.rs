@@ -187,7 +187,7 @@ fn run_clients<F: Copy + Debug>(run: &Run, faults: &[F], mut inject: impl FnMut(
         faults.iter().for_each(|fault| inject(*fault));
         run.wait_for_progress();
     });
-    let history = run.final_store().history("/").unwrap();
+    let (_, history) = spinney::internals::recorded_changes(&run.final_store(), &spinney::Key::root());
     let violations = checker::check(&run.records.lock().unwrap(), &history);
     assert!(violations.is_empty(), "seed {seed}, after {faults:?}:\n{}", violations.join("\n"));
 }

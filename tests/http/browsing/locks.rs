@@ -35,7 +35,7 @@ fn deleting_the_key_of_the_holder_passes_the_lock_on() {
 #[test]
 fn the_list_has_only_readable_keys_up_to_the_limit() {
     let mut site = Site::with(&[]);
-    let register = |key| site.store.register(key, "host", TTL).wait().unwrap();
+    let register = |key| crate::support::register(&site.store, key, "host", TTL);
     let _registered = ["/app/1", "/app/2", "/other/1"].map(register);
     let _locks =
         ["/app/lock", "/other/lock"].map(|key| site.store.lock(key).ttl(TTL).acquire().wait().unwrap());

@@ -7,7 +7,7 @@ use spinney::Store;
 
 use super::{Site, keys};
 use crate::harness::{call_as, manage};
-use crate::support::wait_until;
+use crate::support::{register, wait_until};
 
 /// Longer than any stall of the machine.
 pub(super) const TTL: Duration = Duration::from_secs(900);
@@ -60,7 +60,7 @@ fn a_deletion_names_its_locks_and_survives_heartbeats_but_not_a_new_registration
     assert_eq!(review["keys"]["deleted"], 5);
     assert_eq!(review["ending"], json!([{"key": "/app/lock", "state": "holds", "value": "web-1"}]));
 
-    let _registration = site.store.register("/app/web", "host", TTL).wait().unwrap();
+    let _registration = register(&site.store, "/app/web", "host", TTL);
     assert_eq!(site.confirm(&intent, &review), 412);
 
     let review = site.review(&intent);

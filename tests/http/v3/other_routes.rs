@@ -169,7 +169,7 @@ const MIRROR_CALLS: &[MirrorCall] = &[
     |mirror, key, _| print_tree(mirror.get_latest(key).ok()),
     |mirror, key, _| print_tree(mirror.get(key).ok()),
     |mirror, key, earlier| print_tree(mirror.get_at(key, earlier).ok().flatten()),
-    |mirror, key, _| format!("{:?} {:?}", mirror.history(key), mirror.edits(key).wait()),
+    |mirror, key, _| format!("{:?}", mirror.edits(key).wait()),
     |mirror, key, _| format!("{:?}", mirror.set(key, "x")),
     |mirror, key, _| format!("{:?}", mirror.put(key).value("x").if_value("y").send()),
     |mirror, key, _| format!("{:?}", mirror.put(key).value("x").if_index(1_u64).send()),

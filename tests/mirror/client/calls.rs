@@ -8,7 +8,7 @@ use spinney::http::Server;
 use spinney::{Action, Error, Store};
 
 use super::{LONG_TIMEOUT, Member, text, wait_for_text};
-use crate::support::{directory, wait_until};
+use crate::support::{directory, edited, wait_until};
 #[cfg(target_os = "linux")]
 use crate::support::{in_own_process, store_threads};
 
@@ -19,7 +19,7 @@ fn a_mirror_starts_with_content_and_history_and_follows_changes() {
     member.store.txn().set("/other", 1).set("/app/port", 81).set("/app/_hidden", 2).commit().unwrap();
     let mirror = member.mirror("/app");
     assert_eq!(mirror.get("/app").unwrap(), member.store.get("/app").unwrap());
-    assert_eq!(mirror.history("/app").unwrap(), member.store.history("/app").unwrap());
+    assert_eq!(edited(&mirror, "/app"), edited(&member.store, "/app"));
     assert_eq!(mirror.get_at("/app/port", first.index()).unwrap().as_ref(), Some(&first.node));
 
     let watch = mirror.watch("/app/port").start().unwrap();
@@ -83,7 +83,6 @@ fn a_key_outside_the_prefixes_is_never_reported_as_missing() {
             mirror.list(key).map(drop),
             view.get(key).map(drop),
             mirror.watch(key).start().map(drop),
-            mirror.history(key).map(drop),
             mirror.get_at(key, view.index()).map(drop),
             mirror.txn().delete(key).dry_run().wait(),
         ];

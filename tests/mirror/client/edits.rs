@@ -3,7 +3,7 @@
 use spinney::{Author, Error, Store};
 
 use super::{Member, text};
-use crate::support::wait_until;
+use crate::support::{edited, wait_until};
 
 #[test]
 fn a_new_mirror_reaches_back_as_far_as_its_member() {
@@ -14,8 +14,8 @@ fn a_new_mirror_reaches_back_as_far_as_its_member() {
     member.store.set("/app/name", "a").unwrap();
     let mirror = member.connector().mirror("/app").name("web-7").connect().unwrap();
 
-    assert_eq!(mirror.history("/app").unwrap(), member.store.history("/app").unwrap());
-    assert_eq!(mirror.history("/app").unwrap().len(), 3);
+    assert_eq!(edited(&mirror, "/app"), edited(&member.store, "/app"));
+    assert_eq!(edited(&mirror, "/app").len(), 3);
     assert_eq!(mirror.get_at("/app/db/port", good).unwrap().unwrap().text(), Some("80"));
     assert_eq!(mirror.get_at("/app", empty).unwrap(), None);
     mirror.txn().set("/app/name", "b").note("rename").commit().unwrap();
@@ -34,5 +34,4 @@ fn a_new_mirror_reaches_back_as_far_as_its_member() {
     wait_until("the mirror has noticed", || {
         matches!(mirror.get_at("/app", empty), Err(Error::HistoryGone { .. }))
     });
-    assert!(!mirror.history("/app").unwrap().is_empty());
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use spinney::{Origin, Store};
+use spinney::Store;
+use spinney::settings::Origin;
 
 use super::Member;
 use super::bad_input::{PASSWORD, member_with_users};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use spinney::cluster::ClusterId;
 use spinney::internals::codec;
 use spinney::internals::lineage::Lineage;
 use spinney::internals::mirror::{
@@ -13,8 +14,8 @@ use spinney::internals::mirror::{
     MirrorCall, Position, Prefixes, Report, ReportedSettings, Request, SavedState, SentEdit, SentError,
     SentNode, SettingsProgress, StateSource, ToMember, ToMirror, Welcome,
 };
-use spinney::internals::tree::{Attribution, Command, EditLimits, EditLog, Put, PutMode, Tree, Value};
-use spinney::{Author, ClusterId, Error, Index, Key, Timestamp};
+use spinney::internals::tree::{Attribution, Command, EditLimits, EditLog, PutCommand, PutMode, Tree, Value};
+use spinney::{Author, Error, Index, Key, Timestamp};
 
 /// Returns a line with `bytes` in hexadecimal.
 fn line(bytes: &[u8]) -> String {
@@ -56,7 +57,7 @@ fn errors(key: &Key, current: spinney::Node) -> Vec<Error> {
 #[test]
 fn frames_and_the_cache_keep_their_bytes() {
     let (key, index, time) = (Key::parse("/a/b").unwrap(), Index::new(1), Timestamp::new(7));
-    let put = Put {
+    let put = PutCommand {
         key: key.clone(),
         mode: PutMode::Set,
         value: Value::new(*b"v"),
@@ -116,7 +117,7 @@ fn frames_and_the_cache_keep_their_bytes() {
     }));
     let members = vec![MemberSettingsState { member: "m".to_owned(), mirrors: 2, state, is_reachable: true }];
     let mut log = EditLog::new(EditLimits::UNLIMITED, Index::new(0));
-    let permanent = Put { ttl_ms: None, ..put };
+    let permanent = PutCommand { ttl_ms: None, ..put };
     tree.apply(time, Command::Put(permanent), &mut effects).unwrap();
     let attribution = Attribution { author: Some(Author::User("u".to_owned())), note: Some("n".to_owned()) };
     log.record(&effects, 0, Some(Arc::new(attribution)));
@@ -143,25 +144,21 @@ fn frames_and_the_cache_keep_their_bytes() {
     }
     lines += &frame(ToMirror::Goodbye(Some(Error::Closed.into())));
 
-    let (cache, mut bytes) = (
-        Cache {
-            header: CacheHeader { user: None, prefixes, settings: vec![key] },
-            image,
-            lineage: None,
-            states: Vec::new(),
-        },
-        Vec::new(),
-    );
-    cache.encode(&mut bytes).unwrap();
-    assert_eq!(Cache::decode(&bytes), Some(cache));
-    lines += &line(&bytes);
-    assert!(lines == include_str!("golden.txt"), "the bytes are now:\n{lines}");
+    // The last line is a cache of format 1, which is only read.
+    let (frames, old_cache) = include_str!("golden.txt").trim_end().rsplit_once('\n').unwrap();
+    assert!(lines.trim_end() == frames, "the bytes are now:\n{lines}");
+
+    let byte_at = |at| u8::from_str_radix(&old_cache[at..at + 2], 16).unwrap();
+    let bytes = Vec::from_iter((0..old_cache.len()).step_by(2).map(byte_at));
+    let header = CacheHeader { user: None, prefixes, settings: vec![key] };
+    assert_eq!(Cache::decode(&bytes), Some(Cache { header, image, lineage: None, states: Vec::new() }));
 }
 
 #[test]
 fn the_additions_of_version_2_keep_their_bytes() {
     let (key, index, time) = (Key::parse("/a").unwrap(), Index::new(1), Timestamp::new(7));
-    let problem: spinney::Problem = codec::decode(&codec::encode(&(&key, Index::new(2), "r"))).unwrap();
+    let problem: spinney::settings::Problem =
+        codec::decode(&codec::encode(&(&key, Index::new(2), "r"))).unwrap();
     let progress = SettingsProgress { active: index, problem: Some(problem.clone()) };
     let saved = SavedState { index, record: Some("m".to_owned()) };
 
@@ -181,7 +178,8 @@ fn the_additions_of_version_2_keep_their_bytes() {
 
     let mut tree = Tree::new();
     let value = Value::new(*b"v");
-    let put = Put { key: key.clone(), mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
+    let put =
+        PutCommand { key: key.clone(), mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
     tree.apply(time, Command::Put(put), &mut Vec::new()).unwrap();
     let prefixes = Prefixes::try_from(vec![key.clone()]).unwrap();
     let position = Position { cluster: ClusterId::new(5), index, newest: None };

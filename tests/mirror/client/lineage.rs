@@ -6,7 +6,7 @@ use spinney::{Error, Store};
 
 use super::{LONG_TIMEOUT, Member, text, wait_for_problem, wait_for_text};
 use crate::support::jobs::LONG_TTL;
-use crate::support::{backup_of, directory, retry_while_locked, wait_until};
+use crate::support::{backup_of, directory, register, retry_while_locked, wait_until};
 
 /// Starts a member of a new store that has written `value` to `/a` so many `times`.
 fn member_with(value: &str, times: usize) -> Member {
@@ -70,7 +70,7 @@ fn registrations_and_releases_continue_when_a_wiped_store_is_restored() {
     let lease = mirror.lease(LONG_TTL).wait().unwrap();
     lease.put("/released", "").wait().unwrap();
     let backup = backup_of(&member.store);
-    let here = mirror.register("/here", "up", LONG_TTL).wait().unwrap();
+    let here = register(&mirror, "/here", "up", LONG_TTL);
 
     member.replace("n1", member_with("wiped", 50).store);
     wait_for_problem(&mirror, "the cluster has lost data");

@@ -116,11 +116,14 @@ fn a_router_serves_mirrors_if_its_server_has_upgrades() {
 }
 
 #[test]
-fn only_a_mirror_of_version_2_is_told_the_lineage() {
+fn a_mirror_is_told_the_lineage() {
     let member = Member::start();
     member.store.set("/a", 1).unwrap();
-    for (protocol, lineages) in [(UPGRADE, 1), (spinney::internals::mirror::UPGRADE_1, 0)] {
-        let wire = Wire::upgrade_to(protocol, member.address, None).unwrap().ready(hello(&["/"]));
-        assert_eq!(wire.lineages, lineages, "{protocol}");
-    }
+    assert_eq!(Wire::mirror(member.address, &["/"]).lineages, 1);
+}
+
+#[test]
+fn a_mirror_of_version_0_3_is_refused() {
+    let member = Member::start();
+    assert_eq!(Wire::upgrade_to("spinney-mirror/1", member.address, None).err(), Some(426));
 }

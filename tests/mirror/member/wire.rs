@@ -10,7 +10,7 @@ use spinney::internals::mirror::{
     self, CallOutput, ConnectionId, FRAME_BYTES_MAX, Hello, Image, ImageLoader, MirrorCall, Position,
     Prefixes, Request, ToMember, ToMirror, Welcome,
 };
-use spinney::internals::tree::{Command, Put, PutMode, Value};
+use spinney::internals::tree::{Command, PutCommand, PutMode, Value};
 use spinney::{Change, Error, Index, Timestamp};
 
 use super::key;
@@ -46,8 +46,8 @@ pub(super) fn hello(prefixes: &[&str]) -> Hello {
     }
 }
 
-pub(super) fn put(path: &str, value: impl AsRef<[u8]>) -> Put {
-    Put {
+pub(super) fn put(path: &str, value: impl AsRef<[u8]>) -> PutCommand {
+    PutCommand {
         key: key(path),
         mode: PutMode::Set,
         value: Value::new(value.as_ref()),

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use spinney::Timestamp;
+use spinney::cluster::{LogIndex, Term};
 use spinney::internals::codec;
 use spinney::internals::dedup::AppliedProposals;
 use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Membership};
 use spinney::internals::raft::InitialState;
-use spinney::{LogIndex, Term, Timestamp};
 
 /// Data that survives a crash.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

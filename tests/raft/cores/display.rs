@@ -2,10 +2,10 @@
 
 use std::fmt;
 
+use spinney::cluster::{MemberId, Term};
 use spinney::internals::dedup::DedupResult;
 use spinney::internals::entry::{Entry, EntryId, LogPosition, Membership, Payload, ProposalId};
 use spinney::internals::raft::{AppendOutcome, Change, Envelope, LeaderResponse, Message, Request, Role};
-use spinney::{MemberId, Term};
 
 use super::{Cluster, Event};
 

@@ -13,13 +13,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use spinney::Timestamp;
+use spinney::cluster::{LogIndex, MemberId, Term};
 use spinney::internals::dedup::{AppliedProposals, DedupResult};
 use spinney::internals::entry::{Entry, EntryId, LogAppend, MemberAddresses, Membership, Payload};
 use spinney::internals::raft::{
     AppendOutcome, BootstrapResponse, Envelope, InitialState, Input, LeaderError, LeaderResponse, Message,
     Output, ProposalError, Raft, RaftConfig, Request, Role, StopCause,
 };
-use spinney::{LogIndex, MemberId, Term, Timestamp};
 
 pub(crate) use disk::{Disk, Snapshot};
 

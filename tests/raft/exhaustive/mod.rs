@@ -15,7 +15,7 @@ mod steps;
 
 use crate::support::quick_and_long;
 use search::{Budget, ChangeKind, Scope, explore};
-use spinney::LogIndex;
+use spinney::cluster::LogIndex;
 
 /// Three initial members whose disks fsync at once.
 const THREE: Scope =

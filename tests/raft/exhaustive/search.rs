@@ -7,8 +7,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use foldhash::quality::FixedState;
+use spinney::cluster::{LogIndex, MemberId};
 use spinney::internals::raft::{Input, LeaderResponse, RaftConfig};
-use spinney::{LogIndex, MemberId};
 
 use super::steps::{self, Step, apply_step, possible_steps};
 pub(crate) use super::steps::{Budget, ChangeKind};

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
+use spinney::cluster::{LogIndex, MemberId};
 use spinney::internals::raft::{Change, Input, Message, Request, Role};
-use spinney::{LogIndex, MemberId};
 
 use crate::cores::{Cluster, Event, contact};
 

@@ -1,6 +1,8 @@
 //! `decide` for each meeting of two members: all relations, phases and options, and whichever of them sends
 //! the request.
 
+use spinney::backup::RESTORE_INDEX_JUMP;
+use spinney::cluster::{ClusterId, MemberId};
 use spinney::internals::BootId;
 use spinney::internals::entry::LogPosition;
 use spinney::internals::lineage::{
@@ -8,7 +10,7 @@ use spinney::internals::lineage::{
     ProbeSource, Profile, RunningTime, SplitBrain, StopKind, Target, WaitReason, decide,
 };
 use spinney::internals::raft::BootstrapResponse;
-use spinney::{ClusterId, Index, MemberId, RESTORE_INDEX_JUMP, Timestamp};
+use spinney::{Index, Timestamp};
 
 use super::mark;
 

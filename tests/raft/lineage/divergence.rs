@@ -1,6 +1,6 @@
 //! Summaries of two logs show a divergence exactly if a comparison of the whole logs does.
 
-use spinney::Term;
+use spinney::cluster::Term;
 use spinney::internals::lineage::{Conflict, DataSummary, EntryMark, TermHistory};
 
 use super::mark;

@@ -1,12 +1,13 @@
 //! Profiles and greetings are part of the protocol between members, so their bytes must not change.
 
+use spinney::cluster::{ClusterId, MemberId, Term};
 use spinney::internals::entry::LogPosition;
 use spinney::internals::lineage::{
     DataSummary, Greeting, KnownMember, Lineage, Phase, Profile, RunningTime, TermHistory,
 };
 use spinney::internals::raft::BootstrapResponse;
 use spinney::internals::{BootId, codec};
-use spinney::{ClusterId, Index, MemberId, Term, Timestamp};
+use spinney::{Index, Timestamp};
 
 use super::mark;
 

@@ -1,9 +1,9 @@
 //! The gate withholds votes from candidates that can win only with old copies of disks.
 
+use spinney::cluster::{LogIndex, MemberId, Term};
 use spinney::internals::entry::EntryId;
 use spinney::internals::lineage::{Gate, Greeting, JoinConfig, Phase, Profile};
 use spinney::internals::raft::{Envelope, Message, RaftConfig};
-use spinney::{LogIndex, MemberId, Term};
 
 use super::mark;
 use crate::replicas::{FIRST, Replicas, three_voters};
@@ -16,7 +16,7 @@ fn considers(replicas: &Replicas, voter: MemberId, candidate: MemberId, last: En
     (0..10_000).for_each(|_| gate.tick());
     for (&member, peer) in replicas.members.iter().filter(|(member, _)| **member != voter) {
         let profile = Profile::of(&peer.replica, &JoinConfig::default(), Phase::Serving, |_| true);
-        gate.connected(member, false);
+        gate.connected(member);
         gate.receive(own, member, Greeting { profile, is_in_conflict: false });
     }
     let term = Term::new(10);
@@ -48,7 +48,7 @@ fn a_candidate_whose_uncommitted_entry_contradicts_an_applied_entry_gets_no_vote
     profile.data.newest_entries = [None, Some(contradicting)];
 
     let mut gate = Gate::new(&RaftConfig::default());
-    gate.connected(candidate, false);
+    gate.connected(candidate);
     gate.receive(own, candidate, Greeting { profile, is_in_conflict: false });
     let mut considers = |last| {
         let term = Term::new(10);

@@ -6,9 +6,10 @@ mod encoding;
 #[cfg(feature = "testing")]
 mod gate;
 
+use spinney::Timestamp;
+use spinney::cluster::{LogIndex, Term};
 use spinney::internals::entry::EntryId;
 use spinney::internals::lineage::EntryMark;
-use spinney::{LogIndex, Term, Timestamp};
 
 fn mark(term: u64, index: u64, time: u64) -> EntryMark {
     EntryMark {

@@ -4,13 +4,14 @@
 //! candidate of the same term requests a vote right after the restart. So the member's state is compared with
 //! its promises after each step.
 
+use spinney::Timestamp;
+use spinney::cluster::{LogIndex, MemberId, Term};
 use spinney::internals::BootId;
 use spinney::internals::entry::EntryId;
 use spinney::internals::member::SteppedMember;
 use spinney::internals::raft::{AppendOutcome, Envelope, Message, Raft, is_initial_member};
 use spinney::internals::replica::Replica;
 use spinney::internals::wal::{Disk, Identity};
-use spinney::{LogIndex, MemberId, Term, Timestamp};
 
 use super::log_time::JUMP_MS_MAX;
 

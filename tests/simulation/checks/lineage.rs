@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use spinney::Error;
+use spinney::cluster::MemberId;
 use spinney::internals::Random;
 use spinney::internals::lineage::{Conflict, DataSummary, StopKind, StopReason, log_proves_divergence};
 use spinney::internals::member::SteppedMember;
 use spinney::internals::raft::is_initial_member;
 use spinney::internals::replica::Replica;
-use spinney::{Error, MemberId};
 
 use crate::invariants::Invariant;
 use crate::world::oracle::{CoveragePoint, MemberFacts, RestoreStage};

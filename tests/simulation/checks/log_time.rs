@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use spinney::cluster::{MemberId, Term};
 use spinney::internals::entry::{Entry, EntryId};
 use spinney::internals::member::SteppedMember;
-use spinney::{MemberId, Term};
 
 use super::raft::{ElectionChecker, RaftState};
 use super::reference_log::ReferenceLog;

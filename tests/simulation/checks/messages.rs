@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use spinney::Timestamp;
+use spinney::cluster::{LogIndex, MemberId, Term};
 use spinney::internals::entry::EntryId;
 use spinney::internals::raft::{AppendOutcome, Envelope, Message, Role};
-use spinney::{LogIndex, MemberId, Term, Timestamp};
 
 use crate::world::World;
 use crate::world::oracle::CoveragePoint;

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use spinney::cluster::{LogIndex, MemberId, Term};
+use spinney::error::WalError;
 use spinney::internals::entry::{Entry, EntryId, Membership, Payload};
 use spinney::internals::member::SteppedMember;
 use spinney::internals::raft::Role;
 use spinney::internals::replica::Replica;
-use spinney::{LogIndex, MemberId, Term, WalError};
 
 use super::replicated_state::HistoryBounds;
 use crate::world::oracle::CoveragePoint;

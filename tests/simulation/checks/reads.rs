@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
+use spinney::cluster::{LogIndex, MemberId, Term};
 use spinney::internals::entry::Membership;
 use spinney::internals::raft::{Envelope, Message, Raft, Role};
-use spinney::{Index, LogIndex, MemberId, Term, Timestamp, View, Waiter};
+use spinney::{Index, Timestamp, View, Waiter};
 
 use crate::world::World;
 

@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use spinney::cluster::LogIndex;
 use spinney::internals::dedup::AppliedProposals;
 use spinney::internals::entry::{Entry, Membership, Payload};
 use spinney::internals::lineage::{EntryMark, Lineage};
 use spinney::internals::replica::{Replica, Revisions};
 use spinney::internals::tree::{Effect, Tree, v3};
-use spinney::{Change, Index, LogIndex};
+use spinney::{Change, Index};
 
 /// The state that a member must have after each committed entry.
 #[derive(Default)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use spinney::internals::ProblemKind;
 use spinney::internals::member::{self, SteppedMember, offer_client_urls};
 use spinney::internals::raft::Message;
-use spinney::internals::tree::{Command, Put};
+use spinney::internals::tree::{Command, PutCommand};
 
 use crate::random::RandomExt;
 use crate::world::workload::put;
@@ -40,8 +40,8 @@ impl World {
         let serving = self.settle();
         for &at in &serving {
             let ttl_ms = Some(self.random.in_range(1..=700));
-            let is_written =
-                self.submit_and_wait(at, Command::Put(Put { ttl_ms, ..put(&format!("/short/{at}"), 0) }));
+            let is_written = self
+                .submit_and_wait(at, Command::Put(PutCommand { ttl_ms, ..put(&format!("/short/{at}"), 0) }));
             check!(
                 healthy_quorum_accepts_writes,
                 is_written,

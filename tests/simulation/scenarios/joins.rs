@@ -1,8 +1,8 @@
 //! A server with any name sends a join request, from any address. Only an eligible server is admitted, and it
 //! displaces only the members that it may displace.
 
-use spinney::MemberId;
-use spinney::internals::tree::{Command, Put, Value};
+use spinney::cluster::MemberId;
+use spinney::internals::tree::{Command, PutCommand, Value};
 
 use crate::invariants::Invariant;
 use crate::world::actions::Action;
@@ -36,7 +36,7 @@ pub(super) fn play(world: &mut World) {
     }
     let authenticates = world.random.one_in(3);
     if authenticates {
-        let enable = Put { value: Value::new(b"true".to_vec()), ..put("/_spinney/auth/enabled", 0) };
+        let enable = PutCommand { value: Value::new(b"true".to_vec()), ..put("/_spinney/auth/enabled", 0) };
         assert!(world.submit_and_wait(0, Command::Put(enable)));
     }
     let mut ids: Vec<_> = (0..INITIAL_MEMBERS).map(|at| world.member_at(at)).collect();

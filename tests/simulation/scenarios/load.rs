@@ -1,7 +1,7 @@
 //! Nothing is broken, but disks or links are slow, and have much to do. Other scenarios accept that some writes fail
 //! and that a member lags, so they miss a member that is merely inefficient.
 
-use spinney::internals::tree::{Command, Put, Value};
+use spinney::internals::tree::{Command, PutCommand, Value};
 
 use crate::random::RandomExt;
 use crate::world::World;
@@ -78,7 +78,8 @@ impl World {
         self.perform(Action::SwitchOff, &[follower]);
         let values = self.random.in_range(8..=12) as usize;
         for key in 0..values {
-            let write = Put { value: Value::new(vec![0; VALUE_BYTES]), ..put(&format!("/data/{key}"), 0) };
+            let write =
+                PutCommand { value: Value::new(vec![0; VALUE_BYTES]), ..put(&format!("/data/{key}"), 0) };
             let is_written = self.submit_and_wait(leader, Command::Put(write));
             check!(writes_succeed_without_faults, is_written, "a large write has failed");
         }

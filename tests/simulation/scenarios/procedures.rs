@@ -1,6 +1,6 @@
 //! The operator follows the manual, one procedure at a time, and the cluster settles after each.
 
-use spinney::MemberId;
+use spinney::cluster::MemberId;
 use spinney::internals::entry::MemberAddresses;
 use spinney::internals::member;
 use spinney::internals::raft::{Change, is_initial_member};

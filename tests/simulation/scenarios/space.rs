@@ -2,7 +2,7 @@
 //! small writes.
 
 use spinney::internals::replica::Replica;
-use spinney::internals::tree::{Command, Put, Value};
+use spinney::internals::tree::{Command, PutCommand, Value};
 
 use crate::plan::Fault;
 use crate::random::RandomExt;
@@ -61,7 +61,10 @@ impl World {
             for _ in 0..10 {
                 for at in serving.repeat(3) {
                     let key = format!("/full/{}", self.writes.count());
-                    self.submit(at, Command::Put(Put { value: Value::new(vec![0; 3_000]), ..put(&key, 0) }));
+                    self.submit(
+                        at,
+                        Command::Put(PutCommand { value: Value::new(vec![0; 3_000]), ..put(&key, 0) }),
+                    );
                 }
                 self.finish_requests();
             }

@@ -1,10 +1,11 @@
 //! The faults of a run, and the actions of its operator.
 
+use spinney::Error;
+use spinney::cluster::{ClusterId, MemberId};
 use spinney::internals::lineage::{NewTimeline, StopKind, backup_of, stop_file};
 use spinney::internals::member;
 use spinney::internals::raft::Change;
 use spinney::internals::wal::WalConfig;
-use spinney::{ClusterId, Error, MemberId};
 
 use super::oracle::{CoveragePoint, RestoreStage, Timeline};
 use super::process::Outcome;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use spinney::MemberId;
+use spinney::cluster::MemberId;
 use spinney::internals::entry::EntryId;
 use spinney::internals::lineage::StopKind;
 use spinney::internals::wal::{Disk, Recovery, SimulatedDisk};

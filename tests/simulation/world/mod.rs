@@ -18,13 +18,14 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use spinney::cluster::MemberId;
 use spinney::internals::Random;
 use spinney::internals::entry::{EntryId, Membership};
 use spinney::internals::lineage::StopKind;
 use spinney::internals::member::{SimulatedEnvironment, SteppedMember, simulate};
 use spinney::internals::raft::{Message, Role};
 use spinney::internals::replica::{ReplicaConfig, StartMode, UnopenedReplica};
-use spinney::{MemberId, Store, Timestamp};
+use spinney::{Store, Timestamp};
 
 use super::checks::lineage::{DivergenceChecker, MemberIdChecker};
 use super::checks::log_time::LogTimeChecker;
@@ -425,7 +426,11 @@ impl World {
                 // Applications empty the directory if this is true.
                 check_eq!(
                     status_is_accurate,
-                    store.cluster().unwrap().has_lost_data(),
+                    store
+                        .cluster()
+                        .unwrap()
+                        .stop_reason()
+                        .is_some_and(|reason| reason.kind() == StopKind::LostData),
                     kind == StopKind::LostData,
                     "m{at} has stopped with {kind:?}"
                 );

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use spinney::MemberId;
+use spinney::cluster::MemberId;
 use spinney::internals::net::wire::VERSION_MAX;
 use spinney::internals::net::{Event, Frames, LocalIdentity, Refusal, RefusedConnection, SessionId};
 use spinney::internals::raft::Message;

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use spinney::Index;
+use spinney::cluster::{ClusterId, MemberId};
 use spinney::internals::lineage::{StopKind, TimelineId};
 use spinney::internals::replica::Replica;
 use spinney::internals::tree::v3::Revision;
 use spinney::internals::wal::Identity;
-use spinney::{ClusterId, Index, MemberId};
 
 /// A timeline, which begins when a cluster is created, restored or recovered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Waker};
 
+use spinney::cluster::MemberId;
 use spinney::internals::ProblemKind;
 use spinney::internals::entry::{EntryId, Membership};
 use spinney::internals::lineage::{StopKind, WaitReason};
 use spinney::internals::member::{self, SteppedMember, Task};
 use spinney::internals::replica::Replica;
 use spinney::internals::wal::Disk;
-use spinney::{Builder, Error, MemberId, Store};
+use spinney::{Builder, Error, Store};
 
 use super::disk_work::DiskWork;
 use super::oracle::MemberFacts;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
-use spinney::internals::net::wire::VERSION_MAX;
+
 use spinney::internals::net::{Event, JoinRequest, LocalIdentity, NetError, Refusal, RemoteIdentity};
 
 use super::oracle::MemberFacts;
@@ -99,7 +99,7 @@ impl World {
         self.learn_of_peer(to, self.facts(at));
         self.emit(to, Event::Join(request));
 
-        let responder = RemoteIdentity { cluster, member, version: VERSION_MAX };
+        let responder = RemoteIdentity { cluster, member };
         *received = Some(Received { responder, facts: self.facts(to), response, _is_waiting: is_waiting });
         *waited = Duration::ZERO;
         None

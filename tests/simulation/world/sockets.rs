@@ -10,12 +10,12 @@ use std::task::Poll;
 
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use parking_lot::Mutex;
-use spinney::MemberId;
+use spinney::cluster::MemberId;
 use spinney::internals::BootId;
 use spinney::internals::SmallMap;
 use spinney::internals::lineage::StopReason;
 use spinney::internals::member::{Host, Listener, Network, RpcRequest, Task};
-use spinney::internals::net::wire::VERSION_MAX;
+
 use spinney::internals::net::{
     Event, LocalIdentity, NetConfig, NetError, PeerTls, Priority, RefusedConnection, RejectedConnections,
     RemoteIdentity, Secret, SendError,
@@ -122,10 +122,7 @@ impl Host for Sockets {
         &'a self,
         question: RpcRequest<'a>,
     ) -> Task<'a, Result<(RemoteIdentity, Vec<u8>), NetError>> {
-        // A request depends on the responder only if the responder runs an older version.
-        let anybody =
-            RemoteIdentity { cluster: Default::default(), member: MemberId::default(), version: VERSION_MAX };
-        let request = (question.request_for)(anybody);
+        let request = question.bytes.to_vec();
         let (result, receiver) = bounded(1);
         self.0.lock().new_rpcs.push(Rpc { to: question.candidate, request, config: question.config, result });
         Box::pin(poll_fn(move |_| receiver.try_recv().map_or(Poll::Pending, Poll::Ready)))
@@ -209,9 +206,6 @@ impl Network for Sockets {
 
     /// Learners are dialled like voters here.
     fn redial_learner(&self) {}
-
-    /// All members run this version.
-    fn require_version(&self, _version: u16) {}
 
     fn count_bad_message(&self, from: MemberId, what: &str) {
         self.0.lock().bad_message.get_or_insert(format!("{from}: {what}"));

@@ -4,7 +4,8 @@ use spinney::Key;
 use spinney::internals::Random;
 use spinney::internals::tree::v3::{self, Action, Compare, KeyRange, Op, Relation, Target, Txn};
 use spinney::internals::tree::{
-    Check, Command, Condition, CreateInOrder, Delete, Expect, Operation, Put, PutMode, Transaction, Value,
+    Check, Command, Condition, CreateInOrder, Delete, Expect, Operation, PutCommand, PutMode, Transaction,
+    Value,
 };
 
 use crate::random::RandomExt;
@@ -46,7 +47,7 @@ impl Workload {
             2 => {
                 let recent = self.count.saturating_sub(self.random.below(8) as usize);
                 let condition = Condition { value: Some(value(recent, 0)), index: None };
-                Command::Put(Put { mode: PutMode::Swap(condition), dir: false, ..self.put() })
+                Command::Put(PutCommand { mode: PutMode::Swap(condition), dir: false, ..self.put() })
             }
             3 | 4 => Command::Delete(Delete {
                 key: self.key(),
@@ -54,15 +55,19 @@ impl Workload {
                 recursive: self.random.one_in(2),
                 condition: None,
             }),
-            5 => Command::Put(Put { mode: PutMode::Create, ..self.put() }),
-            6 => Command::Put(Put { mode: PutMode::Update, refresh: self.random.one_in(2), ..self.put() }),
+            5 => Command::Put(PutCommand { mode: PutMode::Create, ..self.put() }),
+            6 => Command::Put(PutCommand {
+                mode: PutMode::Update,
+                refresh: self.random.one_in(2),
+                ..self.put()
+            }),
             7 | 8 => {
                 let bytes = match self.random.below(30) {
                     0 => self.value_bytes_max,
                     1 => self.random.below(self.value_bytes_max as u64) as usize,
                     _ => self.random.below(2 << 10) as usize,
                 };
-                Command::Put(Put { value: value(self.count, bytes), ..self.put() })
+                Command::Put(PutCommand { value: value(self.count, bytes), ..self.put() })
             }
             9..12 => Command::Put(self.put()),
             12..18 => self.registration(),
@@ -73,11 +78,11 @@ impl Workload {
     /// Returns a command that registers a service, or replaces it with a plain key.
     fn registration(&mut self) -> Command {
         let key = format!("{SERVICES}/{}", self.random.below(8));
-        let put = Put { ttl_ms: Some(self.random.in_range(1..=3_000)), ..put(&key, self.count) };
+        let put = PutCommand { ttl_ms: Some(self.random.in_range(1..=3_000)), ..put(&key, self.count) };
         if self.random.one_in(5) {
             return Command::Put(put);
         }
-        let mut renewal = Put { mode: PutMode::Update, refresh: true, ..put.clone() };
+        let mut renewal = PutCommand { mode: PutMode::Update, refresh: true, ..put.clone() };
         renewal.mark_as_registration();
         Command::Transaction(Transaction {
             checks: Vec::new(),
@@ -115,9 +120,9 @@ impl Workload {
         }
     }
 
-    fn put(&mut self) -> Put {
+    fn put(&mut self) -> PutCommand {
         let ttl_ms = if self.random.one_in(2) { Some(self.random.in_range(1..=4_000)) } else { None };
-        Put { ttl_ms, dir: self.random.one_in(8), ..put(&self.key(), self.count) }
+        PutCommand { ttl_ms, dir: self.random.one_in(8), ..put(&self.key(), self.count) }
     }
 
     fn transaction(&mut self) -> Transaction {
@@ -138,14 +143,14 @@ pub(crate) fn is_unique(command: &Command) -> bool {
     matches!(&command.action, Action::Txn(txn) if txn.writes().any(|write| matches!(write, v3::Write::Put(_))))
 }
 
-pub(crate) fn put(key: &str, number: usize) -> Put {
+pub(crate) fn put(key: &str, number: usize) -> PutCommand {
     let key = Key::parse(key).unwrap();
-    Put { key, mode: PutMode::Set, value: value(number, 0), ttl_ms: None, dir: false, refresh: false }
+    PutCommand { key, mode: PutMode::Set, value: value(number, 0), ttl_ms: None, dir: false, refresh: false }
 }
 
 /// Returns a write of about `bytes` bytes that needs nothing but space to succeed.
 pub(crate) fn filler(number: usize, bytes: usize) -> Command {
-    Command::Put(Put { value: value(number, bytes), ..put("/filler", 0) })
+    Command::Put(PutCommand { value: value(number, bytes), ..put("/filler", 0) })
 }
 
 pub(crate) fn v3_command(action: Action) -> Command {

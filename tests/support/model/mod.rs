@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use spinney::internals::tree::{
     ADVANCED_INDEX_MAX, AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Operation,
-    Put, PutMode, Transaction,
+    PutCommand, PutMode, Transaction,
 };
 
 /// The nodes below the root, by path.
@@ -129,7 +129,7 @@ impl Model {
         events
     }
 
-    fn put(&mut self, put: Put) -> Result<Event, Refusal> {
+    fn put(&mut self, put: PutCommand) -> Result<Event, Refusal> {
         let path = put.key.as_str();
         if path == "/" {
             return Err(self.refusal(107, path));

@@ -2,7 +2,7 @@
 
 use arbitrary::{Result, Unstructured};
 use spinney::internals::tree::{
-    AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Operation, Put, PutMode,
+    AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Operation, PutCommand, PutMode,
     Transaction, Value,
 };
 use spinney::{Index, Key};
@@ -42,7 +42,7 @@ pub(crate) fn initial_file_count(bytes: &mut Unstructured<'_>) -> Result<u64> {
 pub(crate) fn create_initial_file(number: u64) -> Step {
     let key = Key::parse(&format!("/a/{number}")).unwrap();
     let (mode, value, ttl_ms) = (PutMode::Set, Value::default(), number.is_multiple_of(5).then_some(number));
-    Step::Apply(0, Command::Put(Put { key, mode, value, ttl_ms, dir: false, refresh: false }))
+    Step::Apply(0, Command::Put(PutCommand { key, mode, value, ttl_ms, dir: false, refresh: false }))
 }
 
 /// Mostly now; sometimes a little later, just at or before a deadline, far off, or in the past.
@@ -97,7 +97,7 @@ fn operation(bytes: &mut Unstructured<'_>, model: &Model) -> Result<Operation> {
                 _ => PutMode::Swap(condition(bytes, model, &key)?),
             };
             let (value, ttl_ms) = (value(bytes)?, ttl_ms(bytes)?);
-            Operation::Put(Put {
+            Operation::Put(PutCommand {
                 key,
                 mode,
                 value,

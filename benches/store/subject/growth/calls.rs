@@ -114,9 +114,9 @@ pub(crate) const CALLS: &[Call] = &[
         time: |store| median(|_| store.lock("/lock").acquire().wait()?.release().wait()),
     },
     Call {
-        name: "register",
+        name: "announce",
         grows_with: &[],
-        time: |store| median(|number| store.register(format!("/up/{number}"), 1, HOUR).wait()),
+        time: |store| median(|number| store.announce(format!("/up/{number}"), 1, HOUR)),
     },
     Call { name: "list", grows_with: &[Directory], time: |store| median(|_| store.list("/app/routes")) },
     Call { name: "get_as", grows_with: &[Directory], time: |store| median(|_| store.get_as::<App>("/app")) },

@@ -9,7 +9,8 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
-use spinney::{Live, Store};
+use spinney::Store;
+use spinney::settings::Live;
 
 use crate::Result;
 pub(crate) use calls::{CALLS, SURROUNDINGS};

@@ -152,9 +152,6 @@ pub(crate) struct Export {
     /// Export the directory as it was after the change with this index; `spinney history` shows the indexes
     #[arg(long, value_name = "INDEX")]
     pub(crate) at: Option<u64>,
-    /// Include keys with a TTL as plain values; use --all to keep their TTLs
-    #[arg(long, hide = true)]
-    pub(crate) with_ttl: bool,
     /// Read this data directory instead of a server; no server may have it open
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,

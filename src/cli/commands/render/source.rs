@@ -140,8 +140,7 @@ impl RenderSource {
         match ready {
             Ok(number) if number == interrupted => false,
             Ok(number) => watches[number].try_iter().count() > 0,
-            // An old server starts to report its lineage once it is upgraded. The upgrade triggers no watch
-            // event, but the lineage has to be recorded.
+            // A store gets its lineage with its first change, which may trigger no watch event.
             Err(_) => !store.status().problems.is_empty() || lineage_of(store) != self.lineage,
         }
     }

@@ -219,8 +219,7 @@ fn refusal_reason(index: u64, lineage: Option<&Lineage>, new: &Rendering) -> Opt
         return Some(format!("the server has {foreign}"));
     }
 
-    // A server of version 0.3 reports no lineage. If the file was rendered from a cluster that a later version
-    // created, such a server must belong to a different cluster.
+    // A store that has never been written has no lineage, and so cannot be the cluster that the file came from.
     if new.lineage.is_none() && lineage.is_some_and(Lineage::has_incarnation) {
         return Some(format!("the server has {}", ForeignData::Unrelated));
     }

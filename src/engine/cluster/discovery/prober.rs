@@ -9,17 +9,15 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
-use super::older_versions;
 use crate::base::collections::SmallMap;
 use crate::base::model::ids::{ClusterId, MemberId};
-use crate::consensus::net::{self, NetError, RemoteIdentity};
+use crate::consensus::net::{self, NetError};
 use crate::consensus::raft::is_initial_member;
 use crate::engine::cluster::join_place::MEMBERS_MAX;
 use crate::engine::cluster::join_protocol::{Addresses, JoinRequestBody, JoinResponse};
 use crate::engine::cluster::rpc::{RpcClient, RpcResponse};
 use crate::error::explain;
 use crate::lineage::{OwnState, Probe, ProbeResponse, ProbeSource, Target};
-use crate::state::tree::VERSION_WITH_LINEAGE;
 
 /// For this long after a member was last seen, a failed connection does not prove that it is down, because it
 /// may be restarting.
@@ -82,25 +80,18 @@ impl ProbeRound {
     }
 
     async fn probe_address_blocking(self: Arc<Self>, target: Target, candidate: SocketAddr) {
-        let body_for = |remote: RemoteIdentity| {
-            if remote.version >= VERSION_WITH_LINEAGE {
-                JoinRequestBody::Probe(Box::new(self.own.profile.clone()))
-            } else {
-                older_versions::probe_request(&self.own, &target, remote)
-            }
-        };
-        let response = match self.call_blocking(&target, candidate, &body_for).await {
+        let probe = JoinRequestBody::Probe(Box::new(self.own.profile.clone()));
+        let response = match self.call_blocking(&target, candidate, probe).await {
             Ok((_, Some(JoinResponse::Profile(mut peer)))) => {
                 let is_other_cluster = peer.data.cluster != self.own.profile.data.cluster;
                 if self.own.is_bootstrapping && is_other_cluster && peer.runs_with_data() {
-                    let body_for = |_| JoinRequestBody::CheckToken(self.own.token.clone());
-                    let result = self.call_blocking(&target, candidate, &body_for).await;
+                    let check = JoinRequestBody::CheckToken(self.own.token.clone());
+                    let result = self.call_blocking(&target, candidate, check).await;
                     peer.has_same_token = matches!(result, Ok((_, Some(JoinResponse::HasToken(true)))));
                 }
                 ProbeResponse::Member(peer)
             }
-            Ok((remote, Some(response))) => older_versions::interpret(&self.own, &target, remote, response),
-            Ok((_, None)) => ProbeResponse::Silent,
+            Ok(_) => ProbeResponse::Silent,
             Err(error) => return self.report_error(target, &error),
         };
         self.report(target, response);
@@ -110,9 +101,9 @@ impl ProbeRound {
         &self,
         target: &Target,
         candidate: SocketAddr,
-        body_for: &(dyn Fn(RemoteIdentity) -> JoinRequestBody + Sync),
+        body: JoinRequestBody,
     ) -> Result<RpcResponse, NetError> {
-        self.rpc.call_blocking(&target.address, candidate, self.rpc.short_timeouts(), body_for).await
+        self.rpc.call_blocking(&target.address, candidate, self.rpc.short_timeouts(), body).await
     }
 
     fn report(&self, target: Target, response: ProbeResponse) {

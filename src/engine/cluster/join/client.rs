@@ -148,9 +148,9 @@ impl JoinClient {
                 ..min_timeouts
             }
         };
-        let body_for = |_| JoinRequestBody::Join(self.addresses.clone());
+        let body = || JoinRequestBody::Join(self.addresses.clone());
         if let [candidate] = candidates[..] {
-            let result = self.rpc.call_blocking(address, candidate, timeouts(), &body_for).await;
+            let result = self.rpc.call_blocking(address, candidate, timeouts(), body()).await;
             let (_, response) = result.map_err(|error| JoinFailure::of(address, &error))?;
             return identity_in(response, address);
         }
@@ -163,12 +163,10 @@ impl JoinClient {
         let members = self.find_members(address, candidates);
         while let Some(found) = blocking::receive(&members, Duration::MAX).await {
             match found {
-                Ok(candidate) => {
-                    match self.rpc.call_blocking(address, candidate, timeouts(), &body_for).await {
-                        Ok((_, response)) => return identity_in(response, address),
-                        Err(error) => member_failure = Some(JoinFailure::of(address, &error)),
-                    }
-                }
+                Ok(candidate) => match self.rpc.call_blocking(address, candidate, timeouts(), body()).await {
+                    Ok((_, response)) => return identity_in(response, address),
+                    Err(error) => member_failure = Some(JoinFailure::of(address, &error)),
+                },
                 Err(error) => {
                     // Keep a permanent failure in preference to any later one.
                     if !matches!(probe_failure, Some(JoinFailure { is_final: true, .. })) {
@@ -196,8 +194,8 @@ impl JoinClient {
             let sender = sender.clone();
             // If the task cannot be spawned, this candidate yields no response, and the caller retries later.
             let _ = self.rpc.spawn(async move {
-                let body_for = |_| JoinRequestBody::FindMembers { cluster: ClusterId::new(0) };
-                let result = rpc.call_blocking(&address, candidate, rpc.short_timeouts(), &body_for).await;
+                let ping = JoinRequestBody::Ping(ClusterId::default());
+                let result = rpc.call_blocking(&address, candidate, rpc.short_timeouts(), ping).await;
                 let _ = sender.send(result.map(|_| candidate));
             });
         }
@@ -344,7 +342,8 @@ mod tests {
     fn the_addresses_are_blamed_only_if_no_member_has_refused() {
         let blames_addresses =
             |failure| Error::from(failure).to_string().contains("check the members in option `join`");
-        assert!(!blames_addresses(identity_in(Some(JoinResponse::stopped()), "h:1").err().unwrap()));
+        let refused = JoinResponse::Refused("the cluster is full".to_owned());
+        assert!(!blames_addresses(identity_in(Some(refused), "h:1").err().unwrap()));
         assert!(!blames_addresses(JoinFailure::of("h:1", &NetError::Refused(Refusal::SecretDiffers))));
         assert!(blames_addresses(JoinFailure::of("h:1", &NetError::TimedOut)));
         let source = io::Error::from_raw_os_error(libc::ECONNREFUSED);

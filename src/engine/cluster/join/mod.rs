@@ -28,7 +28,7 @@ mod own_entry;
 use std::time::{Duration, Instant};
 
 use super::config::ClusterConfig;
-use super::discovery::{Discovery, respond_to_find_members};
+use super::discovery::{Discovery, respond_to_check};
 use super::join_place::{JoinPlace, JoinRefusal};
 use super::join_protocol::{JoinMessage, JoinRequestBody, JoinResponse, VERSION};
 use super::local::pending_requests::PendingRequest;
@@ -40,7 +40,7 @@ use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::net::JoinRequest;
 use crate::consensus::raft::{Change, LeaderError, LeaderResponse, Request};
 use crate::state::replica::ReplicaInput;
-use crate::state::tree::{VERSION_WITH_GRACE, VERSION_WITH_KEPT_DEADLINES, VERSION_WITH_V3};
+
 pub(super) use client::Rejoin;
 use own_entry::{BACKOFF_TICKS_MAX, OwnEntry, propose_first_entry};
 pub(super) use own_entry::{Demotion, is_demoted};
@@ -51,19 +51,6 @@ const REDIAL_TICKS: u64 = 25;
 /// If a server joins under the name of a member that appears to be running, it waits up to this long before
 /// it is refused. That member may have just exited without us having noticed yet.
 const REPLACE_WAIT_MAX: Duration = Duration::from_secs(2);
-
-/// The message that refuses a joining server that is too old to apply the v3 commands in the log.
-const TOO_OLD_FOR_V3: &str = "the cluster has enabled etcd's v3 API, which the version of the new member does not know: upgrade it to 0.3 or later";
-
-/// The message that refuses a joining server that is older than 0.4, if the cluster was created by 0.4 or
-/// later.
-const TOO_OLD_FOR_LINEAGE: &str = "the cluster was created by version 0.4 or later, and needs members of such a version: upgrade the new member";
-
-/// The message that refuses a joining server that is older than 0.4, if the cluster has enabled grace periods.
-const TOO_OLD_FOR_GRACE: &str = "the cluster keeps registrations and leases through outages, which the version of the new member cannot do: upgrade it to 0.4 or later";
-
-/// The message that refuses a joining server that is older than 0.10, if a write has kept the deadline of its key.
-const TOO_OLD_FOR_KEPT_DEADLINES: &str = "the cluster has updated entries of a table with a TTL, which the version of the new member cannot do: upgrade it to 0.10 or later";
 
 /// Number of ticks in which a new member must connect: 20 s. It has to create its log first, perhaps on a
 /// slow disk.
@@ -168,15 +155,9 @@ impl JoinState {
                 request.respond(codec::encode(&JoinResponse::CommitIndex(committed)));
             }
             JoinRequestBody::CheckInitialMember { cluster, from, to } => {
-                request.respond(codec::encode(&discovery.respond_to_older_member(
-                    local,
-                    from,
-                    (cluster, to),
-                )));
+                request.respond(codec::encode(&respond_to_check(&local.profile(), from, (cluster, to))));
             }
-            JoinRequestBody::FindMembers { cluster } => {
-                request.respond(codec::encode(&respond_to_find_members(local, cluster)))
-            }
+            JoinRequestBody::Ping(_) => request.respond(codec::encode(&JoinResponse::WrongMember)),
         }
     }
 
@@ -203,20 +184,6 @@ impl JoinState {
         }
         if !is_membership_settled(local) {
             return self.retries.push(PendingJoin { addresses, connection, deadline });
-        }
-
-        // The server must be recent enough to apply everything in the log.
-        if connection.version() < VERSION_WITH_V3 && local.is_v3_enabled() {
-            return refuse(connection, TOO_OLD_FOR_V3.to_owned());
-        }
-        if connection.version() < VERSION_WITH_GRACE && local.replica.state().tree().is_grace_enabled() {
-            return refuse(connection, TOO_OLD_FOR_GRACE.to_owned());
-        }
-        let required_version = local.required_version();
-        if connection.version() < required_version {
-            let keeps_deadlines = required_version >= VERSION_WITH_KEPT_DEADLINES;
-            let why = if keeps_deadlines { TOO_OLD_FOR_KEPT_DEADLINES } else { TOO_OLD_FOR_LINEAGE };
-            return refuse(connection, why.to_owned());
         }
 
         let raft = local.replica.raft();

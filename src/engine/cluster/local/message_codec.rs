@@ -13,13 +13,9 @@ use crate::engine::cluster::host::Network;
 use crate::lineage::Greeting;
 use crate::state::replica::wire::{self, Extras};
 
-/// The first protocol version in which members exchange a [`Report`] for choosing voters automatically.
-pub(crate) const VERSION_WITH_VOTERS_REPORT: u16 = 4;
-
 const GREETING_PREFIX: [u8; 2] = [0, 2];
 
-/// Sends a Raft message and returns its size in bytes. Pass `extras` only if the peer understands them.
-/// Errors are ignored, because Raft tolerates lost messages.
+/// Sends a Raft message and returns its size in bytes. Errors are ignored, because Raft tolerates lost messages.
 pub(crate) fn send(endpoint: &dyn Network, envelope: &Envelope, extras: Option<Extras>) -> usize {
     let priority = match &envelope.message {
         Message::SnapshotChunk { .. } => Priority::Bulk,

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::message_codec::{VERSION_WITH_VOTERS_REPORT, send_report};
+use super::message_codec::send_report;
 use crate::base::model::ids::{LogIndex, MemberId};
 use crate::consensus::raft::{Raft, Request};
 use crate::consensus::voters::{Intent, Report, Voters};
@@ -28,8 +28,7 @@ pub(crate) struct Votes {
     voters: Option<Voters>,
     /// Whether this member wants to vote in normal operation, when it is neither shutting down nor leaving.
     usual_intent: Intent,
-    /// The connected peers whose protocol version supports the reports in which members say whether they want
-    /// to be voters.
+    /// The connected peers. Empty without the option `voters`.
     report_recipients: BTreeSet<MemberId>,
     /// The monotonic time at which we last updated how long each other member has been unreachable. Counting
     /// ticks alone would be too slow on a busy machine, where ticks come late.
@@ -78,18 +77,12 @@ impl Votes {
         self.usual_intent = Intent::Abstain;
     }
 
-    pub(crate) fn connected(&mut self, endpoint: &dyn Network, peer: MemberId, version: u16) {
+    pub(crate) fn connected(&mut self, endpoint: &dyn Network, peer: MemberId) {
         self.disconnected(peer);
         let Some(voters) = &mut self.voters else { return };
         voters.connected(peer);
-        if version >= VERSION_WITH_VOTERS_REPORT {
-            self.report_recipients.insert(peer);
-            send_report(endpoint, peer, &voters.report());
-        } else {
-            // This peer is too old to report whether it wants to be a voter. Treat it like a member that has
-            // the automatic choice of voters turned off.
-            self.receive(endpoint, peer, Report::default());
-        }
+        self.report_recipients.insert(peer);
+        send_report(endpoint, peer, &voters.report());
     }
 
     pub(crate) fn disconnected(&mut self, peer: MemberId) {

@@ -14,7 +14,7 @@ use crate::consensus::raft::{AppendOutcome, Message};
 /// Period over which rates are measured.
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// Replication traffic of one member since it was opened, from [`Cluster::traffic`](crate::Cluster::traffic).
+/// Replication traffic of one member since it was opened, from [`Cluster::traffic`](crate::cluster::Cluster::traffic).
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Traffic {

@@ -8,7 +8,7 @@
 //! image, and each state contains the active values of some settings. The checksum is little-endian and
 //! covers all bytes before it. The file is replaced atomically by a rename.
 //!
-//! Content without a lineage is written in format 1, which lacks that frame. Version 0.3 can read only that format.
+//! Format 1, which is only read, lacks the lineage.
 //!
 //! A mirror usually gets its data from a member, and must not hold a second copy meanwhile. So a start only validates
 //! the file, and loads the image later if no member responds: see [`CacheFile`].
@@ -78,13 +78,8 @@ impl Cache {
     pub fn encode(&self, file: &mut impl Write) -> io::Result<()> {
         let mut checksum = crc32fast::Hasher::new();
         let mut bytes = Vec::new();
-        match &self.lineage {
-            None => bytes.extend(MAGIC_1),
-            Some(lineage) => {
-                bytes.extend(MAGIC_2);
-                protocol::encode(lineage, &mut bytes).map_err(io::Error::other)?;
-            }
-        }
+        bytes.extend(MAGIC_2);
+        protocol::encode(&self.lineage.clone().unwrap_or_default(), &mut bytes).map_err(io::Error::other)?;
         protocol::encode(&self.header, &mut bytes).map_err(io::Error::other)?;
 
         for part in self.image.parts() {
@@ -260,7 +255,7 @@ impl<R: Read> CacheReader<R> {
         self.append(MAGIC_2.len())?;
         let lineage = match &self.buffer[..] {
             MAGIC_1 => None,
-            MAGIC_2 => Some(self.read_frame()?.ok_or_else(damaged)?),
+            MAGIC_2 => Some(self.read_frame()?.ok_or_else(damaged)?).filter(Lineage::is_known),
             _ => return Err(damaged()),
         };
         Ok((lineage, self.read_frame()?.ok_or_else(damaged)?))

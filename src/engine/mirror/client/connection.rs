@@ -15,7 +15,7 @@ use crate::base::options::USER;
 use crate::base::os::sockets::unless_reset;
 use crate::engine::Clock;
 use crate::engine::mirror::protocol::{
-    self, HELLO_BYTES_MAX, PATH, PROGRESS_TIMEOUT, ToMember, ToMirror, UPGRADE, UPGRADE_1,
+    self, HELLO_BYTES_MAX, PATH, PROGRESS_TIMEOUT, ToMember, ToMirror, UPGRADE,
 };
 use crate::error::excerpt;
 #[cfg(feature = "connect-tls")]
@@ -112,7 +112,7 @@ impl Connection {
         on_socket: impl FnOnce(&Socket),
     ) -> Result<(Self, Greeting), ConnectError> {
         let Attempt { timeout, hello, .. } = attempt;
-        let mut headers = format!("Connection: Upgrade\r\nUpgrade: {UPGRADE}, {UPGRADE_1}\r\n");
+        let mut headers = format!("Connection: Upgrade\r\nUpgrade: {UPGRADE}\r\n");
         if let Some((user, password)) = &credentials.user {
             headers +=
                 &format!("Authorization: Basic {}\r\n", base64(format!("{user}:{}", password.0).as_bytes()));
@@ -121,7 +121,6 @@ impl Connection {
         if status != 101 {
             return Err(refusal(status, attempt, credentials));
         }
-        let is_old_member = !has_chosen(&connection.buffer[..connection.decoded], UPGRADE);
 
         let mut bytes = Vec::new();
         protocol::encode(&ToMember::Hello(hello.clone()), &mut bytes)
@@ -138,7 +137,7 @@ impl Connection {
                 Some(ToMirror::Welcome(welcome)) => {
                     with_raw!(&connection.socket, raw => raw.set_read_timeout(None))?;
                     with_raw!(&connection.socket, raw => raw.set_write_timeout(Some(PROGRESS_TIMEOUT)))?;
-                    return Ok((connection, Greeting { welcome, lineage, is_old_member }));
+                    return Ok((connection, Greeting { welcome, lineage }));
                 }
                 Some(ToMirror::Goodbye(reason)) => {
                     return Err(match reason.into() {
@@ -249,13 +248,6 @@ impl Connection {
     }
 }
 
-/// Whether the `head` of a response names `protocol` in its header `Upgrade`.
-fn has_chosen(head: &[u8], protocol: &str) -> bool {
-    let head = String::from_utf8_lossy(head);
-    let mut headers = head.lines().filter_map(|line| line.split_once(':'));
-    headers.any(|(name, value)| name.eq_ignore_ascii_case("upgrade") && value.trim() == protocol)
-}
-
 /// Builds the error for a server that has responded to the upgrade request with another HTTP status than 101.
 fn refusal(status: u16, attempt: &Attempt, credentials: &Credentials) -> ConnectError {
     let address = &attempt.address;
@@ -272,9 +264,9 @@ fn refusal(status: u16, attempt: &Attempt, credentials: &Credentials) -> Connect
             ),
             _ => ConnectError::TooOld,
         },
-        (426, _) => {
-            permanent("it does not know this mirror's version of the protocol: upgrade the older of the two")
-        }
+        (426, _) => permanent(
+            "it does not know this mirror's version of the protocol: upgrade the older of the two, and servers before mirrors",
+        ),
         (400, _) if !address.has_tls() => {
             permanent("it answers with status 400: if it expects TLS, use `https://`")
         }

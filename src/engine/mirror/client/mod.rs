@@ -427,12 +427,6 @@ impl MirrorEngine {
         self.inner.lock().session.lineage().cloned()
     }
 
-    /// Returns true if all members support `version` of the member-to-member protocol, or if no member has
-    /// reported a version yet. The protocol between a mirror and its member has separate version numbers.
-    pub(crate) fn all_members_support(&self, version: u16) -> bool {
-        self.inner.lock().session.version().is_none_or(|known| known >= version)
-    }
-
     pub(crate) fn pending_requests(&self) -> usize {
         self.inner.lock().session.requests().len()
     }

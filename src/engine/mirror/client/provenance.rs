@@ -10,8 +10,8 @@ use crate::engine::mirror::protocol::{ForeignData, Position, check_succession};
 /// Identifies the store that a mirror's data came from, and the point in that store's timeline.
 #[derive(Clone, Debug)]
 pub(super) struct Provenance {
-    /// Identifies the store. `None` if the data came from a member that runs version 0.3, or from a store
-    /// that was never written to.
+    /// Identifies the store. `None` if the data came from a cache of format 1, or from a store that was never
+    /// written to.
     pub(super) lineage: Option<Lineage>,
     pub(super) position: Position,
 }
@@ -40,12 +40,6 @@ impl Provenance {
             )));
         }
 
-        // A member of version 0.3 does not say which store its data comes from, so `check_succession` cannot
-        // reject it. But if the mirror's data is from a cluster created by 0.4 or later (`has_incarnation`), such
-        // an old member cannot belong to that cluster.
-        if greeting.is_old_member && self.lineage.as_ref().is_some_and(Lineage::has_incarnation) {
-            return Err(ForeignData::Unrelated.into());
-        }
         Ok(())
     }
 

@@ -20,7 +20,7 @@ use crate::engine::mirror::protocol::{
     self, CallOutput, MemberResponse, MirrorCall, Request, ToMember, Welcome,
 };
 use crate::error::Error;
-use crate::state::tree::{OperationRef, VERSION_WITH_GRACE, VERSION_WITH_V3};
+use crate::state::tree::{OperationRef, VERSION_WITH_BASIC_COMMANDS};
 
 /// Limits on the number and the total size of sent requests that are still unanswered. A member is willing to
 /// read at least this much, so the socket does not fill up.
@@ -93,8 +93,6 @@ pub(super) struct SendContext<'a> {
 /// What a member can decode. It closes the connection if it receives any other request.
 pub(super) struct MemberVersions<'a> {
     pub(super) welcome: &'a Welcome,
-    /// Whether the member knows only version 1 of the mirror's protocol.
-    pub(super) is_old_member: bool,
     /// The version that the member has reported last: see [`Changes::version`](protocol::Changes::version).
     pub(super) common_version: u16,
 }
@@ -105,19 +103,13 @@ impl MemberVersions<'_> {
         let name = &self.welcome.member;
         match call {
             MirrorCall::Write(command) => {
-                // A member decodes at least the commands that existed when its version of the mirror's protocol was
-                // released. If one of its peers does not, the member itself refuses the write.
-                let implied_version = if self.is_old_member { VERSION_WITH_V3 } else { VERSION_WITH_GRACE };
-                if command.protocol_version() <= self.common_version.max(implied_version) {
+                if command.protocol_version() <= self.common_version.max(VERSION_WITH_BASIC_COMMANDS) {
                     return Ok(());
                 }
                 // Only a cluster has elections.
                 let is_standalone = self.welcome.election_timeout_ms == 0;
                 let member = if is_standalone { name.clone() } else { format!("{name} or one of its peers") };
                 Err(Error::NotUpgraded { member })
-            }
-            MirrorCall::Fallback(_) | MirrorCall::SavedState(..) if self.is_old_member => {
-                Err(Error::NotUpgraded { member: name.clone() })
             }
             MirrorCall::Latest
             | MirrorCall::Node(_)

@@ -96,8 +96,6 @@ struct MemberLink {
     address: Address,
     welcome: Welcome,
     lineage: Option<Lineage>,
-    /// Whether the member knows only version 1 of the protocol.
-    is_old_member: bool,
     /// Encoded frames that are waiting to be written to the socket.
     outbox: Vec<u8>,
     /// True once the member has sent the log time. Requests cannot be sent earlier, because their deadlines
@@ -143,11 +141,8 @@ pub struct Attempt {
 pub struct Greeting {
     /// The frame with which the member has accepted the mirror.
     pub welcome: Welcome,
-    /// Identifies the store that the member's data comes from. `None` if the member did not say, as in
-    /// version 0.3.
+    /// Identifies the store that the member's data comes from. `None` if that store has never been written.
     pub lineage: Option<Lineage>,
-    /// Whether the member knows only version 1 of the protocol.
-    pub is_old_member: bool,
 }
 
 impl<T> Session<T> {
@@ -310,7 +305,7 @@ impl<T> Session<T> {
         }
         let checked =
             result.and_then(|greeting| self.check(now, &address, &hello, &greeting).map(|()| greeting));
-        let Greeting { welcome, lineage, is_old_member } = match checked {
+        let Greeting { welcome, lineage } = match checked {
             Ok(greeting) => greeting,
             Err(error) => {
                 self.search.record_failure(now, hello.connection, &address, error);
@@ -333,7 +328,6 @@ impl<T> Session<T> {
         self.link = Some(MemberLink {
             id: hello.connection,
             address,
-            is_old_member,
             outbox: Vec::new(),
             has_time: false,
             is_ready: false,
@@ -417,8 +411,8 @@ impl<T> Session<T> {
             self.provenance_at(own).check_image(link.lineage.as_ref(), position)?;
         }
 
-        // Adopt the member's lineage. Members before version 0.4 send none, so keep the known lineage if such
-        // a member belongs to the same cluster.
+        // Adopt the member's lineage. A member that has applied nothing yet sends none, so keep the known lineage
+        // if that member belongs to the same cluster.
         if self.lineage != link.lineage && (link.lineage.is_some() || !is_same_cluster) {
             self.lineage.clone_from(&link.lineage);
         }
@@ -719,11 +713,8 @@ impl<T> Session<T> {
 
         let frame_bytes_max = FRAME_BYTES_MAX.min(link.welcome.frame_bytes_max as usize);
         let holds_writes = self.fence.is_some();
-        let member = MemberVersions {
-            welcome: &link.welcome,
-            is_old_member: link.is_old_member,
-            common_version: self.version.unwrap_or_default(),
-        };
+        let member =
+            MemberVersions { welcome: &link.welcome, common_version: self.version.unwrap_or_default() };
         let outbox = &mut link.outbox;
         self.requests.send(now, SendContext { outbox, frame_bytes_max, log_time, holds_writes, member });
         if self.requests.awaits_response() {
@@ -820,10 +811,6 @@ impl<T> Session<T> {
     /// `None` if none ever has.
     pub(super) fn age(&self, now: Duration) -> Option<Duration> {
         self.current_at.map(|at| now.saturating_sub(at))
-    }
-
-    pub(super) fn version(&self) -> Option<u16> {
-        self.version
     }
 
     pub(super) fn requests(&self) -> &RequestTracker<T> {

@@ -81,11 +81,6 @@ pub const PATH: &str = "/spinney/v1/mirror";
 /// Name and version of the protocol, in the header `Upgrade`.
 pub const UPGRADE: &str = "spinney-mirror/2";
 
-/// The previous version of the protocol, which Spinney 0.3 speaks. It lacks [`ToMirror::Lineage`],
-/// [`MirrorCall::Fallback`] and [`MirrorCall::SavedState`]. A mirror offers both versions, and the member
-/// picks the newest one that it supports.
-pub const UPGRADE_1: &str = "spinney-mirror/1";
-
 /// When a mirror reports a problem with its settings, it truncates the explanation to this many characters.
 /// Otherwise the frame could exceed the member's size limit, and the member would close the connection.
 pub const REASON_CHARS_MAX: usize = 1_000;

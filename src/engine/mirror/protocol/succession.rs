@@ -15,7 +15,7 @@ pub enum ForeignData {
 
 /// Checks that a server's data may replace the data that this process has seen, by comparing their lineages.
 ///
-/// The check passes if either lineage is unknown, because servers of earlier versions send none. The caller
+/// The check passes if either lineage is unknown, as for a store that has never been written. The caller
 /// still has to compare the indexes.
 ///
 /// # Errors

@@ -4,21 +4,18 @@
 use super::plan::{ReplicaKind, plan};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
-use crate::base::model::settings_fallback::{
-    FallbackPlan, FallbackRequest, SavedState, SettingsProgress, StateSource,
-};
+use crate::base::model::settings_fallback::{FallbackPlan, FallbackRequest, SavedState, StateSource};
 use crate::base::node::Node;
 use crate::engine::MirrorEngine;
-use crate::engine::mirror::protocol::{MemberSettingsState, REASON_CHARS_MAX};
+use crate::engine::mirror::protocol::REASON_CHARS_MAX;
 use crate::error::Error;
+use crate::settings::reports::fleet::Fleet;
 use crate::settings::reports::fleet::history::DirectoryHistory;
-use crate::settings::reports::fleet::{Fleet, Liveness, ReplicaGroup};
 use crate::store::Store;
 use crate::typed::directory;
 
 /// Requests a fallback plan from the mirror's member.
 pub(super) async fn request_plan(
-    store: &Store,
     mirror: &MirrorEngine,
     request: &FallbackRequest,
 ) -> Result<FallbackPlan, Error> {
@@ -30,44 +27,7 @@ pub(super) async fn request_plan(
         problem.reason = problem.reason.chars().take(REASON_CHARS_MAX).collect();
     }
 
-    match mirror.fallback_plan(request.clone()).await {
-        Ok(plan) => Ok(plan),
-        Err(Error::NotUpgraded { .. }) => plan_with_old_member(store, mirror, &request).await,
-        Err(error) => Err(error),
-    }
-}
-
-/// Plans a fallback on the mirror, because a member of version 0.3 cannot. Such a member lists only the
-/// running replicas, so stopped replicas are not taken into account.
-async fn plan_with_old_member(
-    store: &Store,
-    mirror: &MirrorEngine,
-    request: &FallbackRequest,
-) -> Result<FallbackPlan, Error> {
-    let FallbackRequest { directory, problem: own_problem, .. } = request;
-    let rows = mirror.member_states(directory.clone()).await?;
-
-    let mut fleet = Fleet::default();
-    for MemberSettingsState { mirrors, mut state, is_reachable, .. } in rows {
-        // We need to know whether other mirrors refuse the settings with the same error as this mirror. The
-        // member prefixes their errors with their names, as in "mirror web-7: too many workers", so remove
-        // that prefix before the errors are compared.
-        if mirrors > 0
-            && let Some(problem) = &mut state.problem
-            && problem.reason.ends_with(&format!(": {}", own_problem.reason))
-        {
-            problem.reason.clone_from(&own_problem.reason);
-        }
-        let liveness = if is_reachable { Liveness::Running } else { Liveness::Unknown };
-        let progress = SettingsProgress { active: state.index, problem: state.problem };
-        let group = ReplicaGroup { count: mirrors.max(1), progress, has_guard: state.has_guard };
-        fleet.groups.push((liveness, group));
-    }
-
-    let edits = store.edits(directory).await?;
-    let logged_since = edits.first().map_or(own_problem.index, |edit| edit.previous);
-    let history = DirectoryHistory::with_edits(store, directory, edits, logged_since, own_problem.index);
-    Ok(plan(request, ReplicaKind::Mirror, &fleet, &history))
+    mirror.fallback_plan(request).await
 }
 
 /// Plans a fallback from the mirror's own cache and history, when no member responds.

@@ -156,8 +156,6 @@ impl StartSearch<'_> {
                 Ok(plan) => {
                     Ok(plan.awaits_reports || self.cached.iter().any(|(cached, _)| cached.active >= created))
                 }
-                // A member of version 0.3 forgets the mirrors that have stopped.
-                Err(Error::NotUpgraded { .. }) => Ok(true),
                 Err(error) => Err(error),
             };
         }
@@ -179,12 +177,12 @@ impl StartSearch<'_> {
         #[cfg(feature = "connect")]
         if let Some(mirror) = self.store.engine().mirror() {
             if self.has_leader {
-                return on_mirror::request_plan(self.store, mirror, request).await;
+                return on_mirror::request_plan(mirror, request).await;
             }
             // The cluster has no leader, but the mirror may still reach its member, which knows more than the
             // mirror's cache.
             if self.store.engine().is_connected()
-                && let Ok(plan) = on_mirror::request_plan(self.store, mirror, request).await
+                && let Ok(plan) = on_mirror::request_plan(mirror, request).await
             {
                 return Ok(plan);
             }
@@ -257,9 +255,7 @@ impl StartSearch<'_> {
             let view = self.store.view();
             self.choose_record_policy(own_record, first, &view).await?;
             let Err(error) = self.write_first_values(&view).await else { break };
-            if !matches!(error, Error::CompareFailed { .. } | Error::NotUpgraded { .. })
-                || self.store.latest().await.is_err()
-            {
+            if !matches!(error, Error::CompareFailed { .. }) || self.store.latest().await.is_err() {
                 break;
             }
         }

@@ -19,7 +19,7 @@ use crate::store::{Store, Transaction, View};
 use crate::typed::convert::content::{self, Children, Content};
 use crate::typed::convert::source::{Layer, Source, is_variable_for};
 use crate::typed::directory;
-use crate::typed::write::{ConflictScope, DirectoryDiff};
+use crate::typed::write::DirectoryDiff;
 
 /// How many old keys, and how many new keys, an error message names.
 const NAMED_KEYS_MAX: usize = 8;
@@ -65,7 +65,7 @@ impl FirstValuesPlan {
             // Other writers in a busy directory must not hold up a start that only updates the record.
             store.txn().check(dir).exists()
         } else {
-            changes.add_to(store.txn(), dir, view, ConflictScope::AllKeys)
+            changes.add_to(store.txn(), dir, view)
         };
         self.add_record_to(transaction, &stored).map(Some)
     }

@@ -114,13 +114,7 @@ impl DirectoryHistory {
     /// log after the index `logged_since`, and the watch history of `store`. The watch history supplies
     /// changes to keys with a TTL, which the edit log omits, and is the only source if the edit log is
     /// disabled.
-    pub(crate) fn with_edits(
-        store: &Store,
-        dir: &Key,
-        logged: Vec<Edit>,
-        logged_since: Index,
-        until: Index,
-    ) -> Self {
+    fn with_edits(store: &Store, dir: &Key, logged: Vec<Edit>, logged_since: Index, until: Index) -> Self {
         let (view, history) = store.view_with_history(Index::default());
         let known_since = logged_since.min(complete_since(&history)).min(until);
         let filter = filter_for(dir);

@@ -1,7 +1,7 @@
 //! [`WritesInFlight`]: keeps an insert that has to be sent again from undoing a later write of its entry.
 //!
-//! The log has no operation that replaces both a file and a directory, and one could not be added without ruling out a
-//! downgrade for every program with a table. So an insert has to expect a [`Shape`], and fails if it finds another.
+//! The log has no operation that replaces both a file and a directory, and members of 0.10 could not decode a new
+//! one. So an insert has to expect a [`Shape`], and fails if it finds another.
 //!
 //! ```text
 //!   start ─► Sent ──────────────────────────────────────────────► Done

@@ -9,13 +9,13 @@ use std::task::{Context, Waker};
 use std::thread;
 use std::time::Duration;
 
-use spinney::locks::Schedule;
-use spinney::{Error, Loss, Store};
+use spinney::locks::{Loss, Schedule};
+use spinney::{Error, Store};
 
 use super::{TIMEOUT, queue};
 use crate::any_store;
 use crate::support::jobs::{JobThread, LONG_TTL, YEARLY, completed_periods, may_have_timed_out};
-use crate::support::wait_until;
+use crate::support::{register, wait_until};
 
 #[test]
 fn bad_input_names_the_part_and_shows_a_valid_form() {
@@ -230,7 +230,7 @@ fn a_shutdown_releases_the_lock_of_async_work() {
 #[ignore = "long"]
 fn a_shutdown_leaves_the_lock_to_expire_if_the_work_does_not_return() {
     let store = Store::in_memory();
-    let _here = store.register("/here", "", LONG_TTL).wait().unwrap();
+    let _here = register(&store, "/here", "", LONG_TTL);
     let closing = store.clone();
     JobThread::start(&store, YEARLY, LONG_TTL, move |_| Ok(closing.shutdown().wait()?)).join().unwrap();
     assert_eq!(queue(&store, "/job").len(), 1);

@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use std::panic::catch_unwind;
 use std::time::Duration;
 
+use spinney::Timestamp;
+use spinney::cluster::ClusterId;
 use spinney::internals::planner::{JobAction, JobEvent, JobReading, JobSpan, Planner};
 use spinney::locks::Schedule;
-use spinney::{ClusterId, Timestamp};
 
 use crate::support::{Random, quick_and_long, seeds};
 

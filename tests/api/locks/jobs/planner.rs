@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use spinney::Timestamp;
+use spinney::cluster::ClusterId;
 use spinney::internals::planner::{JobAction, JobEvent, JobReading, JobSpan, Planner};
-use spinney::{ClusterId, Timestamp};
 
 const SECOND: Duration = Duration::from_secs(1);
 

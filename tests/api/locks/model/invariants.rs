@@ -5,7 +5,8 @@ use std::time::Duration;
 use spinney::internals::codec::encode;
 use spinney::internals::ledger::{CallId, CallResult, Input, LeaseId, LeaseKind, LeaseStatus};
 use spinney::internals::tree::{Command, Transaction};
-use spinney::{Action, Change, Error, Key, Loss, Node};
+use spinney::locks::Loss;
+use spinney::{Action, Change, Error, Key, Node};
 
 use super::store::OTHER_VALUE;
 use super::{Lease, TIME_STEP, World, key_of};
@@ -14,7 +15,7 @@ impl World {
     /// Each write fits into a transaction, and all versions of members know it.
     pub(super) fn check_size(&self, transaction: &Transaction) {
         let command = Command::Transaction(transaction.clone());
-        assert_eq!(command.protocol_version(), 1);
+        assert_eq!(command.protocol_version(), spinney::internals::tree::VERSION_WITH_BASIC_COMMANDS);
         assert!(encode(&command).len() <= self.transaction_bytes, "too large: {command:?}");
     }
 

@@ -20,8 +20,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::catch_unwind;
 use std::time::Duration;
 
+use spinney::cluster::ClusterId;
 use spinney::internals::ledger::{CallId, Input, LeaseId, LeaseKind, Ledger, Now, Output, Target, Time};
-use spinney::{ClusterId, Key, Loss, Timestamp};
+use spinney::locks::Loss;
+use spinney::{Key, Timestamp};
 
 use crate::support::{Random, quick_and_long, seeds};
 use store::{Interference, Store};

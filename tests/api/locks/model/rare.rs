@@ -1,7 +1,8 @@
 //! Interleavings that random runs hardly ever reach.
 
+use spinney::Key;
 use spinney::internals::ledger::{Input, LeaseId, LeaseKind, Target};
-use spinney::{Key, Loss};
+use spinney::locks::Loss;
 
 use super::store::Interference;
 use super::{TIME_STEP, TTLS, World, key_of};

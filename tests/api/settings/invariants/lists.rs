@@ -11,7 +11,8 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use spinney::{Error, Live, Store};
+use spinney::settings::Live;
+use spinney::{Error, Store};
 
 use super::layers::DIR;
 use crate::support::{Random, quick_and_long, seeds};

@@ -24,7 +24,8 @@ use std::panic::catch_unwind;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use spinney::{Error, Live, Node, Store};
+use spinney::settings::Live;
+use spinney::{Error, Node, Store};
 
 use self::layers::{DIR, Files, Keys, Layers, NEWER, renamed};
 use self::shapes::{Backend, FORMER_NAMES, Fields, Flattened, Port, SECRET, Shape, TEXTS, Tagged, pick};

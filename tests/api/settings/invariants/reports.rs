@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use spinney::{Live, Store};
+use spinney::Store;
+use spinney::settings::Live;
 
 use super::layers::{DIR, Keys, Layers, NEWER};
 use super::shapes::SECRET;

@@ -5,7 +5,7 @@ use std::hash::{BuildHasherDefault, DefaultHasher, Hash};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use spinney::Secret;
+use spinney::settings::Secret;
 
 use crate::support::Random;
 

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use spinney::{Origin, Secret};
+use spinney::settings::{Origin, Secret};
 
 use super::{App, Net, assert_contains, with_defaults};
 use crate::any_store;

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use spinney::{Error, Live};
+use spinney::Error;
+use spinney::settings::Live;
 
 use super::assert_contains;
 use super::files::Files;

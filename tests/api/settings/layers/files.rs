@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use spinney::{Origin, SettingsBuilder};
+use spinney::settings::{Origin, SettingsBuilder};
 use tempfile::TempDir;
 
 use super::{App, Net, assert_contains, with_defaults};

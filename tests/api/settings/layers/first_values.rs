@@ -1,7 +1,8 @@
 //! First values beside settings files.
 
 use serde_json::{Value, json};
-use spinney::{Live, Origin, Store};
+use spinney::Store;
+use spinney::settings::{Live, Origin};
 
 use super::files::Files;
 use super::{App, Net};

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use spinney::settings::{Origin, Secret};
-use spinney::{SettingsBuilder, Store};
+use spinney::Store;
+use spinney::settings::{Origin, Secret, SettingsBuilder};
 
 use super::assert_contains;
 use crate::settings::variables::has_variables;

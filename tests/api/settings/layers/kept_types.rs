@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::json;
-use spinney::{Error, Live};
+use spinney::Error;
+use spinney::settings::Live;
 
 use super::program::{Choice, Login, Program, Shop, Sink, queue};
 use crate::settings::variables::has_variables;

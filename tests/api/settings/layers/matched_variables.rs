@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use spinney::Secret;
+use spinney::settings::Secret;
 
 use super::assert_contains;
 use super::program::{Program, Server, Shop, Sink, queue, three_servers};

@@ -29,7 +29,8 @@ mod warnings;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use spinney::{SettingsBuilder, Store};
+use spinney::Store;
+use spinney::settings::SettingsBuilder;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct App {

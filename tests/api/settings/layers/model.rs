@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use spinney::{Live, Origin, Store};
+use spinney::Store;
+use spinney::settings::{Live, Origin};
 
 use super::files::Files;
 use crate::support::run::Run as _;

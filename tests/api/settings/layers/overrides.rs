@@ -1,7 +1,8 @@
 //! `SettingsBuilder::override_value`.
 
 use serde_json::json;
-use spinney::{Error, Origin, Store};
+use spinney::settings::Origin;
+use spinney::{Error, Store};
 
 use super::{App, assert_contains, with_defaults};
 use crate::any_store;

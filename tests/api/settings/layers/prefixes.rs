@@ -1,6 +1,6 @@
 //! The prefixes of environment variables.
 
-use spinney::Origin;
+use spinney::settings::Origin;
 
 use super::{Net, assert_contains, with_defaults};
 use crate::any_store;

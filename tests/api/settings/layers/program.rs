@@ -6,7 +6,8 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use spinney::{Error, Live, SettingsBuilder, Store};
+use spinney::settings::{Live, SettingsBuilder};
+use spinney::{Error, Store};
 
 use super::files::Files;
 

@@ -5,7 +5,8 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use spinney::{Error, Live, Secret, Store};
+use spinney::settings::{Live, Secret};
+use spinney::{Error, Store};
 
 use super::assert_contains;
 use super::files::Files;

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crossbeam_channel::Receiver;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
-use spinney::{Secret, Store};
+use spinney::Store;
+use spinney::settings::Secret;
 
 use super::assert_contains;
 use super::program::{Program, Shop, Sink, queue, three_servers};

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use spinney::Secret;
+use spinney::settings::Secret;
 
 use super::{App, Mode, start};
 use crate::any_store;

@@ -11,7 +11,8 @@ use std::sync::{Mutex, mpsc};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use spinney::{Error, Live, Origin, Secret, Store};
+use spinney::settings::{Live, Origin, Secret};
+use spinney::{Error, Store};
 
 use crate::any_store;
 use crate::support::run::Run as _;

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use spinney::{Live, Store};
+use spinney::Store;
+use spinney::settings::Live;
 
 use crate::any_store;
 

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use spinney::{Error, Live, Secret, Store};
+use spinney::settings::{Live, Secret};
+use spinney::{Error, Store};
 
 use crate::support::{directory, retry_while_locked, wait_until};
 

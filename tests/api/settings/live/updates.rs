@@ -5,7 +5,8 @@ use std::task::{Context, Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
-use spinney::{Error, RecvTimeoutError};
+use spinney::Error;
+use spinney::error::RecvTimeoutError;
 
 use crate::any_store;
 use crate::support::{quick_and_long, wait_until};

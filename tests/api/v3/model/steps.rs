@@ -2,7 +2,9 @@
 
 use spinney::Key;
 use spinney::internals::tree::v3::{self, Action, Compare, KeyRange, Op, Relation, Target, Txn};
-use spinney::internals::tree::{Command, CreateInOrder, Delete, Operation, Put, PutMode, Transaction, Value};
+use spinney::internals::tree::{
+    Command, CreateInOrder, Delete, Operation, PutCommand, PutMode, Transaction, Value,
+};
 
 use super::flat::{Flat, encode};
 use crate::support::Random;
@@ -208,7 +210,7 @@ impl Steps {
                     PutMode::Update,
                     swap,
                 ]);
-                Operation::Put(Put { key, mode, value, ttl_ms, dir, refresh: self.random.one_in(5) })
+                Operation::Put(PutCommand { key, mode, value, ttl_ms, dir, refresh: self.random.one_in(5) })
             }
         }
     }

@@ -184,14 +184,12 @@ impl Deployment {
         let Some(servers) = &self.servers else {
             return self.writer_at_member(*self.running.keys().next().unwrap());
         };
-        let first = &servers.members[0];
-        let server = if first.program.is_some() { Release::Earlier } else { Release::Current };
-        Writer { address: first.clients, server }
+        Writer { address: servers.members[0].clients }
     }
 
     pub(super) fn writer_at_member(&self, number: usize) -> Writer {
         let Role::Member { clients, .. } = self.roles[number] else { panic!("a mirror serves no clients") };
-        Writer { address: clients, server: self.running[&number].release }
+        Writer { address: clients }
     }
 
     /// Waits until all running replicas accept the current content, and have `expected` as the value of `field`.

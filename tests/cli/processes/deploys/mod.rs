@@ -4,8 +4,8 @@
 //! behind the others, and the writer learns at once whether an edit has taken effect. To make a stale state visible, the
 //! writer keeps giving `/app/database` new values.
 //!
-//! `changes` follows docs/guides/settings-changes.md, and `mixed_versions` adds replicas and servers of 0.3 or 0.4. This file contains
-//! the steps that both use.
+//! `changes` follows docs/guides/settings-changes.md, and `mixed_versions` adds replicas and servers of the previous release.
+//! This file contains the steps that both use.
 
 mod changes;
 mod deployment;

@@ -1,15 +1,13 @@
 //! [`Replica`]: one running process of the [service](super::service).
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
-use std::sync::LazyLock;
+use std::process::Stdio;
 use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
 
 use super::service::{self, OPTIONS_VARIABLE, Options, RESPONSE_PREFIX, Response};
+use crate::processes::upgrades::OldRelease;
 use crate::support::launcher::{Launch as _, Process, ignored_test};
-use crate::support::run::Run as _;
 use crate::support::wait_until;
 
 /// Maximum wait for a response. It only keeps a replica that hangs from blocking the test forever.
@@ -19,30 +17,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Release {
     Current,
-    /// A version from 0.3 on, whichever `.ci/run` has provided.
+    /// The previous release, which `.ci/run` provides.
     Earlier,
-}
-
-impl Release {
-    /// Version 0.3 has mirrors, but no verdicts, no first values, and no limit on how far back a start may go.
-    pub(super) fn is_0_3(self) -> bool {
-        static EARLIER_IS_0_3: LazyLock<bool> = LazyLock::new(|| {
-            let output =
-                Command::new(std::env::var_os("SPINNEY_OLD_PROGRAM").unwrap()).arg("--version").run();
-            String::from_utf8(output.stdout).unwrap().contains(" 0.3.")
-        });
-        self == Self::Earlier && *EARLIER_IS_0_3
-    }
-}
-
-/// Returns the path of the service as built with the earlier version, if there is one.
-pub(super) fn earlier_service() -> Option<PathBuf> {
-    std::env::var_os("SPINNEY_OLD_SERVICE").map(PathBuf::from)
 }
 
 /// A running process. Dropping this kills it.
 pub(super) struct Replica {
-    pub(super) release: Release,
     child: Process,
     responses: Receiver<Response>,
 }
@@ -51,7 +31,7 @@ impl Replica {
     /// Starts the process. Its settings start with the first call of [`Replica::request_state`].
     pub(super) fn spawn(release: Release, options: &Options) -> Self {
         let mut command = match release {
-            Release::Earlier => Command::new(earlier_service().unwrap()),
+            Release::Earlier => OldRelease::from_env().unwrap().program("service"),
             Release::Current => ignored_test("processes::deploys::replica::child"),
         };
         command.env(OPTIONS_VARIABLE, serde_json::to_string(options).unwrap());
@@ -67,7 +47,7 @@ impl Replica {
                 }
             }
         });
-        Self { release, child, responses }
+        Self { child, responses }
     }
 
     pub(super) fn request_state(&self) -> Response {

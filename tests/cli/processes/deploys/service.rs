@@ -1,7 +1,7 @@
 //! The service that the tests deploy: a program that follows `/app` with one of several types.
 //!
-//! `.ci/run` also compiles this file as a program of Spinney 0.3 and 0.4. It must therefore use only the
-//! API of 0.3, and nothing from the other test files.
+//! `.ci/run` also compiles this file as a program of the previous release. It must therefore use only the
+//! API of that release, and nothing from the other test files.
 //!
 //! The service opens its store, and responds to each line of its input with a [`Response`]. The first line starts the
 //! settings, so a test can fill a new cluster before that. The service shuts down cleanly when its input ends.
@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use spinney::Store;
 use spinney::http::Server;
-use spinney::settings::{Applied, SettingsBuilder};
+use spinney::settings::Applied;
 
 /// Environment variable that contains the [`Options`] as JSON.
 pub(crate) const OPTIONS_VARIABLE: &str = "SPINNEY_TEST_SERVICE";
@@ -101,16 +101,6 @@ struct OptionalTls {
     #[serde(default)]
     tls: bool,
 }
-
-/// Lets this file compile with 0.3, which has no first values. In later versions, the builder's own method wins.
-#[allow(dead_code, reason = "only 0.3 uses it")]
-trait WithoutFirstValues<T>: Sized {
-    fn first_values(self, _: T) -> Self {
-        self
-    }
-}
-
-impl<T> WithoutFirstValues<T> for SettingsBuilder<T> {}
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Options {

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use super::replica::Release;
 use crate::own::{Outcome, run};
 use crate::processes::cluster::url;
 use crate::servers::{LONG_TIMEOUTS, spinney};
@@ -13,8 +12,6 @@ pub(super) const TYPO_REASON: &str = r#"/app/workers: "2O" is not a whole number
 pub(super) struct Writer {
     /// Client address of the member that receives the edits.
     pub(super) address: SocketAddr,
-    /// Version of that member. The command itself is always the current one.
-    pub(super) server: Release,
 }
 
 impl Writer {
@@ -40,16 +37,10 @@ impl Writer {
         assert_eq!(self.edit(words), "", "{words:?}");
     }
 
-    /// Makes an edit whose warning must contain all of `expected`. A member of 0.3 gives no verdicts, so there the
-    /// command must print no warning at all.
+    /// Makes an edit whose warning must contain all of `expected`.
     #[track_caller]
     pub(super) fn edit_with_warning(&self, words: &[&str], expected: &[&str]) {
-        let warnings = self.edit(words);
-        if self.server.is_0_3() {
-            assert_eq!(warnings, "", "{words:?}");
-        } else {
-            assert_contains(&warnings, expected);
-        }
+        assert_contains(&self.edit(words), expected);
     }
 
     /// Makes an edit that must fail with a guard's error, which contains all of `expected`.

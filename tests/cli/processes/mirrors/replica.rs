@@ -103,7 +103,8 @@ fn child() {
     let (journal, end) = (Journal::open(&options.journal), end_of_input());
     let store = connector(&options.urls).mirror("/jobs").mirror(&key).connect().unwrap();
     let settings = with_retries(|| store.settings::<App>("/app").guard().start().wait());
-    let _here = with_retries(|| store.register(&key, "10.0.1.7:80", TTL).wait());
+    let here = store.announce(&key, "10.0.1.7:80", TTL).unwrap();
+    with_retries(|| here.set("10.0.1.7:80").wait());
 
     let mut followed = None;
     for iteration in 0_u64.. {

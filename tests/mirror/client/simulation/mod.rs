@@ -14,12 +14,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use spinney::cluster::ClusterId;
 use spinney::internals::mirror::{
     self, Address, Attempt, CallOutput, Changes, ConnectError, ConnectionId, FRAME_BYTES_MAX, Greeting,
     MemberResponse, MirrorCall, Position, Prefixes, Request, SentError, Session, ToMember, ToMirror, Welcome,
 };
-use spinney::internals::tree::{Command, Put, PutMode, Value};
-use spinney::{Change, ClusterId, Error, Index, Key, Store, Timestamp};
+use spinney::internals::tree::{Command, PutCommand, PutMode, Value};
+use spinney::{Change, Error, Index, Key, Store, Timestamp};
 
 use crate::support::{Random, quick_and_long, seeds};
 
@@ -106,7 +107,7 @@ fn greeting(index: u64, has_leader: bool) -> Greeting {
         frame_bytes_max: 1_000,
         election_timeout_ms: 600,
     };
-    Greeting { welcome, lineage: None, is_old_member: false }
+    Greeting { welcome, lineage: None }
 }
 
 fn port_of(attempt: &Attempt) -> u16 {
@@ -114,7 +115,7 @@ fn port_of(attempt: &Attempt) -> u16 {
     port
 }
 
-fn number_of(put: &Put) -> usize {
+fn number_of(put: &PutCommand) -> usize {
     usize::from_le_bytes(put.value.0[..].try_into().unwrap())
 }
 
@@ -192,11 +193,11 @@ impl World {
     fn submit(&mut self, kind: Kind) {
         let key = Key::parse(if kind == Kind::Renewal { "/lease" } else { "/a" }).unwrap();
         let value = Value::new(self.calls.len().to_le_bytes());
-        let put = Put { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
+        let put = PutCommand { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
         let request = match kind {
             Kind::Read => MirrorCall::Latest,
             Kind::Renewal | Kind::Refresh => {
-                MirrorCall::Write(Command::Put(Put { ttl_ms: Some(1), refresh: true, ..put }))
+                MirrorCall::Write(Command::Put(PutCommand { ttl_ms: Some(1), refresh: true, ..put }))
             }
             Kind::Write => MirrorCall::Write(Command::Put(put)),
         };

@@ -4,9 +4,10 @@
 //! address serves that timeline. It reports what it skips, and it resumes as soon as one address has data that
 //! continues its own. The model judges by what has happened, and not by comparing lineages.
 
+use spinney::cluster::ClusterId;
 use spinney::internals::lineage::Lineage;
 use spinney::internals::mirror::{Attempt, Changes, ConnectError, Position, Prefixes, Session};
-use spinney::{ClusterId, Index, Timestamp};
+use spinney::{Index, Timestamp};
 
 use super::{greeting, port_of, time};
 use crate::support::{Random, quick_and_long, seeds};

@@ -13,7 +13,7 @@ use crate::base::node::leased::is_leased;
 use crate::compat::key_encoding;
 use crate::http::auth::{Access, EffectivePermissions};
 use crate::http::v2::error::ApiError;
-use crate::state::tree::{self, Command, Operation, Transaction, VERSION_WITH_KEPT_LEASES, is_permanent};
+use crate::state::tree::{self, Command, Operation, Transaction, is_permanent};
 use crate::store::{Put, Store, View, parts};
 
 /// Maximum memory of the nodes that one copy or rename creates. The dry run holds all of them at once.
@@ -233,14 +233,10 @@ impl Planner<'_> {
             }
         }
 
-        // While the cluster still has members of an older version, an edit detaches the key from its lease,
-        // and the report shows that.
-        let can_keep_leases = self.store.engine().all_members_support(VERSION_WITH_KEPT_LEASES);
         for draft in drafts.iter().filter(|draft| draft.kind != DraftKind::Remove) {
             let is_deleted = deleted.iter().any(|dir| draft.key.is_below(dir));
             let current = if is_deleted { None } else { self.node(&draft.key) };
-            let keeps_lease =
-                can_keep_leases && draft.ttl.is_none() && current.and_then(Node::lease).is_some();
+            let keeps_lease = draft.ttl.is_none() && current.and_then(Node::lease).is_some();
             let ttl = match draft.ttl {
                 Some(seconds) => ttl_of(seconds),
                 None => current.and_then(|node| node.ttl_at(self.store.now())),

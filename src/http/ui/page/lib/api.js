@@ -142,7 +142,6 @@ export async function sendWrite(path, method, body) {
   const signal = AbortSignal.timeout(TIMEOUT_MS);
   const response = await sendRequest(path, { method, headers, body: JSON.stringify(body), signal });
 
-  // Behind a proxy, the member may run an earlier version, which does not send this header.
   const verdictQuery = response.headers.get("x-spinney-verdict") ?? "none";
   const verdictPath = verdictQuery === "none" ? undefined : `${apiPath("verdict", "/")}?${verdictQuery}`;
   return { result: await response.json(), verdictPath };

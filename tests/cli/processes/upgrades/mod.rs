@@ -1,0 +1,85 @@
+//! Upgrades from the real binaries of earlier releases.
+//!
+//! ```text
+//!   stopped    stop, upgrade, start: the data of every release opens whole
+//!   rolling    one member at a time, from the previous release
+//!   refusal    members of older releases cannot share a cluster with this version
+//!   content    what these tests write and read
+//!   programs/  small applications, which `.ci/run` also compiles with the library of a release
+//! ```
+//! The steps `upgrades` and `older_data` of `.ci/run` build an [`OldRelease`]. Without one, the tests are skipped.
+
+mod content;
+mod programs {
+    #[allow(dead_code, reason = "only earlier releases run it")]
+    mod backup;
+    pub(super) mod cache;
+    pub(super) mod counter;
+    pub(super) mod settings;
+}
+mod refusal;
+mod rolling;
+mod stopped;
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use super::cluster::{Cluster, outcome};
+use super::operations::LIMITS;
+use crate::support::launcher::clean_command;
+
+/// The release whose CLI is in `SPINNEY_OLD_PROGRAM`. That path ends with the version, as in `old/0.10/spinney`, and
+/// the other programs are in the same directory.
+pub(super) struct OldRelease {
+    cli: PathBuf,
+    /// 10 for version 0.10.
+    minor: u32,
+}
+
+impl OldRelease {
+    pub(super) fn from_env() -> Option<Self> {
+        let Some(cli) = std::env::var_os("SPINNEY_OLD_PROGRAM").map(PathBuf::from) else {
+            eprintln!("skipped: SPINNEY_OLD_PROGRAM names no earlier version");
+            return None;
+        };
+        // `--version` would not do, because 0.2 prints 0.1.0.
+        let version = cli.parent().unwrap().file_name().unwrap().to_str().unwrap();
+        let minor = version.strip_prefix("0.").expect("a directory such as 0.10").parse().unwrap();
+        Some(Self { cli, minor })
+    }
+
+    /// Returns a command that runs `spinney`, or one of `old_programs` in .ci/lib/versions.sh.
+    pub(super) fn program(&self, name: &str) -> Command {
+        clean_command(self.cli.with_file_name(name))
+    }
+
+    /// Returns the flags of `serve`, before and after the upgrade. Version 0.1 has no flags for limits.
+    fn flags(&self) -> &'static [&'static str] {
+        if self.minor >= 2 { &LIMITS } else { &[] }
+    }
+
+    /// Starts a new cluster of this release.
+    fn cluster(&self, members: usize) -> Cluster {
+        let mut cluster = Cluster::prepared(members, self.flags());
+        cluster.members.iter_mut().for_each(|member| member.program = Some(self.cli.clone()));
+        cluster.bootstrap();
+        cluster
+    }
+}
+
+/// Starts members that have stopped with this version, and waits until the cluster is healthy.
+fn start_upgraded(cluster: &mut Cluster, members: impl IntoIterator<Item = usize>) {
+    for member in members {
+        cluster.members[member].program = None;
+        cluster.start(member, "new");
+    }
+    cluster.wait_until_healthy();
+}
+
+/// Runs a command that must succeed, and returns its stdout.
+#[track_caller]
+fn succeed(command: &mut Command) -> String {
+    let (code, out, err) = outcome(command);
+    assert_eq!(code, Some(0), "{command:?}: {out}{err}");
+    out
+}
