@@ -60,19 +60,6 @@ step_laptop() {
         --config "target.'cfg(unix)'.runner='$PWD/.ci/laptop'"
 }
 
-# The unchanged tests/api of the previous version, or of the version in SPINNEY_RELEASE, pass with this library.
-step_released_tests() {
-    has_history || return 0
-    local wanted=${SPINNEY_RELEASE:-${earlier_versions[-1]%:*}} version
-    for version in "${earlier_versions[@]}"; do
-        if [ "${version%:*}" = "$wanted" ]; then
-            run_released_tests "$version"
-            return
-        fi
-    done
-    fail "SPINNEY_RELEASE is $wanted, but must be one of: ${earlier_versions[*]%:*}"
-}
-
 # The tests of the default features pass for Linux on ARM, under qemu.
 step_qemu() {
     timeout 60m .ci/emulate linux_arm ${keep_going:+--no-fail-fast} </dev/null
@@ -126,11 +113,12 @@ step_page() {
     SPINNEY_PROGRAM=$built/spinney timeout 20m npm --prefix tests/ui test
 }
 
-# Clusters of all versions before the previous one are upgraded while clients write.
-step_older_upgrades() {
+# The data of all releases before the previous one opens whole, and their members are refused with advice.
+step_older_data() {
+    has_history || return 0
     local version
     for version in "${earlier_versions[@]:0:${#earlier_versions[@]}-1}"; do
-        test_upgrade_from "$version"
+        test_with_version "$version" "$stored_data_tests" "$refusal_tests"
     done
 }
 
@@ -140,7 +128,7 @@ step_comparison() {
     timeout 20m tests/releases/run
 }
 
-# The same with all versions from 0.6 on, for the seeds of CI and for fresh ones.
+# The same on the data of all versions from 0.6 on, for the seeds of CI and for fresh ones.
 step_older_comparison() {
     has_history || return 0
     SPINNEY_SEED=0 timeout 20m tests/releases/run --older

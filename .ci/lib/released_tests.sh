@@ -1,13 +1,9 @@
 # shellcheck shell=bash
-# Runs the tests/api of a release against today's library. A change of behaviour usually adapts today's tests, but
+# Runs the tests/api of the previous release against today's library. A change of behaviour usually adapts today's tests, but
 # cannot adapt those of a release. Start reading at `run_released_tests`.
 
-# The tests of a release that may fail, each as 'VERSION MODULE::TEST' below a comment with its reason. If
-# applications can notice the change, CHANGELOG.md must describe it, too.
+# The tests that may fail, each as MODULE::TEST below a comment that names its upgrade step in CHANGELOG.md.
 accepted_failures=(
-    # The test expects a write to another key to wait for as long as a contended update runs, which is what made 0.8
-    # deadlock. That write is now applied after 0.5 s, as it was after 2 s in 0.7.
-    '0.8 settings::live::contention::delayed_writes_of_leased_keys_do_not_stop_the_renewals'
 )
 
 # A test that takes longer counts as hung. The slowest test repeats many others on a mirror, which takes minutes on a
@@ -35,7 +31,7 @@ run_released_tests() {
     touch "$logs/failures"
     export -f run_released_test
     xargs -n 1 -P 8 bash -c 'run_released_test "$@"' bash "$binary" "$released_test_seconds_max" "$logs" <"$logs/names"
-    report_released_tests "$version" "$logs"
+    report_released_tests "$logs"
 }
 
 # Creates a package with today's library and the tests of a commit. Cargo identifies a build by paths within its
@@ -46,12 +42,26 @@ create_released_package() {
     mkdir -p "$package"
     ln -s "$PWD"/{.cargo,Cargo.lock,README.md,docs,src} "$package"
     git archive "$commit" benches tests/api tests/support | tar -x -C "$package"
-    # The model of the tree matches on all modes of a put, which are internal, and to which later versions add.
-    sed -i 's/PutMode::KeepLease => unreachable!/PutMode::KeepLease | PutMode::KeepDeadline => unreachable!/' \
-        "$package/tests/support/model/mod.rs"
+    apply_upgrade_steps "$package/tests"
 
     sed -E '/^\[\[(bench|example|test)\]\]/,/^$/d' Cargo.toml >"$package/Cargo.toml"
     printf '\n[[test]]\nname = "%s"\npath = "tests/api/main.rs"\n' "$target" >>"$package/Cargo.toml"
+}
+
+# Changes the tests in the directory `$1` as far as the compiler demands, by the upgrade steps in CHANGELOG.md.
+apply_upgrade_steps() {
+    local tests=$1 file
+    # These modules only use former names.
+    rm -r "$tests"/api/{v0_*,paths.rs}
+    sed -i -E '/^mod (v0_[0-9]+|paths);/d' "$tests/api/main.rs"
+
+    # The tests reach the library through `upgraded`, which has the removed names.
+    find "$tests" -name '*.rs' | while read -r file; do
+        sed -i -E 's/\bspinney::/crate::upgraded::/g' "$file"
+        grep -q '^ *crate::upgraded::\|^use ' "$file" && echo 'use crate::upgraded::steps::*;' >>"$file"
+    done
+    cp tests/releases/upgraded.rs "$tests/api"
+    echo 'mod upgraded;' >>"$tests/api/main.rs"
 }
 
 # Runs one test. If it does not pass, adds its name and its outcome to the file `failures`.
@@ -68,8 +78,8 @@ run_released_test() {
 
 # Prints the failures, and fails unless all of them are accepted.
 report_released_tests() {
-    local version=$1 logs=$2 accepted name outcome unexpected=''
-    accepted=$(printf '%s\n' "${accepted_failures[@]}" | sed -n "s/^$version //p")
+    local logs=$1 accepted name outcome unexpected=''
+    accepted=$(printf '%s\n' "${accepted_failures[@]}")
 
     while read -r name outcome; do
         if grep -qxF "$name" <<<"$accepted"; then

@@ -55,9 +55,10 @@ step_lints() {
     cargo clippy --locked --no-default-features -- -D warnings
 }
 
-# The documentation builds without warnings.
+# The documentation builds without warnings, and shows the API that tests/surface/api.txt lists.
 step_docs() {
     cargo doc --locked --no-deps --all-features
+    compare_public_api "$CARGO_TARGET_DIR/doc"
 }
 
 # The quick tests compile.
@@ -70,6 +71,12 @@ step_tests() {
     readme_has 'cargo test --all-features --tests'
     # Nothing in it takes that long; a test that never ends is to fail.
     timeout 20m cargo test --locked --all-features --tests ${keep_going:+--no-fail-fast}
+}
+
+# The tests/api of the previous version pass with this library, after its upgrade steps.
+step_released_tests() {
+    has_history || return 0
+    run_released_tests "${earlier_versions[-1]}"
 }
 
 # The long unit tests pass, in the build of the quick tests: that is faster than to optimise the library a second time.
@@ -90,21 +97,22 @@ step_long_tests() {
     { [ -x /usr/sbin/nginx ] && command -v curl >/dev/null; } || apt_install nginx curl ||
         skip "nginx is not installed, so examples/nginx is not tested"
     # Each test `NAME::quick` is a part of `NAME::long`.
-    local skipped=(::quick "${upgrade_tests[@]}" "$downgrade_test" "$table_test" "$deploy_tests" "${raft_searches[@]}")
+    local skipped=(::quick "$stored_data_tests" "$refusal_tests" "${rolling_tests[@]}" "${raft_searches[@]}")
     # Faults and deadlines need CPU time, so fewer run at a time than of the quick ones.
     RUST_TEST_THREADS=8 timeout 40m cargo test "${sweep[@]}" --test '*' ${keep_going:+--no-fail-fast} -- \
         --include-ignored "${skipped[@]/#/--skip=}"
     timeout 20m cargo test "${sweep[@]}" --doc
 }
 
-# The CLI of the previous version compiles.
+# The CLI and the test programs of the previous version compile.
 step_build_previous() {
     build_version "${earlier_versions[-1]}"
 }
 
-# A cluster of the previous version is upgraded while clients write, and its replicas take part in deploys.
+# The data of the previous version opens whole, and its clusters and services are upgraded while clients write.
 step_upgrades() {
-    test_upgrade_from "${earlier_versions[-1]}"
+    has_history || return 0
+    test_with_version "${earlier_versions[-1]}" "$stored_data_tests" "${rolling_tests[@]}"
 }
 
 # The examples run.

@@ -1,30 +1,37 @@
 # shellcheck shell=bash
-# The earlier versions, and how the steps build and test them. Add each release to these lists.
+# The earlier versions, and how the steps build and test them.
 
-# Versions that share a cluster with this one during an upgrade, each with its commit. The last is the previous one.
-earlier_versions=(0.1:cc02ac4 0.2:3f602c3 0.3:367879d2 0.4:17b6c70a 0.5:73ab2c3c 0.6:13ade79b 0.7:ada949e2 0.8:9963a63a 0.9:05ca57a1)
-# Tests of `tests/cli` that start the CLI in SPINNEY_OLD_PROGRAM.
-upgrade_tests=(
-    writes_are_applied_once_during_a_rolling_upgrade_and_downgrade
-    an_import_raises_the_index_during_an_upgrade
-    the_v3_api_is_served_only_if_all_members_know_it
+# All releases, each with its commit. Add each release. The last is the previous one.
+earlier_versions=(
+    0.1:cc02ac4 0.2:3f602c3 0.3:367879d2 0.4:17b6c70a 0.5:73ab2c3c
+    0.6:13ade79b 0.7:ada949e2 0.8:9963a63a 0.9:05ca57a1 0.10:2f4e8110
+)
+
+# Tests of `tests/cli` that start the CLI in SPINNEY_OLD_PROGRAM. These run with every release:
+stored_data_tests=processes::upgrades::stopped::
+# These run with the releases whose members cannot share a cluster with this version:
+refusal_tests=processes::upgrades::refusal::
+# These run with the previous release:
+rolling_tests=(
+    processes::upgrades::rolling::
+    processes::deploys::mixed_versions::
     writes_are_applied_once_during_all_operations
     wiped_disks_and_a_recovery_are_recognized_across_an_upgrade
     members_get_the_setting_during_an_upgrade
 )
-# The earlier versions to which an upgraded cluster can always downgrade, and the test of that.
-downgrade_versions=(0.4 0.5 0.6 0.7 0.8 0.9)
-downgrade_test=an_upgrade_alone_allows_a_downgrade_to_the_previous_version
-# The last version that cannot keep the deadline of a table's entry, and the test of tables beside it.
-table_version=0.9
-table_test=only_an_update_that_keeps_a_deadline_needs_all_members_upgraded
-# The earlier versions whose replicas take part in deploys, and the tests that start them from SPINNEY_OLD_SERVICE.
-deploy_versions=(0.3 0.4 0.5 0.6 0.7 0.8 0.9)
-deploy_tests=processes::deploys::mixed_versions::
 
-# Builds the CLI of `$1`, an item of `earlier_versions`, into target/old/VERSION.
+# Files of those tests that are compiled with the library of a release, each with the first release that can run it.
+old_programs=(
+    0.1:tests/cli/processes/upgrades/programs/backup.rs
+    0.2:tests/cli/processes/upgrades/programs/settings.rs
+    0.3:tests/cli/processes/upgrades/programs/cache.rs
+    0.10:tests/cli/processes/upgrades/programs/counter.rs
+    0.10:tests/cli/processes/deploys/service.rs
+)
+
+# Builds the CLI and the `old_programs` of `$1`, an item of `earlier_versions`, into target/old/VERSION.
 build_version() {
-    local commit=${1#*:} old=$CARGO_TARGET_DIR/old/${1%:*}
+    local version=${1%:*} commit=${1#*:} old=$CARGO_TARGET_DIR/old/${1%:*}
     git cat-file -e "$commit^{commit}" 2>/dev/null || return 0
 
     if [ ! -x "$old/spinney" ]; then
@@ -40,41 +47,34 @@ build_version() {
         mv "$CARGO_TARGET_DIR/debug/spinney" "$old/spinney"
     fi
 
-    # The service is a file of today's tests, so it is compiled again whenever that file has changed. With the same
-    # features as above, Cargo reuses the library.
-    local service=tests/cli/processes/deploys/service.rs
-    if [[ " ${deploy_versions[*]} " == *" ${1%:*} "* && $service -nt $old/service ]]; then
-        mkdir -p "$old/source/src/bin"
-        cp "$service" "$old/source/src/bin/old_service.rs"
-        cargo build --quiet --manifest-path "$old/source/Cargo.toml" --features cli --bin old_service --profile test
-        cp "$CARGO_TARGET_DIR/debug/old_service" "$old/service"
-    fi
+    # A program is compiled again whenever its file has changed. With the same features as above, Cargo reuses the library.
+    local program file name
+    for program in "${old_programs[@]}"; do
+        file=${program#*:}
+        name=$(basename "$file" .rs)
+        if printf '%s\n' "${program%:*}" "$version" | sort --version-sort --check=quiet && [ "$file" -nt "$old/$name" ]; then
+            mkdir -p "$old/source/src/bin"
+            cp "$file" "$old/source/src/bin/old_$name.rs"
+            cargo build --quiet --manifest-path "$old/source/Cargo.toml" --features cli --bin "old_$name" --profile test
+            cp "$CARGO_TARGET_DIR/debug/old_$name" "$old/$name"
+        fi
+    done
 }
 
-# Runs the tests of upgrades and deploys with `$1`, an item of `earlier_versions`.
-test_upgrade_from() {
+# Runs tests of `tests/cli` with `$1`, an item of `earlier_versions`. The other arguments are parts of their names.
+test_with_version() {
+    local version=${1%:*} name
+    echo "-- with version $version"
     build_version "$1"
-    local old=$CARGO_TARGET_DIR/old/${1%:*} tests=("${upgrade_tests[@]}")
-    if [ ! -x "$old/spinney" ]; then
-        skip "this clone does not have the commit of version ${1%:*}"
-        return
-    fi
+    [ -x "$CARGO_TARGET_DIR/old/$version/spinney" ] || fail "this clone does not have the commit of version $version"
 
-    echo "-- from version ${1%:*}"
     cargo test --quiet "${sweep[@]}" --test cli --no-run
-    [[ " ${downgrade_versions[*]} " != *" ${1%:*} "* ]] || tests+=("$downgrade_test")
-    [ "${1%:*}" != "$table_version" ] || tests+=("$table_test")
-    SPINNEY_OLD_PROGRAM=$old/spinney timeout 20m cargo test "${sweep[@]}" --test cli -- \
-        --include-ignored "${tests[@]}" | tee "$TMPDIR/upgrades.log"
-    grep -q "ok\. ${#tests[@]} passed" "$TMPDIR/upgrades.log" ||
-        fail "upgrade_tests, downgrade_test or table_test in .ci/lib/versions.sh names other tests than tests/cli has"
-
-    if [ -x "$old/service" ]; then
-        echo "-- deploys with replicas and servers of version ${1%:*}"
-        SPINNEY_OLD_PROGRAM=$old/spinney SPINNEY_OLD_SERVICE=$old/service \
-            timeout 20m cargo test "${sweep[@]}" --test cli -- --include-ignored "$deploy_tests" | tee "$TMPDIR/upgrades.log"
-        grep -q 'ok\. [1-9][0-9]* passed' "$TMPDIR/upgrades.log" || fail "deploy_tests in .ci/lib/versions.sh matches no test of tests/cli"
-    fi
+    # The earlier version is not optimised, and each test runs several of its processes.
+    RUST_TEST_THREADS=8 SPINNEY_OLD_PROGRAM=$CARGO_TARGET_DIR/old/$version/spinney \
+        timeout 20m cargo test "${sweep[@]}" --test cli -- --include-ignored "${@:2}" | tee "$TMPDIR/upgrades.log"
+    for name in "${@:2}"; do
+        grep -q "^test .*$name.* ok$" "$TMPDIR/upgrades.log" || fail "$name in .ci/lib/versions.sh matches no test of tests/cli"
+    done
 }
 
 # Returns 1 in a shallow clone, which lacks the commits of the earlier versions.

@@ -25,8 +25,8 @@ pub enum Check {
 impl Check {
     pub fn all_for(release: Release, deployment: Deployment) -> Vec<Self> {
         let mut checks = match deployment {
-            Deployment::Standalone => vec![Self::SameProgram, Self::Upgrade],
-            Deployment::Cluster => vec![Self::Upgrade],
+            Deployment::Standalone if release == Release::PREVIOUS => vec![Self::SameProgram, Self::Upgrade],
+            Deployment::Standalone | Deployment::Cluster => vec![Self::Upgrade],
             Deployment::Mirror => vec![Self::Upgrade, Self::UpgradeOffline],
         };
         if release == Release::V0_6 {

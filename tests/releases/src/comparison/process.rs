@@ -18,12 +18,13 @@ pub enum Release {
     V0_7,
     V0_8,
     V0_9,
+    V0_10,
     Current,
 }
 
 impl Release {
     /// The release with which CI compares. Those before it need the feature `older`.
-    pub const PREVIOUS: Self = Self::V0_9;
+    pub const PREVIOUS: Self = Self::V0_10;
 }
 
 impl fmt::Display for Release {
@@ -33,6 +34,7 @@ impl fmt::Display for Release {
             Self::V0_7 => "0.7",
             Self::V0_8 => "0.8",
             Self::V0_9 => "0.9",
+            Self::V0_10 => "0.10",
             Self::Current => "current",
         })
     }

@@ -59,7 +59,7 @@ impl Keys {
     pub fn last_change(&self) -> Index {
         // This call waits until the history has caught up with the tree.
         self.store.edits(DIR).wait().unwrap();
-        self.store.history(DIR).unwrap().last().map(|change| change.index()).unwrap_or_default()
+        self.changes().last().map(|change| change.index()).unwrap_or_default()
     }
 
     pub fn lacks_field_record(&self) -> bool {
@@ -81,8 +81,14 @@ impl Keys {
         let edits = self.store.edits(DIR).wait().unwrap().into_iter().map(|edit| {
             json!([edit.author.map(|author| author.kind()), edit.note, self.describe_all(&edit.changes)])
         });
-        let changes = self.store.history(DIR).unwrap();
+        let changes = self.changes();
         json!({"edits": Value::from_iter(edits), "changes": self.describe_all(&changes)})
+    }
+
+    /// Returns the changes in the watch history, including those of keys with a TTL.
+    fn changes(&self) -> Vec<Arc<Change>> {
+        let replay = self.store.watch(DIR).recursive().since(1).start().unwrap();
+        replay.try_iter().filter_map(|event| event.change().cloned()).collect()
     }
 
     fn describe_all(&self, changes: &[Arc<Change>]) -> Value {

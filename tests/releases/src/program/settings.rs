@@ -8,7 +8,8 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use spinney::{Error, Index, Live, Origin, SettingsBuilder, Store};
+use spinney::settings::{Live, Origin, SettingsBuilder};
+use spinney::{Error, Index, Store};
 use spinney_releases::{Aspect, DIR, Observation, PartType, Settings, leaves};
 
 use super::types::{self, App};

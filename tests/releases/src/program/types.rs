@@ -9,7 +9,7 @@ use std::hash::{BuildHasherDefault, DefaultHasher};
 
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
-use spinney::Secret;
+use spinney::settings::Secret;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct App<T> {
