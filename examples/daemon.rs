@@ -59,8 +59,6 @@ fn load(port: Option<u16>) -> Result<Live<Config>, spinney::Error> {
         .optional_file("daemon.toml", str::parse::<toml::Table>)
         .optional_file("local.toml", str::parse::<toml::Table>)
         .environment("DAEMON_")
-        .keep_types()
-        .match_variables()
         .override_value("net/port", port)
         .check(check)
         .guard()

@@ -18,7 +18,7 @@ use spinney::settings::{Live, Secret};
 use spinney::{Store, http::Server};
 use tower_service::Service as _;
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct App {
     greeting: String,
     #[serde(default)]

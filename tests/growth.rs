@@ -124,7 +124,7 @@ fn typed_writes_in_one_transaction() {
 
 #[test]
 fn updating_entries_that_have_an_unknown_key() {
-    #[derive(Clone, Serialize, Deserialize)]
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
     struct Route {
         port: u16,
         weight: Option<u32>,

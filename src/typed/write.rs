@@ -1,5 +1,7 @@
 //! Implements [`Transaction::write`], and computes the operations that give a directory a desired content.
 
+use crate::typed::convert::names;
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use serde::Serialize;
@@ -18,6 +20,15 @@ use crate::store::{Store, Transaction, View, parse};
 
 /// The error message for a value that would deserialize to something other than what was written.
 pub(crate) const ROUND_TRIP_ERROR: &str = "this value would be read back differently from how it was written";
+
+/// The hidden key in which settings record how a stored directory relates to their lower layers.
+pub(crate) const BINDING_NAME: &str = "_binding";
+
+/// The value of [`BINDING_NAME`] in a list that replaces the list of the lower layers.
+pub(crate) const WHOLE_LIST: &str = "1 whole";
+
+/// The directory in which the replicas of settings report. Each child is named after a settings directory.
+pub(crate) const RECORDS_DIR: &str = "/_spinney/settings";
 
 impl Transaction<'_> {
     /// Replaces the content of the directory or file `dir` with `value`. Only the differences are written, so
@@ -112,7 +123,8 @@ impl Transaction<'_> {
 
             // Compare with the tree as it will be after the transaction's earlier operations.
             let (view, root) = self.preview_operations(&dir)?;
-            let changes = DirectoryDiff::new(self.store(), &dir, &root, &content)?;
+            let mut changes = DirectoryDiff::new(self.store(), &dir, &root, &content)?;
+            changes.mark_whole_lists(self.store(), &dir, &root, &content)?;
             check(&dir, &content)?;
             Ok((dir, view, changes))
         };
@@ -153,6 +165,36 @@ impl DirectoryDiff {
         let mut changes = Self { is_mirror: store.engine().is_mirror(), ..Self::default() };
         changes.replace(dir, root.descendant(dir), content.existing())?;
         Ok(changes)
+    }
+
+    /// Marks the lists in `content` that settings could mistake for edits of single items, or that were such edits.
+    fn mark_whole_lists(
+        &mut self,
+        store: &Store,
+        dir: &Key,
+        root: &Node,
+        content: &Content,
+    ) -> Result<(), Error> {
+        // A mirror cannot see which directories hold settings.
+        let may_be_settings = LazyCell::new(|| {
+            let is_nested = |records: &Node| {
+                Key::parse(&names::decode(records.name())).is_ok_and(|key| key.is_nested_with(dir))
+            };
+            store.engine().is_mirror()
+                || root.descendant(RECORDS_DIR).is_some_and(|all| all.children().any(is_nested))
+        });
+        for (path, part) in content.parts() {
+            let Content::List(items) = part else { continue };
+            let key = content::below(dir, &format!("{path}/{BINDING_NAME}"))?;
+            let is_needed = match root.descendant(&key) {
+                Some(binding) => binding.text() != Some(WHOLE_LIST),
+                None => may_look_like_edits(items) && *may_be_settings,
+            };
+            if is_needed {
+                self.operations.push(WriteOperation::Set(key, WHOLE_LIST.into()));
+            }
+        }
+        Ok(())
     }
 
     /// Fails if the key of a lock or lease had to be kept, although the desired content omits it.
@@ -280,6 +322,13 @@ impl DirectoryDiff {
         }
         transaction
     }
+}
+
+/// Whether a list with these `items` has the same keys as some edits of single values would leave.
+fn may_look_like_edits(items: &[Content]) -> bool {
+    let is_one_value = |item: &Content| item.leaves().take(2).count() == 1;
+    !items.is_empty()
+        && items.iter().all(|item| is_one_value(item) && (items.len() == 1 || item.as_directory().is_some()))
 }
 
 /// Returns the error for a write that would delete the leased `key`.

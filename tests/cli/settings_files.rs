@@ -106,7 +106,21 @@ fn read_as_layer(format: &str, text: &str) -> Value {
         "toml" => settings.file(path, |text| toml::from_str::<toml::Value>(text)),
         _ => settings.file(path, |text| serde_json::from_str::<Value>(text)),
     };
-    settings.start().wait().unwrap().load().clone()
+    without_types(settings.start().wait().unwrap().load().clone())
+}
+
+/// Returns `value` as the store holds it: as text and directories, without `null`.
+fn without_types(value: Value) -> Value {
+    let directory = |children: Vec<(String, Value)>| {
+        let existing = children.into_iter().filter(|(_, child)| !child.is_null());
+        Value::from_iter(existing.map(|(name, child)| (name, without_types(child))))
+    };
+    match value {
+        Value::Object(fields) => directory(fields.into_iter().collect()),
+        Value::Array(items) => directory((0..).map(|number| format!("{number}")).zip(items).collect()),
+        Value::String(_) | Value::Null => value,
+        scalar => scalar.to_string().into(),
+    }
 }
 
 fn read_stored(store: &Store) -> Value {

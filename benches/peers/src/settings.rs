@@ -50,13 +50,13 @@ pub fn compare() -> Result<()> {
         std::fs::write(path, toml::to_string(&in_file)?)?;
         let expected = &App { workers: WORKERS, ..in_file };
 
-        let [[figment, ..], [config, ..], plain, typed] = in_warm_turns(
+        let [[figment, ..], [config, ..], spinney] = in_warm_turns(
             ROUNDS,
             [
                 Box::new(|| time_peer(load_with_figment, path, expected)),
                 Box::new(|| time_peer(load_with_config, path, expected)),
-                Box::new(|| time_spinney(false, path, expected)),
-                Box::new(|| time_spinney(true, path, expected)),
+                Box::new(|| time_spinney( path, expected)),
+                
             ],
         )?;
 
@@ -64,12 +64,9 @@ pub fn compare() -> Result<()> {
         for (name, times) in [
             ("figment, load", &figment),
             ("config-rs, load", &config),
-            ("spinney, start", &plain[0]),
-            ("  with keep_types", &typed[0]),
-            ("spinney, a stored edit", &plain[1]),
-            ("  with keep_types", &typed[1]),
-            ("spinney, update", &plain[2]),
-            ("  with keep_types", &typed[2]),
+            ("spinney, start", &spinney[0]),
+            ("spinney, a stored edit", &spinney[1]),
+            ("spinney, update", &spinney[2]),
         ] {
             let millis = times.median() * 1e3;
             let ratio = times.with(&figment, |time, figment| time / figment).median();
@@ -102,13 +99,11 @@ fn time_peer(load: fn(&Path) -> Result<App>, path: &Path, expected: &App) -> Res
 }
 
 /// Returns the seconds of a start, of a stored edit until it is active, and of an update of one field.
-fn time_spinney(keeps_types: bool, path: &Path, expected: &App) -> Result<[f64; 3]> {
+fn time_spinney( path: &Path, expected: &App) -> Result<[f64; 3]> {
     let began = Instant::now();
     let store = Store::in_memory();
-    let mut settings = store.settings::<App>("/app").defaults(App::default());
-    if keeps_types {
-        settings = settings.keep_types();
-    }
+    let settings = store.settings::<App>("/app").defaults(App::default());
+    
     let live = settings.file(path, str::parse::<toml::Table>).environment("APP_").start().wait()?;
     let start = began.elapsed();
     assert!(*live.load() == *expected);

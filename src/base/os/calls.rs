@@ -192,6 +192,17 @@ pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
     File::options().write(true).open(to)?.sync_all()
 }
 
+/// Returns false if no process has the file at `path` open for writing. Only Linux can tell, and only to the file's owner
+/// and to root.
+#[cfg(feature = "settings-file")]
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "such a system is not asked"))]
+pub(crate) fn may_be_open_for_writing(path: &Path) -> bool {
+    #[cfg(target_os = "linux")]
+    return linux::take_read_lease(path).is_err();
+    #[cfg(not(target_os = "linux"))]
+    return true;
+}
+
 /// Returns whether an open file has been deleted. Always false on systems other than Unix.
 #[cfg_attr(not(unix), allow(unused_variables, reason = "such a system is not asked"))]
 pub(crate) fn is_unlinked(file: &File) -> io::Result<bool> {
@@ -473,6 +484,23 @@ mod linux {
         stream.set_write_timeout(Some(timeout))?;
         rustix::io::retry_on_intr(|| connect(&stream, &address))?;
         Ok(stream)
+    }
+
+    /// Takes a read lease, which the kernel refuses while the file is open for writing, and releases it at once.
+    #[cfg(feature = "settings-file")]
+    pub(super) fn take_read_lease(path: &Path) -> io::Result<()> {
+        /// libc lacks this constant, which is the same on all architectures that Rust supports.
+        const F_SETSIG: c_int = 10;
+
+        let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
+        // SAFETY: The descriptor is open, and these commands take a number.
+        let control = |command, argument: c_int| {
+            retry_on_eintr(|| unsafe { libc::fcntl(file.as_raw_fd(), command, argument) })
+        };
+        // A writer that comes during the lease raises a signal. The default, SIGIO, would end the process.
+        control(F_SETSIG, libc::SIGURG)?;
+        control(libc::F_SETLEASE, libc::F_RDLCK)?;
+        control(libc::F_SETLEASE, libc::F_UNLCK).map(drop)
     }
 
     /// Retries a system call that a signal has interrupted.

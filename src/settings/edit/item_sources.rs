@@ -83,16 +83,8 @@ impl<'a> ItemSources<'a> {
         Some(order)
     }
 
-    /// Whether the source with this `number` may have a value that is missing from its serialized `item`.
-    pub(super) fn has_unwritten_value(&self, number: usize, item: &Content) -> bool {
-        let Some(source) = self.sources.get(number) else { return false };
-        source.leaves().any(|(path, _)| !matches!(item.at(&path), Some(Content::Value(_))))
-    }
-
-    /// Whether the type reads two equal sources as one item, as a set does.
-    pub(super) fn drops_duplicates(&self) -> bool {
-        let Some(&source) = self.sources.first() else { return false };
-        self.read_list(&[source, source]).is_some_and(|items| items.len() == 1)
+    pub(super) fn get(&self, number: usize) -> Option<&'a Content> {
+        self.sources.get(number).copied()
     }
 
     /// The [`TrialRead`] of one item: reads `content` in place of the source with this `number`.

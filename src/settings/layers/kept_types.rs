@@ -1,6 +1,4 @@
-//! Decides which values keep their types with
-//! [`SettingsBuilder::keep_types`](crate::settings::SettingsBuilder::keep_types), and finds a value that loses its type
-//! without that call.
+//! Decides which values keep the types that they have in a file, the defaults or an override.
 
 use std::sync::Arc;
 
@@ -8,16 +6,12 @@ use foldhash::HashSet;
 
 use super::reconcile::{Reconciled, reconcile};
 use super::settings_type::SettingsType;
-use super::stack::{Stack, path_of};
-use super::stack_nodes::StackNodes;
+use super::stack::Stack;
 use crate::base::collections::sort;
 use crate::base::model::key::Key;
 use crate::typed::convert::source::Layers;
-use crate::typed::convert::trial::{Marker, Trial, TypeUse};
+use crate::typed::convert::trial::Trial;
 use crate::typed::convert::value_types::{KeptTypes, ValueTypes};
-
-/// Maximum number of values that [`key_with_lost_type`] tries. Each costs up to two reads.
-const CANDIDATES_MAX: usize = 16;
 
 /// Reconciles `stack` so that each value keeps its type, unless the settings type refuses that type.
 ///
@@ -26,7 +20,7 @@ const CANDIDATES_MAX: usize = 16;
 pub(super) fn reconcile_with_types(settings_type: SettingsType, dir: &Key, stack: &Stack) -> Reconciled {
     let attempt = |kept| {
         let mut stack = stack.clone();
-        stack.rules.kept_types = Some(kept);
+        stack.rules.kept_types = kept;
         let mut reconciled = reconcile(settings_type, dir, stack);
         if reconciled.value.is_none() {
             reconciled.value = settings_type.read(reconciled.nodes.layers()).ok();
@@ -34,7 +28,7 @@ pub(super) fn reconcile_with_types(settings_type: SettingsType, dir: &Key, stack
         reconciled
     };
 
-    let exact = attempt(KeptTypes::AllExcept(Arc::default()));
+    let exact = attempt(KeptTypes::All);
     if exact.value.is_some() {
         return exact;
     }
@@ -53,7 +47,7 @@ fn refused_keys(settings_type: SettingsType, layers: Layers<'_>) -> HashSet<Key>
     let Some(types) = layers.types else { return HashSet::default() };
     let baseline = Trial::default();
     is_readable(settings_type, layers, types, &baseline);
-    let mut candidates = Vec::from_iter(baseline.type_uses().into_keys());
+    let mut candidates = baseline.typed_keys();
     candidates.extend(types.null_keys().cloned());
     sort::by(&mut candidates, Ord::cmp);
 
@@ -72,45 +66,6 @@ fn refused_keys(settings_type: SettingsType, layers: Layers<'_>) -> HashSet<Key>
         }
     }
     refused
-}
-
-/// Returns a key that the settings type reads as another type than its layer has, although it would accept
-/// that type. `layers` are the nodes of the reconciled `stack`.
-pub(super) fn key_with_lost_type(
-    settings_type: SettingsType,
-    stack: &Stack,
-    layers: Layers<'_>,
-) -> Option<Key> {
-    let types = ValueTypes::new(KeptTypes::Only(None), layers.key_layers?.clone(), Vec::new());
-    let baseline = Trial::default();
-    if !is_readable(settings_type, layers, &types, &baseline) {
-        return None;
-    }
-
-    let accepts_own_type = |key: &Key| {
-        let trial = baseline.without_choices_for(std::slice::from_ref(key));
-        is_readable(settings_type, layers, &types.keeping(KeptTypes::Only(Some(key.clone()))), &trial)
-            && trial.type_uses().get(key) == Some(&TypeUse::Kept)
-    };
-    // serde buffers unknown keys, too.
-    let is_read = |key: &Key| {
-        let dir = layers.content.key();
-        let mut stack = stack.clone();
-        stack.mark(&path_of(key, dir), Marker::Invalid);
-        let trial = baseline.with_same_choices();
-        !is_readable(settings_type, StackNodes::new(settings_type, &stack, dir).layers(), &types, &trial)
-            || trial.has_read_marker()
-    };
-
-    let mut lost = Vec::from_iter(baseline.type_uses().into_iter().map(|(key, used)| (used, key)));
-    lost.retain(|(used, _)| *used != TypeUse::Kept);
-    sort::by(&mut lost, Ord::cmp);
-    // A free-form value needs no trial, and the code that examines it may not expect other types.
-    let (_, key) = lost
-        .into_iter()
-        .take(CANDIDATES_MAX)
-        .find(|(used, key)| *used == TypeUse::LostInFreeForm || accepts_own_type(key) && is_read(key))?;
-    Some(key)
 }
 
 fn is_readable(settings_type: SettingsType, layers: Layers<'_>, types: &ValueTypes, trial: &Trial) -> bool {

@@ -1,4 +1,4 @@
-//! Guesses what an ignored name was meant to set. The guesses lead only to warnings, and never to values.
+//! Guesses what an ignored name was meant to set. The guesses lead to warnings and refusals, but never to values.
 //!
 //! A *slip* is a wrong, missing or extra letter, or a swap of two letters. A whole path may have one slip, or two
 //! if it ends in a long name. So `net_require_tsl` is close to `net/require_tls`, but `config_file` is not close

@@ -30,9 +30,8 @@ pub(crate) struct SettingsType {
 impl SettingsType {
     pub(crate) fn of<T: DeserializeOwned + Send + Sync + 'static>() -> Self {
         let read = |layers: Layers<'_>| {
-            let Deserialized { value, unknown, plain, secrets, has_untyped_read } =
-                de::read_layers::<T>(layers)?;
-            Ok(Deserialized { value: Box::new(value) as AnyValue, unknown, plain, secrets, has_untyped_read })
+            let Deserialized { value, unknown, plain, secrets } = de::read_layers::<T>(layers)?;
+            Ok(Deserialized { value: Box::new(value) as AnyValue, unknown, plain, secrets })
         };
         Self { read, trace: shape::trace::<T> }
     }

@@ -8,7 +8,7 @@ use crate::base::node::Node;
 use crate::typed::convert::content::{self, Content};
 use crate::typed::convert::shape::ShapeKind;
 use crate::typed::convert::source::{KeyLayers, Layer, Layers};
-use crate::typed::convert::value_types::ValueTypes;
+use crate::typed::convert::value_types::{KeptTypes, ValueTypes};
 use crate::typed::directory;
 
 /// Owns what [`Layers`] borrows.
@@ -18,8 +18,7 @@ pub(super) struct StackNodes {
     variables: Option<Node>,
     default_variables: Option<Node>,
     key_layers: KeyLayers,
-    types: Option<ValueTypes>,
-    edits_items: bool,
+    types: ValueTypes,
 }
 
 impl StackNodes {
@@ -31,8 +30,7 @@ impl StackNodes {
             variables: None,
             default_variables: None,
             key_layers: KeyLayers::new(stored.key()),
-            types: None,
-            edits_items: false,
+            types: ValueTypes::new(KeptTypes::All, KeyLayers::new(stored.key()), Vec::new()),
         }
     }
 
@@ -52,16 +50,13 @@ impl StackNodes {
             for values in stack.iter().filter(|values| !values.layer().is_variables()) {
                 // The store's nodes are not shared, because they have hidden children and any depth.
                 let node = values.layer().is_serialized().then(|| values.node(dir));
-                overlay = overlay.with(values.layer(), values.content(), node);
+                overlay = overlay.with(values.content(), node);
             }
             nodes.content = overlay.to_node(dir);
         }
 
-        nodes.edits_items = stack.rules.variables_edit_items;
-        if let Some(kept) = &stack.rules.kept_types {
-            let nulls = null_keys(settings_type, stack, dir);
-            nodes.types = Some(ValueTypes::new(kept.clone(), nodes.key_layers.clone(), nulls));
-        }
+        let nulls = null_keys(settings_type, stack, dir);
+        nodes.types = ValueTypes::new(stack.rules.kept_types.clone(), nodes.key_layers.clone(), nulls);
         nodes
     }
 
@@ -71,8 +66,7 @@ impl StackNodes {
             variables: self.variables.as_ref(),
             default_variables: self.default_variables.as_ref(),
             key_layers: (!self.key_layers.is_empty()).then_some(&self.key_layers),
-            types: self.types.as_ref(),
-            edits_items: self.edits_items,
+            types: Some(&self.types),
             ..Layers::single(&self.content)
         }
     }

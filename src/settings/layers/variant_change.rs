@@ -21,9 +21,7 @@ pub(crate) struct VariantChange {
     pub(crate) new_layer: Layer,
     /// The paths that only the old layers set, and that the new variant would read. Never empty.
     pub(crate) fields: Vec<String>,
-    pub(crate) inheritance: Option<Inheritance>,
-    /// Whether the two tags are names of the same variant.
-    pub(crate) is_alias: bool,
+    pub(crate) inheritance: Inheritance,
 }
 
 /// A checksum of the path of a tag, and of its old and new value.

@@ -10,16 +10,19 @@ use serde::Serialize;
 
 use super::handle::Live;
 use super::shared::SharedSettings;
+use super::warnings::without_secret_names;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
-use crate::base::model::settings_problem::Problem;
+use crate::base::node::Node;
 use crate::engine::{Clock, Deadline, KeyRefusal, SubmitMode};
 use crate::error::Error;
-use crate::settings::edit::item_pairs::Pairing;
 use crate::settings::edit::plan::SettingsEdit;
+use crate::settings::layers::binding::{self, Bindings};
 use crate::settings::layers::settings_type::{AnyValue, SAME_TYPE};
+use crate::settings::reader::bad_keys::BadKeys;
 use crate::store::{Store, Transaction, View, Waiter};
-use crate::typed::convert::content::Content;
+use crate::typed::convert::content::{self, Content};
+use crate::typed::convert::de::Deserialized;
 use crate::typed::convert::ser::{self, WriteError};
 use crate::typed::directory;
 use crate::typed::write::DirectoryDiff;
@@ -35,15 +38,10 @@ const OPTIMISTIC_TIME_MAX: Duration = Duration::from_secs(1);
 struct Editor {
     /// The application's function, which changes a value.
     edit: Box<dyn Fn(&mut AnyValue) + Send>,
-    /// Returns a copy of the active value.
-    copy_active: Box<dyn Fn() -> AnyValue + Send>,
     serialize: fn(&AnyValue) -> Result<Content, WriteError>,
-    /// Set by [`Live::update_checked`].
-    is_equal: Option<IsEqual>,
+    /// Compares two values by the `PartialEq` of the settings type.
+    is_equal: fn(&AnyValue, &AnyValue) -> bool,
 }
-
-/// Compares two values by the `PartialEq` of the settings type.
-type IsEqual = fn(&AnyValue, &AnyValue) -> bool;
 
 impl<T: Send + Sync + 'static> Live<T> {
     /// Calls `edit` on the current value, and writes the keys that `edit` has changed in one transaction.
@@ -77,20 +75,9 @@ impl<T: Send + Sync + 'static> Live<T> {
     ///
     /// # Lists and sets
     ///
-    /// Keep records with secrets in a [table](Store::table) or a map, where each record has a name.
-    ///
-    /// In a list, unknown keys and fields with `skip_serializing` stay with their item. But an update sees the items
-    /// only through `Serialize`. It recognizes a modified item by the fields in which all items differ, such as a name,
-    /// an `id` or a `tenant_id`, or else by its position. Some edits therefore look alike:
-    ///
-    /// - A replaced item looks like a renamed one. A new item can inherit such values from an item that the same edit
-    ///   removes. A renamed item can lose them if it also moves, as it may in a set. Without a field such as `name`,
-    ///   changing any string or id that sets an item apart counts as renaming it.
-    /// - Items that change places and exchange a field, such as a rank, look as if they had stayed and exchanged their
-    ///   other fields. Such values then stay at their positions. So they do if two items differ in nothing else.
-    ///
-    /// To avoid this, remove, add, modify and move items in separate updates. [`Live::update_checked`] refuses an edit
-    /// that would leave a skipped field with a wrong value.
+    /// Unknown keys, TTLs and fields with `skip_serializing` stay with their item. An update sees the items only through
+    /// `Serialize`, where a replaced item looks like a renamed one. If that leaves the owner of such a value unclear, the
+    /// update is refused: remove and add items in separate updates, or keep them in a [table](Store::table) or a map.
     ///
     /// If stored items differ only in values that the type writes differently, such as `60s` for `1m`, editing their
     /// list costs one more read of the whole value. Editing a set costs a read for each such item.
@@ -99,14 +86,14 @@ impl<T: Send + Sync + 'static> Live<T> {
     ///
     /// - [`Error::Refused`] if a key would not read back as its edited value, because of an override, an
     ///   environment variable, a file, a default, or another variant of an untagged enum. So an edit cannot
-    ///   remove a `Some` or a map entry that a lower layer supplies. The values are compared through
-    ///   `Serialize`, so fields with `skip` do not count. Nothing is written after a refusal.
+    ///   remove a `Some` or a map entry that a lower layer supplies. The values are compared by `PartialEq`, so NaN and a
+    ///   change of a skipped field are refused, too. Nothing is written after a refusal.
     /// - [`Error::Refused`] also if the result does not pass the check, or if the edit would:
     ///   - store `Some(None)`, or `None` in a list or map;
     ///   - copy a [`Secret`](crate::settings::Secret) from the file or the environment to the store;
     ///   - copy a list and lose a part of the list, such as an unknown key or a field with
     ///     `skip_serializing`;
-    ///   - pass such a value on to an item of a set that differs in several fields, including all that identify it;
+    ///   - separate an item or an entry of a map from its TTL or an unknown key;
     ///   - delete the key of a lock, lease or registration.
     /// - [`Error::Busy`] if the update conflicts a thousand times, for example with writers on other members, or
     ///   if `edit` keeps waiting for a write that it delays.
@@ -124,62 +111,14 @@ impl<T: Send + Sync + 'static> Live<T> {
     /// ```
     pub fn update(&self, edit: impl Fn(&mut T) + Send + 'static) -> Waiter<Index>
     where
-        T: Serialize + Clone,
+        T: Serialize + PartialEq,
     {
-        self.update_with(edit, None)
-    }
-
-    /// Like [`Live::update`], but writes only if the result reads back equal to the edited value by the type's own
-    /// `PartialEq`. Use this if the type has fields that it does not serialize.
-    ///
-    /// Before it refuses an edit, the call tries a second way to recognize the items of lists. So it also accepts some
-    /// edits in which `update` loses a value, or which `update` refuses. Unknown keys are not part of the value, so they
-    /// are not compared, and can end up at another item.
-    ///
-    /// # Errors
-    ///
-    /// - [`Error::Refused`] with the key of the settings directory if the values differ. Nothing is written. A value
-    ///   that does not equal itself, such as one that contains NaN, is always refused.
-    /// - Any error of [`Live::update`].
-    ///
-    /// ```
-    /// #[derive(Clone, PartialEq, serde::Serialize, serde::Deserialize)]
-    /// struct User {
-    ///     name: String,
-    ///     #[serde(skip_serializing)]
-    ///     password: Option<String>,
-    /// }
-    ///
-    /// let store = spinney::Store::in_memory();
-    /// store.txn().set("/users/0/name", "ann").set("/users/0/password", "hunter2").commit()?;
-    /// let users = store.settings::<Vec<User>>("/users").start().wait()?;
-    /// users.update_checked(|users| users[0].name = "anna".to_owned()).wait()?;
-    ///
-    /// // With `update`, Bob would get Anna's password.
-    /// let replaced = users.update_checked(|users| users[0] = User { name: "bob".to_owned(), password: None });
-    /// assert!(matches!(replaced.wait(), Err(spinney::Error::Refused { .. })));
-    /// # Ok::<(), spinney::Error>(())
-    /// ```
-    pub fn update_checked(&self, edit: impl Fn(&mut T) + Send + 'static) -> Waiter<Index>
-    where
-        T: Serialize + Clone + PartialEq,
-    {
-        let is_equal: IsEqual = |left, right| {
-            left.downcast_ref::<T>().expect(SAME_TYPE) == right.downcast_ref::<T>().expect(SAME_TYPE)
-        };
-        self.update_with(edit, Some(is_equal))
-    }
-
-    fn update_with(&self, edit: impl Fn(&mut T) + Send + 'static, is_equal: Option<IsEqual>) -> Waiter<Index>
-    where
-        T: Serialize + Clone,
-    {
-        let live = self.clone();
         self.shared.update(Editor {
             edit: Box::new(move |value| edit(value.downcast_mut().expect(SAME_TYPE))),
-            copy_active: Box::new(move || Box::new(T::clone(&live.load()))),
             serialize: |value| ser::content_with_marked_secrets(value.downcast_ref::<T>().expect(SAME_TYPE)),
-            is_equal,
+            is_equal: |left, right| {
+                left.downcast_ref::<T>().expect(SAME_TYPE) == right.downcast_ref::<T>().expect(SAME_TYPE)
+            },
         })
     }
 }
@@ -256,7 +195,7 @@ impl SharedSettings {
     /// cannot be stored so that it reads back the same, would copy a secret from the settings file or the
     /// environment into the store, or would delete the key of a lock or lease.
     ///
-    /// If the settings in `view` are invalid, the edit runs on the last good value instead.
+    /// The edit sees the last good value of each key that cannot be read in `view`, and has to replace it.
     fn edited<'a>(
         &self,
         store: &'a Store,
@@ -272,90 +211,116 @@ impl SharedSettings {
             .plan_first_values(&in_store)
             .filter(|plan| !plan.added.is_empty() && plan.rename.is_none());
         let node = due.as_ref().map_or(in_store.clone(), |plan| plan.content.to_node(dir));
-        let content = |value: &AnyValue| (editor.serialize)(value).map_err(|error| error.refusal(dir));
 
-        // Serialize the value before and after the edit, to see what has changed.
-        let stored = reader.read_and_check(node.clone(), view.index());
-        let is_good = stored.is_ok();
-        let (mut value, unknown) = match stored {
-            Ok(checked) => (checked.value, checked.info.unknown),
-            Err(_) => ((editor.copy_active)(), Vec::new()),
-        };
-        let before = content(&value)?;
-        (editor.edit)(&mut value);
-        let after = content(&value)?;
-        if is_good && before == after {
-            // The edit may still have changed a field that is not serialized.
-            if let Some(is_equal) = editor.is_equal
-                && !reader.merge(&node).read().is_ok_and(|read| is_equal(&read.value, &value))
-            {
-                return Err(unequal_result(dir));
-            }
+        let Some((mut planned, bindings)) =
+            self.planned_content(&node, editor).map_err(|error| match error {
+                Error::Refused { key, reason } => {
+                    Error::Refused { key: without_secret_names(reader, &self.current.info(), key), reason }
+                }
+                error => error,
+            })?
+        else {
             return Ok(None);
-        }
-
-        // Work out what the store must contain to produce the edited value.
-        let last_read = Cell::new(None);
-        let read = |stored: &Content| {
-            // The earlier value may hold a resource that the next value needs.
-            last_read.set(None);
-            let deserialized = reader.merge(&stored.to_node(dir)).read();
-            let value =
-                deserialized.map_err(|KeyRefusal { key, reason }| Error::Refused { key, reason })?.value;
-            let serialized = content(&value);
-            last_read.set(Some((stored.clone(), value)));
-            serialized
         };
-        let stored = if directory::is_missing(&node) { Content::Missing(0) } else { Content::of(&node) };
-        let merged = &reader.merge(&after.to_node(dir)).without_value();
-        let edit = SettingsEdit {
-            dir,
-            before,
-            after,
-            stored,
-            unknown: &unknown,
-            stack: &reader.stack(),
-            merged,
-            read: &read,
-        };
-
-        // Plan the content, and run the application's validation on the result.
-        let plan_and_check = |pairing| {
-            let planned = edit.content(pairing)?;
-            let result =
-                if let Some((_, result)) = last_read.take().filter(|(content, _)| *content == planned) {
-                    reader.check(&result).map_err(|reason| Error::Refused { key: dir.clone(), reason })?;
-                    result
-                } else {
-                    let checked = reader.read_and_check(planned.to_node(dir), view.index());
-                    checked.map_err(|Problem { key, reason, .. }| Error::Refused { key, reason })?.value
-                };
-            if editor.is_equal.is_some_and(|is_equal| !is_equal(&result, &value)) {
-                return Err(unequal_result(dir));
-            }
-            Ok(planned)
-        };
-        let mut planned = match plan_and_check(Pairing::ByIdentifiers) {
-            // The comparison catches a wrong pair of list items, as far as `PartialEq` can see it. So try a bolder guess.
-            Err(Error::Refused { .. }) if editor.is_equal.is_some() => {
-                plan_and_check(Pairing::BySharedValues)?
-            }
-            result => result?,
-        };
-
         if let Some(plan) = &due {
             planned = reader.without_unedited_first_values(plan, planned, &in_store);
         }
+
         let changes = DirectoryDiff::new(store, dir, view.root(), &planned)?;
         changes.refuse_if_spared()?;
         if changes.is_empty() && due.is_none() {
             return Ok(None);
         }
-        let transaction = changes.add_to(store.txn(), dir, view);
+        let mut transaction = changes.add_to(store.txn(), dir, view);
+        for (path, binding) in bindings.changes(&in_store) {
+            if planned.at(path).is_some_and(|content| content.children().is_some()) {
+                transaction = binding::write(transaction, &content::below(dir, path)?, binding);
+            }
+        }
         match due {
             Some(plan) => plan.add_record_to(transaction, &in_store).map(Some),
             None => Ok(Some(transaction)),
         }
+    }
+
+    /// Runs the edit on the directory `node`. Returns the content and the bindings that give the edited value, or `None` if
+    /// the edit changes nothing.
+    fn planned_content(
+        &self,
+        node: &Node,
+        editor: &Editor,
+    ) -> Result<Option<(Content, Arc<Bindings>)>, Error> {
+        let dir = &self.dir;
+        let refused = |KeyRefusal { key, reason }| Error::Refused { key, reason };
+        let content = |value: &AnyValue| (editor.serialize)(value).map_err(|error| error.refusal(dir));
+
+        // Serialize the value before and after the edit, to see what has changed.
+        let mut current = self.reader.merge(node);
+        let first_read = current.read();
+        let is_readable = first_read.is_ok();
+        let Deserialized { mut value, unknown, .. } = match first_read {
+            Ok(read) => read,
+            Err(refusal) => {
+                let repaired =
+                    BadKeys::find(&self.reader, node, self.current.info().merged.stored()).repaired;
+                current = self.reader.merge(&repaired.ok_or_else(|| refused(refusal))?);
+                current.read().map_err(refused)?
+            }
+        };
+        let before = content(&value)?;
+        (editor.edit)(&mut value);
+        let after = content(&value)?;
+        self.reader.check(&value).map_err(|reason| Error::Refused { key: dir.clone(), reason })?;
+
+        if is_readable && before == after {
+            // The edit may still have changed a field that is not serialized.
+            let is_unchanged = (editor.is_equal)(&current.read().map_err(refused)?.value, &value);
+            return if is_unchanged { Ok(None) } else { Err(unequal_result(dir)) };
+        }
+
+        let stored =
+            Arc::new(if directory::is_missing(node) { Content::Missing(0) } else { Content::of(node) });
+        let reader = self.reader.for_update(&current, Arc::clone(&stored));
+        let read_value = |stored: &Content| {
+            let merged = reader.merge(&stored.to_node(dir));
+            Ok::<_, Error>((merged.read().map_err(refused)?.value, Arc::clone(merged.bindings())))
+        };
+        let last_read = Cell::new(None);
+        let read = |stored: &Content| {
+            // The earlier value may hold a resource that the next value needs.
+            last_read.set(None);
+            let result = read_value(stored)?;
+            let serialized = content(&result.0);
+            last_read.set(Some((stored.clone(), result)));
+            serialized
+        };
+        let edit = SettingsEdit {
+            dir,
+            settings_type: reader.settings_type,
+            before,
+            stored: &stored,
+            stored_node: node,
+            is_readable,
+            bindings: current.bindings(),
+            unknown: &unknown,
+            stack: &reader.stack(),
+            merged: &reader.merge(&after.to_node(dir)).without_value(),
+            after,
+            read: &read,
+        };
+
+        // The edited value is the truth. `Serialize` shows only a part of it, so compare the values themselves.
+        edit.first_verified(|planned| {
+            let (result, bindings) = match last_read.take() {
+                Some((content, result)) if content == planned => result,
+                _ => read_value(&planned)?,
+            };
+            if (editor.is_equal)(&result, &value) {
+                Ok(Some((planned, bindings)))
+            } else {
+                Err(unequal_result(dir))
+            }
+        })
     }
 
     /// Reloads the settings from this process's current copy of the store, and returns that copy's index. If
@@ -376,9 +341,9 @@ impl SharedSettings {
     }
 }
 
-/// Returns the refusal of [`Live::update_checked`]. `PartialEq` does not tell which key differs.
+/// Returns the refusal of a result that differs from the edited value. `PartialEq` does not tell which key differs.
 fn unequal_result(dir: &Key) -> Error {
-    let reason = "the settings would not be read back equal to the edited value: to change a field that is not \
-                  serialized, set its key; in a list, make only one kind of change per update";
+    let reason = "the settings would not be read back equal to the edited value: an update cannot change a field that is not \
+                  serialized, move an item that has a TTL, or compare NaN; set the keys instead";
     Error::Refused { key: dir.clone(), reason: reason.to_owned() }
 }

@@ -15,7 +15,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
-use super::layers::environment::{IgnoredCause, IgnoredVariable};
+use super::layers::binding::PriorState;
+use super::layers::environment::MisspeltVariable;
 #[cfg(feature = "settings-file")]
 use super::layers::file::Files;
 use super::layers::merge::MergedLayers;
@@ -26,6 +27,7 @@ use crate::base::model::key::Key;
 use crate::base::model::settings_problem::Problem;
 use crate::base::node::Node;
 use crate::engine::KeyRefusal;
+use crate::typed::convert::content::Content;
 use crate::typed::convert::de::Deserialized;
 use first_values::FirstValues;
 use value::{CheckedValue, ValueInfo, ValueSlot, ValueVersion};
@@ -43,7 +45,9 @@ pub(crate) struct SettingsReader {
     /// Whether the application reads files or environment defaults, even if this process has none.
     pub(crate) has_files_or_default_variables: bool,
     pub(crate) first_values: Option<Arc<FirstValues>>,
-    pub(crate) ignored_variables: Vec<IgnoredVariable>,
+    pub(crate) misspelt_variables: Vec<MisspeltVariable>,
+    /// Describes the state that was accepted last.
+    prior: Mutex<PriorState>,
 }
 
 /// A validation function of the application. Its error is the reason for rejecting the value.
@@ -62,7 +66,8 @@ impl SettingsReader {
             files: Files::default(),
             has_files_or_default_variables: false,
             first_values: None,
-            ignored_variables: Vec::new(),
+            misspelt_variables: Vec::new(),
+            prior: Mutex::default(),
         }
     }
 
@@ -81,14 +86,38 @@ impl SettingsReader {
         *self.stack.lock() = stack;
     }
 
-    pub(crate) fn variables_ignored_as(&self, cause: IgnoredCause) -> impl Iterator<Item = &IgnoredVariable> {
-        self.ignored_variables.iter().filter(move |variable| variable.cause == cause)
+    pub(crate) fn set_prior(&self, prior: PriorState) {
+        *self.prior.lock() = prior;
     }
 
-    /// Returns the key that the ignored variable `name` was probably meant to set.
+    /// Notes that `active` has become the value of the settings.
+    pub(crate) fn accept(&self, active: &ValueInfo) {
+        let bindings = Arc::clone(active.merged.bindings());
+        self.set_prior(PriorState {
+            bindings,
+            index: active.version.index,
+            was_active: true,
+            before_update: None,
+        });
+    }
+
+    /// Returns a reader for the content that an update plans. `merged` is the state before the update, and `stored` its
+    /// stored content.
+    pub(crate) fn for_update(&self, merged: &MergedLayers, stored: Arc<Content>) -> Self {
+        let reader = self.with_stack(self.stack());
+        let bindings = Arc::clone(merged.bindings());
+        reader.set_prior(PriorState {
+            bindings,
+            index: Index::default(),
+            was_active: true,
+            before_update: Some(stored),
+        });
+        reader
+    }
+
+    /// Returns the key that the variable with this public name was probably meant to set.
     pub(crate) fn key_meant_by(&self, name: &str) -> Option<Key> {
-        let variable = self.ignored_variables.iter().find(|variable| variable.name == name)?;
-        (variable.cause != IgnoredCause::NestedInMap).then(|| variable.key.clone())
+        Some(self.misspelt_variables.iter().find(|variable| variable.public_name == name)?.key.clone())
     }
 
     /// Returns a reader with other layers, for trying them out.
@@ -99,14 +128,16 @@ impl SettingsReader {
             #[cfg(feature = "settings-file")]
             files: Files::default(),
             first_values: self.first_values.clone(),
-            ignored_variables: Vec::new(),
+            misspelt_variables: Vec::new(),
+            prior: Mutex::new(self.prior.lock().clone()),
             ..*self
         }
     }
 
     /// Merges the directory `node` with the other layers. No first values are added.
     pub(crate) fn merge(&self, node: &Node) -> MergedLayers {
-        MergedLayers::new(self.settings_type, self.stack(), node)
+        let prior = self.prior.lock().clone();
+        MergedLayers::new(self.settings_type, self.stack(), node, &prior)
     }
 
     /// Deserializes and validates the directory `stored`, which the store had at `index`, with the first
@@ -126,16 +157,13 @@ impl SettingsReader {
     pub(crate) fn read_and_check(&self, node: Node, index: Index) -> Result<CheckedValue, Problem> {
         let merged = self.merge(&node);
         let problem = |key: &Key, reason| Problem { key: key.clone(), index, reason };
-        let Deserialized { value, unknown, plain, secrets, has_untyped_read } =
+        let Deserialized { value, unknown, plain, secrets } =
             merged.read().map_err(|KeyRefusal { key, reason }| problem(&key, reason))?;
 
         self.check(&value).map_err(|reason| problem(node.key(), reason))?;
 
         let version = ValueVersion { index, file_changes: 0 };
-        Ok(CheckedValue {
-            value,
-            info: ValueInfo { version, merged, node, unknown, plain, secrets, has_untyped_read },
-        })
+        Ok(CheckedValue { value, info: ValueInfo { version, merged, node, unknown, plain, secrets } })
     }
 
     /// Runs the application's checks, and returns the reason of the first that rejects `value`.

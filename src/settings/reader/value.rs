@@ -45,8 +45,6 @@ pub(crate) struct ValueInfo {
     pub(crate) plain: HashSet<Key>,
     /// The keys that the type has read as secrets.
     pub(crate) secrets: HashSet<Key>,
-    /// Whether serde has read any value without saying which type it expects.
-    pub(crate) has_untyped_read: bool,
 }
 
 /// Holds the value that the application currently sees. It is always a [`TypedSlot`].

@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::typed::directory;
 
 /// The index of each node that is built from a [`Content`]. Index 0 would mark a directory as missing.
-const BUILT_INDEX: Index = Index::new(1);
+pub(crate) const BUILT_INDEX: Index = Index::new(1);
 
 /// The children of a directory, indexed by name.
 pub(crate) type Children = BTreeMap<String, Content>;
@@ -150,6 +150,15 @@ impl Content {
     /// Returns the node at `path`, if there is one.
     pub(crate) fn at(&self, path: &str) -> Option<&Self> {
         key::parts(path).try_fold(self, Self::child)?.existing()
+    }
+
+    /// Returns the place at `path`, even if it holds no node.
+    pub(crate) fn at_mut(&mut self, path: &str) -> Option<&mut Self> {
+        key::parts(path).try_fold(self, |content, name| match content {
+            Self::Directory(children) => children.get_mut(name),
+            Self::List(items) => items.get_mut(name.parse::<usize>().ok()?),
+            _ => None,
+        })
     }
 
     /// Returns the child or item with this `name`, if there is one.

@@ -59,9 +59,9 @@ impl Node {
     ///
     /// - Tuples and arrays are lists. Extra items are an error, except that settings report extra items in
     ///   the store as [unknown](crate::settings::Live::unknown).
-    /// - `serde_json::Value` is read as text and maps only. So [`Live::update`](crate::settings::Live::update) and
-    ///   [`write_checked`](crate::Transaction::write_checked) refuse numbers, bools and lists in it.
-    ///   Settings can [keep the types](crate::settings::SettingsBuilder::keep_types).
+    /// - `serde_json::Value` is read as text and maps only. So [`write_checked`](crate::Transaction::write_checked)
+    ///   refuses numbers, bools and lists in it.
+    ///   Settings [keep the types](crate::settings#types) instead.
     /// - With `flatten`, `tag` or `untagged`, the items of a list must be named `0`, `1`, `2` and so on. Each
     ///   number or list costs one more pass over the type, so the time is quadratic: 1,000 numbers in one
     ///   such value take seconds. Give a large map a field of its own.
@@ -172,8 +172,6 @@ pub(crate) struct Deserialized<T> {
     /// the values into a buffer, so we cannot see which key a secret came from. The key of the enclosing
     /// value is listed instead.
     pub(crate) secrets: HashSet<Key>,
-    /// Whether serde has read any value without saying which type it expects.
-    pub(crate) has_untyped_read: bool,
 }
 
 /// Deserializes the merged `layers` as `T`. The names of environment variables match fields regardless of
@@ -196,13 +194,7 @@ pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Resu
     } else {
         hints.plain.take().into_iter().collect()
     };
-    Ok(Deserialized {
-        value,
-        unknown: hints.unknown.take(),
-        plain,
-        secrets: secrets.into_keys().collect(),
-        has_untyped_read: hints.has_untyped_read.get(),
-    })
+    Ok(Deserialized { value, unknown: hints.unknown.take(), plain, secrets: secrets.into_keys().collect() })
 }
 
 #[derive(Clone, Copy)]
@@ -468,7 +460,14 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
     type Error = ReadError;
 
     forward_similar_types!(except identifier);
-    forward_scalars!();
+    forward_scalars!(except str);
+
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        if self.hints.has_lost_its_text(self.source) {
+            return Err(ReadError::custom("text is needed: put the value in quotes"));
+        }
+        self.scalar()?.deserialize_str(visitor)
+    }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         self.note_buffer();

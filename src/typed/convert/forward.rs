@@ -46,8 +46,12 @@ macro_rules! forward_similar_types {
 /// deserializer returned by `self.scalar()`, which the implementing type must provide.
 macro_rules! forward_scalars {
     () => {
+        $crate::typed::convert::forward::forward_scalars!(except str);
+        $crate::typed::convert::forward::forward_scalars!(deserialize_str);
+    };
+    (except str) => {
         $crate::typed::convert::forward::forward_scalars! {
-            deserialize_bool deserialize_char deserialize_str
+            deserialize_bool deserialize_char
             deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128
             deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128
             deserialize_f32 deserialize_f64

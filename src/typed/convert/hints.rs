@@ -32,7 +32,7 @@ use super::rejection::{ExpectedKind, Rejection};
 use super::scalar;
 use super::ser::is_free_form;
 use super::source::{Layers, Source, is_variable_for};
-use super::trial::{ChoicesByKey, Trial, TypeUse};
+use super::trial::{ChoicesByKey, Trial};
 use super::value_types::{ValueType, ValueTypes};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
@@ -99,8 +99,6 @@ pub(crate) struct Hints<'de> {
     types: Option<&'de ValueTypes>,
     /// The addresses of the strings that keep their type.
     kept_texts: RefCell<HashSet<usize>>,
-    /// Whether serde has read any value without saying which type it expects.
-    pub(crate) has_untyped_read: Cell<bool>,
 }
 
 /// One decision in the backtracking search: how the values or names at `addresses` are presented.
@@ -152,7 +150,6 @@ impl<'de> Hints<'de> {
             trial: layers.trial,
             types: layers.types,
             kept_texts: RefCell::default(),
-            has_untyped_read: Cell::new(false),
         };
         hints.load_choices();
         hints
@@ -178,6 +175,11 @@ impl<'de> Hints<'de> {
         children
     }
 
+    /// See [`ValueTypes::has_lost_its_text`].
+    pub(super) fn has_lost_its_text(&self, source: Source<'de>) -> bool {
+        self.types.is_some_and(|types| types.has_lost_its_text(source))
+    }
+
     /// Whether `node` is one of the `null`s from [`Hints::children`].
     pub(super) fn is_null(&self, node: &Node) -> bool {
         self.types.is_some() && ValueTypes::is_null(node)
@@ -186,11 +188,10 @@ impl<'de> Hints<'de> {
     /// Returns the type that `source` keeps for the Rust type with the name `target`. Returns `None` if the
     /// search decides.
     pub(super) fn kept_type(&self, source: Source<'de>, target: &str) -> Option<ValueType> {
-        self.has_untyped_read.set(true);
         let types = self.types?;
         let node = source.node;
         let is_free_form = is_free_form(target);
-        let keeps = types.keeps(node.key(), is_free_form);
+        let keeps = types.keeps(node.key(), is_free_form) || types.has_lost_its_text(source);
         let Some(known) = types.known(source) else {
             return (keeps && is_free_form && types.looks_typed(source)).then_some(ValueType::Typed);
         };
@@ -200,20 +201,10 @@ impl<'de> Hints<'de> {
         if keeps && is_text {
             self.kept_texts.borrow_mut().insert(identity(node));
         }
-        let kept = (keeps && !is_text).then_some(known);
-
         if let Some(trial) = self.trial {
-            let is_converted = matches!(self.choice(content(node)), Some(Choice::Typed | Choice::Bool(_)));
-            let used = match (known == ValueType::Plain, is_converted) {
-                _ if kept.is_some() => TypeUse::Kept,
-                (true, true) => TypeUse::Converted,
-                (false, false) if is_free_form => TypeUse::LostInFreeForm,
-                (false, false) => TypeUse::Lost,
-                _ => TypeUse::Kept,
-            };
-            trial.note_type_use(node.key(), used);
+            trial.note_typed_key(node.key());
         }
-        kept
+        (keeps && !is_text).then_some(known)
     }
 
     /// Starts a trial with the choices that it has inherited from an earlier trial.

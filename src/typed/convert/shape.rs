@@ -32,6 +32,8 @@ pub(crate) struct Shape {
     pub(crate) is_optional: bool,
     /// Whether the type expects a list. Unlike `kind`, this also describes the content of a secret.
     pub(crate) is_list: bool,
+    /// Whether the path leads to or into a tuple, which serde does not buffer, although it is opaque.
+    pub(crate) is_in_tuple: bool,
     /// See [`may_be_tagged`].
     pub(crate) may_be_tagged: bool,
     /// The type name of the serde visitor at this path. If the same name occurs twice along a path, the type
@@ -113,7 +115,21 @@ impl<'de> Deserializer<'de> for Tracer<'de> {
 
     forward_scalars!();
     forward_scalars!(deserialize_string deserialize_bytes deserialize_byte_buf deserialize_unit);
-    serde::forward_to_deserialize_any!(unit_struct tuple tuple_struct identifier);
+    serde::forward_to_deserialize_any!(unit_struct identifier);
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
+        self.shape.set(Shape { is_in_tuple: true, ..self.shape.get() });
+        self.deserialize_any(visitor)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value> {
+        self.deserialize_tuple(length, visitor)
+    }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value> {
         self.end::<V, _>(ShapeKind::Opaque)

@@ -30,10 +30,8 @@ pub(crate) struct Layers<'de> {
     pub(crate) key_layers: Option<&'de KeyLayers>,
     /// Set if the value is read only to learn about its type.
     pub(crate) trial: Option<&'de Trial>,
-    /// Set if values keep the types that they have in their layer.
+    /// The types that values have in their layer. `None` outside settings.
     pub(crate) types: Option<&'de ValueTypes>,
-    /// Whether `variables` edit single items of a list, instead of replacing the list.
-    pub(crate) edits_items: bool,
 }
 
 impl<'de> Layers<'de> {
@@ -47,7 +45,6 @@ impl<'de> Layers<'de> {
             key_layers: None,
             trial: None,
             types: None,
-            edits_items: false,
         }
     }
 }
@@ -155,25 +152,16 @@ pub(crate) struct Source<'de> {
     /// hides them.
     defaults: Option<&'de Node>,
     key_layers: Option<&'de KeyLayers>,
-    /// See [`Layers::edits_items`].
-    edits_items: bool,
 }
 
 impl<'de> Source<'de> {
     /// Combines what the layers contain at one key. Where two layers both contain a directory, the
     /// directories are merged. Otherwise, the higher layer hides the lower layer.
     pub(crate) fn new(
-        Layers { content, stored, variables, default_variables, key_layers, edits_items, .. }: Layers<'de>,
+        Layers { content, stored, variables, default_variables, key_layers, .. }: Layers<'de>,
     ) -> Self {
-        let source = Self {
-            node: content,
-            is_variable: false,
-            stored,
-            variables: None,
-            defaults: None,
-            key_layers,
-            edits_items,
-        };
+        let source =
+            Self { node: content, is_variable: false, stored, variables: None, defaults: None, key_layers };
 
         // Only an override ranks above the variables.
         let is_visible = |node: &&Node| node.is_dir() && content.is_dir() || !source.is_above_store();
@@ -190,7 +178,6 @@ impl<'de> Source<'de> {
             variables: Some(node),
             defaults: None,
             key_layers: None,
-            edits_items: false,
         }
     }
 
@@ -202,7 +189,6 @@ impl<'de> Source<'de> {
             variables: None,
             defaults: Some(node),
             key_layers: None,
-            edits_items: false,
         }
     }
 
@@ -215,7 +201,7 @@ impl<'de> Source<'de> {
         } else if stored.is_some() {
             self
         } else {
-            Self { edits_items: self.edits_items, ..Self::only_defaults(defaults) }
+            Self::only_defaults(defaults)
         }
     }
 
@@ -303,9 +289,6 @@ impl<'de> Source<'de> {
                 children.push(named(Self::only_variables(variable)));
             }
         }
-        for (_, child) in &mut children {
-            child.edits_items = self.edits_items;
-        }
         children
     }
 
@@ -341,11 +324,8 @@ impl<'de> Source<'de> {
     /// Variables that serve as defaults supply either the whole list or none of it. If they were merged item
     /// by item, removing an item from the store would reveal a variable's item in its place.
     pub(crate) fn items(self) -> Vec<(&'de str, Self)> {
-        let list = match (self.variables, self.stored, self.defaults) {
-            (Some(variables), _, _) if !self.edits_items => Self::only_variables(variables),
-            (variables, None, Some(defaults)) => {
-                Self { variables, edits_items: self.edits_items, ..Self::only_defaults(defaults) }
-            }
+        let list = match (self.stored, self.defaults) {
+            (None, Some(defaults)) => Self { variables: self.variables, ..Self::only_defaults(defaults) },
             _ => Self { defaults: None, ..self },
         };
         let mut items = list.children(&[]);
@@ -358,7 +338,7 @@ impl<'de> Source<'de> {
     pub(crate) fn has_list_names(self) -> bool {
         let has_numbers = |node: &Node| node.children().all(|child| child.name().parse::<usize>().is_ok());
         // Variables that edit items have gaps, and so has the list if they replace the variant of an item.
-        let is_list = if self.edits_items && self.variables.is_some() { has_numbers } else { has_list_names };
+        let is_list = if self.variables.is_some() { has_numbers } else { has_list_names };
         is_list(self.node) && self.variables.is_none_or(is_list) && self.defaults.is_none_or(is_list)
     }
 

@@ -18,19 +18,7 @@ pub(crate) struct Trial {
     choices: RefCell<Rc<ChoicesByKey>>,
     /// The key of each tag that serde has read without its buffer, and the id of the variant.
     tags: RefCell<Vec<(Key, u64)>>,
-    type_uses: RefCell<foldhash::HashMap<Key, TypeUse>>,
-}
-
-/// What became of a value's [known type](super::value_types). The likeliest mistake sorts first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum TypeUse {
-    /// A free-form target has received text or a map instead.
-    LostInFreeForm,
-    /// Another target has received text or a map instead.
-    Lost,
-    /// Text or a map was converted. That is usually intended, as for a duration.
-    Converted,
-    Kept,
+    typed_keys: RefCell<foldhash::HashSet<Key>>,
 }
 
 /// How the name and the value of a node were presented to the type, by the number of its tree and its key.
@@ -52,12 +40,12 @@ impl Trial {
     }
 
     /// Lists the values with a known type for which serde has not said which type it expects.
-    pub(crate) fn type_uses(&self) -> foldhash::HashMap<Key, TypeUse> {
-        self.type_uses.borrow().clone()
+    pub(crate) fn typed_keys(&self) -> Vec<Key> {
+        self.typed_keys.borrow().iter().cloned().collect()
     }
 
-    pub(super) fn note_type_use(&self, key: &Key, used: TypeUse) {
-        self.type_uses.borrow_mut().insert(key.clone(), used);
+    pub(super) fn note_typed_key(&self, key: &Key) {
+        self.typed_keys.borrow_mut().insert(key.clone());
     }
 
     /// Whether serde may have buffered a value, as it does for `flatten`, `tag` and `untagged`.

@@ -1,5 +1,4 @@
-//! [`ValueTypes`]: the types that values have in their file, for
-//! [`SettingsBuilder::keep_types`](crate::settings::SettingsBuilder::keep_types).
+//! [`ValueTypes`]: the types that values have in their file.
 //!
 //! They matter only where serde does not say which type it expects. If a value does not keep its type,
 //! [`hints`](super::hints) searches for a type, as it does without this module.
@@ -54,14 +53,14 @@ impl ValueType {
 }
 
 /// Selects the values that keep their types.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) enum KeptTypes {
+    #[default]
+    All,
     /// All values, except those at these keys, which the target type refuses in their own type.
     AllExcept(Arc<HashSet<Key>>),
     /// Only the values of free-form targets, which refuse no type.
     FreeForm,
-    /// At most one value, to find out what keeping its type would change.
-    Only(Option<Key>),
 }
 
 /// The types of the values in one merge.
@@ -104,10 +103,18 @@ impl ValueTypes {
     /// Whether the value at `key` keeps its type, for a target that `is_free_form` or not.
     pub(super) fn keeps(&self, key: &Key, is_free_form: bool) -> bool {
         match &self.kept {
+            KeptTypes::All => true,
             KeptTypes::AllExcept(refused) => is_free_form || !refused.contains(key),
             KeptTypes::FreeForm => is_free_form,
-            KeptTypes::Only(only) => only.as_ref() == Some(key),
         }
+    }
+
+    /// Whether a file has a float or a `null` at `source`. Neither may become a string, because `1.10` would be `"1.1"`.
+    pub(super) fn has_lost_its_text(&self, source: Source<'_>) -> bool {
+        let may_be_float = |text: &str| text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-'));
+        source.node.text().is_some_and(may_be_float)
+            && source.layer().is_file()
+            && matches!(self.layers.content(source), Some(Content::Value(leaf)) if matches!(leaf.kind, LeafKind::F32 | LeafKind::F64 | LeafKind::Unit))
     }
 
     /// Returns the known type of `source`. A stored value or a variable has the type of the value that it

@@ -197,59 +197,80 @@ const WATCHED_CHANGES: usize = 100;
 
 /// Settings that a missing directory does not satisfy.
 #[derive(Deserialize)]
-struct Tenant<Surge> {
+struct Tenant<Number> {
     database: String,
-    surge: Option<Surge>,
+    surge: Option<Number>,
 }
 
-/// Lets a running mirror refuse a key with a TTL, makes `other_writes`, and recreates the directory with invalid
-/// content. Then starts a mirror whose type accepts that key, and returns the value that it gets for the key.
-fn surge_after_recreation(other_writes: usize) -> Option<i32> {
+/// Separates two writes, because the watch history takes those of the same millisecond for one transaction.
+fn let_time_pass(member: &Member) {
+    let before = member.store.now();
+    wait_until("the time has advanced", || member.store.now() > before);
+}
+
+/// What happens to a key with a TTL after a running mirror has applied its value 1. That mirror refuses -1.
+#[derive(PartialEq)]
+enum Surge {
+    Renewed,
+    SetToMinusOne,
+    UpdatedToMinusOne,
+}
+
+/// Writes the key with a TTL, makes `other_writes`, and recreates the directory with invalid content. Then starts a
+/// mirror whose type accepts -1, and returns the value that it gets for the key.
+fn surge_after_recreation(surge: Surge, other_writes: usize) -> Option<i32> {
     let member = Member::serve(Store::builder().history(WATCHED_CHANGES).open().unwrap());
-    // The watch history takes writes of the same millisecond for one transaction.
-    let let_time_pass = || {
-        let before = member.store.now();
-        wait_until("the time has advanced", || member.store.now() > before);
-    };
+    let put_surge = || member.store.put("/app/surge").ttl(10 * super::TIMEOUT);
     member.store.set("/app/database", "deleted").unwrap();
+    put_surge().value("1").send().unwrap();
     let running = start::<Tenant<u32>>(&member).unwrap();
     running.wait_for_reports(1, false);
 
-    let_time_pass();
-    member.store.put("/app/surge").value("-1").ttl(10 * super::TIMEOUT).send().unwrap();
-    running.wait_for_reports(1, true);
+    let_time_pass(&member);
+    let write = match surge {
+        Surge::Renewed => put_surge().refresh(),
+        Surge::SetToMinusOne => put_surge().value("-1"),
+        Surge::UpdatedToMinusOne => put_surge().value("-1").if_exists(),
+    };
+    write.send().unwrap();
+    running.wait_for_reports(1, surge != Surge::Renewed);
     for n in 0..other_writes {
         member.store.set("/other", n.to_string()).unwrap();
     }
 
-    let_time_pass();
+    let_time_pass(&member);
     member.store.remove("/app").recursive().send().unwrap();
     member.store.set("/app/comment", "recreated").unwrap();
 
     let late = start::<Tenant<i32>>(&member).unwrap();
-    assert_eq!(running.app.load().surge, None);
+    assert_eq!(running.app.load().surge, Some(1));
     assert_eq!(late.app.load().database, "deleted");
     late.app.load().surge
 }
 
 #[test]
 fn a_mirror_starts_with_only_those_deleted_values_that_are_in_use() {
-    assert_eq!(surge_after_recreation(0), None);
+    assert_eq!(surge_after_recreation(Surge::SetToMinusOne, 0), Some(1));
+    assert_eq!(surge_after_recreation(Surge::UpdatedToMinusOne, 0), Some(1));
 }
 
-/// An accepted exception, which `docs/reference/guarantees.md` describes. The edit log omits keys with a TTL, so
-/// the states before and after the write of such a key look the same once the watch history has dropped the write.
 #[test]
-fn a_deleted_key_with_a_ttl_counts_as_in_use_once_its_write_has_left_the_watch_history() {
-    assert_eq!(surge_after_recreation(3 * WATCHED_CHANGES), Some(-1));
+fn a_deleted_value_with_a_ttl_is_not_in_use_although_its_write_has_left_the_watch_history() {
+    assert_eq!(surge_after_recreation(Surge::SetToMinusOne, 3 * WATCHED_CHANGES), Some(1));
+    assert_eq!(surge_after_recreation(Surge::UpdatedToMinusOne, 3 * WATCHED_CHANGES), Some(1));
 }
 
-/// The reason for that exception. This renewal replaces the node, so the node's indexes cannot tell it from a write
-/// that the running mirror has missed.
 #[test]
-fn deleted_values_stay_in_use_after_a_v2_renewal_without_prev_exist() {
+fn deleted_values_stay_in_use_after_a_renewal() {
+    assert_eq!(surge_after_recreation(Surge::Renewed, 3 * WATCHED_CHANGES), Some(1));
+}
+
+/// Without `prevExist`, a renewal through the v2 API replaces the node, and so looks like a write that the mirror has missed.
+#[test]
+fn a_mirror_starts_from_the_copy_although_the_running_mirror_seems_to_have_missed_a_write() {
     let member = Member::serve(Store::builder().history(WATCHED_CHANGES).open().unwrap());
-    member.store.set("/app/database", "deleted").unwrap();
+    let forget_changes = || (0..WATCHED_CHANGES).for_each(|n| drop(member.store.set("/other", n).unwrap()));
+    member.store.set("/app/database", "current").unwrap();
     member.store.put("/app/surge").value("1").ttl(10 * super::TIMEOUT).send().unwrap();
     let running = start::<Tenant<u32>>(&member).unwrap();
     running.wait_for_reports(1, false);
@@ -257,16 +278,13 @@ fn deleted_values_stay_in_use_after_a_v2_renewal_without_prev_exist() {
     let mut client = Client::new(member.server.addresses()[0]).unwrap();
     let renewal = client.call("PUT", "/v2/keys/app/surge?refresh=true&ttl=600", None).unwrap();
     assert_eq!(renewal.head.status, 200);
-    for n in 0..WATCHED_CHANGES {
-        member.store.set("/other", n.to_string()).unwrap();
-    }
+    forget_changes();
 
-    // The watch history takes writes of the same millisecond for one transaction.
-    let before = member.store.now();
-    wait_until("the time has advanced", || member.store.now() > before);
-    member.store.remove("/app").recursive().send().unwrap();
-    member.store.set("/app/comment", "recreated").unwrap();
+    let_time_pass(&member);
+    member.store.remove("/app/database").send().unwrap();
+    running.wait_for_reports(1, true);
+    forget_changes();
 
     let late = start::<Tenant<u32>>(&member).unwrap();
-    assert_eq!((late.app.load().database.as_str(), late.app.load().surge), ("deleted", Some(1)));
+    assert_eq!((late.app.load().database.as_str(), late.app.load().surge), ("current", Some(1)));
 }

@@ -120,7 +120,7 @@ fn a_bad_field_does_not_hide_that_an_edit_makes_its_struct_invalid() {
 
 #[cfg(feature = "settings-file")]
 #[test]
-fn a_guard_lets_no_item_of_the_file_into_a_list_of_the_store() {
+fn no_item_of_the_file_fills_a_gap_in_a_list_of_the_store() {
     let (store, directory) = (any_store(), crate::support::directory());
     let file = directory.path().join("app.json");
     std::fs::write(&file, r#"{"hosts": ["localhost"]}"#).unwrap();
@@ -129,11 +129,8 @@ fn a_guard_lets_no_item_of_the_file_into_a_list_of_the_store() {
     let settings = store.settings::<BTreeMap<String, Vec<String>>>("/app");
     let app = settings.file(&file, parse).guard().start().wait().unwrap();
 
-    let error = store.delete("/app/hosts/0").unwrap_err().to_string();
-    assert!(error.starts_with("refused: /app/hosts: ") && error.contains("write the whole list"), "{error}");
-    store.delete("/app/hosts/2").unwrap();
-    app.update(|app| drop(app.get_mut("hosts").unwrap().remove(0))).wait().unwrap();
-    assert_eq!(app.load()["hosts"], ["db2"]);
+    app.applied(store.delete("/app/hosts/0").unwrap().index()).wait().unwrap();
+    assert_eq!(app.load()["hosts"], ["db2", "db3"]);
 
     // Deleting the whole list is the way to return to that of the file, and single items can then be added to it.
     store.remove("/app/hosts").recursive().send().unwrap();

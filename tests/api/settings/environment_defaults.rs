@@ -8,7 +8,7 @@ use super::variables::has_variables;
 use crate::any_store;
 use crate::support::wait_until;
 
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 struct App {
     pool_size: u32,
@@ -18,7 +18,7 @@ struct App {
     users: Vec<User>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default)]
 struct User {
     name: String,

@@ -70,11 +70,11 @@ fn a_truncated_file_keeps_its_values_but_a_rename_can_empty_it() {
     let app = start(&store, &path);
     fs::write(&path, "").unwrap();
     wait_until("the file is refused", || {
-        app.problem().is_some_and(|it| it.reason.contains("has no content"))
+        app.problem().is_some_and(|it| it.reason.contains("emptied in place"))
     });
     assert_eq!(app.load()["rate"], 1);
 
-    replace(&path, "");
+    replace(&path, "# Nothing.");
     wait_for(&app, 0);
 }
 

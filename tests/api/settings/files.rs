@@ -57,7 +57,7 @@ fn the_store_replaces_lists_and_merges_maps_of_the_file() {
     assert_eq!(app.origin("limits/paid"), Origin::File(path.clone()));
     assert_eq!(app.origin("limits/none"), Origin::Default);
     assert_eq!(app.origin("hosts/1"), Origin::File(path.clone()));
-    store.set("/app/hosts/0", "c").unwrap();
+    store.txn().write("/app/hosts", &["c"]).commit().unwrap();
     wait_until("the list is replaced", || app.load().hosts == ["c"]);
     assert_eq!(app.origin("hosts/1"), Origin::Default, "the list in the store replaces the one in the file");
 }
@@ -94,7 +94,11 @@ fn each_replacement_of_the_file_is_one_update() {
 
     fs::write(&path, "no JSON").unwrap();
     wait_until("the problem is found", || app.problem().is_some());
-    assert!(app.problem().unwrap().reason.contains("app.json: expected"), "{:?}", app.problem());
+    assert!(
+        app.problem().unwrap().reason.contains("app.json: the file cannot be parsed"),
+        "{:?}",
+        app.problem()
+    );
     wait_until("all members can see it", || app.members().unwrap()[0].problem == app.problem());
     assert_eq!(app.load().greeting, "2");
     // An edit of the store does not hide the file's problem.
@@ -179,9 +183,10 @@ fn a_missing_or_invalid_file_is_an_error_at_the_start() {
     let invalid = start(&store, &path).unwrap_err();
     assert!(matches!(invalid, Error::InvalidSetting { setting: "file", .. }), "{invalid}");
     // Parsers of TOML show the line, which can contain a secret.
-    let parse = |_: &str| Err::<(), _>("error at line 1, column 12\n1 | password = hunter2\n  |  ^");
+    let parse =
+        |_: &str| Err::<(), _>("error at line 1, column 12\n1 | password = hunter2\n  |  ^".to_owned());
     let quoted = store.settings::<App>("/app").file(&path, parse).start().wait().unwrap_err();
-    assert!(quoted.to_string().ends_with("app.json: error at line 1, column 12"), "{quoted}");
+    assert!(quoted.to_string().ends_with("app.json: the file cannot be parsed at line 1"), "{quoted}");
 }
 
 #[test]
@@ -193,7 +198,8 @@ fn an_error_names_the_file_that_has_the_value() {
     let reason = r#"cannot read /app/limits/free: "many" is not a whole number from 0 to 4294967295"#;
     let in_file = start(&store, &path).unwrap_err().to_string();
     let way_out = "; correct the value at its source and start again";
-    assert_eq!(in_file, format!("{reason} (file {}){way_out}", path.display()));
+    let without_value = reason.replace(r#""many""#, "the value");
+    assert_eq!(in_file, format!("{without_value} (file {}){way_out}", path.display()));
     store.set("/app/limits/free", "many").unwrap();
     let way_out = "; correct /app/limits/free and start again";
     assert_eq!(start(&store, &path).unwrap_err().to_string(), format!("{reason}{way_out}"));
@@ -301,7 +307,7 @@ where
 
 #[test]
 fn an_edit_does_not_copy_a_secret_of_the_file() {
-    #[derive(Clone, Serialize, Deserialize)]
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
     struct Backend {
         host: String,
         password: Secret<String>,
@@ -379,13 +385,13 @@ fn null_and_surplus_items_in_a_list_of_the_file_are_errors() {
 
 #[test]
 fn an_edit_that_the_file_prevents_names_the_way_out() {
-    #[derive(Clone, Serialize, Deserialize)]
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
     struct User {
         name: String,
         #[serde(skip_serializing, default)]
         password: String,
     }
-    #[derive(Clone, Serialize, Deserialize)]
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
     #[serde(tag = "t", content = "c")]
     enum Retry {
         Never,

@@ -160,23 +160,24 @@ fn several_fields_can_identify_an_item_together() {
 }
 
 #[test]
-fn a_checked_update_refuses_a_wrong_value_of_a_skipped_field() {
+fn an_update_refuses_a_wrong_value_of_a_skipped_field() {
     let (store, live) = started::<Vec<User>>(users([0, 1]));
     let stored = store.get("/app").unwrap();
-    let edits: [fn(&mut Vec<User>); 3] = [
-        |users| users[0] = new_user(0),
+    let edits: [fn(&mut Vec<User>); 2] = [
         |users| users[0].password = None,
         |users| users.push(User { password: Some("hunter".to_owned()), ..new_user(2) }),
     ];
     for edit in edits {
-        let result = live.update_checked(edit).wait();
+        let result = live.update(edit).wait();
         assert!(matches!(&result, Err(Error::Refused { key, .. }) if key == "/app"), "{result:?}");
     }
-    live.update_checked(|_| ()).wait().unwrap();
+    live.update(|_| ()).wait().unwrap();
     assert_eq!(store.get("/app").unwrap(), stored);
 
-    live.update_checked(|users| users[0].name = "new".to_owned()).wait().unwrap();
+    live.update(|users| users[0].name = "new".to_owned()).wait().unwrap();
     assert_eq!(live.load()[0], User { password: Some("hunter0".to_owned()), ..new_user(0) });
+    live.update(|users| users[0] = User { name: "other".into(), ..new_user(0) }).wait().unwrap();
+    assert_eq!(live.load()[0].password, None);
 }
 
 quick_and_long!(all_items_of_a_long_list_can_change_at_once, 100, 5_000);
@@ -194,7 +195,7 @@ fn all_items_of_a_long_list_can_change_at_once(count: u32) {
 fn an_update_does_not_read_the_settings_once_for_each_item() {
     thread_local!(static READS: Cell<usize> = const { Cell::new(0) });
 
-    #[derive(Clone, Serialize, Deserialize)]
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
     struct App {
         timeouts: Vec<Duration>,
         users: BTreeSet<User>,
@@ -389,28 +390,15 @@ fn a_modified_item_keeps_its_key_beside_a_new_item_with_its_former_values() {
 }
 
 #[test]
-fn a_set_refuses_to_pass_a_password_to_an_unrelated_item() {
-    fn assert_refused<C>(stored: Value)
-    where
-        C: IntoIterator<Item = Account> + FromIterator<Account>,
-        C: Clone + Serialize + DeserializeOwned + Send + Sync + 'static,
-    {
-        let (store, live) = started::<C>(stored);
-        let before = store.get("/app").unwrap();
+fn a_set_passes_no_password_to_an_unrelated_item() {
+    fn replace<C: Default + IntoIterator<Item = Account> + FromIterator<Account>>(all: &mut C) {
         let new =
             Account { email: "b".into(), role: "guest".into(), group_name: "new".into(), password: None };
-        let replace = move |account: Account| if account.email == "a" { new.clone() } else { account };
-        let result = live.update(move |all| *all = all.clone().into_iter().map(&replace).collect()).wait();
-        assert!(
-            matches!(&result, Err(Error::Refused { reason, .. }) if reason.contains("separate")),
-            "{result:?}"
-        );
-        assert_eq!(store.get("/app").unwrap(), before);
+        *all = std::mem::take(all).into_iter().filter(|account| account.email != "a").chain([new]).collect();
     }
-
-    assert_refused::<BTreeSet<Account>>(accounts(&["z", "a", "k"]));
-    assert_refused::<BTreeSet<Account>>(accounts(&["a", "k", "z"]));
-    assert_refused::<HashSet<Account>>(accounts(&["a"]));
+    check::<BTreeSet<Account>>(accounts(&["z", "a", "k"]), replace);
+    check::<BTreeSet<Account>>(accounts(&["a", "k", "z"]), replace);
+    check::<HashSet<Account>>(accounts(&["a"]), replace);
 }
 
 #[test]
@@ -437,13 +425,13 @@ fn several_fields_of_an_item_of_a_set_can_change_if_other_fields_identify_it() {
 
 /// Each edit gives the same serialized list as an edit that replaces the item.
 #[test]
-fn a_checked_update_follows_an_item_that_is_renamed_and_moved_or_modified() {
+fn an_update_follows_an_item_that_is_renamed_and_moved_or_modified() {
     let (_store, list) = started::<Vec<Account>>(accounts(&["a", "b"]));
     let rename_and_move = |accounts: &mut Vec<Account>| {
         accounts[0].email = "c".into();
         accounts.reverse();
     };
-    list.update_checked(rename_and_move).wait().unwrap();
+    list.update(rename_and_move).wait().unwrap();
     assert_eq!(list.load()[1].password.as_deref(), Some("a"));
 
     let (_store, set) = started::<BTreeSet<Account>>(accounts(&["k", "a"]));
@@ -456,6 +444,6 @@ fn a_checked_update_follows_an_item_that_is_renamed_and_moved_or_modified() {
             password,
         });
     };
-    set.update_checked(change_all_fields).wait().unwrap();
+    set.update(change_all_fields).wait().unwrap();
     assert_eq!(set.load().first().unwrap().password.as_deref(), Some("a"));
 }

@@ -31,7 +31,7 @@ fn an_update_of_a_hash_set_changes_few_keys() {
 
 #[test]
 fn a_list_that_sorts_itself_keeps_its_duplicates_and_its_order() {
-    #[derive(Clone, Serialize, Deserialize)]
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
     #[serde(from = "Vec<String>")]
     struct ByLength(Vec<String>);
 
@@ -44,10 +44,12 @@ fn a_list_that_sorts_itself_keeps_its_duplicates_and_its_order() {
     let store = Store::in_memory();
     store.txn().write("/words", &["ccc", "a", "b"]).commit().unwrap();
     let words = store.settings::<ByLength>("/words").start().wait().unwrap();
-    words.update(|words| words.0.push("a".to_owned())).wait().unwrap();
+    words.update(|words| words.0.insert(2, "a".to_owned())).wait().unwrap();
     assert_eq!(words.load().0, ["a", "b", "a", "ccc"]);
 
     store.txn().write("/words", &["a", "b", "ccc"]).commit().unwrap();
-    words.update(|words| words.0.reverse()).wait().unwrap();
+    // The type would read this order back differently.
+    words.update(|words| words.0.reverse()).wait().unwrap_err();
+    words.update(|words| words.0.swap(0, 1)).wait().unwrap();
     assert_eq!(words.load().0, ["b", "a", "ccc"]);
 }

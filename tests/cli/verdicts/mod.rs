@@ -38,7 +38,7 @@ pub(crate) struct Fleet {
 
 /// A mirror that follows settings until it is dropped.
 pub(crate) struct Replica<T> {
-    _settings: Live<T>,
+    settings: Live<T>,
     _mirror: Store,
 }
 
@@ -64,7 +64,7 @@ impl Fleet {
         let mirror = Store::connector([&self.url]).request_timeout(HANG_TIMEOUT).connect().unwrap();
         let settings = configure(&mirror).start().wait().unwrap();
         wait_until("the server counts the replica", || self.replicas() > before);
-        Replica { _settings: settings, _mirror: mirror }
+        Replica { settings, _mirror: mirror }
     }
 
     fn replicas(&self) -> u64 {

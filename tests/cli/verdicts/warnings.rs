@@ -134,17 +134,18 @@ fn an_import_has_a_verdict_for_each_directory() {
 
 #[cfg(feature = "settings-file")]
 #[test]
-fn removing_an_item_warns_that_the_file_fills_the_gap() {
+fn removing_an_item_lets_no_item_of_the_file_into_the_list() {
     let fleet = Fleet::new();
     fleet.store.txn().set("/db/hosts/0", "db1").set("/db/hosts/1", "db2").commit().unwrap();
     let directory = crate::support::directory();
     let file = directory.path().join("db.json");
     std::fs::write(&file, r#"{"hosts": ["localhost"]}"#).unwrap();
-    let _replica = fleet.replica::<BTreeMap<String, Vec<String>>>(|mirror| {
+    let replica = fleet.replica::<BTreeMap<String, Vec<String>>>(|mirror| {
         mirror.settings("/db").file(&file, |text| serde_json::from_str::<serde_json::Value>(text))
     });
     let (code, _, err) = fleet.run(&["rm", "/db/hosts/0"]);
-    assert!(code == 0 && err.contains("/db/hosts/0 now comes from a replica's file"), "{err}");
+    assert_eq!((code, &*err), (0, ""));
+    assert_eq!(replica.settings.load()["hosts"], ["db2"]);
 }
 
 /// The test runs again in a process of its own, which has the variable.

@@ -22,7 +22,7 @@ type StoreResult<T> = std::result::Result<T, spinney::Error>;
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The settings in `/app`, and those of each tenant.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct App {
     rate: usize,
@@ -31,7 +31,7 @@ struct App {
     hosts: Vec<String>,
 }
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Route {
     host: String,

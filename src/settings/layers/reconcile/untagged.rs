@@ -26,14 +26,13 @@ pub(super) fn replace(
     expected: &[ExpectedKind],
 ) {
     // Each variant of an untagged enum rejects the marker.
-    let is_untagged = expected.len() > 1;
+    if expected.len() < 2 {
+        return;
+    }
     for &lower in layers {
-        // Operators do not see the defaults, so they cannot have meant to complete the default variant.
-        let is_tagged_default =
-            expected == [ExpectedKind::InternallyTagged] && matches!(lower, Layer::Defaults(_));
         let sets_part =
             |upper: &Layer| replaces(*upper, lower) && !inspector.values(*upper).names(path).is_empty();
-        if (is_untagged || is_tagged_default) && layers.iter().any(sets_part) {
+        if layers.iter().any(sets_part) {
             inspector.remove(&[lower], path);
         }
     }

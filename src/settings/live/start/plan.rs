@@ -163,7 +163,10 @@ fn is_in_use(index: Index, request: &FallbackRequest, fleet: &Fleet, history: &D
 fn is_running_with(index: Index, fleet: &Fleet, history: &DirectoryHistory) -> bool {
     // A deletion before the known history leaves no trace, so an earlier index may mean any state.
     let state = if index < history.rebuildable_since() { None } else { Some(history.state_number(index)) };
-    let is_same = |active| active == index || Some(history.state_number(active)) == state;
+    let is_same = |active| {
+        let has_missed_a_write = active < history.last_unwatched_write;
+        active == index || (Some(history.state_number(active)) == state && !has_missed_a_write)
+    };
     fleet.copies_in_use.contains(&index)
         || fleet.groups_that_are(&[Liveness::Running]).any(|group| is_same(group.progress.active))
 }

@@ -130,7 +130,7 @@ fn state_of(store: &Store, dir: &Key, record: SettingsRecord) -> Option<Node> {
 /// Without a record, any current variant may have been chosen for version 0.6.
 fn without_record(store: &Store, dir: &Key, reader: &SettingsReader) -> Findings {
     let mixed = merge(reader, &directory::find(store.view().root(), dir), Inheritances::AllKept);
-    let changes = mixed.variant_changes().iter().filter(|change| change.inheritance.is_some());
+    let changes = mixed.variant_changes().iter();
     changes.flat_map(|change| for_all_fields(change, Finding::Unknown)).collect()
 }
 
@@ -142,7 +142,7 @@ fn for_all_fields(change: &VariantChange, finding: Finding) -> Findings {
 fn from_report(reader: &SettingsReader, state: &Node, report: &KeyReport) -> Findings {
     let mixed = merge(reader, state, Inheritances::AllKept);
     let mut findings = Findings::new();
-    for change in mixed.variant_changes().iter().filter(|change| change.inheritance.is_some()) {
+    for change in mixed.variant_changes().iter() {
         let finding = from_origins(report, state.key(), change);
         // The run may have taken its fields from an earlier file with the same variant.
         if finding == Finding::NotInherited || !has_file_changed(&mixed, report, change) {

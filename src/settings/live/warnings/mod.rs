@@ -3,7 +3,6 @@
 //! A warning names the source, the key, and the call or edit that ends it. It shows no value, because a value
 //! may be a secret.
 
-mod lists;
 mod names;
 mod variants;
 
@@ -24,9 +23,9 @@ const LISTED_MAX: usize = 16;
 
 /// The warnings about one value of the settings.
 pub(super) struct Warnings {
-    /// The active value may be wrong. These warnings are also part of the store's status.
+    /// Variants that still inherit fields as in version 0.6. These warnings are also part of the store's status.
     doubts: Vec<String>,
-    /// Like `doubts`, but a correct program can cause these warnings, so they fire no alert.
+    /// Variants that may have done so. A correct program can cause these warnings, so they fire no alert.
     guesses: Vec<String>,
     /// These warnings are only printed, because unknown keys are normal during a deploy.
     misspellings: Vec<String>,
@@ -36,44 +35,9 @@ impl Warnings {
     /// Examines the `active` value, whose keys are in `report`. This runs the type's `Deserialize` code, so do
     /// not hold a lock.
     pub(super) fn find(reader: &SettingsReader, active: &ValueInfo, report: &KeyReport) -> Self {
-        let (mut doubts, mut guesses) = variants::changed_variants(reader, active);
-        doubts.extend(names::unmatched_variables(reader, active));
-        guesses.extend(lists::replaced_lists(reader, active));
-        guesses.extend(lists::broken_lists(reader, active));
-        guesses.extend(names::doubled_map_keys(reader, active));
-        #[cfg(feature = "settings-file")]
-        guesses.extend(blank_files(active));
+        let (doubts, guesses) = variants::changed_variants(reader, active);
         Self { doubts, guesses, misspellings: names::misspelt_keys(reader, active, report) }
     }
-}
-
-/// Warns about each required file that is blank, as after a failed `command > file`.
-#[cfg(feature = "settings-file")]
-fn blank_files(active: &ValueInfo) -> impl Iterator<Item = String> {
-    let files = active.merged.stack().iter().filter(|values| values.is_blank_but_required());
-    files.take(LISTED_MAX).map(|file| {
-        format!(
-            "{} is blank, so only the defaults and the other layers apply; restore its content, or write a \
-             comment or an empty map into it",
-            file.name(),
-        )
-    })
-}
-
-/// Warns about the first value that `keep_types` would read differently. This costs several reads of the
-/// settings, so it is not repeated for edits of the store.
-pub(super) fn lost_type(reader: &SettingsReader, active: &ValueInfo) -> Option<String> {
-    if !active.has_untyped_read {
-        return None;
-    }
-    let key = active.merged.key_with_lost_type()?;
-    let layer =
-        active.merged.layers().key_layers?.get(&key).and_then(|layer| active.merged.stack().get(layer));
-    let source = layer.map(|values| values.name()).or_else(|| active.merged.sources(&key))?;
-    Some(format!(
-        "{} from {source} loses its type, as when a number becomes text; let the program call `keep_types`",
-        without_secret_names(reader, active, key),
-    ))
 }
 
 /// Warns that an edit in `source` has made `key` invalid. The reason is left out, because it may quote the
@@ -103,8 +67,8 @@ impl WarningReporter {
     }
 
     /// Replaces the earlier warnings. The `refusals` are only printed, because the status has their reasons.
-    pub(super) fn report(&self, warnings: &Warnings, lost_type: Option<&String>, refusals: &[String]) {
-        let mut lines = Vec::from_iter(warnings.doubts.iter().chain(lost_type).map(|line| printable(line)));
+    pub(super) fn report(&self, warnings: &Warnings, refusals: &[String]) {
+        let mut lines = Vec::from_iter(warnings.doubts.iter().map(|line| printable(line)));
         let guesses = Vec::from_iter(warnings.guesses.iter().map(|line| printable(line)));
         for (slot, lines) in [(&self.doubts, &lines), (&self.guesses, &guesses)] {
             if lines.is_empty() {
@@ -143,7 +107,7 @@ fn printable(line: &str) -> String {
 ///
 /// Under `flatten`, `tag` and `untagged`, only the value around a secret is known. The names of that value's
 /// own fields are shown, unless they may be the keys of a map.
-fn without_secret_names(reader: &SettingsReader, active: &ValueInfo, key: Key) -> Key {
+pub(super) fn without_secret_names(reader: &SettingsReader, active: &ValueInfo, key: Key) -> Key {
     let Some(secret) = active.secrets.iter().filter(|secret| key.is_below(secret)).min() else { return key };
     let path = path_of(secret, active.node.key());
     let field = key.parts().nth(secret.parts().count()).unwrap_or_default();

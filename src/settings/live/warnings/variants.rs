@@ -11,7 +11,7 @@ pub(super) fn changed_variants(reader: &SettingsReader, active: &ValueInfo) -> (
     let mut doubts = Vec::new();
     let mut guesses = Vec::new();
     for change in active.merged.variant_changes().iter().take(LISTED_MAX) {
-        let is_known = change.inheritance == Some(Inheritance::Kept) || change.is_alias;
+        let is_known = change.inheritance == Inheritance::Kept;
         let warnings = if is_known { &mut doubts } else { &mut guesses };
         warnings.extend(describe(reader, active, change));
     }
@@ -29,15 +29,10 @@ fn describe(reader: &SettingsReader, active: &ValueInfo, change: &VariantChange)
     let old = active.merged.stack().get(change.old_layer)?.name();
     let new = active.merged.stack().get(change.new_layer)?.name();
 
-    Some(if change.inheritance == Some(Inheritance::Kept) {
+    Some(if change.inheritance == Inheritance::Kept {
         format!(
             "{new} changes {tag}, but the variant still takes {fields} from {old}, as it did in Spinney 0.6; \
              set these keys in {new}"
-        )
-    } else if change.is_alias {
-        format!(
-            "{new} and {old} use different names for the same variant in {tag}, so the variant does not get \
-             {fields}; use one name in both"
         )
     } else {
         format!(

@@ -11,6 +11,7 @@ use crate::base::node::Node;
 use crate::base::node::leased::is_leased;
 use crate::engine::KeyRefusal;
 use crate::error::Error;
+use crate::settings::layers::binding::PriorState;
 use crate::settings::layers::merge::MergedLayers;
 use crate::settings::layers::settings_type::AnyValue;
 use crate::settings::layers::stack::is_within;
@@ -178,7 +179,7 @@ impl FirstValuesPlanner<'_> {
     fn new_fields(&self) -> NewFields {
         let missing = directory::empty(self.stored.key());
         let local = self.reader.stack().only(|layer| layer.is_file() || layer == Layer::EnvironmentDefault);
-        let local = MergedLayers::new(self.reader.settings_type, local, &missing);
+        let local = MergedLayers::new(self.reader.settings_type, local, &missing, &PriorState::default());
         let defaults = Source::new(local.layers());
         let has_defaults = !defaults.node.is_dir() || !defaults.children(&[]).is_empty();
         let has_keys = !self.stored.is_dir() || self.stored.children().next().is_some();

@@ -99,9 +99,16 @@ pub(crate) fn save(store: &Store, dir: &Key, history: &DirectoryHistory, kept: I
         return Ok(());
     }
 
-    let from = history.previous_edit(kept).map_or(history.last_earlier_write, |edit| edit.index);
-    let Ok(content) = store.get_at(dir, edit.previous) else { return Ok(()) };
+    // If the mirrors have missed the write of a key with a TTL, a replica can still start with this copy. But the
+    // range then leaves out `kept`, so that the copy does not count as in use.
+    let last_edit = history.previous_edit(kept).map_or(history.last_earlier_write, |edit| edit.index);
+    let from = last_edit.max(history.last_unwatched_write);
     let until = edit.previous.max(kept);
+    if existing.iter().any(|copy| copy.until == until && copy.contains(from)) {
+        return Ok(());
+    }
+
+    let Ok(content) = store.get_at(dir, edit.previous) else { return Ok(()) };
     let entries: Entries = content.as_ref().map(record::entries_of).unwrap_or_default();
     submit(store, dir, IndexRange { from, until }, entries).map_or(Ok(()), |write| write.wait().map(drop))
 }

@@ -20,7 +20,9 @@
 //!   replica reports exactly the record's index. A replica with such an old index may also have seen the
 //!   directory missing, so while it runs, another replica may start with the defaults.
 //! - The edit log omits keys with a TTL or a lease. If the directory is known to have had such a key, only
-//!   the states that the watch history covers are rebuilt.
+//!   the states that the watch history covers are rebuilt. An earlier write of such a key is inferred from the
+//!   index of its node, which a renewal changes too. So a replica that refuses an edit reports the last index at which the
+//!   store had its values.
 //! - If `edits(0)` disables the edit log, the watch history is used instead, and two writes in the same
 //!   millisecond count as one edit.
 
@@ -47,6 +49,9 @@ pub(crate) struct DirectoryHistory {
     pub(crate) watched_since: Index,
     /// Whether the directory is known to have, or to have had, a key with a TTL or a lease.
     pub(crate) has_ttl_keys: bool,
+    /// The index of the last known write or renewal of such a key up to `watched_since`. `edits` may lack this write, so an
+    /// earlier index can have the [number](Self::state_number) of a later state, but not its content.
+    pub(crate) last_unwatched_write: Index,
     /// The index of the directory's last write before the listed edits. It is inferred from the nodes'
     /// modification indexes. A deletion leaves no node behind, so the directory may still have lost a key
     /// between this index and `known_since`. Nodes with a TTL are not considered.
@@ -127,7 +132,18 @@ impl DirectoryHistory {
         let recent = history.changes.iter().filter(|effect| filter.matches(&effect.change));
         let replaced =
             recent.filter_map(|effect| effect.removed.as_ref().or(effect.change.prev_node.as_ref()));
-        let has_ttl_keys = current.into_iter().chain(replaced).any(|node| has_ttl_file_in(dir, node));
+        let mut has_ttl_keys = false;
+        let mut last_unwatched_write = Index::default();
+        for file in current.into_iter().chain(replaced).flat_map(files) {
+            if !is_permanent(file) && file.key().is_within(dir) {
+                has_ttl_keys = true;
+                // A renewal counts too, because the node does not tell it from a write.
+                let written = file.modified();
+                if written <= watched_since {
+                    last_unwatched_write = last_unwatched_write.max(written);
+                }
+            }
+        }
 
         // Merge the changes from the watch history and the edit log, ordered by index. If both contain a
         // change, the edit log's entry wins, because only it says which transaction the change belongs to.
@@ -152,7 +168,15 @@ impl DirectoryHistory {
         let earlier = if has_lost_nodes { store.local_node_at(dir, known_since) } else { None };
         let last_earlier_write = last_write_until(known_since, earlier.as_ref().or(current), &edits);
         let created = last_creation(dir, current, &edits);
-        Self { known_since, watched_since, has_ttl_keys, last_earlier_write, created, edits }
+        Self {
+            known_since,
+            watched_since,
+            has_ttl_keys,
+            last_unwatched_write,
+            last_earlier_write,
+            created,
+            edits,
+        }
     }
 
     /// Returns the oldest index from which the store knows every state of the directory, with all its keys.
@@ -247,11 +271,6 @@ fn undoable_since(history: &UndoableHistory) -> Index {
         change.action.is_removal() && change.node.is_dir() && removed.is_none()
     };
     history.changes.iter().rfind(is_final).map(|effect| effect.change.index()).unwrap_or_default()
-}
-
-/// Whether `top` or a node below it is a file in `dir` that has a TTL or a lease.
-fn has_ttl_file_in(dir: &Key, top: &Node) -> bool {
-    files(top).any(|file| !is_permanent(file) && file.key().is_within(dir))
 }
 
 /// Iterates over the files at and below `top`, except for hidden ones.

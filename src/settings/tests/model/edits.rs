@@ -113,13 +113,6 @@ impl World<'_> {
         self.states.iter().rposition(|(_, content)| content.child(TTL_KEY).is_some())
     }
 
-    /// Returns the key with a TTL in `state`, if its write has left the watch history.
-    pub(super) fn forgotten_ttl_key(&self, state: usize) -> Option<&Node> {
-        let node = self.states[state].1.child(TTL_KEY)?;
-        let before_write = self.states.partition_point(|(began, _)| *began < node.modified()) - 1;
-        if self.can_rebuild(before_write) { None } else { Some(node) }
-    }
-
     /// Sets the key with a TTL again if it is gone, and the watch history could forget the key within the
     /// `coming` changes. A store cannot take account of a key that has left no trace.
     pub(super) fn keep_trace_of_ttl_key(&mut self, coming: usize) {

@@ -31,8 +31,7 @@
 //! 12. Every active value comes from the store or from the first values, unless its key was deleted. This
 //!     also holds after a revert, and for a replica that cannot write.
 //! 13. No start falls back across a creation of the directory, unless a running replica uses that state, or
-//!     the directory is gone again and the edit log has dropped its deletion. As Guarantees says, the two replicas
-//!     may differ in a key with a TTL whose write has left the watch history.
+//!     the directory is gone again and the edit log has dropped its deletion.
 //!
 //! Set `SPINNEY_SEED` to choose the first seed, and `SPINNEY_SEEDS` to choose how many seeds to run.
 

@@ -163,15 +163,11 @@ impl World<'_> {
 
     /// Whether the store says that a replica other than the `starting` member runs with all values of
     /// `state`. `state` may be a later state than the replica's, because the deletion of a key leaves no
-    /// trace once the history has dropped it. For the same reason, a [forgotten](Self::forgotten_ttl_key) key
-    /// with a TTL is not compared.
+    /// trace once the history has dropped it.
     fn is_reported_as_running(&self, state: usize, starting: usize) -> bool {
         let entries = |state: usize| record::entries_of(&self.states[state].1);
-        let mut required = entries(state);
-        if let Some(forgotten) = self.forgotten_ttl_key(state) {
-            required.retain(|(key, _)| key != forgotten.key());
-        }
-        let has_all = |used: usize| used <= state && required.iter().all(|it| entries(used).contains(it));
+        let has_all =
+            |used: usize| used <= state && entries(state).iter().all(|it| entries(used).contains(it));
         self.replicas.iter().enumerate().any(|(number, replica)| {
             let seems_to_run = replica.server.is_some() || replica.process.is_some() && number != starting;
             let reported = replica.committed.as_ref().map(|report| self.state_at(report.progress.active));

@@ -107,6 +107,13 @@ struct App<C> {
     items: C,
 }
 
+// A heap has no `PartialEq`.
+impl<C: Collection> PartialEq for App<C> {
+    fn eq(&self, other: &Self) -> bool {
+        self.items.to_items() == other.items.to_items()
+    }
+}
+
 /// Where the items are before the first edit.
 #[derive(Clone, Copy, Debug)]
 enum Layout {

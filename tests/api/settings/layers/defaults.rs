@@ -96,11 +96,12 @@ fn an_update_can_empty_a_default_list_but_not_remove_a_default() {
 }
 
 #[test]
-fn the_guard_keeps_a_default_item_out_of_a_stored_list() {
+fn no_default_item_fills_a_gap_in_a_stored_list() {
     let store = any_store();
     let app = with_defaults(&store).guard().start().wait().unwrap();
     app.update(|app| app.hosts = vec!["x".into(), "y".into()]).wait().unwrap();
-    assert_contains(store.delete("/app/hosts/0").unwrap_err(), "would have a gap");
+    app.applied(store.delete("/app/hosts/0").unwrap().index()).wait().unwrap();
+    assert_eq!(app.load().hosts, ["y"]);
 }
 
 #[test]

@@ -279,7 +279,7 @@ fn variables_and_overrides_switch_the_variant_of_the_store() {
 }
 
 #[test]
-fn an_update_switches_a_variant_in_a_list_from_variables() {
+fn an_update_of_a_list_from_variables_loses_no_unknown_key() {
     fn check<T: Settings>(list: fn(&mut T) -> &mut Vec<Internal>) {
         let store = any_store();
         let live = store.settings::<T>("/app").environment_defaults("LIST_").start().wait().unwrap();
@@ -291,7 +291,10 @@ fn an_update_switches_a_variant_in_a_list_from_variables() {
             "{error}"
         );
 
-        live.update(move |app| list(app)[1] = Internal::remote(None)).wait().unwrap();
+        // The unknown key may be meant to stay with a replaced item, but not with a removed one.
+        assert!(live.update(move |app| list(app)[1] = Internal::remote(None)).wait().is_err());
+        live.update(move |app| drop(list(app).remove(1))).wait().unwrap();
+        live.update(move |app| list(app).push(Internal::remote(None))).wait().unwrap();
         assert_eq!(*list(&mut T::clone(&live.load())), vec![Internal::remote(None); 3]);
     }
     if has_variables(&[

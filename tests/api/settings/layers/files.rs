@@ -74,7 +74,7 @@ fn an_invalid_file_holds_back_the_other_files_but_not_the_store() {
     };
 
     expect_problem(r#"{"workers": 0}"#, "/app", "no workers");
-    expect_problem("{", "/app", "EOF");
+    expect_problem("{", "/app", "cannot be parsed");
     files.write(1, json!({"banner": "new"}));
     expect_problem(r#"{"workers": "many"}"#, "/app/workers", "not a whole number");
     app.update(|app| app.net.port = 81).wait().unwrap();
@@ -88,7 +88,7 @@ fn an_invalid_file_holds_back_the_other_files_but_not_the_store() {
 #[test]
 fn an_empty_or_missing_file_holds_nothing_back() {
     let files = Files::new(&[json!({})]);
-    files.write(1, "");
+    files.write(1, "# Nothing.");
     let store = any_store();
     let settings = files.add_to(with_defaults(&store)).file(files.path(1), str::parse::<toml::Table>);
     let app = settings.optional_file(files.path(2), str::parse::<toml::Table>).start().wait().unwrap();
@@ -122,8 +122,7 @@ fn null_removes_only_an_option() {
         #[serde(flatten)]
         app: App,
     }
-    let files =
-        Files::new(&[json!({"banner": null, "net": null, "workers": null, "limits": {"free": null}})]);
+    let files = Files::new(&[json!({"banner": null, "net": null, "workers": null})]);
     let store = any_store();
     let expected = App { banner: None, ..App::default() };
     assert_eq!(*files.add_to(with_defaults(&store)).start().wait().unwrap().load(), expected);

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use spinney::Store;
-use spinney::settings::{Origin, Secret, SettingsBuilder};
+use spinney::settings::{Secret, SettingsBuilder};
 
 use super::assert_contains;
 use crate::settings::variables::has_variables;
@@ -51,7 +51,7 @@ fn given_variables_replace_those_of_the_process_and_the_last_value_counts() {
 fn only_lists_are_split() {
     let variables =
         ["APP_TITLE", "APP_KNOWN_HOSTS", "APP_PORTS", "APP_TOKENS", "APP_GROUPS_A"].map(|name| (name, "1,2"));
-    let settings = || settings::<App>(&variables).match_variables().keep_types();
+    let settings = || settings::<App>(&variables);
     let app = settings().list_separator(",").start().wait().unwrap().load();
     assert_eq!((&*app.title, &app.ports), ("1,2", &Some([1, 2].into())));
     for list in [&app.known_hosts, app.tokens.expose(), &app.groups["a"]] {
@@ -79,7 +79,6 @@ fn any_text_but_a_json_list_is_split() {
         let settings = settings::<App>(&[("APP__KNOWNHOSTS", text)]).list_separator(",");
         let app = settings.defaults(json!({"knownHosts": ["x", "y", "z"]})).start().wait().unwrap();
         assert_eq!(app.load().known_hosts, expected);
-        assert_eq!(split_hosts(text).1, "");
     }
 }
 
@@ -100,22 +99,20 @@ fn a_flattened_list_needs_json() {
 
 #[test]
 fn one_underscore_leads_into_a_map_with_enum_keys() {
-    let app =
-        settings::<App>(&[("APP_PLANS_FREE_TRIAL_MAX_SIZE", "8")]).match_variables().start().wait().unwrap();
+    let app = settings::<App>(&[("APP_PLANS_FREE_TRIAL_MAX_SIZE", "8")]).start().wait().unwrap();
     assert_eq!(app.load().plans[&Tier::FreeTrial].max_size, 8);
 }
 
 #[test]
-fn a_variable_that_cannot_reach_into_a_map_is_unknown() {
+fn a_variable_that_cannot_reach_into_a_map_is_refused() {
     let reaching = [("APP_GROUPS_B__0", "x"), ("APP_GROUPS_C_2", "[]"), ("APP_QUOTAS_B__DISK", "1")];
     for prefix in ["APP", "APP_"] {
-        for (name, path) in [("APP_GROUPS_A_0", "groups_a_0"), ("APP_QUOTAS_A_DISK", "quotas_a_disk")] {
-            let settings = settings::<App>(&[&reaching[..], &[(name, "1")]].concat()).environment(prefix);
-            let app = settings.match_variables().start().wait().unwrap();
-            assert_eq!(app.unknown(), [&*format!("/app/{path}")]);
-            assert_eq!(app.origin(path), Origin::Environment(name.to_owned()));
-            assert_eq!((app.load().groups.len(), app.load().quotas.len()), (2, 1));
+        for name in ["APP_GROUPS_A_0", "APP_QUOTAS_A_DISK"] {
+            let error = settings::<App>(&[(name, "1")]).environment(prefix).start().wait().unwrap_err();
+            assert_contains(error, "does not show where the key of a map ends");
         }
+        let app = settings::<App>(&reaching).environment(prefix).start().wait().unwrap().load();
+        assert_eq!((app.groups.len(), app.quotas.len()), (2, 1));
     }
 }
 
@@ -128,23 +125,14 @@ fn a_faulty_json_list_is_not_split() {
     }
 }
 
-/// Returns the items that the separator `,` finds in `text`, and the warnings of the store.
-fn split_hosts(text: &str) -> (Vec<String>, String) {
-    let store = Store::in_memory();
-    let settings = store.settings::<App>("/app").environment("APP").variables([("APP__KNOWNHOSTS", text)]);
-    let app = settings.list_separator(",").start().wait().expect(text);
-    (app.load().known_hosts.clone(), store.status().warnings.concat())
-}
-
 #[test]
-fn a_broken_list_is_split_with_a_warning() {
+fn a_broken_list_is_refused() {
     let with_kept_quotes = [r#"'["a", "b"]'"#, r#"'["a"]' # hosts"#, r#" "a,b" "#, r#""a","b""#, "'a"];
     let without_quotes = ["[a,b]", "[a b]", "[a-z]", "[a", "[[::1]:80 b]"];
     let with_more_text = ["[a b] # hosts", r#""a,b" # hosts"#, "[a,b],", "[a,b]x", "'a' #"];
     for text in [with_kept_quotes, without_quotes, with_more_text].concat() {
-        let (items, warnings) = split_hosts(text);
-        assert_eq!(items, Vec::from_iter(text.split_terminator(',').map(str::trim)));
-        assert_contains(warnings, "APP__KNOWNHOSTS is no JSON list");
+        let settings = settings::<App>(&[("APP__KNOWNHOSTS", text)]).list_separator(",");
+        assert_contains(settings.start().wait().unwrap_err(), "APP__KNOWNHOSTS is in quotes or brackets");
     }
 }
 
@@ -173,8 +161,7 @@ fn a_validated_map_key_ends_at_two_underscores() {
 
     let variables = [("APP_POOLS_EU_MAX_SIZE", "2"), ("APP_ZONES_EU_WEST__MAX_SIZE", "2")];
     let defaults = json!({"pools": {"eu": {"max_size": 1}}, "zones": {"eu-west": {"max_size": 1}}});
-    let regions =
-        settings::<Regions>(&variables).defaults(defaults).match_variables().start().wait().unwrap().load();
+    let regions = settings::<Regions>(&variables).defaults(defaults).start().wait().unwrap().load();
     let sizes = regions.pools.values().chain(regions.zones.values()).map(|plan| plan.max_size);
     assert_eq!(Vec::from_iter(sizes), [1, 2]);
 }

@@ -1,4 +1,4 @@
-//! `keep_types` with several layers, and with values that the type refuses.
+//! Values keep their types with several layers, and with values that the type refuses.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::program::{Choice, Login, Program, Shop, Sink, queue};
 use crate::settings::variables::has_variables;
 
 fn start(program: &Program) -> Live<Shop> {
-    program.settings().environment("TYPED_").keep_types().guard().start().wait().unwrap()
+    program.settings().environment("TYPED_").guard().start().wait().unwrap()
 }
 
 #[test]
@@ -22,7 +22,7 @@ fn defaults_and_overrides_keep_their_types() {
     let program = Program::new(json!({}));
     let settings = program.settings::<Shop>().defaults(&shop).override_value("plugin/open", Some(false));
     shop.plugin["open"] = false.into();
-    assert_eq!(*settings.keep_types().start().wait().unwrap().load(), shop);
+    assert_eq!(*settings.start().wait().unwrap().load(), shop);
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn a_refused_type_does_not_switch_a_flattened_option_off() {
         (json!({"password": "123", "port": "443"}), 443),
         (json!({"password": "123", "port": null}), 0),
     ] {
-        let live = Program::new(file).settings::<App>().keep_types().start().wait().unwrap();
+        let live = Program::new(file).settings::<App>().start().wait().unwrap();
         assert_eq!(live.load().tls, Some(Tls { password: "123".into(), port }));
     }
 }

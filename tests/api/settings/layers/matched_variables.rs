@@ -1,4 +1,4 @@
-//! `match_variables`: single underscores, edits of single items, and empty prefixes.
+//! Variables with single underscores, edits of single items, and empty prefixes.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -10,16 +10,16 @@ use crate::settings::variables::has_variables;
 
 fn read(program: &Program, prefix: &str) -> Shop {
     let settings = program.settings::<Shop>().environment(prefix).environment_defaults("POD_");
-    let live = settings.match_variables().start().wait().unwrap();
+    let live = settings.start().wait().unwrap();
     assert_eq!(program.warnings(), "");
     Shop::clone(&live.load())
 }
 
 #[test]
-fn one_underscore_separates_levels_and_the_longest_field_wins() {
+fn one_underscore_separates_levels() {
     if !has_variables(&[
         ("SHOP_DB_MAX_SIZE", "9"),
-        ("SHOP_DB_HOST", "flat"),
+        ("SHOP__DB_HOST", "flat"),
         ("SHOP_DB__HOST", "nested"),
         ("SHOP_SERVICE_PASSWORD", "loses"),
         ("SHOP_SERVICE__PASSWORD", "wins"),
@@ -81,11 +81,11 @@ fn an_empty_prefix_reads_only_fields() {
         return;
     }
     let program = Program::new(json!({}));
-    let live = program.settings::<Shop>().environment("").match_variables().start().wait().unwrap();
+    let live = program.settings::<Shop>().environment("").start().wait().unwrap();
     assert_eq!((live.load().db.max_size, live.unknown().len()), (9, 0));
 
     let map = program.settings::<std::collections::BTreeMap<String, String>>().environment("");
-    assert!(map.match_variables().start().wait().unwrap().load().is_empty());
+    assert!(map.start().wait().unwrap().load().is_empty());
 }
 
 #[test]
@@ -106,8 +106,7 @@ fn a_variable_that_leads_into_a_hidden_shape_is_named() {
     if has_variables(&[("SHOP_SIZE_LIMIT", "1")]) {
         let program = Program::new(json!({"size": 5}));
         let settings = || program.settings::<Shop>().environment("SHOP_");
-        assert_contains(settings().match_variables().start().wait().unwrap_err(), "SHOP_SIZE_LIMIT");
-        settings().start().wait().unwrap();
+        assert_contains(settings().start().wait().unwrap_err(), "SHOP_SIZE_LIMIT");
     }
 }
 
@@ -127,7 +126,7 @@ fn a_neighbor_does_not_take_the_variable_of_a_flattened_field() {
     if has_variables(&[("SHOP_MAX_RATE", "3"), ("DB__HOST", "a")]) {
         let settings =
             Program::new(json!({})).store.settings::<App>("/app").environment("").environment("SHOP_");
-        let app = settings.match_variables().start().wait().unwrap().load();
+        let app = settings.start().wait().unwrap().load();
         assert_eq!((&app.max, app.limits.max_rate, &*app.db.expose().host), (&None, 3, "a"));
     }
 }

@@ -11,6 +11,8 @@ mod given_variables;
 #[cfg(feature = "settings-file")]
 mod kept_types;
 #[cfg(feature = "settings-file")]
+mod law;
+#[cfg(feature = "settings-file")]
 mod matched_variables;
 #[cfg(feature = "settings-file")]
 mod model;
@@ -20,6 +22,8 @@ mod parsers;
 mod prefixes;
 #[cfg(feature = "settings-file")]
 mod program;
+#[cfg(feature = "settings-file")]
+mod refusals;
 mod subscriptions;
 #[cfg(feature = "settings-file")]
 mod upgrade;

@@ -17,7 +17,7 @@ use crate::support::{Random, quick_and_long, seeds, this_program, wait_until};
 const BATCH_VARIABLE: &str = "SPINNEY_LAYERS_BATCH";
 const BATCH_SEEDS: u64 = 50;
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct App {
     pool_size: u64,
@@ -28,21 +28,21 @@ struct App {
     backend: Option<Backend>,
 }
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Net {
     port: u64,
     backlog: u64,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind")]
 enum Backend {
     Disk { size: Option<u64> },
     Remote { size: Option<u64> },
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Flattened {
     #[serde(flatten)]
     app: App,
@@ -69,7 +69,7 @@ fn random_values(layer: usize, random: &mut Random) -> Values {
     }
     for path in NUMBERS {
         if random.one_in(4) {
-            let is_null = FILES.contains(&layer) && random.one_in(3);
+            let is_null = FILES.contains(&layer) && random.one_in(3) && !path.starts_with("limits");
             values.insert(path, if is_null { Value::Null } else { json!(random.below(1000)) });
         }
     }
@@ -94,7 +94,7 @@ fn winners(layers: &[Values]) -> BTreeMap<&'static str, usize> {
     let mut winners = BTreeMap::<_, usize>::new();
     for (layer, values) in layers.iter().enumerate() {
         if let (Some(kind), Some(&lower)) = (values.get(KIND), winners.get(KIND))
-            && (lower == DEFAULTS || layers[lower][KIND] != *kind)
+            && layers[lower][KIND] != *kind
         {
             winners.remove(SIZE);
         }
@@ -163,7 +163,7 @@ fn the_highest_layer_wins(count: u64) {
     }
 }
 
-fn check<T: Clone + Serialize + DeserializeOwned + Send + Sync + 'static>(
+fn check<T: Clone + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static>(
     seed: u64,
     app: fn(&mut T) -> &mut App,
 ) {

@@ -1,4 +1,4 @@
-//! With `keep_types`, a TOML, JSON or YAML file alone gives what its parser gives.
+//! A TOML, JSON or YAML file alone gives what its parser gives.
 
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
@@ -136,7 +136,7 @@ where
     let path = scratch.path().join("app");
     std::fs::write(&path, text).unwrap();
     let store = Store::in_memory();
-    let live = store.settings::<App<V>>("/app").file(path, parse).keep_types().start().wait();
+    let live = store.settings::<App<V>>("/app").file(path, parse).start().wait();
     let live = live.unwrap_or_else(|error| panic!("SPINNEY_SEED={seed}: {error}\n{text}"));
     assert_eq!(*live.load(), *expected, "SPINNEY_SEED={seed}\n{text}");
     assert!(store.status().warnings.is_empty(), "SPINNEY_SEED={seed}\n{text}");

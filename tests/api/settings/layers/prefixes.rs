@@ -20,16 +20,9 @@ fn a_prefix_may_be_lowercase_or_include_its_separator() {
         return;
     }
     let store = any_store();
-    for (prefix, port) in [
-        ("ONE_", 1),
-        ("one_", 1),
-        ("ONE", 80),
-        ("two", 2),
-        ("TWO_", 2),
-        ("TWO__", 2),
-        ("OLD_", 3),
-        ("low", 4),
-    ] {
+    for (prefix, port) in
+        [("ONE_", 1), ("one_", 1), ("ONE", 1), ("two", 2), ("TWO_", 2), ("TWO__", 2), ("OLD_", 3), ("low", 4)]
+    {
         for settings in
             [with_defaults(&store).environment(prefix), with_defaults(&store).environment_defaults(prefix)]
         {

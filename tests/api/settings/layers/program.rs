@@ -1,4 +1,4 @@
-//! A program with one file, whose type has the parts that `keep_types`, `match_variables` and warnings concern.
+//! A program with one file, whose type has free-form values, lists, maps and enums.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

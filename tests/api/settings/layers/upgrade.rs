@@ -223,12 +223,9 @@ fn a_deleted_secret_is_not_replaced_by_that_of_another_variant() {
 }
 
 #[test]
-fn an_alias_keeps_the_fields_of_0_6_and_never_loses_them_silently() {
+fn an_alias_of_a_variant_keeps_its_fields() {
     let file = json!({"kind": "web", "allow": "staff"});
-    let of_0_6 = Program::after_run_as::<AsIn06>(file.clone(), json!({"kind": "Http"}));
-    of_0_6.assert_reads(&Listen::Http { allow: Some("staff".into()), key: None }, Some("/app/allow"));
-
-    let warning = "different names for the same variant in /app/kind, so the variant does not get /app/allow";
-    Program::new(file, json!({"kind": "Http"}))
-        .assert_reads(&Listen::Http { allow: None, key: None }, Some(warning));
+    let expected = Listen::Http { allow: Some("staff".into()), key: None };
+    Program::after_run_as::<AsIn06>(file.clone(), json!({"kind": "Http"})).assert_reads(&expected, None);
+    Program::new(file, json!({"kind": "Http"})).assert_reads(&expected, None);
 }

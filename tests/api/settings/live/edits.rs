@@ -113,7 +113,7 @@ fn updates_at_the_same_time_are_all_applied(updates: u32) {
 /// A new version of the application reads the old key by `alias`, until an update writes the new one.
 #[test]
 fn an_update_replaces_the_key_of_a_renamed_field() {
-    #[derive(Clone, Serialize, Deserialize)]
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
     struct Limits {
         #[serde(alias = "speed")]
         rate: u32,

@@ -31,7 +31,7 @@ fn stored(store: &Store) -> Vec<String> {
 
 #[test]
 fn a_removed_value_does_not_become_its_default() {
-    #[derive(Clone, Serialize, Deserialize)]
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
     #[serde(default)]
     struct App {
         keep_days: Option<u32>,
@@ -53,7 +53,7 @@ fn a_removed_value_does_not_become_its_default() {
 
 #[test]
 fn a_value_is_edited_under_another_spelling_of_its_key() {
-    #[derive(Clone, Serialize, Deserialize)]
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
     struct App {
         #[serde(alias = "proxy_url")]
         proxy: Option<String>,
@@ -71,23 +71,24 @@ fn a_value_is_edited_under_another_spelling_of_its_key() {
 
 #[test]
 fn items_of_a_list_keep_the_keys_of_a_newer_version() {
-    #[derive(Clone, Serialize, Deserialize)]
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
     struct Backend {
         host: String,
+        port: Option<u16>,
     }
     let (store, app) =
         started::<Vec<Backend>>(&[("0/host", "a"), ("0/weight", "5"), ("1/host", "b"), ("1/weight", "6")]);
-    app.update(|backends| backends[1].host = "c".to_owned()).wait().unwrap();
-    assert_eq!(stored(&store), ["0/host=a", "0/weight=5", "1/host=c", "1/weight=6"]);
-    app.update(|backends| *backends = vec![backends[1].clone(), Backend { host: "d".to_owned() }])
-        .wait()
-        .unwrap();
-    assert_eq!(stored(&store), ["0/host=c", "0/weight=6", "1/host=d"]);
+    app.update(|backends| backends[1].port = Some(80)).wait().unwrap();
+    assert_eq!(stored(&store), ["0/host=a", "0/weight=5", "1/host=b", "1/port=80", "1/weight=6"]);
+
+    app.update(|backends| drop(backends.remove(0))).wait().unwrap();
+    app.update(|backends| backends.push(Backend { host: "d".to_owned(), port: None })).wait().unwrap();
+    assert_eq!(stored(&store), ["0/host=b", "0/port=80", "0/weight=6", "1/host=d"]);
 
     let (store, app) =
         started::<BTreeMap<String, Vec<Backend>>>(&[("json", r#"[{"host": "a", "weight": 5}]"#)]);
-    app.update(|app| app.get_mut("json").unwrap()[0].host = "b".to_owned()).wait().unwrap();
-    assert_eq!(stored(&store), ["json/0/host=b", "json/0/weight=5"]);
+    app.update(|app| app.get_mut("json").unwrap()[0].port = Some(80)).wait().unwrap();
+    assert_eq!(stored(&store), ["json/0/host=a", "json/0/port=80", "json/0/weight=5"]);
 
     let (store, pair) = started::<[u16; 2]>(&[("0", "80"), ("1", "81"), ("2", "90")]);
     assert_eq!(pair.unknown(), ["/app/2"]);
@@ -97,7 +98,7 @@ fn items_of_a_list_keep_the_keys_of_a_newer_version() {
 
 #[test]
 fn a_value_that_would_be_read_as_another_variant_is_refused() {
-    #[derive(Clone, Serialize, Deserialize)]
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
     #[serde(untagged)]
     enum Port {
         Number(u16),
@@ -112,7 +113,7 @@ fn a_value_that_would_be_read_as_another_variant_is_refused() {
 /// The keys of another application can be nested as deeply as the store allows.
 #[test]
 fn a_deep_unknown_key_does_not_overflow_the_stack() {
-    #[derive(Clone, Serialize, Deserialize)]
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
     struct App {
         workers: Option<u8>,
     }
@@ -125,7 +126,7 @@ fn a_deep_unknown_key_does_not_overflow_the_stack() {
 /// These types never read exactly what they have written.
 #[test]
 fn sets_untyped_values_and_changing_defaults_can_be_edited() {
-    #[derive(Clone, Serialize, Deserialize)]
+    #[derive(Clone, PartialEq, Serialize, Deserialize)]
     struct App {
         tags: HashSet<u32>,
         any: serde_json::Value,
@@ -138,16 +139,12 @@ fn sets_untyped_values_and_changing_defaults_can_be_edited() {
     }
     let (_store, app) = started::<App>(&[("tags", "[1, 2, 3, 4, 5, 6, 7, 8]"), ("any/a", "1")]);
     app.update(|app| app.tags.retain(|tag| tag % 2 == 0)).wait().unwrap();
-    app.update(|app| app.any = json!({"a": null, "b": "2"})).wait().unwrap();
-    for read_as_text_or_map in [json!(2), json!(true), json!(["a"])] {
-        let refused = app.update(move |app| app.any["c"] = read_as_text_or_map.clone()).wait().unwrap_err();
-        assert!(
-            refused.to_string().starts_with("refused: /app/any/c: this value would be read back"),
-            "{refused}"
-        );
-    }
+    let any = || json!({"b": 2, "c": true, "d": ["a"]});
+    app.update(move |app| app.any = any()).wait().unwrap();
+    let refused = app.update(|app| app.any["e"] = json!("2")).wait().unwrap_err().to_string();
+    assert!(refused.starts_with("refused: /app/any/e: this value would be read back"), "{refused}");
     assert_eq!(app.load().tags, HashSet::from([2, 4, 6, 8]));
-    assert_eq!(app.load().any, json!({"b": "2"}));
+    assert_eq!(app.load().any, any());
 }
 
 /// After other writers were faster, the edit runs on the thread that all guarded writes share.

@@ -23,7 +23,7 @@ const TTL: Duration = Duration::from_secs(5);
 const JOB: Duration = Duration::from_millis(40);
 
 /// Settings at `/app`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct App {
     /// Number of the edit.
@@ -34,7 +34,7 @@ pub(super) struct App {
     pub(super) jobs_hang: bool,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Options {
     pub(super) number: u32,
     pub(super) urls: Vec<String>,

@@ -102,10 +102,15 @@ impl Content {
         let expired = format!("/v2/keys{dir}/expired?quorum=true");
         wait_until("a key expires", || request(server, None, "GET", &expired, "").head.status == 404);
 
+        let bytes = if self.minor >= 3 {
+            ("base64", STANDARD.encode([0xff, 0, 0x80]))
+        } else {
+            ("value", "text".to_owned())
+        };
         let transaction = json!({
             "checks": [{"key": format!("{dir}/text"), "value": "second"}],
             "operations": [
-                {"set": format!("{dir}/bytes"), "base64": STANDARD.encode([0xff, 0, 0x80])},
+                {"set": format!("{dir}/bytes"), bytes.0: bytes.1},
                 {"set": format!("{dir}/text"), "value": "third"},
             ],
         });
@@ -257,6 +262,25 @@ fn stable(mut value: Value) -> Value {
         _ => {}
     }
     value
+}
+
+/// Removes the deadlines, which a restore may move.
+pub(super) fn without_deadlines(reading: &Reading) -> Reading {
+    fn strip(value: &mut Value) {
+        match value {
+            Value::Object(fields) => {
+                if let Some(expiration) = fields.get_mut("expiration") {
+                    *expiration = json!("some time");
+                }
+                fields.values_mut().for_each(strip);
+            }
+            Value::Array(items) => items.iter_mut().for_each(strip),
+            _ => {}
+        }
+    }
+    let mut reading = reading.clone();
+    reading.values_mut().for_each(strip);
+    reading
 }
 
 /// Checks that `actual` has exactly the responses of `expected`.

@@ -129,11 +129,13 @@ fn both_versions_apply_all_writes_and_snapshots_of_the_other() {
         // The others drop the part of the log that the absent member needs, so it gets a snapshot.
         cluster.stop(absent);
         let others = Vec::from_iter(servers.iter().copied().filter(|&server| server != servers[absent]));
-        (0..3).for_each(|_| content.force_snapshot(&others));
+        content.force_snapshot(&others);
+        let dropped = metric(others[0], "spinney_saved_index");
+        (0..2).for_each(|_| content.force_snapshot(&others));
         cluster.start(absent, "new");
         cluster.wait_until_healthy();
         assert_same(&expected, &content.read_state(servers[absent]));
-        assert!(metric(servers[absent], "spinney_snapshots_received") > 0, "{}", cluster.said(absent));
+        assert!(metric(servers[absent], "spinney_saved_index") >= dropped, "{}", cluster.said(absent));
         (0..3).for_each(|member| cluster.wait_until_no_problems(member));
     }
 }

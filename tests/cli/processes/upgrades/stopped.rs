@@ -138,11 +138,11 @@ fn backups_of_a_standalone_store_are_restored() {
     succeed(
         backup.args(["backup", "--data-dir"]).arg(&data).arg("--backup-dir").arg(copy.path().join("data")),
     );
-    assert_same(&expected, &content.read_state(Server::serve(spinney(), copy, old.flags()).address()));
+    assert_restored(&expected, &content.read_state(Server::serve(spinney(), copy, old.flags()).address()));
 
     succeed(old.program("backup").args([&data, &file]));
     let server = restore(&old, &file);
-    assert_same(&expected, &content.read_state(server.address()));
+    assert_restored(&expected, &content.read_state(server.address()));
     check_further_use(&old, &mut content, server, last_index);
 }
 
@@ -163,8 +163,13 @@ fn a_backup_of_a_running_cluster_is_restored() {
     drop(cluster);
 
     let server = restore(&old, &file);
-    assert_same(&expected, &content.read_state(server.address()));
+    assert_restored(&expected, &content.read_state(server.address()));
     check_further_use(&old, &mut content, server, last_index);
+}
+
+#[track_caller]
+fn assert_restored(expected: &Reading, actual: &Reading) {
+    assert_same(&content::without_deadlines(expected), &content::without_deadlines(actual));
 }
 
 fn restore(old: &OldRelease, file: &Path) -> Server {
@@ -274,7 +279,7 @@ fn render_remembers_its_store_and_a_pending_reload() {
 
     let other = Server::spinney(&[]);
     content::succeed(other.address(), None, "PUT", "/v2/keys/port", "value=1");
-    assert_eq!(render(spinney(), other.address(), "true"), (false, "port=80".to_owned()));
+    assert_eq!(render(spinney(), other.address(), "false"), (false, "port=80".to_owned()));
 
     start_upgraded(&mut cluster, [0]);
     assert_eq!(render(spinney(), server, "touch reloaded"), (true, "port=80".to_owned()));

@@ -1,0 +1,145 @@
+//! [`Binding`]: records how a stored directory relates to the list or the enum in the layers below it.
+//!
+//! The keys alone do not show that. `hosts/1` may edit one host of a file or be all that is left of a stored list, and
+//! `storage/url` does not say for which variant it was meant. So the first replica that accepts such keys stores a
+//! binding beside them, in the hidden key [`BINDING_NAME`]. If a file then changes under the keys, it is refused.
+//!
+//! ```text
+//!   1 whole                    the directory replaces the lower list
+//!   1 items 0:9a3f01c2 2:…     it edits these items, each given with a checksum of its identity
+//!   1 variant 5d41402a kind    it edits the variant whose tag has this checksum
+//! ```
+//! The leading number is the format. [`lists`](super::lists) binds lists, and `reconcile::tags` binds variants.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::base::collections::SmallMap;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::store::Transaction;
+use crate::typed::convert::content::{BUILT_INDEX, Content};
+use crate::typed::write::{BINDING_NAME, WHOLE_LIST};
+
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum Binding {
+    Whole,
+    Items(SmallMap<usize, u32>),
+    Variant { checksum: u32, tag: String },
+}
+
+impl Binding {
+    /// Returns the binding that is stored in `directory`. A text in an unknown format counts as none.
+    pub(crate) fn read(directory: &Node) -> Option<Self> {
+        let text = directory.child(BINDING_NAME)?.text()?;
+        let checksum = |digits| u32::from_str_radix(digits, 16).ok();
+        if let Some(items) = text.strip_prefix("1 items") {
+            let mut checksums = SmallMap::new();
+            for item in items.split_whitespace() {
+                let (number, digits) = item.split_once(':')?;
+                checksums.insert(number.parse().ok()?, checksum(digits)?);
+            }
+            return Some(Self::Items(checksums));
+        }
+        if let Some(variant) = text.strip_prefix("1 variant ") {
+            let (digits, tag) = variant.split_once(' ')?;
+            return Some(Self::Variant { checksum: checksum(digits)?, tag: tag.to_owned() });
+        }
+        (text == WHOLE_LIST).then_some(Self::Whole)
+    }
+}
+
+impl fmt::Display for Binding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Whole => f.write_str(WHOLE_LIST),
+            Self::Items(items) => {
+                f.write_str("1 items")?;
+                items.iter().try_for_each(|(number, checksum)| write!(f, " {number}:{checksum:08x}"))
+            }
+            Self::Variant { checksum, tag } => write!(f, "1 variant {checksum:08x} {tag}"),
+        }
+    }
+}
+
+/// Adds the operation that gives `directory` this `binding`, or none.
+pub(crate) fn write<'a>(
+    transaction: Transaction<'a>,
+    directory: &Key,
+    binding: Option<&Binding>,
+) -> Transaction<'a> {
+    let key = format!("{}/{BINDING_NAME}", directory.trim_end_matches('/'));
+    match binding {
+        Some(binding) => transaction.set(key, binding.to_string()),
+        None => transaction.delete(key),
+    }
+}
+
+/// The bindings of one state of the settings.
+#[derive(Clone, Default)]
+pub(crate) struct Bindings {
+    pub(crate) by_path: SmallMap<String, Binding>,
+    /// The paths of the whole lists that look whole, and so need no stored binding yet.
+    pub(super) evident: Vec<String>,
+    /// The paths of the directories whose binding no longer applies.
+    pub(super) obsolete: Vec<String>,
+}
+
+impl Bindings {
+    /// Lists the changes that the settings directory `stored` needs to have these bindings: the path of a directory,
+    /// and its binding or `None` to delete it.
+    pub(crate) fn changes(&self, stored: &Node) -> Vec<(&str, Option<&Binding>)> {
+        let existing = |path| stored.descendant(path).and_then(Binding::read);
+        let mut changes = Vec::new();
+        for (path, binding) in self.by_path.iter() {
+            if existing(path).map_or(!self.evident.contains(path), |existing| existing != *binding) {
+                changes.push((path.as_str(), Some(binding)));
+            }
+        }
+        changes.extend(
+            self.obsolete.iter().filter(|path| existing(path).is_some()).map(|path| (path.as_str(), None)),
+        );
+        changes
+    }
+
+    /// Replaces the earlier bindings of variants by those that still apply.
+    pub(super) fn with_variants(mut self, variants: Vec<(String, Binding)>) -> Self {
+        for (path, binding) in self.by_path.iter() {
+            if matches!(binding, Binding::Variant { .. }) && variants.iter().all(|(bound, _)| bound != path) {
+                self.obsolete.push(path.clone());
+            }
+        }
+        self.by_path.retain(|_, binding| !matches!(binding, Binding::Variant { .. }));
+        for (path, binding) in variants {
+            self.by_path.insert(path, binding);
+        }
+        self
+    }
+}
+
+/// What a replica knows about the state before the one that it reads. This bridges the time until a binding is stored,
+/// which for a replica without write permission is forever.
+#[derive(Clone, Default)]
+pub(crate) struct PriorState {
+    pub(crate) bindings: Arc<Bindings>,
+    /// Directories that were created up to this index are *old*. An old list without a binding may stem from version
+    /// 0.10, and keeps the meaning that it had there.
+    pub(crate) index: Index,
+    /// Whether a replica is known to have run with the old directories.
+    pub(crate) was_active: bool,
+    /// During an update, the stored content before the edit. An update writes each list that it changes as a whole.
+    pub(crate) before_update: Option<Arc<Content>>,
+}
+
+impl PriorState {
+    pub(super) fn is_old(&self, directory: &Node) -> bool {
+        directory.created() <= self.index.max(BUILT_INDEX)
+    }
+
+    /// Returns the binding that the stored `directory` at `path` has had so far.
+    pub(super) fn binding(&self, directory: &Node, path: &str) -> Option<Binding> {
+        let remembered = || self.bindings.by_path.get(path).filter(|_| self.is_old(directory)).cloned();
+        Binding::read(directory).or_else(remembered)
+    }
+}
