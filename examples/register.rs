@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         Ok(())
     };
 
-    // These calls return at once, even while a cluster is down. The keys are written in the background.
+    // While a cluster is down, these calls return without their keys, which appear when it is back.
     let first = store.announce("/services/web/1", "10.0.0.1:80", TTL)?;
     let second = store.announce("/services/web/2", "10.0.0.2:80", TTL)?;
     show_next_change()?;

@@ -55,6 +55,12 @@ apply_upgrade_steps() {
     rm -r "$tests"/api/{v0_*,paths.rs}
     sed -i -E '/^mod (v0_[0-9]+|paths);/d' "$tests/api/main.rs"
 
+    # `update` needs `PartialEq`, which a heap lacks.
+    sed -i -E 's/\.update_checked\(/.update(/; s/(T|C): Clone \+ Serialize/\1: Clone + PartialEq + Serialize/' "$tests"/api/settings/{list_items,layers/model}.rs
+    sed -i -E '/PartialEq/!s/(#\[derive\(.*)(Serialize, Deserialize|Deserialize, Serialize)/\1PartialEq, \2/' \
+        "$tests"/api/settings/{environment_defaults,files,invariants/lists,layers/model,list_items,live/edits,live/read_back,sets}.rs
+    sed -i -E '/check::<BinaryHeap/d; s/^(trait Collection: )/\1PartialEq + /; /^impl.* Collection for BinaryHeap/,/^}/d' "$tests/api/settings/invariants/lists.rs"
+
     # The tests reach the library through `upgraded`, which has the removed names.
     find "$tests" -name '*.rs' | while read -r file; do
         sed -i -E 's/\bspinney::/crate::upgraded::/g' "$file"

@@ -66,11 +66,24 @@ pub(super) struct Admission {
 pub(super) struct WriteReservations {
     _queued: Reservation,
     _growth: Reservation,
+    /// Set for a write that the application has submitted.
+    lost_writes: Option<Arc<AtomicUsize>>,
 }
 
 impl WriteReservations {
     pub(super) fn new(queued: Reservation, growth: Reservation) -> Self {
-        Self { _queued: queued, _growth: growth }
+        Self { _queued: queued, _growth: growth, lost_writes: None }
+    }
+
+    /// Makes [`WriteReservations::note_loss`] increment `lost_writes`.
+    pub(super) fn counting_loss(self, lost_writes: &Arc<AtomicUsize>) -> Self {
+        Self { lost_writes: Some(Arc::clone(lost_writes)), ..self }
+    }
+
+    pub(super) fn note_loss(&self) {
+        if let Some(count) = &self.lost_writes {
+            count.fetch_add(1, Ordering::Relaxed);
+        }
     }
 }
 

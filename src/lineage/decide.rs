@@ -13,9 +13,10 @@
 //! stops for a later restore, because members that a recovery has abandoned would otherwise serve stale data.
 //!
 //! Two clusters can still form if they cannot reach each other when they start. If both have a leader, they
-//! report a [`SplitBrain`](super::SplitBrain). The option `wait_for_peers` keeps empty members from forming
-//! the second cluster, but cannot hold back two stores that have each run alone.
+//! report a [`SplitBrain`](super::SplitBrain). Empty members wait for all their peers, but nothing holds
+//! back two stores that have each run alone.
 
+use super::KnownMember;
 use super::conflict::{Conflict, is_meant_as_one_cluster};
 use super::phase::{ConflictSighting, Phase};
 use super::probe::{JoinConfig, Probe, ProbeResponse};
@@ -56,6 +57,8 @@ pub struct OwnState {
     pub stored_boot: Option<BootId>,
     /// True if the directory was [unused](super::DataSummary::is_unused_restore) before this start.
     pub is_unused_restore: bool,
+    /// True while this member is about to found a cluster alone, and listens for former peers first.
+    pub is_founding: bool,
     /// True while this is an initial member that started with an empty directory, and may not take part yet.
     pub is_bootstrapping: bool,
     /// True if the cluster removed this member after a long absence, so that it has to rejoin.
@@ -228,6 +231,10 @@ fn stop_decision(own: &OwnState, config: &JoinConfig, probe: &Probe) -> Option<S
         return None;
     }
 
+    if own.is_founding && is_former_member(&own.profile, peer) {
+        return stop_now(StopKind::MustRejoin);
+    }
+
     let kind = match peer.conflict_for(data) {
         None if is_running_original(&own.profile, peer) => return stop_now(StopKind::RunsElsewhere),
         None if knows_lost_boot(own, peer) => return stop_now(StopKind::LostData),
@@ -274,6 +281,14 @@ fn stop_decision(own: &OwnState, config: &JoinConfig, probe: &Probe) -> Option<S
         return stop_now(kind);
     }
     Some(StopDecision::IfConfirmed(sighting))
+}
+
+/// Whether the cluster of `peer` has a member with the name and an address of `own`, which has then lost its disk.
+fn is_former_member(own: &Profile, peer: &Profile) -> bool {
+    let is_own = |known: &KnownMember| {
+        known.name == own.name && known.addresses.iter().any(|address| own.addresses.contains(address))
+    };
+    peer.runs_with_data() && peer.data.cluster != own.data.cluster && peer.members.values().any(is_own)
 }
 
 /// Whether `own` continues beside the conflicting data of `peer`, because its cluster has a leader.
@@ -446,7 +461,9 @@ pub fn bootstrap_responses(
         // Two members that both probe before they listen would each think that the other is down. So a peer
         // counts as unreachable only once this member listens, and never if this member must wait for all
         // peers.
-        if new == BootstrapResponse::Unreachable && (config.waits_for_peers || !own.is_listening()) {
+        if new == BootstrapResponse::Unreachable
+            && (config.waits_for_peers || config.needs_all_peers || !own.is_listening())
+        {
             new = BootstrapResponse::NoPosition;
         }
         let known = by_member.get_or_insert_with(initial_member, || new);

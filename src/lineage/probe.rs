@@ -110,6 +110,8 @@ pub struct JoinConfig {
     /// If set, a member with an empty directory forms a new cluster only after all its peers have responded.
     /// If they already run a cluster, it joins that cluster.
     pub waits_for_peers: bool,
+    /// Whether an unreachable initial member keeps a cluster from being founded. `waits_for_peers` implies this.
+    pub needs_all_peers: bool,
 }
 
 /// An address that this member probes to learn which member runs there, and with which data.

@@ -158,15 +158,12 @@ impl Store {
         Job::new(self, key.as_ref(), schedule)
     }
 
-    /// Writes `key` in the background, and keeps it alive until the [`Registration`] is dropped. It replaces
-    /// what an earlier process has left there.
+    /// Writes `key`, and keeps it alive until the [`Registration`] is dropped. It replaces what an earlier process has
+    /// left there.
     ///
-    /// This call returns at once, so a service can start while the cluster is down. The key then appears when
-    /// the cluster returns. If the cluster refuses the key, the reason is printed to stderr, and
-    /// [`Registration::problem`] returns it.
-    ///
-    /// If your application must not continue without the key, wait for [`Registration::set`] with the same
-    /// value.
+    /// With a leader, the call blocks until the key exists. During an outage, or while the store is full, it returns
+    /// a registration whose [`problem`](Registration::problem) says so, because a service must be able to start then. The
+    /// key appears when the store returns.
     ///
     /// If this process crashes, the key expires after `ttl`. The minimum is the same as for [`Store::lease`].
     ///
@@ -174,9 +171,7 @@ impl Store {
     /// use std::time::Duration;
     ///
     /// let store = spinney::Store::in_memory();
-    /// let replicas = store.watch("/services/web").recursive().start()?;
     /// let _here = store.announce("/services/web/1", "10.0.0.1:80", Duration::from_secs(10))?;
-    /// replicas.recv()?;
     /// assert_eq!(store.list("/services/web")?.len(), 1);
     /// # Ok::<(), spinney::Error>(())
     /// ```
@@ -187,6 +182,7 @@ impl Store {
     /// - [`Error::InvalidLock`] if `ttl` is too short.
     /// - [`Error::NotMirrored`] if the store is a mirror that does not follow `key`.
     /// - [`Error::Closed`] if the store accepts no more writes.
+    /// - The error with which the store refuses the key, such as that of a guard or a missing permission.
     #[doc(alias = "register")]
     pub fn announce(
         &self,

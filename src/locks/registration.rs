@@ -6,7 +6,7 @@ use super::Loss;
 use super::lease::Lease;
 use super::ledger::LeaseKind;
 use crate::base::model::key::Key;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::store::{IntoValue, Store, Waiter};
 
 /// Key that exists as long as this process keeps it alive, such as the address of a service. From
@@ -17,6 +17,8 @@ use crate::store::{IntoValue, Store, Waiter};
 /// it, the registration waits until that client's key is gone. Dropping the registration deletes its own key
 /// without waiting.
 ///
+/// The directories that were created for the key go with their last key, except at the top level.
+///
 /// A registration checks its key after each third of the TTL, and whenever you call `problem`.
 ///
 /// ```
@@ -24,12 +26,11 @@ use crate::store::{IntoValue, Store, Waiter};
 ///
 /// let store = spinney::Store::in_memory();
 /// let here = store.announce("/services/web/1", "10.0.0.1:80", Duration::from_secs(10))?;
-/// here.set("10.0.0.1:8080").wait()?; // Unlike `announce`, this waits until the key is written.
 /// assert_eq!(store.list("/services/web")?.len(), 1);
 ///
 /// drop(here);
 /// store.set("/last", "")?; // Writes are applied in order, so the key is gone now.
-/// assert!(store.list("/services/web")?.is_empty());
+/// assert!(store.get("/services/web/1").is_err());
 /// # Ok::<(), spinney::Error>(())
 /// ```
 ///
@@ -70,6 +71,21 @@ impl Registration {
     pub(super) fn announce(store: &Store, key: &str, value: Vec<u8>, ttl: Duration) -> Result<Self, Error> {
         let key = super::parse(key)?;
         let lease = Lease::start(store, ttl, LeaseKind::Registration, Some(&key))?;
+        // A guard's check must not wait for a write.
+        if store.engine().has_leader() && !store.engine().is_inside_guarded_write() {
+            match lease.put(&key, value.clone()).wait() {
+                Ok(_) => return Ok(Self { lease, key }),
+                Err(error)
+                    if matches!(
+                        error.kind(),
+                        ErrorKind::Unavailable
+                            | ErrorKind::NoSpace
+                            | ErrorKind::LeaseLost
+                            | ErrorKind::Stopped
+                    ) => {}
+                Err(error) => return Err(error),
+            }
+        }
         lease.announce(&key, value)?;
         Ok(Self { lease, key })
     }

@@ -203,6 +203,7 @@ impl Store {
     /// - [`Error::NotADirectory`] if the path leads through a file.
     /// - [`Error::InvalidKey`] if `key` is not a valid key.
     /// - [`Error::NotMirrored`] if this store is a mirror, and `key` is outside its prefixes.
+    /// - [`Error::Unavailable`] on a member that has never received data. The cause names the members that it waits for.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -227,6 +228,7 @@ impl Store {
 
     /// The general path of [`Store::get`], for directories, missing keys and other spellings of a key.
     fn check_key_and_get(&self, text: &str) -> Result<Node, Error> {
+        self.engine().check_has_data()?;
         let tree = self.engine().tree();
         let path = canonical(text)?;
         self.engine().check_mirrored(&path)?;
@@ -427,8 +429,9 @@ impl Store {
     /// ```
     #[must_use]
     pub fn view(&self) -> View {
+        let lacks_data = self.engine().check_has_data().is_err();
         let tree = self.engine().tree();
-        let view = View::new(tree.root().clone(), tree.index(), tree.time());
+        let view = View::new(tree.root().clone(), tree.index(), tree.time()).lacking_data(lacks_data);
         #[cfg(feature = "connect")]
         let view =
             view.with_prefixes(self.engine().mirror().map(|mirror| Arc::clone(&mirror.config.prefixes)));
@@ -513,15 +516,15 @@ impl Store {
     /// 2. It stops the HTTP server, if the store's [URL](Store::open_url) has started one.
     /// 3. A member transfers its leadership. It stays a member, so that it can restart with its data, unless
     ///    its URL contains `leave_on_stop=true`. The last voter never leaves.
-    /// 4. It [closes](Store::close) the store. Without a quorum, the submitted writes fail, and only their own results
-    ///    say so.
+    /// 4. It [closes](Store::close) the store, which completes the submitted writes.
     ///
     /// Once started, the shutdown continues even if you drop the waiter. A further call waits for the first
-    /// shutdown, and succeeds. In a callback or a blocking job of this store, use [`Store::close`] instead,
+    /// shutdown. In a callback or a blocking job of this store, use [`Store::close`] instead,
     /// because a shutdown waits for them.
     ///
     /// # Errors
     ///
+    /// - [`Error::Unavailable`] if a submitted write could not be completed, as without a quorum.
     /// - The errors of `Cluster::leave`, if the member should leave but cannot. The store is closed nevertheless.
     /// - [`Error::TimedOut`] after 25 seconds, for example because the disk hangs. It is safe to exit then.
     ///

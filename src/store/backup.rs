@@ -69,15 +69,31 @@ impl From<engine::BackupSummary> for BackupInfo {
 ///
 /// The module [`backup`](crate::backup) has an example, and says which call suits which situation.
 impl Store {
-    /// Writes a backup of the whole store at one index to `writer`. Reads and writes continue meanwhile.
+    /// Writes a backup of the whole store at one index to `writer`. It has all acknowledged writes. Reads and writes
+    /// continue meanwhile.
     ///
     /// A backup has the format of snapshots, with a version and checksums. It contains all values. If
     /// `writer` is a file, call [`File::sync_all`](std::fs::File::sync_all) afterwards.
     ///
     /// # Errors
     ///
-    /// [`Error::Backup`] if `writer` fails.
+    /// [`Error::Backup`] if `writer` fails, and the errors of [`Store::latest`].
     pub fn backup(&self, writer: impl Write) -> Result<BackupInfo, Error> {
+        if self.engine().is_member() {
+            self.engine().wait_for_linearizable_read()?;
+        }
+        self.backup_stale(writer)
+    }
+
+    /// Like [`Store::backup`], but needs no quorum, and so can lack acknowledged writes. Use it to save what a member has
+    /// while its cluster is down.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Backup`] if `writer` fails, and [`Error::Unavailable`] on a member that has never received data.
+    #[doc(alias = "backup_local")]
+    pub fn backup_stale(&self, writer: impl Write) -> Result<BackupInfo, Error> {
+        self.engine().check_has_data()?;
         Ok(self.engine().backup(writer)?.into())
     }
 

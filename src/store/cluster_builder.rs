@@ -127,19 +127,17 @@ impl Builder {
     /// list includes this member, and must be the same on all of them. Repeat a name to give a member several
     /// addresses.
     ///
-    /// The cluster starts when a quorum of them is running. A member with an empty directory cannot tell
-    /// whether it is new, or has lost a disk with acknowledged writes. So it waits until all others have
-    /// reported their state, or until a quorum (including itself) is known to be new and the rest cannot be
-    /// reached. [`Cluster::bootstrap_waiting_for`](super::Cluster::bootstrap_waiting_for) and
+    /// The cluster starts when all of them have answered each other, because a member with an empty directory cannot
+    /// tell whether it is new, or has lost a disk with acknowledged writes. Opening does not wait for that, but reads fail
+    /// until then. [`Cluster::bootstrap_waiting_for`](super::Cluster::bootstrap_waiting_for) and
     /// [`Status::problems`](super::Status::problems) name the members that it waits for. If one of them is
     /// permanently lost, empty the directory of the waiting member and let it [`join`](Self::join).
     ///
     /// If another member reports that this member was a member before, or that the members have changed,
     /// opening fails with [`Error::Forgotten`].
     ///
-    /// If one of the members has run alone before and contains data, use
-    /// [`wait_for_peers`](Self::wait_for_peers). Otherwise the others could form an empty cluster while that
-    /// member is down. A member with data that finds one of its peers in another cluster fails to open, or
+    /// If one of the members has run alone before and contains data, use [`wait_for_peers`](Self::wait_for_peers), so
+    /// that the others join it. A member with data that finds one of its peers in another cluster fails to open, or
     /// stops: see [`Cluster::stop_reason`](super::Cluster::stop_reason).
     ///
     /// If a member was still waiting when it was closed, you can reopen its directory with other `peers`, or
@@ -159,9 +157,8 @@ impl Builder {
     }
 
     /// Makes a member with an empty directory wait for its [`peers`](Self::peers), for up to `timeout`. As
-    /// soon as it finds a peer that already belongs to a cluster, it joins that cluster. It forms a new
-    /// cluster only when all peers are running and new. Default: a quorum is enough to form the cluster, and
-    /// opening does not wait.
+    /// soon as it finds a peer that already belongs to a cluster, it joins that cluster. Default: opening does not wait, and
+    /// fails if the cluster exists already.
     ///
     /// With this option, one configuration works in three situations: starting a new cluster, adding members
     /// to a store that has run alone, and bringing back a member that has lost its disk. The members can
@@ -230,8 +227,9 @@ impl Builder {
     }
 
     /// Sets the way to start, in place of [`peers`](Self::peers), [`wait_for_peers`](Self::wait_for_peers) and
-    /// [`join`](Self::join).
+    /// [`join`](Self::join). Initial members without a `wait` are founded by a quorum, as in etcd.
     pub(crate) fn first_start(mut self, start: Start) -> Self {
+        self.cluster.needs_all_peers = !matches!(start, Start::InitialMembers { wait: None, .. });
         self.cluster.start = start;
         self
     }

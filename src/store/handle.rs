@@ -15,6 +15,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::Store;
+use crate::base::model::key::Key;
 use crate::base::os::threads::spawn;
 use crate::engine::{Clock, Engine};
 use crate::error::Error;
@@ -156,6 +157,11 @@ impl Store {
         self.0.services.0.lock().is_closed
     }
 
+    pub(super) fn note_removal(&self, key: &Key) {
+        let running = self.0.services.0.lock().running.clone();
+        running.iter().for_each(|service| service.note_removal(key));
+    }
+
     /// Returns the service of type `S`, if it has started.
     pub(crate) fn running_service<S: Service>(&self) -> Option<Arc<S>> {
         self.0.services.0.lock().find()
@@ -167,7 +173,7 @@ impl Store {
         let outcome = run_with_timeout(SHUTDOWN_TIMEOUT, move || {
             let mut result = Ok(());
             self.0.shutdown.once.get_or_init(|| result = self.run_shutdown_steps());
-            result
+            self.engine().check_no_write_is_lost().and(result)
         })?;
         outcome.unwrap_or_else(|panic| resume_unwind(panic))
     }
@@ -307,6 +313,9 @@ pub(crate) trait Service: Any + Send + Sync {
     fn shut_down(&self) {
         self.close();
     }
+
+    /// Tells the service that the application is about to remove the directory `key`.
+    fn note_removal(&self, _key: &Key) {}
 
     /// Whether writes of this service are still in progress. [`Store::shutdown`] waits briefly for them.
     fn is_writing(&self) -> bool {

@@ -56,6 +56,16 @@ impl Limits<'_> {
         self.transaction_bytes(codec::encoded_len(command))
     }
 
+    /// Fails if `text` names a directory by an empty name, `.` or `..`, as `format!("/users/{name}")` can. A call that replaces or
+    /// removes the directory would otherwise hit all its entries.
+    pub(crate) fn last_name(self, text: &str) -> Result<(), Error> {
+        if text != "/" && matches!(text.rsplit('/').next(), Some("" | "." | "..")) {
+            let reason = "this call replaces or removes a whole directory, so its key must not end in `/`, `.` or `..`";
+            return Err(Error::InvalidRequest { reason });
+        }
+        Ok(())
+    }
+
     /// Like [`Limits::transaction`], for a transaction that is still growing, and has these `bytes` so far.
     pub(crate) fn transaction_bytes(self, bytes: usize) -> Result<(), Error> {
         check("transaction", bytes, self.0.transaction_bytes, TRANSACTION_BYTES)

@@ -59,9 +59,8 @@ impl Revert<'_> {
         self
     }
 
-    /// If `wanted` is a directory with permanent files whose deadline has passed, returns it without that
-    /// deadline. A revert of the directory itself is meant to restore its files. If the directory exists now,
-    /// it keeps its current deadline.
+    /// If `wanted` is a directory with permanent files whose deadline has passed, but which exists now, returns it with its
+    /// current deadline. A directory that has expired stays gone.
     fn revive(&self, current: Option<&Node>, wanted: &Node) -> Option<Node> {
         let has_expired = wanted.ttl_at(self.now) == Some(Duration::ZERO);
         if !has_expired || !wanted.descendants_with_hidden().any(|node| !node.is_dir() && is_permanent(node))
@@ -69,7 +68,7 @@ impl Revert<'_> {
             return None;
         }
 
-        let deadline = current.filter(|node| node.is_dir()).and_then(Node::deadline);
+        let deadline = current.filter(|node| node.is_dir())?.deadline();
         let mut revived = wanted.clone();
         revived.make_mut().metadata.set_deadline(deadline);
         Some(revived)

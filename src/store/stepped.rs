@@ -103,3 +103,9 @@ pub fn read_for_recovery(disk: Arc<dyn Disk>) -> Result<ClusterRecovery, Error> 
 pub async fn close(cluster: &Cluster) {
     cluster.engine.close_blocking().await;
 }
+
+/// Lets a quorum of the `peers` found the cluster, as `--initial-cluster-state new` does.
+pub fn founded_by_quorum(mut builder: Builder) -> Builder {
+    builder.cluster.needs_all_peers = false;
+    builder
+}

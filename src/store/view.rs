@@ -32,6 +32,8 @@ pub struct View {
     root: Node,
     index: Index,
     time: Timestamp,
+    /// Whether the view comes from a member that has never received data.
+    lacks_data: bool,
     /// If the view comes from a mirror, the parts of the tree that the mirror copies. Reading any other key
     /// is an error.
     #[cfg(feature = "connect")]
@@ -72,9 +74,14 @@ impl View {
             root,
             index,
             time,
+            lacks_data: false,
             #[cfg(feature = "connect")]
             prefixes: None,
         }
+    }
+
+    pub(super) fn lacking_data(self, lacks_data: bool) -> Self {
+        Self { lacks_data, ..self }
     }
 
     #[cfg(feature = "connect")]
@@ -108,6 +115,9 @@ impl View {
     /// The errors of [`Store::get`](super::Store::get).
     pub fn get(&self, key: impl AsRef<str>) -> Result<Node, Error> {
         let path = canonical(key.as_ref())?;
+        if self.lacks_data {
+            return Err(Error::Unavailable { may_have_applied: false, cause: Error::NoLeader.into() });
+        }
         #[cfg(feature = "connect")]
         if let Some(prefixes) = &self.prefixes {
             prefixes.check(&path)?;

@@ -31,7 +31,8 @@ pub(super) const REDACTED_ERROR: &str = "[secret] stands for a value that was hi
 /// - in a map whose keys are neither text nor numbers;
 /// - under `flatten`, `tag` or `untagged`, where the fields that serde reads together with it are masked too.
 ///
-/// A [`Table`](crate::Table) stores the real value of a secret, but does not make the CLI or the web page mask it.
+/// A [`Table`](crate::Table) masks each field of its entries in which it has written a secret, or whole entries in a format
+/// of your own.
 ///
 /// ```
 /// use spinney::{Store, settings::Secret};

@@ -39,8 +39,8 @@ impl Transaction<'_> {
     /// leases and registrations are also kept, along with their directories. A mirror cannot distinguish such
     /// keys from other files with a TTL, so it keeps every file with a TTL.
     ///
-    /// **To store values by name, use a [table](Store::table).** If `name` is empty, `format!("/routes/{name}")` is
-    /// the directory itself, so this call would delete all other routes.
+    /// `dir` must not end in a slash, so that `format!("/routes/{name}")` with an empty name replaces nothing. To store
+    /// values under any name, use a [table](Store::table).
     ///
     /// The transaction fails with [`Error::Refused`] if `value` cannot be represented as keys, such as `None`
     /// in a list. Prefer [`Transaction::write_checked`] if your type implements `Deserialize`, because that
@@ -74,9 +74,6 @@ impl Transaction<'_> {
 
     /// Like [`Transaction::write`], but also verifies that the keys deserialize to `value` again. If they do
     /// not, the transaction fails with an [`Error::Refused`] that names the key which differs.
-    ///
-    /// **To store values by name, use a [table](Store::table).** Here too, an empty name at the end of `dir` would
-    /// replace the whole parent directory.
     ///
     /// ```
     /// #[derive(serde::Serialize, serde::Deserialize)]
@@ -115,6 +112,7 @@ impl Transaction<'_> {
         check: impl FnOnce(&Key, &Content) -> Result<(), Error>,
     ) -> Self {
         let prepare = || {
+            self.store().limits().last_name(dir)?;
             let dir = parse(dir)?;
             self.store().engine().check_mirrored(&dir)?;
             let content = content.map_err(|error| error.refusal(&dir))?;

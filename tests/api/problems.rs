@@ -109,11 +109,14 @@ fn a_handler_that_blocks_or_panics_delays_nothing_and_hears_of_dropped_lines() {
     });
 
     let store = Store::in_memory();
-    store.set("/web", "a file is in the way").unwrap();
-    let announce = |name: &str| store.announce(format!("/web/{name}"), "", LONG_TTL).unwrap();
-    let mut registrations = vec![announce("first")];
+    let announce = |name: String| store.announce(format!("/web/{name}"), "", LONG_TTL).unwrap();
+    let names = ["first".to_owned()].into_iter().chain((0..260).map(|number| number.to_string()));
+    let registrations = Vec::from_iter(names.map(announce));
+    store.txn().remove("/web", |web| web.recursive()).set("/web", "a file is in the way").commit().unwrap();
+    // The call makes a registration check its key.
+    drop(registrations[0].problem());
     wait_until("the handler blocks", || lines.lock().unwrap().len() == 1);
-    registrations.extend((0..260).map(|number| announce(&number.to_string())));
+    registrations.iter().for_each(|registration| drop(registration.problem()));
     wait_until("all are refused", || store.status().warnings.len() == 261);
     drop(registrations);
     assert_eq!(store.status().warnings, [""; 0]);

@@ -20,11 +20,10 @@ fn the_user_of_the_manual_has_the_permissions_of_a_mirror() {
         .request_timeout(crate::support::http_client::HANG_TIMEOUT);
     let store = connector.clone().mirror("/app").mirror("/jobs").connect().unwrap();
     assert!(store.lock("/jobs/nightly").try_acquire().wait().unwrap().is_some());
-    let here = store.announce("/app/web-1", "", std::time::Duration::from_secs(600)).unwrap();
-    crate::support::wait_until("the missing right is reported", || {
-        here.problem().is_some_and(|problem| problem.contains("not authorized"))
-    });
-    for refusal in [store.set("/app/port", 80).unwrap_err(), connector.connect().unwrap_err()] {
+    let announced = store.announce("/app/web-1", "", std::time::Duration::from_secs(600));
+    for refusal in
+        [announced.unwrap_err(), store.set("/app/port", 80).unwrap_err(), connector.connect().unwrap_err()]
+    {
         assert_eq!(refusal.kind(), spinney::error::ErrorKind::PermissionDenied, "{refusal}");
     }
 }

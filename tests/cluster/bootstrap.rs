@@ -11,6 +11,7 @@ use crate::support::member_builders::MemberBuilders;
 use crate::support::{directory, wait_until, with_small_sizes};
 use spinney::cluster::{ClusterId, Identity, MemberId, Term};
 use spinney::internals::entry::{HardState, LogAppend};
+use spinney::internals::member::founded_by_quorum;
 use spinney::internals::wal::{FileDisk, Recovery, Wal, WalConfig};
 use spinney::testing::internals::Proxy;
 use spinney::{Builder, Error, Store};
@@ -20,6 +21,13 @@ type Peers = [(String, String)];
 /// Initial members with small logs, not started yet.
 fn prepare(count: usize) -> MemberBuilders {
     MemberBuilders::new(count, |builder| with_small_sizes(builder).request_timeout(Duration::from_secs(1)))
+}
+
+/// Like [`prepare`], for the members that `--initial-cluster-state new` starts.
+fn prepare_for_quorum(count: usize) -> MemberBuilders {
+    MemberBuilders::new(count, |builder| {
+        founded_by_quorum(with_small_sizes(builder)).request_timeout(Duration::from_secs(1))
+    })
 }
 
 /// Options of the `n`th initial member of `peers`, with its directory at `path`.
@@ -151,7 +159,7 @@ fn an_initial_member_refuses_other_options_after_its_cluster_has_started() {
 
 #[test]
 fn an_initial_member_stays_in_the_cluster_that_it_has_learned_of() {
-    let members = prepare(5);
+    let members = prepare_for_quorum(5);
     let stores: Vec<_> = (1..4).map(|n| members.open(n)).collect();
     wait_until("three of five start the cluster", || stores[0].set("/a", "1").is_ok());
 
@@ -178,7 +186,7 @@ fn an_initial_member_stays_in_the_cluster_that_it_has_learned_of() {
 #[test]
 #[ignore = "long"]
 fn a_wiped_member_is_accepted_by_peers_that_knew_its_earlier_boots() {
-    let members = prepare(3);
+    let members = prepare_for_quorum(3);
     let (first, second) = (members.open(0), members.open(1));
     wait_until("two of three start the cluster", || first.set("/a", "1").is_ok());
     drop(first);
@@ -241,7 +249,10 @@ fn a_member_that_is_mistaken_for_another_does_not_respond_for_it() {
     let proxy = Proxy::start(places[2]);
     peers[2].1 = proxy.address().to_string();
     let open = |n: usize| {
-        initial_member(directories[n].path(), &peers, n).listen(places[n].to_string()).open().unwrap()
+        founded_by_quorum(initial_member(directories[n].path(), &peers, n))
+            .listen(places[n].to_string())
+            .open()
+            .unwrap()
     };
     let (second, third) = (open(1), open(2));
     wait_until("two of three start the cluster", || second.set("/a", "1").is_ok());
@@ -261,7 +272,7 @@ fn a_member_that_is_mistaken_for_another_does_not_respond_for_it() {
 
 #[test]
 fn bootstrap_probes_a_member_at_its_new_address() {
-    let members = prepare(3);
+    let members = prepare_for_quorum(3);
     let (first, second) = (members.open(0), members.open(1));
     wait_until("two of three start the cluster", || first.set("/a", "1").is_ok());
     drop(second);
@@ -277,4 +288,43 @@ fn bootstrap_probes_a_member_at_its_new_address() {
     wait_until("both members have replied", || third.cluster().unwrap().bootstrap_waiting_for().is_empty());
     drop(first);
     wait_until("two of three are a majority", || second.set("/a", "2").is_ok());
+}
+
+#[test]
+fn an_emptied_majority_founds_no_second_cluster_and_names_the_missing_member() {
+    let members = prepare(3);
+    let stores = [0, 1, 2].map(|n| members.open(n));
+    wait_until("a write", || stores[0].set("/a", "1").is_ok());
+    drop(stores);
+
+    let emptied = [0, 1].map(|n| {
+        members.lose_disk(n);
+        members.open(n)
+    });
+    wait_until("the two have met", || emptied[0].cluster().unwrap().bootstrap_waiting_for() == ["n3"]);
+    assert!(emptied[0].set("/b", "1").is_err());
+    let error = emptied[0].get_as::<u32>("/a").unwrap_err();
+    assert!(format!("{error:#}").contains("n3"), "{error:#}");
+    assert!(emptied[0].table::<u32>("/table").unwrap().iter().is_err());
+    assert!(emptied[0].backup_stale(Vec::new()).is_err());
+}
+
+#[test]
+#[ignore = "long"]
+fn an_emptied_first_member_founds_no_second_cluster() {
+    let (directories, peers) = ([(); 3].map(|()| directory()), initial_members(3));
+    let builder = |n: usize| {
+        crate::support::small_builder().dir(directories[n].path()).member(&peers[n].0).listen(&peers[n].1)
+    };
+    let first = builder(0).open().unwrap();
+    let others = [1, 2].map(|n| builder(n).join(&peers[0].1).open().unwrap());
+    wait_until("all vote", || {
+        first.cluster().unwrap().members().iter().filter(|it| it.is_voter).count() == 3
+    });
+    drop(first);
+    wait_until("the others go on", || others[0].set("/a", "1").is_ok());
+
+    let emptied = directory();
+    let again = builder(0).dir(emptied.path()).open().and_then(|store| store.get_as::<u32>("/a"));
+    assert!(format!("{:#}", again.unwrap_err()).contains("the cluster already exists"));
 }

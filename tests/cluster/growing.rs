@@ -20,7 +20,8 @@ fn after_one_process() -> MemberBuilders {
 
 /// Starts the second and the third member, which bootstrap a cluster without the first.
 fn begin_without_first(members: &MemberBuilders) -> [Store; 2] {
-    let others = [1, 2].map(|n| members.open(n));
+    let others =
+        [1, 2].map(|n| spinney::internals::member::founded_by_quorum(members.builder(n)).open().unwrap());
     wait_until("two of three begin a cluster", || others.iter().all(|store| store.set("/b", 1).is_ok()));
     others
 }

@@ -59,6 +59,18 @@ pub(crate) mod steps {
         }
     }
 
+    pub(crate) trait SettingsSteps: Sized {
+        fn keep_types(self) -> Self {
+            self
+        }
+
+        fn match_variables(self) -> Self {
+            self
+        }
+    }
+
+    impl<T> SettingsSteps for spinney::settings::SettingsBuilder<T> {}
+
     pub(crate) trait ElectionSteps {
         fn leader(&self) -> Option<Leader>;
     }

@@ -88,7 +88,7 @@ pub(crate) enum Invariant {
     acknowledged_writes_survive,
     /// Ordinary faults are never mistaken for diverged logs, lost data or corruption.
     no_false_alarms,
-    /// With `wait_for_peers`, a cluster does not form until all initial members have responded.
+    /// By default, a cluster does not form until all initial members have responded.
     bootstrap_waits_for_peers,
     /// Only a `founder` creates a cluster, and only if it reaches no member that has a leader.
     founder_creates_one_cluster,

@@ -7,10 +7,11 @@ use crate::support::{backup_of, directory_on_disk, retry_while_locked};
 use spinney::Store;
 
 #[test]
-fn a_restore_keeps_the_remaining_ttls() {
+fn a_restore_moves_only_the_deadlines_of_renewed_keys() {
     let (directory, store) = (directory_on_disk(), Store::in_memory());
     store.put("/lock").value("me").ttl(Duration::from_secs(60)).send().unwrap();
-    store.put("/session").dir().ttl(Duration::from_secs(90)).send().unwrap();
+    store.put("/lock").if_exists().ttl(Duration::from_secs(60)).refresh().send().unwrap();
+    let session = store.put("/session").dir().ttl(Duration::from_secs(90)).send().unwrap();
     let last = store.set("/session/user", "alice").unwrap();
     // Make the backup later than the newest entry.
     sleep(Duration::from_millis(20));
@@ -27,7 +28,8 @@ fn a_restore_keeps_the_remaining_ttls() {
     let path = directory.path().join("restored");
     let restored = Store::restore(&backup[..], &path).unwrap();
     let store = retry_while_locked(|| Store::open(&path)).unwrap();
-    assert_eq!(["/lock", "/session"].map(|key| store.get(key).unwrap().ttl_at(restored.time)), left);
+    assert_eq!(store.get("/lock").unwrap().ttl_at(restored.time), left[0]);
+    assert_eq!(store.get("/session").unwrap().deadline(), session.node.deadline());
     assert_eq!(store.status().timers, 2);
 }
 

@@ -83,6 +83,7 @@ fn commands() {
     );
     assert_golden(&Command::Expire, "04");
     assert_golden(&Command::EnableGrace, "09");
+    assert_golden(&Command::EnablePruning, "0a");
     let mut renewal = PutCommand { ttl_ms: Some(1), refresh: true, ..put(PutMode::Update) };
     renewal.mark_as_registration();
     assert_golden(&Command::Put(renewal), "00022f610201ff01010001");

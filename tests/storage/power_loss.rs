@@ -138,7 +138,8 @@ impl StepId {
             | Command::Attributed(_)
             | Command::V3(_)
             | Command::BeginLineage(_)
-            | Command::EnableGrace => return None,
+            | Command::EnableGrace
+            | Command::EnablePruning => return None,
         })
     }
 }

@@ -142,7 +142,7 @@ impl Node {
         self.with_v3_metadata(V3Metadata::MISSING)
     }
 
-    /// Whether this is a directory that a v3 put created implicitly, as the parent of a key.
+    /// Whether this is a directory that a v3 put or a lease created implicitly, as the parent of a key.
     pub(crate) fn is_implicit_dir(&self) -> bool {
         self.stored_v3_metadata() == Some(V3Metadata::MISSING)
     }

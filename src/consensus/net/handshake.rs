@@ -32,7 +32,7 @@ const MAGIC: [u8; 8] = *b"SPINPEER";
 pub const VERSION_MIN: u16 = 8;
 
 /// The newest version of the protocol between members that this build supports.
-pub const VERSION_MAX: u16 = 8;
+pub const VERSION_MAX: u16 = 9;
 
 /// The encoded length of a [`Hello`] or a [`Challenge`], the first two messages of a handshake.
 pub const GREETING_BYTES: usize = 128;

@@ -71,6 +71,9 @@ pub(crate) struct ClusterConfig {
     pub(crate) allow_insecure: bool,
     /// If true, a member that joins stays a learner instead of becoming a voter.
     pub(crate) stays_learner: bool,
+    /// Whether a new cluster needs all its initial members, even if opening does not wait for them. Only etcd's
+    /// `--initial-cluster-state new` founds a cluster with a quorum.
+    pub(crate) needs_all_peers: bool,
     /// The number of voters that the cluster maintains by promoting and demoting members. `None` turns that
     /// off.
     pub(crate) voters: Option<usize>,
@@ -126,6 +129,7 @@ impl Default for ClusterConfig {
             tls: None,
             allow_insecure: false,
             stays_learner: false,
+            needs_all_peers: true,
             voters: None,
             forget_after: None,
             heartbeat: HEARTBEAT.default_time(),
@@ -178,13 +182,18 @@ impl ClusterConfig {
         if has_other_peers { *wait } else { None }
     }
 
+    pub(super) fn has_fixed_port(&self) -> bool {
+        !self.advertise.is_empty() || self.listen.as_ref().is_some_and(|address| !address.ends_with(":0"))
+    }
+
     /// Returns how long a new member keeps trying to form or join a cluster, or `None` if it makes only one
     /// attempt.
     pub(super) fn retries_for(&self) -> Option<Duration> {
         match self.start {
             Start::InitialMembers { .. } => self.waits_for_peers(),
             Start::Join { wait, .. } => wait,
-            Start::Alone | Start::FoundOrJoin { .. } => None,
+            Start::FoundOrJoin { wait, .. } => Some(wait),
+            Start::Alone => None,
         }
     }
 

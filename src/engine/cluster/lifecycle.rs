@@ -28,6 +28,8 @@ pub(super) struct Lifecycle {
     pub(super) probe_errors: SmallMap<MemberId, String>,
     /// The members whose committed log entries contradict this member's. They are reported as a problem.
     pub(super) diverged_members: BTreeSet<MemberId>,
+    /// See [`OwnState::is_founding`].
+    pub(super) is_founding: bool,
     has_stopped: bool,
     stored_boot: Option<BootId>,
     is_unused_restore: bool,
@@ -54,6 +56,7 @@ impl Lifecycle {
             waiting: None,
             probe_errors: SmallMap::new(),
             diverged_members: BTreeSet::new(),
+            is_founding: false,
             has_stopped: false,
             stored_boot,
             is_unused_restore,
@@ -66,11 +69,11 @@ impl Lifecycle {
         self.has_stopped
     }
 
-    /// Whether this is the first start of a restored or recovered directory, and a peer may still refuse it.
+    /// Whether this is the first start of a restored, recovered or new directory, and a peer may still refuse it.
     /// The member must not begin a term yet, because the directory would then count as used at the next
     /// start.
     pub(super) fn may_be_refused(&self) -> bool {
-        self.is_unused_restore && self.phases.is_starting()
+        self.is_founding || self.is_unused_restore && self.phases.is_starting()
     }
 
     /// Marks this member as stopped. A reason that should also prevent the next start is fsynced before this
@@ -111,6 +114,7 @@ impl Lifecycle {
             // before the outcome is on disk, so that late responses are ignored.
             is_bootstrapping: !replica.raft().bootstrap_peers().is_empty(),
             is_rejoining: self.is_rejoining,
+            is_founding: self.is_founding,
             is_leader_overdue: self.phases.is_leader_overdue(),
             is_leader_reported: self.phases.is_leader_reported(),
             first_sightings: self.phases.first_sightings(),

@@ -26,6 +26,7 @@ use crate::state::replica::Recovered;
 use crate::state::replica::snapshot_content::{
     self, LoadLimits, LoadedSnapshot, SnapshotContent, SnapshotMeta,
 };
+use crate::state::tree::ShiftedKeys;
 use crate::state::tree::{EditLimits, Tree};
 use crate::state::watch::HistoryLimits;
 
@@ -36,7 +37,7 @@ pub(crate) struct BackupSummary {
     pub(crate) files: usize,
 }
 
-/// Writes `content` as a backup that is dated `now`. A restore computes the remaining time of each TTL from
+/// Writes `content` as a backup that is dated `now`. A restore computes the remaining time of each lease from
 /// that date, even if the newest log entry is much older.
 pub(in crate::engine) fn write(
     mut header: SnapshotHeader,
@@ -68,7 +69,8 @@ pub(crate) fn verify_backup(reader: impl Read) -> Result<(BackupSummary, Lineage
 pub(crate) fn read_backup(reader: impl Read) -> Result<Tree, Error> {
     let now = Clock::start(Timestamp::default()).now();
     let backup = SnapshotReader::new(reader, "backup")?;
-    let (loaded, _) = snapshot_content::open_with_shifted_deadlines(backup, now, LoadLimits::TREE_ONLY)?;
+    let (loaded, _) =
+        snapshot_content::open_with_shifted_deadlines(backup, ShiftedKeys::All, now, LoadLimits::TREE_ONLY)?;
     Ok(loaded.tree)
 }
 
@@ -92,6 +94,7 @@ pub(super) fn restore_as(
     let limits = LoadLimits { history: HistoryLimits::NONE, edits: EditLimits::UNLIMITED };
     let (LoadedSnapshot { mut tree, edits, .. }, backed_up) = snapshot_content::open_with_shifted_deadlines(
         SnapshotReader::new(reader, "backup")?,
+        ShiftedKeys::Leased,
         new.now,
         limits,
     )?;

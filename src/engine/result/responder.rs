@@ -24,11 +24,20 @@ pub(in crate::engine) struct Responder<R: ResultIfDropped> {
 /// the store closes.
 pub(in crate::engine) trait ResultIfDropped: Send + 'static {
     fn result_if_dropped() -> Self;
+
+    /// Whether this is the result of a write that the store could not complete.
+    fn is_lost_write(&self) -> bool {
+        false
+    }
 }
 
 impl ResultIfDropped for WriteResponse {
     fn result_if_dropped() -> Self {
         Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) })
+    }
+
+    fn is_lost_write(&self) -> bool {
+        matches!(self, Err(Error::Unavailable { .. } | Error::Closed | Error::Stopped { .. }))
     }
 }
 
@@ -64,6 +73,9 @@ impl<R: ResultIfDropped> Responder<R> {
     }
 
     pub(in crate::engine) fn send(mut self, result: R) {
+        if result.is_lost_write() {
+            self.reservations.note_loss();
+        }
         self.reservations = WriteReservations::default();
         if let Some(oneshot) = self.oneshot.take() {
             oneshot.send(result);
@@ -74,6 +86,7 @@ impl<R: ResultIfDropped> Responder<R> {
 impl<R: ResultIfDropped> Drop for Responder<R> {
     fn drop(&mut self) {
         if let Some(oneshot) = self.oneshot.take() {
+            self.reservations.note_loss();
             oneshot.send(R::result_if_dropped());
         }
     }

@@ -57,8 +57,8 @@ pub(super) fn check_renewals(
 fn check_command(permissions: &EffectivePermissions, command: &Command) -> Result<(), Error> {
     match command {
         Command::Expire => return Err(Error::InvalidRequest { reason: "only members expire keys" }),
-        Command::EnableGrace => {
-            return Err(Error::InvalidRequest { reason: "only members enable grace periods" });
+        Command::EnableGrace | Command::EnablePruning => {
+            return Err(Error::InvalidRequest { reason: "only members change the rules of the tree" });
         }
         Command::BeginLineage(_) => {
             return Err(Error::InvalidRequest { reason: "only members begin a cluster" });

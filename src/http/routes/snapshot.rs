@@ -64,7 +64,7 @@ async fn start_backup(context: &ApiContext, parts: &Parts) -> Result<ApiResponse
     Ok(response)
 }
 
-/// Starts a thread that writes a backup, and returns the channel on which its chunks arrive. The thread
+/// Call this after a linearizable read. Starts a thread that writes a backup, and returns the channel on which its chunks arrive. The thread
 /// exits, and releases `permit`, when the backup is complete or the receiver is dropped.
 pub(in crate::http) fn spawn_backup(
     context: &ApiContext,
@@ -75,7 +75,7 @@ pub(in crate::http) fn spawn_backup(
     context.threads().start(move || {
         let _permit = permit;
         // If the error cannot be sent, the client has already disconnected.
-        if let Err(error) = store.backup(ChunkWriter(&sender)) {
+        if let Err(error) = store.backup_stale(ChunkWriter(&sender)) {
             let _ = sender.blocking_send(Err(io::Error::other(error)));
         }
     })?;

@@ -12,6 +12,7 @@ use crate::base::node::Node;
 use crate::store::View;
 use crate::typed::convert::names;
 use crate::typed::convert::source::is_variable_for;
+use crate::typed::table::secret_marks;
 
 /// The settings directories and secret keys at, above and below one key. It includes settings whose replicas
 /// have all stopped.
@@ -33,6 +34,13 @@ impl Outline {
                 outline.secrets.extend(records.children().flat_map(secrets));
             }
         }
+        let above = key::prefixes(key)
+            .map(|(path, _)| path)
+            .chain(["/"])
+            .filter_map(|path| view.root().descendant(path));
+        let below =
+            view.root().descendant(key).into_iter().flat_map(Node::descendants).filter(|node| node.is_dir());
+        outline.secrets.extend(above.chain(below).flat_map(secret_marks::patterns));
         outline.secrets.retain(|pattern| matches(pattern, key));
         outline
     }

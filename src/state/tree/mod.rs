@@ -6,7 +6,7 @@
 //! [`Effect`].
 //!
 //! Start reading at `Tree::run`, which runs one command. The commands are defined in `command.rs`, and
-//! implemented in `operations.rs` and `transaction.rs`. `image.rs` serialises the tree, and `edit_log.rs` and
+//! implemented in `operations.rs` and `transaction.rs`. `image.rs` serialises the tree, and `edit_log/` and
 //! `undo.rs` reconstruct earlier states. `grace.rs` extends registrations and v3 leases after an outage.
 //!
 //! ```text
@@ -44,6 +44,7 @@ mod mirror;
 mod nodes;
 mod operations;
 mod path_index;
+mod pruning;
 mod shared_files;
 #[cfg(test)]
 mod tests;
@@ -78,7 +79,7 @@ pub use edit_log::{EditLimits, EditLog, is_edit};
 pub use error::{Mismatch, TreeError};
 pub(crate) use grace::GraceImage;
 pub(crate) use growth::{growth, growth_bound, v3_growth, v3_growth_bound};
-pub(crate) use image::{ChangeImage, NodeImage, encode_change};
+pub(crate) use image::{ChangeImage, NodeImage, ShiftedKeys, encode_change};
 pub use image::{Loader, NodeImages, TreeDecodeError};
 #[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) use mirror::graft;
@@ -230,6 +231,10 @@ impl Tree {
                 self.protected.is_enabled = true;
                 Ok(())
             }
+            Command::EnablePruning => {
+                self.enable_pruning();
+                Ok(())
+            }
             Command::BeginLineage(lineage) => {
                 if self.index != Index::default() {
                     return Ok(command_start);
@@ -257,6 +262,7 @@ impl Tree {
         if self.revision() != 0 {
             self.assign_revision(root_before.as_ref(), effects, command_start);
         }
+        self.prune_after_leases(effects, command_start);
         outcome.map(|()| command_start)
     }
 
@@ -282,10 +288,12 @@ impl Tree {
                 // The node is already gone if a directory above it expired first. It then gets no event of
                 // its own.
                 if self.get(&due.key).is_ok() && !self.postpone_expiry(&due, effects) {
+                    let position = effects.len();
                     effects.push(self.expire(&due.key));
                     if self.revision() != 0 {
-                        self.assign_revision(None, effects, effects.len() - 1);
+                        self.assign_revision(None, effects, position);
                     }
+                    self.prune_after_leases(effects, position);
                 } else {
                     budget -= 1;
                 }

@@ -153,6 +153,11 @@ impl Nodes {
         self.changes.push_back(NodeChange::DeadlineChanged(key, deadline));
     }
 
+    /// Marks the directory at `path`, which must exist, as implicit.
+    pub(super) fn make_implicit(&mut self, path: &str) {
+        self.existing_mut(path).make_mut().metadata.set_v3(V3Metadata::MISSING);
+    }
+
     /// Records that `file` is to get a grace period after an outage. This is queued like any other change, so
     /// that a rollback discards it.
     pub(super) fn protect(&mut self, file: Node, grace: GraceState) {

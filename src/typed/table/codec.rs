@@ -34,7 +34,9 @@ impl<T> EntryCodec<T> {
     {
         Self {
             read: Arc::new(|node| node.deserialize()),
-            write: Box::new(|key, value| ser::content(value).map_err(|error| error.refusal(key))),
+            write: Box::new(|key, value| {
+                ser::content_with_marked_secrets(value).map_err(|error| error.refusal(key))
+            }),
             advice: "for values that do not fit one key per field, use `Store::table_with` and JSON",
         }
     }
@@ -44,9 +46,13 @@ impl<T> EntryCodec<T> {
         read: impl Fn(&Node) -> Result<T, R> + Send + Sync + 'static,
         write: impl Fn(&T) -> Result<V, W> + Send + Sync + 'static,
     ) -> Self {
-        let write = Arc::new(move |key: &Key, value: &T| match secret::exposed(|| write(value)) {
-            Ok(bytes) => Ok(Content::untyped(bytes.into_value())),
-            Err(error) => Err(refused(key, error)),
+        let write = Arc::new(move |key: &Key, value: &T| {
+            let (bytes, is_secret) = secret::watch_for_secrets(|| secret::exposed(|| write(value)));
+            let mut content = Content::untyped(bytes.map_err(|error| refused(key, error))?.into_value());
+            if let Content::Value(leaf) = &mut content {
+                leaf.is_secret = is_secret;
+            }
+            Ok(content)
         });
 
         let write_back = Arc::clone(&write);

@@ -10,6 +10,7 @@ use super::order::NodesInOrder;
 use crate::base::model::ids::Index;
 use crate::base::node::Node;
 use crate::error::Error;
+use crate::store::WeakStore;
 use crate::typed::convert::names;
 use crate::typed::entries::ReadEntry;
 
@@ -21,6 +22,9 @@ use crate::typed::entries::ReadEntry;
 pub struct TableIter<T> {
     nodes: NodesInOrder,
     read: Arc<ReadEntry<T>>,
+    /// An iterator does not keep the store open.
+    store: WeakStore,
+    has_ttl: bool,
 }
 
 impl<T> TableIter<T> {
@@ -32,10 +36,18 @@ impl<T> TableIter<T> {
         range: &impl RangeBounds<&'a str>,
     ) -> Result<Self, Error> {
         let nodes = NodesInOrder::new(dir, index, range.start_bound().cloned(), range.end_bound().cloned())?;
-        Ok(Self { nodes, read: table.codec.reader() })
+        Ok(Self {
+            nodes,
+            read: table.codec.reader(),
+            store: table.store.downgrade(),
+            has_ttl: table.ttl.is_some(),
+        })
     }
 
     fn decode(&self, node: &Node) -> Result<(String, T), Error> {
+        if let Some(store) = node.deadline().and_then(|_| self.store.upgrade_in_background()) {
+            super::overdue::check(&store, self.has_ttl, node)?;
+        }
         Ok((entry_name(node)?, (self.read)(node)?))
     }
 }

@@ -13,24 +13,33 @@
 //! | [`overwrite`], [`in_flight`] | send inserts and removals, and keep their order |
 //! | [`replacement`] | builds the operations that replace an entry |
 //! | [`iter`], [`order`] | iterate in the order of the names |
-//! | [`codec`] | converts values |
+//! | [`codec`], [`unknown`] | convert values, and keep the fields that a type does not know |
+//! | [`current_run`] | handles the calls that bypass `txn` inside a closure |
+//! | [`overdue`] | refuses expired entries while the store is cut off |
+//! | [`secret_marks`] | records which fields are secret |
 //!
 //! Invariants:
-//! - Each name has its own key, which is a visible child of the directory. A write touches only that child.
+//! - Each name has its own key, which is a visible child of the directory. A write touches only that child, and
+//!   the first write of a secret its mark.
 //! - A value is written only if it reads back as an equal value. The type's `PartialEq` decides that, because
 //!   `Serialize` can hide a difference.
 //! - A write is retried only after an error which proves that the write has changed nothing.
 //! - Only the top node of an entry gets a deadline, so the entry expires as a whole.
 
 mod codec;
+mod current_run;
+mod edit_result;
 mod in_flight;
 mod iter;
 mod order;
+mod overdue;
 mod overwrite;
 mod replacement;
+pub(crate) mod secret_marks;
 mod transact;
 mod transaction;
 mod turns;
+mod unknown;
 
 use std::ops::RangeBounds;
 use std::sync::Arc;
@@ -46,10 +55,12 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
 use crate::store::{IntoValue, Store, Waiter, parse};
+use crate::typed::convert::content::Content;
 use codec::EntryCodec;
 use overwrite::Overwrites;
 use replacement::Expiry;
 
+pub use edit_result::EditResult;
 pub use iter::TableIter;
 pub use transact::Transact;
 pub use transaction::TableTransaction;
@@ -162,7 +173,8 @@ impl<T> Table<T> {
     /// | [`Table::insert`] without | permanent | becomes permanent | stays permanent |
     /// | `update` or [`TableTransaction::insert`] without | permanent | is refused | stays permanent |
     ///
-    /// An expiry is a write. So a member or mirror without a quorum keeps serving an entry whose time is up.
+    /// An expiry is a write, and does not reach a member or mirror that is cut off. There, reading an entry fails with
+    /// [`Error::Unavailable`] once its time has been up for a second. Registrations stay readable.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -191,7 +203,14 @@ impl<T> Table<T> {
     /// - [`Error::Unreadable`] if another writer has stored something that is not a `T`.
     /// - [`Error::NotADirectory`] if a file is in the place of the table's directory.
     pub fn get(&self, name: &str) -> Result<Option<T>, Error> {
-        let node = if_found(self.store.get(entry_path(&self.dir, name)))?;
+        let path = entry_path(&self.dir, name);
+        let node = if_found(match current_run::join(&self.store, || parse(&path))? {
+            Some(view) => view.get(&path),
+            None => self.store.get(&path),
+        })?;
+        if let Some(node) = &node {
+            overdue::check(&self.store, self.ttl.is_some(), node)?;
+        }
         self.codec.decode(node.as_ref())
     }
 
@@ -228,7 +247,8 @@ impl<T> Table<T> {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn range<'a>(&self, range: impl RangeBounds<&'a str>) -> Result<TableIter<T>, Error> {
-        let view = self.store.view();
+        let view =
+            current_run::join(&self.store, || Ok(self.dir.clone()))?.unwrap_or_else(|| self.store.view());
         TableIter::new(self, if_found(view.get(&self.dir))?, view.index(), &range)
     }
 
@@ -263,7 +283,7 @@ impl<T> Table<T> {
     ///
     /// The errors of [`Store::set`].
     pub fn remove(&self, name: &str) -> Waiter<bool> {
-        match self.key(name) {
+        match current_run::refuse_write(&self.store).and_then(|()| self.key(name)) {
             Ok(key) => self.overwrites.remove(&self.store, key),
             Err(error) => Waiter::new(future::ready(Err(error))),
         }
@@ -286,12 +306,25 @@ impl<T: PartialEq> Table<T> {
     /// - The errors of [`Store::set`]. The write is never repeated after an unknown outcome.
     pub fn insert(&self, name: &str, value: &T) -> Waiter<()> {
         let prepare = || {
+            current_run::refuse_write(&self.store)?;
             let key = self.key(name)?;
             let content = self.codec.encode(&key, value)?;
-            self.codec.verify(&key, value, &content)?;
-            Ok(self.overwrites.insert(&self.store, key, content, self.expiry()))
+            self.verify(&key, value, &content)?;
+            let marks = self.missing_marks(&content);
+            Ok(self.overwrites.insert(&self.store, key, content, marks, self.expiry()))
         };
         prepare().unwrap_or_else(|error| Waiter::new(future::ready(Err(error))))
+    }
+
+    /// Fails unless `content` fits into a transaction, and reads back as `value`.
+    fn verify(&self, key: &Key, value: &T, content: &Content) -> Result<(), Error> {
+        // Each field repeats the key, so building the nodes first could take gigabytes.
+        self.store.limits().transaction_bytes(replacement::bytes_min(key.len(), content))?;
+        self.codec.verify(key, value, content)
+    }
+
+    fn missing_marks(&self, content: &Content) -> Vec<Key> {
+        secret_marks::missing(&self.dir, content, |key| self.store.get(key).ok())
     }
 
     /// Atomically replaces the entry `name` with what `edit` makes of it, and returns the result of `edit`. `None`
@@ -300,11 +333,10 @@ impl<T: PartialEq> Table<T> {
     /// This is [`Store::transact`] with one [`TableTransaction::update`]. So `edit` receives the value from a
     /// linearizable read, and runs again if another writer changes the entry first. It should have no side effects.
     ///
-    /// **The edit is written whatever `edit` returns, even an `Err`.** To write nothing after an error, or to let the
-    /// closure borrow, use `transact`.
+    /// If `edit` returns an `Err`, nothing is written. To let the closure borrow, use `transact`.
     ///
-    /// **The write drops fields that `T` does not know**, unlike [`Live::update`](crate::settings::Live::update). With serde's
-    /// `deny_unknown_fields`, the call fails instead.
+    /// Fields that `T` does not know are kept. The update is refused if that is not possible: in a format of
+    /// [`Store::table_with`], or in an item of a list that the edit changes or moves.
     ///
     /// # Errors
     ///
@@ -318,7 +350,7 @@ impl<T: PartialEq> Table<T> {
     /// assert_eq!(owners.update("acme", Option::take).wait()?, Some(1));
     /// # Ok::<(), spinney::Error>(())
     /// ```
-    pub fn update<R: Send + 'static>(
+    pub fn update<R: EditResult + Send + 'static>(
         &self,
         name: &str,
         mut edit: impl FnMut(&mut Option<T>) -> R + Send + 'static,

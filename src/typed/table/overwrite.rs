@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::ATTEMPTS_MAX;
 use super::in_flight::{Shape, StartedWrite, WriteOutcome, WritesInFlight};
-use super::replacement::{Expiry, add_replacement};
+use super::replacement::{Expiry, add_marks, add_replacement};
 use crate::base::model::key::Key;
 use crate::engine::{Outcome, Pending, SubmitMode};
 use crate::error::Error;
@@ -26,6 +26,10 @@ pub(super) struct Overwrites(Mutex<WritesInFlight>);
 
 impl Service for Overwrites {
     fn close(&self) {}
+
+    fn note_removal(&self, key: &Key) {
+        self.0.lock().note_removal(key);
+    }
 }
 
 impl Overwrites {
@@ -39,6 +43,7 @@ impl Overwrites {
         store: &Store,
         key: Key,
         content: Content,
+        marks: Vec<Key>,
         expiry: Expiry,
     ) -> Waiter<()> {
         let overwrites = Arc::clone(self);
@@ -46,7 +51,7 @@ impl Overwrites {
         Waiter::new(async move {
             let engine = store.engine();
             let deadline = engine.deadline();
-            let insert = Insert { store: &store, key: &key, content: &content, expiry };
+            let insert = Insert { store: &store, key: &key, content: &content, marks: &marks, expiry };
             let write = overwrites.start(&store, &key, insert.shape())?;
 
             let mut command = insert.first_command(&write.started)?;
@@ -68,7 +73,7 @@ impl Overwrites {
         let store = store.clone();
         Waiter::new(async move {
             let write = overwrites.start(&store, &key, Shape::Missing)?;
-            match write.wait_for(store.remove(&key).recursive().submit(), outcome_of_removal).await {
+            match write.wait_for(store.remove(&key).entry().submit(), outcome_of_removal).await {
                 WriteOutcome::Applied { has_existed } => Ok(has_existed),
                 WriteOutcome::WrongShape(_) => unreachable!("a removal expects no shape"),
                 WriteOutcome::Failed(error) => Err(error),
@@ -126,6 +131,7 @@ struct Insert<'a> {
     store: &'a Store,
     key: &'a Key,
     content: &'a Content,
+    marks: &'a [Key],
     expiry: Expiry,
 }
 
@@ -159,12 +165,14 @@ impl Insert<'_> {
     /// Returns the shortest command that replaces an entry of this shape.
     fn command_for(&self, expected: Shape) -> Result<Command, Error> {
         let is_dir = expected == Shape::Directory;
-        add_replacement(self.store.txn(), self.key, is_dir, self.content, self.expiry)?.into_command()
+        add_replacement(add_marks(self.store.txn(), self.marks), self.key, is_dir, self.content, self.expiry)?
+            .into_command()
     }
 
     /// Returns a command that fails only on a file, or `None` if the placeholder would exceed a limit.
     fn command_for_directory_or_nothing(&self) -> Option<Command> {
-        let transaction = self.store.txn().put_key(self.key.join(PLACEHOLDER).ok()?, |put| put.dir());
+        let transaction = add_marks(self.store.txn(), self.marks)
+            .put_key(self.key.join(PLACEHOLDER).ok()?, |put| put.dir());
         add_replacement(transaction, self.key, true, self.content, self.expiry).ok()?.into_command().ok()
     }
 }

@@ -26,7 +26,7 @@ pub(super) fn add_replacement<'a>(
     expiry: Expiry,
 ) -> Result<Transaction<'a>, Error> {
     if is_dir {
-        transaction = transaction.remove(key, |delete| delete.recursive());
+        transaction = transaction.remove(key, |delete| delete.entry());
     }
     // A table of single values need not pay for the paths of a walk.
     if let Content::Value(_) = content {
@@ -54,4 +54,20 @@ fn add_node<'a>(transaction: Transaction<'a>, key: &Key, node: &Content, expiry:
             Expiry::AsBefore => put.keep_deadline(),
         }
     })
+}
+
+/// Returns a lower bound of the size of the operations that write `content` at a key of `key_bytes`.
+pub(super) fn bytes_min(key_bytes: usize, content: &Content) -> usize {
+    let below = |name_bytes, child| bytes_min(key_bytes + 1 + name_bytes, child);
+    match content {
+        Content::Value(leaf) => key_bytes + leaf.bytes.len(),
+        Content::Directory(children) => children.iter().map(|(name, child)| below(name.len(), child)).sum(),
+        Content::List(items) => items.iter().map(|item| below(1, item)).sum(),
+        _ => 0,
+    }
+}
+
+/// Adds the puts that create the empty files `marks`.
+pub(super) fn add_marks<'a>(transaction: Transaction<'a>, marks: &[Key]) -> Transaction<'a> {
+    marks.iter().fold(transaction, |transaction, mark| transaction.put_key(mark.clone(), |put| put.value("")))
 }

@@ -12,13 +12,21 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use super::current_run;
 use super::turns::{Turn, Turns};
 use super::{ATTEMPTS_MAX, TableTransaction};
 use crate::base::model::key::Key;
+use crate::engine::Clock;
 use crate::engine::{Deadline, SubmitMode};
 use crate::error::Error;
 use crate::state::tree::{Command, OperationRef};
 use crate::store::{Store, Waiter, block_for, block_on};
+
+/// This fraction of the request timeout is kept for the commit.
+const COMMIT_SHARE_DIVISOR: u32 = 4;
+
+/// After this many conflicts, a caller that only reads the contended key takes ever fewer turns.
+const TURNS_BEFORE_BACKOFF: usize = 2;
 
 /// # Change several entries together
 impl Store {
@@ -26,8 +34,8 @@ impl Store {
     /// error, nothing is written. Transactions behave as if they ran one at a time, through any member or mirror.
     ///
     /// `body` starts after a linearizable read, and runs in the thread or task that waits, without any lock. It runs
-    /// again if another writer changes what it has read, so it should have no side effects. **Only the calls on its
-    /// argument belong to the transaction.** A call such as `table.get` inside `body` is not checked for conflicts.
+    /// again if another writer changes what it has read, so it should have no side effects. A read such as `table.get` inside
+    /// `body` takes part, too, unless `body` has written that entry. A write such as `table.insert` fails there.
     ///
     /// The callers of one store that conflict take turns, so a burst on one entry takes linear time. All runs share one
     /// request timeout, which can run out in a long queue, or if a writer on another store never pauses.
@@ -113,7 +121,7 @@ impl<R, E: From<Error>, F: FnMut(&mut TableTransaction) -> Result<R, E>> Future 
         // The attempt is a local variable, so its turn also ends if the closure fails or panics.
         while let NextStep::Run(attempt) = ready!(Pin::new(&mut self.step).poll(context))? {
             let mut transaction = TableTransaction::new(&attempt.store);
-            let result = (self.body)(&mut transaction)?;
+            let result = transaction.run(&mut self.body)?;
             let Some(command) = transaction.into_command()? else { return Poll::Ready(Ok(result)) };
             self.step = attempt.commit(command);
             self.result = Some(result);
@@ -138,6 +146,8 @@ enum NextStep {
 struct Attempt {
     store: Store,
     deadline: Deadline,
+    /// A caller that is still queued then gives up, because its commit would probably end with an unknown outcome.
+    queue_deadline: Deadline,
     conflicts: usize,
     turn: Option<Turn>,
 }
@@ -145,13 +155,17 @@ struct Attempt {
 impl Attempt {
     fn first(store: &Store) -> Waiter<NextStep> {
         let store = store.clone();
+        let allowed = current_run::refuse_write(&store);
         Waiter::new(async move {
+            allowed?;
             let deadline = store.engine().deadline();
+            let queue_deadline =
+                deadline.map(|deadline| deadline - Clock::until(deadline) / COMMIT_SHARE_DIVISOR);
             // On stale values, the closure could wrongly fail, panic, or find nothing to change.
             if let Some(read) = store.engine().start_linearizable_read::<()>() {
                 read.await?;
             }
-            Ok(NextStep::Run(Self { store, deadline, conflicts: 0, turn: None }))
+            Ok(NextStep::Run(Self { store, deadline, queue_deadline, conflicts: 0, turn: None }))
         })
     }
 
@@ -167,6 +181,8 @@ impl Attempt {
 
             let keeps_turn =
                 self.turn.as_ref().is_some_and(|turn| needs_turn(&command, turn.key(), self.conflicts));
+            let written = (self.conflicts >= TURNS_BEFORE_BACKOFF)
+                .then(|| Vec::from_iter(command.operations().map(|operation| operation.key().clone())));
             let pending = self.store.engine().submit_with::<()>(command, self.deadline, SubmitMode::Awaited);
             if !keeps_turn {
                 self.turn = None;
@@ -177,6 +193,14 @@ impl Attempt {
                     self.conflicts += 1;
                     if self.conflicts == ATTEMPTS_MAX {
                         return Err(Error::Busy);
+                    }
+                    // Inserts and expiries ignore turns. A reader that loses against them would hold up the updates in vain.
+                    let has_only_read =
+                        written.is_some_and(|written| !written.iter().any(|own| key.is_within(own)));
+                    if has_only_read && !self.conflicts.is_power_of_two() {
+                        self.turn = None;
+                        self.store.engine().check_deadline(self.queue_deadline)?;
+                        return Ok(NextStep::Run(self));
                     }
                     self.wait_for_turn(key).await
                 }
@@ -191,7 +215,7 @@ impl Attempt {
             Some(turn) => turn,
             None => self.turn.insert(Turn::new(&self.store, key)?),
         };
-        turn.wait(self.store.engine(), self.deadline).await?;
+        turn.wait(self.store.engine(), self.queue_deadline).await?;
         Ok(NextStep::Run(self))
     }
 }

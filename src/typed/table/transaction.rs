@@ -8,7 +8,10 @@ use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 use std::{fmt, iter, ptr};
 
-use super::replacement::{Expiry, add_replacement};
+use super::EditResult;
+use super::current_run::{self, CurrentRun};
+use super::replacement::{Expiry, add_marks, add_replacement};
+use super::unknown::{EntryUpdate, with_descendants};
 use super::{Table, TableIter, if_found, refused};
 use crate::base::model::codec;
 use crate::base::model::key::{self, Key};
@@ -34,6 +37,8 @@ pub struct TableTransaction {
     /// needs them.
     root: Node,
     applied: usize,
+    /// The keys that the other operations write.
+    unapplied: BTreeMap<Key, ()>,
 }
 
 /// What a transaction has done last with a key.
@@ -42,6 +47,16 @@ enum KeyUse {
     Read,
     Removed,
     Written(Expiry),
+}
+
+/// What replaces an entry.
+struct NewEntry<'a> {
+    content: &'a Content,
+    /// The nodes of the old entry that the type does not know.
+    unknown: &'a [&'a Node],
+    /// See [`secret_marks`](super::secret_marks).
+    marks: &'a [Key],
+    expiry: Expiry,
 }
 
 impl TableTransaction {
@@ -56,7 +71,18 @@ impl TableTransaction {
             bytes: 0,
             root,
             applied: 0,
+            unapplied: BTreeMap::new(),
         }
+    }
+
+    /// Runs `body`, and adds the reads that have bypassed its argument.
+    pub(super) fn run<R>(&mut self, body: impl FnOnce(&mut Self) -> R) -> R {
+        let run = CurrentRun::begin(&self.store, &self.view);
+        let result = body(self);
+        for key in run.end() {
+            self.keys.entry(key).or_insert(KeyUse::Read);
+        }
+        result
     }
 
     /// Like [`Table::get`].
@@ -72,7 +98,7 @@ impl TableTransaction {
     /// Like [`Table::range`].
     ///
     /// If the transaction also writes, it may then conflict with any write to `table`, and its commit takes longer the
-    /// larger `table` is. For a large or busy table, find candidates with [`Table::range`], and confirm them with
+    /// larger `table` is. For a large or busy table, find candidates with [`TableTransaction::peek`], and confirm them with
     /// [`TableTransaction::get`].
     ///
     /// # Errors
@@ -87,6 +113,21 @@ impl TableTransaction {
         TableIter::new(table, dir, self.view.index(), &range)
     }
 
+    /// Like [`TableTransaction::range`], but the transaction does not depend on the result, and so does not conflict
+    /// with other writes to `table`. The result lacks the writes of this transaction.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`Table::range`].
+    pub fn peek<'a, T>(
+        &self,
+        table: &Table<T>,
+        range: impl RangeBounds<&'a str>,
+    ) -> Result<TableIter<T>, Error> {
+        self.check_store(&table.store)?;
+        TableIter::new(table, if_found(self.view.get(&table.dir))?, self.view.index(), &range)
+    }
+
     /// Like [`Table::insert`], but does not make an entry permanent by accident.
     ///
     /// # Errors
@@ -97,9 +138,14 @@ impl TableTransaction {
     pub fn insert<T: PartialEq>(&mut self, table: &Table<T>, name: &str, value: &T) -> Result<(), Error> {
         let key = table.key(name)?;
         let content = table.codec.encode(&key, value)?;
-        table.codec.verify(&key, value, &content)?;
+        table.verify(&key, value, &content)?;
         let old = self.read(&table.store, &key)?;
-        self.insert_content(&key, old.as_ref(), &content, table.expiry())
+        let expiry = self.expiry_of_insert(&key, old.as_ref(), table.expiry())?;
+        self.replace(
+            &key,
+            old.as_ref(),
+            &NewEntry { content: &content, unknown: &[], marks: &table.missing_marks(&content), expiry },
+        )
     }
 
     /// Like [`Table::update`]: replaces the entry `name` with what `edit` makes of it, and returns the result of `edit`.
@@ -108,8 +154,8 @@ impl TableTransaction {
     ///
     /// - The errors of [`TableTransaction::get`] and [`TableTransaction::insert`].
     /// - [`Error::Refused`] if the entry has a lease of the v3 API, or a key below it expires, because the write would
-    ///   make that key permanent.
-    pub fn update<T: PartialEq, R>(
+    ///   make that key permanent, or if it would drop a field that `T` does not know.
+    pub fn update<T: PartialEq, R: EditResult>(
         &mut self,
         table: &Table<T>,
         name: &str,
@@ -118,7 +164,7 @@ impl TableTransaction {
         self.update_key(table, &table.key(name)?, edit)
     }
 
-    pub(super) fn update_key<T: PartialEq, R>(
+    pub(super) fn update_key<T: PartialEq, R: EditResult>(
         &mut self,
         table: &Table<T>,
         key: &Key,
@@ -131,6 +177,9 @@ impl TableTransaction {
         let mut value = decode()?;
         let before = encode(value.as_ref());
         let result = edit(&mut value);
+        if result.is_failure() {
+            return Ok(result);
+        }
         let after = encode(value.as_ref());
 
         // Each comparison alone can miss a change: `Serialize` can skip a field, and so can `PartialEq`.
@@ -139,8 +188,24 @@ impl TableTransaction {
         }
 
         if let (Some(value), Some(content)) = (value, after?) {
-            table.codec.verify(key, &value, &content)?;
-            self.update_content(key, old.as_ref(), &content, table.expiry())?;
+            table.verify(key, &value, &content)?;
+            let expiry = self.expiry_of_update(key, old.as_ref(), table.expiry())?;
+            let unknown = match (&old, &before) {
+                (Some(old), Ok(Some(before))) => {
+                    EntryUpdate { codec: &table.codec, old, before, after: &content }.unknown_nodes(&value)?
+                }
+                _ => Vec::new(),
+            };
+            self.replace(
+                key,
+                old.as_ref(),
+                &NewEntry {
+                    content: &content,
+                    unknown: &unknown,
+                    marks: &table.missing_marks(&content),
+                    expiry,
+                },
+            )?;
         } else {
             self.delete(key)?;
         }
@@ -161,22 +226,27 @@ impl TableTransaction {
         Ok(exists)
     }
 
+    fn check_store(&self, table_store: &Store) -> Result<(), Error> {
+        if ptr::eq(table_store.engine().state(), self.store.engine().state()) {
+            return Ok(());
+        }
+        let reason =
+            "the table belongs to another store: call `transact` on the store that has opened the table";
+        Err(Error::InvalidRequest { reason })
+    }
+
     /// Returns the node at `key` after the writes so far, and makes the transaction depend on it.
     fn read(&mut self, table_store: &Store, key: &Key) -> Result<Option<Node>, Error> {
-        if !ptr::eq(table_store.engine().state(), self.store.engine().state()) {
-            let reason =
-                "the table belongs to another store: call `transact` on the store that has opened the table";
-            return Err(Error::InvalidRequest { reason });
-        }
+        self.check_store(table_store)?;
 
-        let is_written = |key_use: &KeyUse| *key_use != KeyUse::Read;
-        if self.applied < self.operations.len() && key::nested_values(&self.keys, key).any(is_written) {
+        if key::nested_values(&self.unapplied, key).next().is_some() {
             let writes = tree::Transaction {
                 checks: Vec::new(),
                 operations: self.operations[self.applied..].to_vec(),
             };
             self.root = tree::preview(self.root.clone(), self.view.index(), self.view.time(), writes, drop)?;
             self.applied = self.operations.len();
+            self.unapplied.clear();
         }
 
         self.keys.entry(key.clone()).or_insert(KeyUse::Read);
@@ -184,51 +254,41 @@ impl TableTransaction {
     }
 
     /// `table_expiry` is the expiry of the table's new entries.
-    fn insert_content(
-        &mut self,
-        key: &Key,
-        old: Option<&Node>,
-        content: &Content,
-        table_expiry: Expiry,
-    ) -> Result<(), Error> {
-        if let (Some(old), Expiry::Never) = (old, table_expiry) {
-            check_expiry_is_kept(old, Expiry::Never)?;
+    fn expiry_of_insert(&self, key: &Key, old: Option<&Node>, table_expiry: Expiry) -> Result<Expiry, Error> {
+        if table_expiry == Expiry::Never {
+            self.expiry_of_update(key, old, table_expiry)
+        } else {
+            Ok(table_expiry)
         }
-        self.replace(key, old, content, table_expiry)
     }
 
-    /// `table_expiry` is the expiry of the table's new entries.
-    fn update_content(
-        &mut self,
-        key: &Key,
-        old: Option<&Node>,
-        content: &Content,
-        table_expiry: Expiry,
-    ) -> Result<(), Error> {
-        let Some(old) = old else { return self.replace(key, None, content, table_expiry) };
+    fn expiry_of_update(&self, key: &Key, old: Option<&Node>, table_expiry: Expiry) -> Result<Expiry, Error> {
+        let Some(old) = old else { return Ok(table_expiry) };
         let expiry = match self.keys.get(key) {
-            _ if old.deadline().is_none() || table_expiry == Expiry::Never => Expiry::Never,
+            _ if old.deadline().is_some() && table_expiry == Expiry::Never => Expiry::Never,
             // This transaction has written the entry already, so repeat the expiry of that write.
             Some(KeyUse::Written(expiry)) => *expiry,
-            _ => Expiry::AsBefore,
+            // A mirror receives no refreshes, so the entry may have a TTL that it does not know.
+            _ if old.deadline().is_some() || self.store.engine().is_mirror() => Expiry::AsBefore,
+            _ => Expiry::Never,
         };
-        check_expiry_is_kept(old, expiry)?;
-        self.replace(key, Some(old), content, expiry)
+        check_expiry_is_kept(old, expiry).map(|()| expiry)
     }
 
-    fn replace(
-        &mut self,
-        key: &Key,
-        old: Option<&Node>,
-        content: &Content,
-        expiry: Expiry,
-    ) -> Result<(), Error> {
-        let writes = add_replacement(self.store.txn(), key, old.is_some_and(Node::is_dir), content, expiry)?;
-        self.add(key, KeyUse::Written(expiry), writes.into_operations()?)
+    fn replace(&mut self, key: &Key, old: Option<&Node>, new: &NewEntry<'_>) -> Result<(), Error> {
+        let writes = add_marks(self.store.txn(), new.marks);
+        let mut writes =
+            add_replacement(writes, key, old.is_some_and(Node::is_dir), new.content, new.expiry)?;
+        for node in new.unknown.iter().flat_map(|node| with_descendants(node)) {
+            writes = writes.put_key(node.key().clone(), |put| {
+                if node.is_dir() { put.dir() } else { put.value(node.value()) }
+            });
+        }
+        self.add(key, KeyUse::Written(new.expiry), writes.into_operations()?)
     }
 
     fn delete(&mut self, key: &Key) -> Result<(), Error> {
-        let writes = self.store.txn().remove(key, |delete| delete.recursive());
+        let writes = self.store.txn().remove(key, |delete| delete.entry());
         self.add(key, KeyUse::Removed, writes.into_operations()?)
     }
 
@@ -240,6 +300,8 @@ impl TableTransaction {
         self.bytes = bytes;
         self.operations.extend(operations);
         self.keys.insert(key.clone(), key_use);
+        self.unapplied.insert(key.clone(), ());
+        current_run::note_write(&self.store, key);
         Ok(())
     }
 

@@ -202,7 +202,7 @@ fn a_revert_that_exceeds_a_transaction_is_made_in_parts() {
 }
 
 #[test]
-fn an_expired_directory_returns_without_its_ttl_if_the_revert_names_it() {
+fn an_expired_directory_stays_gone() {
     for history in [100, 0] {
         let store = Store::builder().history(history).open().unwrap();
         store.set("/app/dir/port", 80).unwrap();
@@ -211,8 +211,49 @@ fn an_expired_directory_returns_without_its_ttl_if_the_revert_names_it() {
         wait_until("the directory expires", || store.get("/app/dir").is_err());
 
         assert!(store.revert("/app", doomed).wait().unwrap().is_empty());
-        store.revert("/app/dir", doomed).wait().unwrap();
-        assert_eq!(store.get("/app/dir").unwrap().deadline(), None);
+        assert!(store.revert("/app/dir", doomed).wait().unwrap().is_empty());
+
+        // Before it got its TTL, the directory was permanent.
+        store.revert("/app/dir", doomed.get() - 1).wait().unwrap();
         assert_eq!(store.get("/app/dir/port").unwrap().text(), Some("80"));
     }
+}
+
+#[test]
+fn a_busy_directory_does_not_push_other_edits_out_of_the_history() {
+    let data = crate::support::directory();
+    let open = || {
+        Store::builder()
+            .dir(data.path())
+            .durability(spinney::Durability::Process)
+            .edits(1_000)
+            .history(10)
+            .open()
+    };
+    let store = open().unwrap();
+    let good = store.set("/app/pool", 20).unwrap().index();
+    store.set("/app/pool", 2).unwrap();
+    let first_count = store.set("/app/counters/0", 0).unwrap().index();
+    (1..1_500).for_each(|count| drop(store.set(format!("/app/counters/{}", count % 200), count).unwrap()));
+    store.snapshot().unwrap();
+    drop(store);
+
+    let store = crate::support::retry_while_locked(open).unwrap();
+    assert_eq!(store.edits("/app/pool").wait().unwrap().len(), 2);
+    store.revert("/app/pool", good).wait().unwrap();
+    assert_eq!(store.get_as("/app/pool").unwrap(), Some(20));
+    for key in ["/app/counters/0", "/app"] {
+        assert!(matches!(store.get_at(key, first_count), Err(spinney::Error::HistoryGone { .. })));
+    }
+}
+
+#[test]
+fn a_key_that_ends_in_an_empty_name_replaces_and_removes_no_directory() {
+    let store = Store::in_memory();
+    store.set("/users/ann/role", "admin").unwrap();
+    for key in ["/users/", "/users/.", "/users/ann/.."] {
+        assert!(store.remove(key).recursive().send().is_err());
+        assert!(store.txn().write(key, &["x"]).commit().is_err());
+    }
+    assert!(store.get("/users/ann/role").is_ok());
 }

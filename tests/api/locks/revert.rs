@@ -68,7 +68,7 @@ fn a_revert_leaves_registrations_and_leases_to_their_processes() {
     let good = revoked.put("/app/sessions/7", "ann").wait().unwrap().index();
     drop(gone);
     revoked.revoke().wait().unwrap();
-    store.remove("/app/sessions").dir().send().unwrap();
+
     changed.set("ready").wait().unwrap();
     let _new = register("/app/db/1");
 

@@ -104,7 +104,7 @@ fn values_that_could_not_be_read_again_are_refused() {
     assert_eq!(refused(store.txn().write("/app", &redacted)), reason);
     let list = refused(store.txn().write("/list", &[Some(1), None]));
     assert_eq!(list, "refused: /list: a list cannot contain `None`");
-    assert!(matches!(store.txn().write("//", &1).commit(), Err(Error::InvalidKey { .. })));
+    assert!(matches!(store.txn().write("/\0", &1).commit(), Err(Error::InvalidKey { .. })));
     assert!(store.get("/app").is_err());
 }
 

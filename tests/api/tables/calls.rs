@@ -265,7 +265,7 @@ fn an_update_writes_exactly_if_serialize_or_partial_eq_shows_a_change() {
 }
 
 #[test]
-fn an_update_drops_unknown_fields_unless_the_type_denies_or_carries_them() {
+fn an_update_keeps_unknown_fields_or_is_refused() {
     #[derive(PartialEq, Serialize, Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Strict {
@@ -296,8 +296,12 @@ fn an_update_drops_unknown_fields_unless_the_type_denies_or_carries_them() {
             .wait()
             .unwrap();
         assert_eq!(newer.get("a").unwrap(), Some(Newer { count: 3, limit: Some(5) }));
-        format.open(&store, DIR).update("a", increment).wait().unwrap();
-        assert_eq!(newer.get("a").unwrap(), Some(Newer { count: 4, limit: None }));
+        let is_accepted = format.open(&store, DIR).update("a", increment).wait().is_ok();
+        assert_eq!(is_accepted, !matches!(format, Format::Json));
+        assert_eq!(
+            newer.get("a").unwrap(),
+            Some(Newer { count: 3 + u32::from(is_accepted), limit: Some(5) })
+        );
     }
 }
 
@@ -369,4 +373,77 @@ pub(super) fn contend(stores: &[Store]) {
     });
     counts.sort_unstable();
     assert_eq!(counts, Vec::from_iter(1..=80));
+}
+
+#[test]
+fn an_update_accepts_other_spellings_and_aliases() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Renamed {
+        #[serde(alias = "count")]
+        total: u32,
+        #[serde(default)]
+        added: bool,
+    }
+    for (format, key, text) in
+        [(Format::Json, "/routes/a", "{ \"count\" : 1 }\n"), (Format::Fields, "/routes/a/count", "01")]
+    {
+        let store = any_store();
+        store.set(key, text).unwrap();
+        let table = format.open::<Renamed>(&store, DIR);
+        table.update("a", |entry| entry.as_mut().unwrap().total += 1).wait().unwrap();
+        assert_eq!(table.get("a").unwrap(), Some(Renamed { total: 2, added: false }));
+    }
+}
+
+#[test]
+fn an_unknown_field_of_an_item_stays_or_blocks_the_update() {
+    let store = any_store();
+    store
+        .txn()
+        .set("/routes/a/0/count", 1)
+        .set("/routes/a/0/owner", "ann")
+        .set("/routes/a/_note", "x")
+        .commit()
+        .unwrap();
+    let table = store.table::<Vec<Counter>>(DIR).unwrap();
+    table.update("a", |items| items.as_mut().unwrap().push(counter(2))).wait().unwrap();
+    assert!(table.update("a", |items| items.as_mut().unwrap().reverse()).wait().is_err());
+    assert!(store.get("/routes/a/0/owner").is_ok() && store.get("/routes/a/_note").is_ok());
+}
+
+#[test]
+fn an_error_of_the_closure_cancels_its_edit() {
+    let table = any_store().table::<i32>(DIR).unwrap();
+    let withdraw = |balance: &mut Option<i32>| {
+        *balance = Some(-1);
+        Err::<(), _>("declined")
+    };
+    assert_eq!(table.update("a", withdraw).wait().unwrap(), Err("declined"));
+    assert_eq!(table.get("a").unwrap(), None);
+}
+
+#[test]
+fn an_oversized_entry_is_refused_before_its_keys_are_built() {
+    let table = Store::in_memory().table::<Vec<u8>>(DIR).unwrap();
+    let refused = table.insert(&"n".repeat(3_000), &vec![0; 100_000]).wait();
+    assert!(matches!(refused, Err(Error::TooLarge { .. })), "{refused:?}");
+}
+
+#[test]
+fn the_secrets_of_a_table_are_recorded_for_masking() {
+    #[derive(PartialEq, Serialize, Deserialize)]
+    struct Hook {
+        host: String,
+        token: spinney::settings::Secret<String>,
+    }
+    for (format, mark) in [(Format::Fields, "token"), (Format::Json, "*")] {
+        let store = any_store();
+        let table = format.open(&store, DIR);
+        table
+            .insert("a", &Hook { host: "billing".into(), token: "hunter".to_owned().into() })
+            .wait()
+            .unwrap();
+        assert_eq!(store.list("/routes/_secrets").unwrap()[0].name(), mark);
+        assert_eq!(table.iter().unwrap().count(), 1);
+    }
 }

@@ -20,7 +20,7 @@ fn an_entry_that_expires_during_an_update_is_not_brought_back() {
             let count = txn.update(&table, "a", |entry| entry.is_some().then(|| increment(entry)))?;
             if count.is_some() {
                 store.put("/routes/a").ttl(Duration::from_millis(1)).refresh().send()?;
-                wait_until("the entry expires", || table.get("a").unwrap().is_none());
+                wait_until("the entry expires", || store.get("/routes/a").is_err());
             }
             seen.push(count);
             Ok::<_, Error>(())
@@ -94,14 +94,13 @@ fn an_update_refuses_to_drop_the_ttl_of_a_field() {
 }
 
 #[test]
-fn a_guard_refuses_to_set_or_keep_a_deadline() {
+fn a_guard_refuses_a_new_deadline() {
     let store = any_store();
     let table = store.table(DIR).unwrap().with_ttl(HOUR);
     table.insert("a", &counter(1)).wait().unwrap();
     let _guard = store.guard(DIR, |_: Option<&Node>| Ok::<(), String>(())).wait().unwrap();
 
     assert!(matches!(table.insert("b", &counter(1)).wait(), Err(Error::Refused { .. })));
-    assert!(matches!(table.update("a", increment).wait(), Err(Error::Refused { .. })));
+    table.update("a", increment).wait().unwrap();
     assert!(table.remove("a").wait().unwrap());
-    assert!(store.get("/_spinney/kept-deadlines").is_err(), "a refused write rules out no downgrade");
 }

@@ -146,3 +146,18 @@ fn a_transaction_may_read_what_its_user_cannot_write() {
     assert!(matches!(add_to(&["own", "other"]), Err(Error::Unauthorized { .. })));
     assert_eq!(table.get("own").unwrap(), Some(counter(14)));
 }
+
+#[test]
+fn an_update_keeps_a_ttl_that_the_mirror_has_not_received() {
+    let store = spinney::Store::in_memory();
+    let server = spinney::http::Server::new(store.clone())
+        .listen(crate::support::addresses::listener())
+        .start()
+        .unwrap();
+    store.set("/routes/a", 1).unwrap();
+    let mirror = spinney::Store::connect([crate::support::addresses::url(server.addresses()[0])]).unwrap();
+    store.put("/routes/a").ttl(super::HOUR).refresh().send().unwrap();
+
+    mirror.table::<u32>(DIR).unwrap().update("a", |count| *count = Some(2)).wait().unwrap();
+    assert!(store.get("/routes/a").unwrap().deadline().is_some());
+}

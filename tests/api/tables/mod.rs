@@ -94,3 +94,8 @@ fn increment(entry: &mut Option<Counter>) -> u32 {
     counter.count += 1;
     counter.count
 }
+
+/// Runs `call` on another thread, where it does not belong to the closure of a transaction.
+fn as_rival<R: Send>(call: impl FnOnce() -> R + Send) -> R {
+    std::thread::scope(|scope| scope.spawn(call).join().unwrap())
+}

@@ -149,8 +149,11 @@ fn a_caller_that_waits_for_its_turn_times_out_without_a_write() {
                 txn.update(&table, "hot", |count| *count.get_or_insert(0) += 1)?;
                 runs += 1;
                 match runs {
-                    1 => table.insert("hot", &0).wait()?,
-                    2 => waited = Some(table.update("hot", |count| *count = Some(99)).wait()),
+                    1 => super::as_rival(|| table.insert("hot", &0).wait())?,
+                    2 => {
+                        waited =
+                            Some(super::as_rival(|| table.update("hot", |count| *count = Some(99)).wait()))
+                    }
                     _ => {}
                 }
                 Ok::<_, Error>(())
@@ -160,4 +163,49 @@ fn a_caller_that_waits_for_its_turn_times_out_without_a_write() {
     });
     assert!(matches!(waited, Some(Err(Error::Unavailable { may_have_applied: false, .. }))), "{waited:?}");
     assert_ne!(table.get("hot").unwrap(), Some(99));
+}
+
+#[cfg(all(feature = "connect", feature = "http"))]
+#[test]
+fn an_insert_that_is_sent_again_undoes_no_later_removal_of_its_directory() {
+    let cluster = start_cluster(1, |builder| builder);
+    let mirror = cluster.mirror().unwrap();
+    let (member, store) = (cluster.store(0), mirror.store());
+    mirror.freeze(Duration::from_millis(300));
+    member.set("/routes/a/0", 1).unwrap();
+
+    let insert = super::Started::new(store.table(DIR).unwrap().insert("a", &vec![2]));
+    store.remove(DIR).recursive().send().unwrap();
+    let _ = insert.wait();
+    assert!(member.get_latest("/routes/a").is_err());
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_that_is_cut_off_serves_registrations_but_no_overdue_entry() {
+    let cluster = start_cluster(3, |builder| builder);
+    let store = cluster.store(0);
+    let table = store.table::<u32>(DIR).unwrap();
+    let ttl = Duration::from_secs(1);
+    crate::support::wait_until("both entries are written before they expire", || {
+        let renewed = store.txn().put("/routes/renewed", |put| put.value(1).ttl(ttl));
+        let renewed = renewed.put("/routes/renewed", |put| put.if_exists().ttl(ttl).refresh());
+        let is_written = renewed.put("/routes/login", |put| put.value(1).ttl(ttl)).commit().is_ok();
+        cluster.isolate(&[0]);
+        std::thread::sleep(ttl / 10);
+        let is_done = is_written && store.get("/routes/login").is_ok();
+        if !is_done {
+            cluster.heal();
+        }
+        is_done
+    });
+    crate::support::wait_until("the login is overdue", || table.get("login").is_err());
+    assert_eq!(table.get("renewed").unwrap(), Some(1));
+    assert_eq!(table.iter().unwrap().filter(Result::is_err).count(), 1);
+
+    // Nor does such a member claim that a backup is whole, or that its writes are stored.
+    assert!(store.backup(Vec::new()).is_err());
+    drop(store.put("/order").submit());
+    store.backup_stale(Vec::new()).unwrap();
+    assert!(store.shutdown().wait().is_err());
 }

@@ -136,7 +136,7 @@ fn with_turn(
         add_one(txn, table, "hot")?;
         runs += 1;
         match runs {
-            1 => table.insert("hot", &10).wait()?,
+            1 => super::as_rival(|| table.insert("hot", &10).wait())?,
             2 => in_turn(),
             _ => {}
         }
@@ -187,7 +187,10 @@ fn a_caller_that_is_dropped_in_the_queue_writes_nothing_and_holds_up_nobody() {
 fn a_closure_that_has_the_turn_can_wait_for_a_rival() {
     let store = any_store();
     let table = store.table(DIR).unwrap();
-    store.transact(with_turn(&table, || assert_eq!(runs_of_an_update(&store, &table), 2))).wait().unwrap();
+    store
+        .transact(with_turn(&table, || assert_eq!(super::as_rival(|| runs_of_an_update(&store, &table)), 2)))
+        .wait()
+        .unwrap();
     assert_eq!(table.get("hot").unwrap(), Some(12));
 }
 
@@ -198,4 +201,56 @@ fn a_task_can_own_a_transaction_that_borrows() {
     let table = store.table(DIR).unwrap();
     assert_send(async { store.transact(|txn| add_one(txn, &table, "a")).await });
     assert_eq!(table.get("a").unwrap(), None, "a transaction starts only when it is awaited");
+}
+
+#[test]
+fn a_direct_write_inside_a_closure_is_refused() {
+    let store = any_store();
+    let table = store.table::<u32>(DIR).unwrap();
+    let writes = store.transact(|_| {
+        let results = [
+            table.insert("a", &1).wait(),
+            table.update("a", |_| ()).wait(),
+            table.remove("a").wait().map(drop),
+        ];
+        Ok::<_, Error>(results)
+    });
+    assert!(writes.wait().unwrap().iter().all(|result| matches!(result, Err(Error::InvalidRequest { .. }))));
+}
+
+#[test]
+fn a_direct_read_inside_a_closure_takes_part_unlike_a_peek() {
+    for (is_peek, expected) in [(false, 1), (true, 0)] {
+        let store = any_store();
+        let (table, results) = (store.table::<u32>(DIR).unwrap(), store.table("/results").unwrap());
+        let mut rival = Some(table.insert("a", &1));
+        let copy = store.transact(|txn| {
+            let count = if is_peek { txn.peek(&table, ..)? } else { table.iter()? }.count();
+            rival.take().map(|rival| rival.wait()).transpose()?;
+            txn.insert(&results, "count", &count)?;
+            assert!(results.get("count").is_err(), "the read would miss the write");
+            Ok::<_, Error>(())
+        });
+        copy.wait().unwrap();
+        assert_eq!(results.get("count").unwrap(), Some(expected));
+    }
+}
+
+#[test]
+fn a_reader_that_loses_against_inserts_takes_ever_fewer_turns() {
+    let store = Store::in_memory();
+    let (table, totals) = (store.table::<u32>(DIR).unwrap(), store.table("/totals").unwrap());
+    let mut runs = 0;
+    let report = store.transact(|txn| {
+        let count = txn.range(&table, ..)?.count();
+        runs += 1;
+        if runs == 6 {
+            assert_eq!(super::as_rival(|| runs_of_an_update(&store, &table)), 1);
+        } else if runs < 6 {
+            super::as_rival(|| table.insert("newest", &runs).wait())?;
+        }
+        txn.insert(&totals, "count", &count)
+    });
+    report.wait().unwrap();
+    assert_eq!(totals.get("count").unwrap(), Some(2));
 }

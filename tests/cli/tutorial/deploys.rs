@@ -141,8 +141,9 @@ fn a_refused_registration_is_printed_once() {
     let Some(shell) = &mut start_shell() else { return };
     shell.run("spinney serve --listen-client-urls http://127.0.0.1:8000 2> server.log & server=$!");
     talk_to(shell, 0);
-    shell.expect("spinney set /services in-the-way", "in-the-way");
     start(shell, 1, "http://127.0.0.1:8000");
+    shell.expect("spinney ls /services", "/services/web-1");
+    shell.run(r#"curl -s http://127.0.0.1:8000/spinney/v1/txn -H "Content-Type: application/json" -d '{"operations": [{"remove": "/services", "recursive": true}, {"set": "/services", "value": ""}]}' > /dev/null"#);
     let count_refusals = "grep -c '/services/web-1 cannot be registered' web-1.log";
     shell.expect(count_refusals, "1");
 

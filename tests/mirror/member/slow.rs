@@ -52,15 +52,17 @@ fn queue_for_long(member: &Member) -> [Wire; 120] {
 }
 
 #[test]
-fn a_slow_mirror_catches_up_from_the_history_or_by_an_image() {
-    for (history, images) in [(1_000, 1), (10, 2)] {
-        let member = Member::of(Store::builder().history(history).open().unwrap(), Limits::default());
+fn a_slow_mirror_catches_up_by_an_image_only_if_it_is_far_behind() {
+    // A feed holds 32 MiB beyond its channel.
+    for (large_values, images) in [(0, 1), (40, 2)] {
+        let member = Member::of(Store::builder().history(10).open().unwrap(), Limits::default());
         let (mut slow, mut fast) =
             (narrow(&member).ready(hello(&["/app"])), Wire::mirror(member.address, &["/app/n"]));
         fill(&member.store);
         for number in 0..500 {
             fast.read_until(member.store.set("/app/n", number).unwrap().index());
         }
+        (0..large_values).for_each(|_| drop(member.store.set("/app/large", vec![0; 1_000_000]).unwrap()));
         slow.read_until(member.store.index());
         assert_eq!(slow.images.len(), images);
         if images == 1 {

@@ -100,8 +100,7 @@ impl World {
         self.perform(Heal, &Vec::from_iter(0..MACHINES));
     }
 
-    /// Starts the cluster while one of its initial members is off. With `wait_for_peers`, the others have to
-    /// wait.
+    /// Starts the cluster while one of its initial members is off. By default, the others have to wait.
     fn start_without_one(&mut self) {
         let absent = self.random.index(INITIAL_MEMBERS);
         self.perform(SwitchOff, &[absent]);
@@ -109,7 +108,7 @@ impl World {
         let has_leader = (0..MACHINES).any(|at| self.is_leader(at));
         check!(
             bootstrap_waits_for_peers,
-            !(self.options.waits_for_peers && has_leader),
+            !has_leader || self.options.founds_by_quorum && !self.options.waits_for_peers,
             "a cluster has begun without m{absent}"
         );
     }

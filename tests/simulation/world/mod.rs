@@ -118,6 +118,7 @@ impl World {
             initial_members: INITIAL_MEMBERS,
             voters: *random.pick(&[None, Some(INITIAL_MEMBERS)]),
             waits_for_peers: random.one_in(2),
+            founds_by_quorum: seed % 2 == 1,
             history: 2,
             ..ClusterOptions::default()
         };

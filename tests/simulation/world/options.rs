@@ -22,6 +22,8 @@ pub(crate) struct ClusterOptions {
     pub(crate) voters: Option<usize>,
     pub(crate) forgets_soon: bool,
     pub(crate) waits_for_peers: bool,
+    /// Whether initial members that do not wait found their cluster by a quorum, as with `--initial-cluster-state new`.
+    pub(crate) founds_by_quorum: bool,
     /// Whether a join waits for a member to respond, as it does in a store URL.
     pub(crate) retries_joins: bool,
     /// Otherwise the timeouts are shorter, so that a run needs less work.
@@ -182,7 +184,12 @@ impl World {
         if self.options.forgets_soon {
             builder = builder.forget_after(FORGET_TICKS as u32 * TICK);
         }
-        with_start(builder, self.start_of(&own.role))
+        match self.start_of(&own.role) {
+            Start::InitialMembers { peers, wait: None } if !self.options.founds_by_quorum => {
+                builder.peers(peers)
+            }
+            start => with_start(builder, start),
+        }
     }
 
     fn start_of(&self, role: &StartRole) -> Start {

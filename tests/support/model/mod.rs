@@ -73,7 +73,11 @@ impl Model {
             Command::CreateInOrder(create) => self.create_in_order(create).map(|event| events.push(event)),
             Command::Transaction(transaction) => self.transact(transaction).map(|own| events.extend(own)),
             Command::Expire => Ok(()),
-            Command::Attributed(_) | Command::V3(_) | Command::BeginLineage(_) | Command::EnableGrace => {
+            Command::Attributed(_)
+            | Command::V3(_)
+            | Command::BeginLineage(_)
+            | Command::EnableGrace
+            | Command::EnablePruning => {
                 unreachable!("the steps do not use these commands")
             }
             Command::AdvanceIndex(AdvanceIndex { transaction, to }) => {

@@ -180,6 +180,22 @@ impl JoinClient {
         Err(member_failure.or(probe_failure).unwrap_or_else(nowhere))
     }
 
+    /// Whether a member runs at one of `targets`, with or without a leader.
+    pub(crate) async fn reaches_member_blocking(&self, targets: &[String]) -> bool {
+        let ask = |address: &String| Some(self.find_members(address, self.rpc.resolve(address).ok()?));
+        let is_other = |address: &&String| {
+            !self.addresses.peer_addresses.iter().any(|own| own == without_scheme(address))
+        };
+        for responses in Vec::from_iter(targets.iter().filter(is_other).filter_map(ask)) {
+            while let Some(response) = blocking::receive(&responses, Duration::MAX).await {
+                if response.is_ok() {
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
     /// Asks all `candidates`, the IP addresses of `address`, in parallel whether they are members. Returns
     /// the channel that receives the address of each member, and an error for each other candidate.
     fn find_members(

@@ -132,6 +132,7 @@ pub(super) fn join_config(disk: &dyn Disk, cluster: &ClusterConfig) -> JoinConfi
         peers,
         join: join.collect(),
         waits_for_peers: cluster.waits_for_peers().is_some(),
+        needs_all_peers: cluster.needs_all_peers,
     }
 }
 

@@ -232,8 +232,13 @@ impl MemberOpener<'_> {
         if addresses.iter().all(|address| net.addresses.peer_addresses.contains(address)) {
             return self.start_alone(net);
         }
-        match net.join_client(self.cluster).join_blocking(addresses).await {
+        let client = net.join_client(self.cluster);
+        match client.join_blocking(addresses).await {
             Ok(identity) => self.start_joined(identity, net),
+            // A member without a leader cannot add this one, but has the data.
+            Err(JoinFailure { why, is_final: false }) if client.reaches_member_blocking(addresses).await => {
+                Ok(OpenAttempt::Waiting(WaitReason::NotAdded(why)))
+            }
             Err(JoinFailure { is_final: false, .. }) => self.start_alone(net),
             Err(refusal) => Err(refusal.into()),
         }
@@ -265,7 +270,10 @@ impl MemberOpener<'_> {
         mode: StartMode,
         net: BoundListeners,
     ) -> Result<OpenAttempt, Error> {
+        // Former peers can only know a port that was not chosen at random.
+        let is_founding = matches!(mode, StartMode::NewCluster(_)) && self.cluster.has_fixed_port();
         let (unopened, mut lifecycle) = self.read(identity, mode)?;
+        lifecycle.is_founding = is_founding;
         // A new member has no data that could conflict with its peers, so clients need not wait for that
         // check.
         lifecycle.phases.finish_starting();

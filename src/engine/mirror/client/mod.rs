@@ -452,7 +452,6 @@ impl MirrorEngine {
     }
 
     /// Returns why the content of this mirror may be stale, or `None` if it is current.
-    #[cfg(feature = "client")]
     pub(crate) fn why_behind(&self) -> Option<Error> {
         self.inner.lock().session.problem()
     }

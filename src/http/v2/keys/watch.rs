@@ -65,8 +65,15 @@ pub(super) fn start(
     let WatchParams { key, recursive, stream, since } = params;
     let next = next.or(since).unwrap_or(index.next());
     let capacity = if stream { STREAM_BUFFER } else { 1 };
-    let request =
-        WatchRequest { key, recursive, hidden: false, since: Some(next), capacity, is_signal: false };
+    let request = WatchRequest {
+        key,
+        recursive,
+        hidden: false,
+        since: Some(next),
+        capacity,
+        is_signal: false,
+        overflow: None,
+    };
     let watch = store.begin_watch(request);
     Ok(WatchStart::Open(axum::body::Body::new(WatchBody {
         watch,

@@ -57,7 +57,8 @@ impl World<'_> {
                     transaction.put(format!("/app/{path}"), |put| put.value(value).ttl(TTL))
                 }
                 Some(value) => transaction.set(format!("/app/{path}"), value),
-                None => transaction.remove(format!("/app/{path}"), |remove| remove.recursive()),
+                None => transaction
+                    .remove(format!("/app/{path}").trim_end_matches('/'), |remove| remove.recursive()),
             };
         }
         transaction

@@ -146,7 +146,13 @@ impl RunningTxn<'_> {
             }
             Op::Delete(keys) => {
                 let deleted: Vec<Node> = range(self.tree.root(), &keys).cloned().collect();
-                self.tree.delete_keys(&deleted, event::Action::Delete, self.revision, self.effects);
+                self.tree.delete_keys(
+                    &deleted,
+                    Some(&keys),
+                    event::Action::Delete,
+                    self.revision,
+                    self.effects,
+                );
                 OpResult::Delete { deleted, revision: self.tree.revision() }
             }
             Op::Txn(nested) => {

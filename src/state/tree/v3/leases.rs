@@ -159,7 +159,7 @@ impl Tree {
         }
 
         effects.push(self.remove(&lease, Action::Delete));
-        self.delete_keys(&files, Action::Delete, self.revision() + 1, effects);
+        self.delete_keys(&files, None, Action::Delete, self.revision() + 1, effects);
         Ok(())
     }
 
@@ -189,7 +189,7 @@ impl Tree {
             } else {
                 Action::Delete
             };
-            self.delete_keys(&self.attached_files(ended), action, self.revision() + 1, effects);
+            self.delete_keys(&self.attached_files(ended), None, action, self.revision() + 1, effects);
         }
     }
 }

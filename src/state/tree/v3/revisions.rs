@@ -17,6 +17,9 @@ pub const REVISION_MAX: Revision = Revision::MAX / 2;
 /// compaction at revision 0.
 const NEVER_COMPACTED: Revision = -1;
 
+/// The `version` in the metadata of the root, once empty directories are [pruned](crate::state::tree::pruning).
+const PRUNING: i64 = 2;
+
 /// Returns the v3 revision of the tree below `root`, or 0 if the v3 API is not enabled.
 #[must_use]
 #[inline]
@@ -49,16 +52,34 @@ impl Tree {
         if self.revision() != 0 {
             let revision = to.min(REVISION_MAX).max(self.revision());
             let metadata =
-                V3Metadata { create_revision: revision, mod_revision: revision, ..V3Metadata::INITIAL };
+                V3Metadata { create_revision: revision, mod_revision: revision, ..self.root().v3_metadata() };
             self.nodes.set_root_metadata(metadata);
         }
     }
 
     pub(super) fn enable_v3(&mut self) {
         if self.revision() == 0 {
-            self.nodes
-                .set_root_metadata(V3Metadata { create_revision: NEVER_COMPACTED, ..V3Metadata::INITIAL });
+            self.nodes.set_root_metadata(V3Metadata {
+                create_revision: NEVER_COMPACTED,
+                mod_revision: 1,
+                ..self.root().v3_metadata()
+            });
         }
+    }
+
+    /// Whether [`Command::EnablePruning`](crate::state::tree::Command::EnablePruning) has run.
+    pub(crate) fn is_pruning(&self) -> bool {
+        self.root().v3_metadata().version == PRUNING
+    }
+
+    pub(in crate::state::tree) fn enable_pruning(&mut self) {
+        let (create_revision, mod_revision) = (self.compacted(), self.revision());
+        self.nodes.set_root_metadata(V3Metadata {
+            create_revision,
+            mod_revision,
+            version: PRUNING,
+            lease: 0,
+        });
     }
 
     pub(super) fn set_revision(&mut self, revision: Revision) {

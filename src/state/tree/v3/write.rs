@@ -11,6 +11,7 @@
 //! A file that moves keeps its value, TTL and v3 metadata, so v3 clients notice nothing. Users of the Rust
 //! API and the v2 API see a deletion and a creation.
 
+use super::KeyRange;
 use super::mapping::{self, OWN_VALUE, RELATIVE};
 use super::{Error, Put, Revision, V3Metadata, get, key_of, lease, path_of};
 use crate::base::model::event::Action;
@@ -123,6 +124,7 @@ impl Tree {
     pub(super) fn delete_keys(
         &mut self,
         files: &[Node],
+        range: Option<&KeyRange>,
         action: Action,
         revision: Revision,
         effects: &mut Vec<Effect>,
@@ -130,6 +132,9 @@ impl Tree {
         for file in files {
             effects.push(Effect { revision, ..self.remove(file, action) });
             self.remove_unused_dirs(file.key(), action, effects);
+        }
+        if self.is_pruning() {
+            effects.extend(files.iter().filter_map(|file| self.prune_after_v3(file.key(), range, action)));
         }
         if !files.is_empty() {
             self.set_revision(revision);

@@ -70,6 +70,8 @@ struct EntryWrites {
     had_wrong_shape: bool,
     /// The number of the newest write that was applied. A mirror can receive results in another order.
     newest_applied: u64,
+    /// The writes up to this number have started before the store began to remove the entry in another way.
+    last_before_removal: u64,
 }
 
 struct EntryWrite {
@@ -91,6 +93,13 @@ impl WritesInFlight {
         self.last_number += 1;
         writes.push_back(EntryWrite { number: self.last_number, new_shape, outcome: None, waker: None });
         StartedWrite { number: self.last_number, expected, is_alone }
+    }
+
+    /// Records that the store removes the directory `dir`. Sending an earlier insert again could undo that.
+    pub(super) fn note_removal(&mut self, dir: &Key) {
+        for (_, entry) in self.by_entry.iter_mut().filter(|(key, _)| key.is_within(dir)) {
+            entry.last_before_removal = self.last_number;
+        }
     }
 
     /// Records the engine's response to a write. Returns the tasks to wake.
@@ -129,7 +138,9 @@ impl WritesInFlight {
             && entry.writes.range(position + 1..).any(|later| later.outcome.is_none());
         let write = &mut entry.writes[position];
         if !would_overtake && let Some(outcome) = write.outcome.take() {
-            return Poll::Ready(outcome);
+            let would_undo =
+                matches!(outcome, WriteOutcome::WrongShape(_)) && number <= entry.last_before_removal;
+            return Poll::Ready(if would_undo { WriteOutcome::Failed(Error::Busy) } else { outcome });
         }
         write.waker = Some(waker.clone());
         Poll::Pending

@@ -120,6 +120,12 @@ impl Layers {
         let mut layers = spread.layers;
         layers.in_file = file.iter().flat_map(|keys| keys.files("")).collect();
         layers.file = file.as_ref().map(Keys::json);
+        layers
+            .file
+            .iter_mut()
+            .filter_map(|file| file.get_mut("ports")?.as_object_mut())
+            .flat_map(|ports| ports.values_mut())
+            .for_each(type_port);
         layers.add_keys_of_other_versions(random);
         layers
     }
@@ -155,6 +161,26 @@ impl Layers {
             }
         }
         environment
+    }
+}
+
+/// Writes an untagged `Port` with the types that select its variant in a file.
+fn type_port(port: &mut Value) {
+    let number = |value: &Value| value.as_str()?.parse::<u16>().ok().map(Value::from);
+    match port.as_str() {
+        Some("") => *port = Value::Null,
+        Some(flag @ ("true" | "false")) => *port = json!(flag == "true"),
+        Some(_) => *port = number(port).unwrap_or(port.clone()),
+        None => {
+            for end in port
+                .as_object_mut()
+                .into_iter()
+                .flatten()
+                .filter(|(name, _)| ["from", "to"].contains(&name.as_str()))
+            {
+                *end.1 = number(end.1).unwrap_or(end.1.clone());
+            }
+        }
     }
 }
 

@@ -216,7 +216,7 @@ fn a_typo_below_a_capitalized_enum_key_gets_a_hint() {
         let notices = Notices::collect();
         let program = Program::new(json!({"Staff": {"required": false}}));
         for (name, expected) in [
-            ("APP_STAFF__REQUIRD", "APP_STAFF__REQUIRD is ignored; did you mean /app/Staff/required?"),
+            ("APP_STAFF__REQUIRD", "APP_STAFF__… is ignored; did you mean /app/Staff/required?"),
             ("APP_STAFF__TOKNS__HUNTER", "APP_STAFF__… is ignored; did you mean /app/Staff/tokens?"),
         ] {
             let settings = program.settings::<BTreeMap<Realm, Auth>>().environment("APP_");

@@ -169,7 +169,7 @@ fn a_start_fails_with_the_reason_if_no_whole_state_is_left() {
     write_other_keys(&store);
     assert_eq!(
         start::<Database>(&store).unwrap_err().to_string(),
-        "cannot read /app/pool: the value is not a whole number from 0 to 4294967295; \
+        "cannot read /app/pool: \"4O\" is not a whole number from 0 to 4294967295; \
          some of the last good values are no longer stored; correct /app/pool and start again"
     );
 }

@@ -5,6 +5,8 @@
 //! TTL or a lease. An *edit* consists of the changes that one command made to permanent keys. The log shares
 //! its memory with the watchers' history and with the tree's nodes.
 //!
+//! The edits of quiet keys outlast those of busy directories: see [`spared`].
+//!
 //! Start reading at [`EditLog::record`] and [`is_edit`].
 //!
 //! Invariants:
@@ -23,6 +25,8 @@
 //! If a change deleted a directory, the chunks store its content, in the same form as a serialised tree.
 //! Changes are encoded by [`encode_change`], and all other fields by `codec`.
 
+mod spared;
+
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::iter::once;
@@ -30,6 +34,7 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 
+use self::spared::SparedEdits;
 use super::nodes::Nodes;
 use super::{ChangeImage, Loader, NodeImages, SharedFiles, TreeDecodeError, encode_change};
 use crate::base::model::codec;
@@ -73,6 +78,7 @@ pub struct EditLog {
     bytes: usize,
     /// The earliest index whose state can be reconstructed, by undoing all records.
     oldest: Index,
+    spared: SparedEdits,
 }
 
 /// The changes of one command in the edit log. The first change is stored inline, so that the usual edit with
@@ -93,6 +99,10 @@ impl EditRecord {
         once(&self.first).chain(&self.rest)
     }
 
+    fn is_within(&self, dir: &Key) -> bool {
+        self.effects().all(|effect| effect.change.key().is_within(dir))
+    }
+
     /// Describes this edit with some of its `changes`. Returns `None` if there are none.
     fn to_edit(&self, changes: Vec<Arc<Change>>) -> Option<Edit> {
         let time = changes.first()?.time;
@@ -106,13 +116,14 @@ impl EditLog {
     /// Creates an empty log for a tree at `index`.
     #[must_use]
     pub fn new(limits: EditLimits, index: Index) -> Self {
-        Self { limits, oldest: index, ..Self::default() }
+        Self { limits, oldest: index, spared: SparedEdits::after(index), ..Self::default() }
     }
 
     /// Sets the limits of the log, and drops the oldest edits until it fits them.
     #[must_use]
     pub fn with_limits(mut self, limits: EditLimits) -> Self {
         self.limits = limits;
+        self.spared.trim(limits);
         self.trim();
         self
     }
@@ -186,12 +197,13 @@ impl EditLog {
                     record.first.change.prefetch();
                 }
             }
+            self.spared.add(dropped, self.limits);
         }
     }
 
     /// Returns the approximate memory of the edits.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.spared.bytes
     }
 
     /// Returns the earliest index whose state can be reconstructed by undoing the edits in this log.
@@ -204,7 +216,8 @@ impl EditLog {
     /// changes that `wanted` accepts, and an edit without such changes is skipped.
     pub fn edits(&self, until: Index, wanted: impl Fn(&Change) -> bool) -> impl Iterator<Item = Edit> {
         let end = self.records.partition_point(|record| record.index <= until);
-        self.records.range(..end).rev().filter_map(move |record| {
+        let spared = self.spared.records.iter().filter(move |record| record.index <= until);
+        spared.chain(self.records.range(..end)).rev().filter_map(move |record| {
             let changes = record.effects().map(|effect| &effect.change);
             record.to_edit(changes.filter(|change| wanted(change)).cloned().collect())
         })
@@ -212,7 +225,8 @@ impl EditLog {
 
     /// Returns the edit that contains the change `index`, with only that change.
     pub(crate) fn edit_of(&self, index: Index) -> Option<Edit> {
-        let record = self.records.get(self.records.partition_point(|record| record.index < index))?;
+        let records = if index > self.oldest { &self.records } else { &self.spared.records };
+        let record = records.get(records.partition_point(|record| record.index < index))?;
         let position = record.rest.binary_search_by_key(&index, |effect| effect.change.index());
         let change = &position.map_or(&record.first, |position| &record.rest[position]).change;
         if change.index() == index { record.to_edit(vec![Arc::clone(change)]) } else { None }
@@ -233,16 +247,23 @@ impl EditLog {
     ///
     /// # Errors
     ///
-    /// If the log does not reach back to `from`, returns [`EditLog::oldest`].
+    /// If the edits of `key` do not reach back to `from`, returns the oldest index that they reach.
     pub fn between(&self, key: &Key, from: Index, to: Index) -> Result<Vec<Effect>, Index> {
         let is_wanted = |change: &Change| change.key().is_nested_with(key) && change.index() <= to;
-        Ok(self.since(from)?.filter(|effect| is_wanted(&effect.change)).cloned().collect())
+        let oldest = self.spared.oldest_for(key);
+        if from < oldest {
+            return Err(oldest);
+        }
+        let effects =
+            self.spared.records.iter().chain(&self.records).rev().flat_map(|record| record.effects().rev());
+        let later = effects.take_while(|effect| effect.change.index() > from);
+        Ok(later.filter(|effect| is_wanted(&effect.change)).cloned().collect())
     }
 
     /// Like [`EditLog::between`], but returns only refreshes, which change a TTL and keep the value. If the
     /// log does not reach back to `from`, the result starts where the log does.
     pub(crate) fn refreshes(&self, key: &Key, from: Index, to: Index) -> Vec<Effect> {
-        let mut effects = self.between(key, from.max(self.oldest), to).unwrap_or_default();
+        let mut effects = self.between(key, from.max(self.spared.oldest_for(key)), to).unwrap_or_default();
         effects.retain(|effect| effect.change.refresh);
         effects
     }
@@ -369,7 +390,7 @@ pub fn is_edit(Effect { change, removed, .. }: &Effect) -> bool {
 }
 
 /// Whether `node` stays until someone deletes it, because it has neither a TTL nor a lease. A directory that
-/// a v3 put has created is not permanent, because it disappears with its last key.
+/// a v3 put or a lease has created is not permanent, because it disappears with its last key.
 pub(crate) fn is_permanent(node: &Node) -> bool {
     node.deadline().is_none() && node.lease().is_none() && !node.is_implicit_dir()
 }

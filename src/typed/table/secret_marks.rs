@@ -1,0 +1,57 @@
+//! Records which fields of a table hold a [`Secret`](crate::settings::Secret), so that the CLI and the web page mask them.
+//!
+//! The first write of such a field also writes the empty file `_secrets/FIELD` in the table's directory. The name `*`
+//! stands for whole entries.
+
+use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::typed::convert::content::Content;
+
+const DIRECTORY_NAME: &str = "_secrets";
+const WHOLE_ENTRY: &str = "*";
+
+/// An entry that is a map can have any number of names. Beyond this many marks, whole entries are masked.
+const MARKS_MAX: usize = 16;
+
+/// Returns the marks that the table `dir` lacks for an entry with this `content`. `find` looks up a stored node.
+pub(super) fn missing(dir: &Key, content: &Content, find: impl FnOnce(&Key) -> Option<Node>) -> Vec<Key> {
+    if !has_secret(content) {
+        return Vec::new();
+    }
+    let Ok(marks_dir) = dir.join(DIRECTORY_NAME) else { return Vec::new() };
+    let stored = find(&marks_dir);
+    let is_marked = |name: &str| stored.as_ref().is_some_and(|marks| marks.child(name).is_some());
+    if is_marked(WHOLE_ENTRY) {
+        return Vec::new();
+    }
+
+    let mut names = vec![WHOLE_ENTRY];
+    if let Some(fields) = content.as_directory()
+        && !fields.values().all(has_secret)
+    {
+        let secret_fields = fields.iter().filter(|(name, field)| has_secret(field) && !is_marked(name));
+        let new = Vec::from_iter(secret_fields.map(|(name, _)| name.as_str()));
+        if new.len() + stored.as_ref().and_then(Node::entries).map_or(0, |marks| marks.len()) <= MARKS_MAX {
+            names = new;
+        }
+    }
+    names.into_iter().filter_map(|name| marks_dir.join(name).ok()).collect()
+}
+
+fn has_secret(content: &Content) -> bool {
+    match content {
+        Content::Value(leaf) => leaf.is_secret,
+        Content::Directory(children) => children.values().any(has_secret),
+        Content::List(items) => items.iter().any(has_secret),
+        _ => false,
+    }
+}
+
+/// Returns the patterns of the secret keys of the table `dir`, in which `*` matches any name.
+pub(crate) fn patterns(dir: &Node) -> impl Iterator<Item = Key> {
+    let marks = dir.child(DIRECTORY_NAME).into_iter().flat_map(Node::children);
+    marks.filter_map(|mark| {
+        let entries = dir.key().join("*").ok()?;
+        if mark.name() == WHOLE_ENTRY { Some(entries) } else { entries.join(mark.name()).ok() }
+    })
+}
