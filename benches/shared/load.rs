@@ -21,7 +21,7 @@ pub(crate) fn request(method: &str, target: &str, form: &str) -> Vec<u8> {
             form.len()
         ),
     };
-    format!("{method} {target} HTTP/1.1\r\nHost: bench\r\n{body}").into_bytes()
+    format!("{method} {target} HTTP/1.1\r\nHost: localhost\r\n{body}").into_bytes()
 }
 
 pub(crate) fn is_healthy(address: SocketAddr) -> bool {

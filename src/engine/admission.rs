@@ -49,7 +49,7 @@ const RENEWAL_QUEUE_BYTES_MIN: usize = 4 << 20;
 /// limits.
 pub(super) struct Admission {
     state: Arc<StateMachine>,
-    tree_bytes_max: usize,
+    tree_bytes_max: AtomicUsize,
     queue_bytes_max: usize,
     /// The bytes that pending submitted writes occupy in the queue, not counting TTL renewals.
     writes: ReservedBytes,
@@ -91,13 +91,23 @@ impl Admission {
     pub(super) fn new(state: &Arc<StateMachine>, config: &StoreConfig) -> Arc<Self> {
         Arc::new(Self {
             state: Arc::clone(state),
-            tree_bytes_max: config.tree_bytes,
+            tree_bytes_max: AtomicUsize::new(config.tree_bytes),
             queue_bytes_max: config.queue_bytes,
             writes: ReservedBytes::default(),
             renewals: ReservedBytes::default(),
             growth: ReservedBytes::default(),
             previews: ReservedBytes::default(),
         })
+    }
+
+    /// Returns the limit `tree_bytes`.
+    pub(super) fn tree_bytes_max(&self) -> usize {
+        self.tree_bytes_max.load(Ordering::Relaxed)
+    }
+
+    #[cfg(feature = "cli")]
+    pub(super) fn set_tree_bytes_max(&self, bytes: usize) {
+        self.tree_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
     /// Reserves queue memory for a command that is submitted asynchronously. Blocking writes need no
@@ -130,7 +140,7 @@ impl Admission {
         // `bound` is a cheap overestimate of what the write adds to the tree. While there is plenty of space,
         // reserve the bound, because computing the exact size requires reading the tree.
         let is_ample = |reserved: usize| {
-            let free = self.tree_bytes_max.saturating_sub(self.state.tree_bytes());
+            let free = self.tree_bytes_max().saturating_sub(self.state.tree_bytes());
             reserved.saturating_add(bound) <= free / BOUNDS_DIVISOR
         };
         if let Ok(reservation) = self.growth.reserve(bound, is_ample) {
@@ -197,7 +207,7 @@ impl Admission {
     fn checked_growth(&self, keeps_size: bool, growth: impl FnOnce(usize) -> usize) -> Result<usize, Error> {
         let used = self.state.tree_bytes();
         let available = self.available_bytes();
-        if used >= self.tree_bytes_max && !keeps_size {
+        if used >= self.tree_bytes_max() && !keeps_size {
             return Err(Error::NoSpace { what: self.usage() });
         }
 
@@ -213,12 +223,12 @@ impl Admission {
 
     /// Size by which the tree can still grow.
     fn available_bytes(&self) -> usize {
-        self.tree_bytes_max.saturating_add(self.excess_bytes()).saturating_sub(self.state.tree_bytes())
+        self.tree_bytes_max().saturating_add(self.excess_bytes()).saturating_sub(self.state.tree_bytes())
     }
 
     /// Returns how far the write that fills the tree may exceed the limit `tree_bytes`.
     fn excess_bytes(&self) -> usize {
-        (self.tree_bytes_max / EXCESS_DIVISOR).clamp(EXCESS_BYTES_MIN, EXCESS_BYTES_MAX)
+        (self.tree_bytes_max() / EXCESS_DIVISOR).clamp(EXCESS_BYTES_MIN, EXCESS_BYTES_MAX)
     }
 
     fn no_space(&self, needed: usize, reserved: usize) -> Error {
@@ -232,7 +242,7 @@ impl Admission {
         format!(
             "the tree takes {} of {} bytes{}",
             self.state.tree_bytes(),
-            self.tree_bytes_max,
+            self.tree_bytes_max(),
             hint(&[TREE_BYTES])
         )
     }

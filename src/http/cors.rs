@@ -2,7 +2,7 @@
 //!
 //! A browser lets a page send simple requests to any server, and only hides the response unless the server
 //! allows the page's origin. CORS response headers therefore protect reads, but a write would still be
-//! executed. That is why this module also rejects writes based on their `Origin` header, which the CORS
+//! executed. That is why this module rejects requests based on their `Origin` header, which the CORS
 //! middleware of other crates does not do.
 
 use std::borrow::Cow;
@@ -10,8 +10,7 @@ use std::borrow::Cow;
 use axum::http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, ORIGIN,
 };
-use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Method};
+use axum::http::{HeaderMap, HeaderValue};
 
 use crate::base::model::redact::without_password;
 
@@ -25,8 +24,7 @@ pub(super) const SAME_ORIGIN_HEADER: &str = "x-spinney-same-origin";
 
 /// Web pages that may use the API from a browser. Other clients are not affected.
 ///
-/// `Cors::default()` is [`Cors::Any`], as in etcd. That is more permissive than the default of
-/// [`Server::new`](crate::http::Server::new), which allows only the server's own origin.
+/// By default, only pages of the server's own origin may.
 ///
 /// ```
 /// use spinney::http::Cors;
@@ -34,18 +32,23 @@ pub(super) const SAME_ORIGIN_HEADER: &str = "x-spinney-same-origin";
 /// let cors = Cors::Origins(vec!["https://example.com".to_owned(), "http://localhost:8080".to_owned()]);
 /// # let _ = cors;
 /// ```
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cors {
-    /// Allows pages of all origins. This is the default of etcd 3.4 and of `spinney serve`.
+    /// Allows pages of all origins. This is the default of etcd 3.4.
     ///
     /// Some routes remain closed to other origins: `/spinney/v1/snapshot`, because a backup contains all
     /// password hashes, and the routes that newer versions of Spinney have added.
-    #[default]
     Any,
     /// Allows pages of the listed origins and of the server's own origin. An origin is written as
     /// `scheme://host:port`, or as `scheme://host` for the default port.
     Origins(Vec<String>),
+}
+
+impl Default for Cors {
+    fn default() -> Self {
+        Self::Origins(Vec::new())
+    }
 }
 
 impl Cors {
@@ -67,13 +70,6 @@ impl Cors {
             }
         };
         origins.iter().map(parse).collect::<Result<_, _>>().map(Self::Origins)
-    }
-
-    /// Whether a request is allowed. Pages of other origins may only read, unless their origin is listed.
-    pub(crate) fn allows(&self, request: &Parts) -> bool {
-        let (Self::Origins(_), Some(page)) = (self, request.headers.get(ORIGIN)) else { return true };
-        let is_read = matches!(request.method, Method::GET | Method::HEAD | Method::OPTIONS);
-        is_read || self.is_listed(page) || is_own_origin(page, &request.headers)
     }
 
     /// Returns true if the request comes from a web page whose origin is neither the server's own nor
@@ -163,15 +159,10 @@ mod tests {
 
     use super::*;
 
-    fn allows(cors: &Cors, method: &str, origin: &str) -> bool {
-        let request = Request::builder().method(method).header("Host", "here:2379").header("Origin", origin);
-        cors.allows(&request.body(()).unwrap().into_parts().0)
-    }
-
     #[test]
-    fn pages_of_unlisted_origins_may_only_read() {
+    fn only_listed_origins_and_the_own_one_are_trusted() {
         let cors = Cors::Origins(vec!["https://app.example:443".to_owned()]);
-        for (origin, may_write) in [
+        for (origin, is_trusted) in [
             ("https://app.example", true),
             ("https://APP.example", true),
             ("http://here:2379", true),
@@ -180,8 +171,8 @@ mod tests {
             ("https://app.example:8443", false),
             ("null", false),
         ] {
-            assert_eq!(allows(&cors, "PUT", origin), may_write, "{origin}");
-            assert!(allows(&cors, "GET", origin) && allows(&Cors::Any, "PUT", origin));
+            let request = Request::builder().header("Host", "here:2379").header("Origin", origin);
+            assert_eq!(cors.is_from_unlisted_page(request.headers_ref().unwrap()), !is_trusted, "{origin}");
         }
     }
 

@@ -52,6 +52,13 @@ impl ApiRouter {
         self.context.store().is_left_behind()
     }
 
+    /// Whether a page whose origin is neither the server's own nor listed by name may use `route`.
+    fn serves_unlisted_pages(&self, route: &Route<'_>) -> bool {
+        // The files of the web page hold no data. Browsers request its scripts with an `Origin`, which looks
+        // foreign behind a proxy that replaces `Host`.
+        matches!(route, Route::Unknown) || self.cors == Cors::Any && route.is_open_to_all_pages()
+    }
+
     pub(super) async fn handle_request(&self, request: Request<Body>, load: Load) -> ApiResponse {
         let Self { context, cors, .. } = self;
         let (mut parts, mut body) = request.into_parts();
@@ -80,15 +87,12 @@ impl ApiRouter {
             _ => context.memory().meter(&mut body, JSON_EXPANSION),
         };
 
-        let response = if is_unlisted && !is_open {
+        let response = if is_unlisted && !self.serves_unlisted_pages(&route) {
             let message =
                 format!("web pages of other sites may use this path only if {CORS} lists them by name");
             response::message(StatusCode::FORBIDDEN, message)
         } else if parts.method == Method::OPTIONS {
             Response::new(Body::empty())
-        } else if !cors.allows(&parts) {
-            let message = format!("web pages of this origin may not change anything here ({CORS})");
-            response::message(StatusCode::FORBIDDEN, message)
         } else if !context.limits().allows_v2 && path.starts_with(b"/v2/") {
             v2_is_off(context)
         } else {
@@ -119,8 +123,8 @@ impl Handler for ApiRouter {
         Box::pin(self.handle_request(request, load))
     }
 
-    fn refuse_host(&self, request: &Request<Body>) -> Option<ApiResponse> {
-        let refusal = self.hosts.refusal(request, || HOST_WHITELIST.to_string())?;
+    fn refuse_host(&self, request: &Request<Body>, is_loopback: bool) -> Option<ApiResponse> {
+        let refusal = self.hosts.refusal(request, is_loopback, || HOST_WHITELIST.to_string())?;
         self.context.request_metrics().count(request.method(), refusal.status());
         Some(refusal)
     }

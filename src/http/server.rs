@@ -77,7 +77,7 @@ impl Server {
             store,
             client_urls: Vec::new(),
             peer_urls: Vec::new(),
-            cors: Cors::Origins(Vec::new()),
+            cors: Cors::default(),
             hosts: HostWhitelist::default(),
             limits: Limits::default(),
             listeners: Vec::new(),
@@ -178,10 +178,12 @@ impl Server {
     }
 
     /// Sets the host names and IP addresses by which clients may address this server without TLS, as etcd's
-    /// `--host-whitelist` does. Other requests get status 421. Ports are ignored. Default: all hosts, as with
-    /// `*` or an empty list.
+    /// `--host-whitelist` does. Other requests get status 421. Ports are ignored, and `*` allows all hosts.
     ///
-    /// Set this if a browser can reach a listener without TLS. Otherwise a malicious site can make its own
+    /// By default, a listener on a loopback address accepts IP addresses, `localhost` and the hosts of the
+    /// [`client_urls`](Self::client_urls). Other listeners and a [`router`](Self::router) accept all hosts.
+    ///
+    /// Set this if a browser can reach those without TLS. Otherwise a malicious site can make its own
     /// name resolve to this server (DNS rebinding), and the [`cors`](Self::cors) check then mistakes the
     /// site's pages for the server's own. A [`router`](Self::router) checks the host of all requests, with or
     /// without TLS.
@@ -288,7 +290,7 @@ impl Server {
         Router::new().fallback(move |request: Request<Body>| {
             let api = Arc::clone(&api);
             async move {
-                match api.refuse_host(&request) {
+                match api.refuse_host(&request, false) {
                     Some(refusal) => refusal,
                     None => api.handle(request, Load::Shared).await,
                 }
@@ -325,6 +327,7 @@ impl Server {
             cluster.offer_client_urls(&client_urls);
         }
 
+        let hosts = hosts.with_own_urls(&client_urls);
         let info = ServerInfo {
             name,
             client_urls,

@@ -161,8 +161,8 @@ impl Store {
     /// file system. No other handle may have it open for writing. Writes fail with
     /// [`Error::Unavailable`], whose [`root_cause`](Error::root_cause) is [`Error::ReadOnly`].
     ///
-    /// The directory can belong to a member of a cluster. In that case, changes that are not known to be
-    /// committed are left out, and [`Status::warnings`] tells up to which index the data reaches.
+    /// The directory can belong to a member of a cluster. Its whole log is read then, whose last writes
+    /// may never have been acknowledged, and [`Status::warnings`] tells up to which index the data reaches.
     ///
     /// # Errors
     ///

@@ -36,12 +36,18 @@ impl Cluster {
         name: impl Into<String>,
         addresses: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<MemberId, Error> {
-        let contact = MemberAddresses {
-            name: name.into(),
-            peer_addresses: addresses.into_iter().map(Into::into).collect(),
-            client_addresses: Vec::new(),
-        };
-        let added = block_on(self.change_blocking(Change::Add(contact)))?;
+        self.add_as(name.into(), addresses.into_iter().map(Into::into).collect(), false)
+    }
+
+    /// Like [`Cluster::add`]. If `stays_learner` is set, the member gets a vote only by [`Cluster::promote`].
+    pub(crate) fn add_as(
+        &self,
+        name: String,
+        peer_addresses: Vec<String>,
+        stays_learner: bool,
+    ) -> Result<MemberId, Error> {
+        let contact = MemberAddresses { name, peer_addresses, client_addresses: Vec::new() };
+        let added = block_on(self.change_blocking(Change::Add(contact.staying_learner(stays_learner))))?;
         added.ok_or_else(|| Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::NoLeader) })
     }
 

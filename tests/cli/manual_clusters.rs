@@ -30,7 +30,7 @@ fn steps((page, title): Section, here: impl Fn(&str) -> String) -> Vec<Step> {
 /// Lines that only some runs print: for entries that are not known to be committed, for members that look for one
 /// that was replaced, for short problems on a busy machine, for members that start late, for the time of a
 /// backup, and for the v3 API, which a new cluster gets with its last member. The manual also omits the version.
-const OCCASIONAL: [&str; 12] = [
+const OCCASIONAL: [&str; 13] = [
     "this is Spinney ",
     // This depends on the machine.
     "the volume of the data directory has ",
@@ -39,6 +39,7 @@ const OCCASIONAL: [&str; 12] = [
     // A member that starts slowly logs what it is waiting for, and the reason depends on the timing.
     "waiting for ",
     "waiting to ",
+    "waiting until another member has a cluster",
     "a majority of the members has answered",
     "the address belongs to another member",
     " problem: ",
@@ -163,8 +164,10 @@ impl<'a> Reader<'a> {
             }
             ["spinney", "serve", ..] => {
                 let server = Serving::start(&words[1..], self.directory, &self.variables, self.started);
-                let is_open = becomes_true(|| server.said().contains("and serves members on"));
-                assert!(is_open, "{command}: {}", server.said());
+                // An initial member opens its store only when the others run.
+                let signs = ["and serves members on", "waiting until another member has a cluster"];
+                let has_begun = becomes_true(|| signs.iter().any(|sign| server.said().contains(sign)));
+                assert!(has_begun, "{command}: {}", server.said());
                 self.servers.push(server);
                 self.started += 1;
                 self.unchecked.push(printed.clone());

@@ -90,7 +90,7 @@ fn the_script_for_the_suites_of_etcd_ends_only_its_own_servers() {
 
 #[test]
 fn the_client_shows_why_a_host_is_refused() {
-    let server = Server::spinney(&["--host-whitelist", "test"]);
+    let server = Server::spinney(&["--host-whitelist", "localhost"]);
     let backup = server.scratch().join("backup");
     for words in [
         &["ls"][..],

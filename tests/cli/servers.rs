@@ -237,7 +237,7 @@ impl Server {
 
 fn request(method: &str, path: &str, form: &str, connection: &str) -> String {
     format!(
-        "{method} {path} HTTP/1.1\r\nHost: test\r\nConnection: {connection}\r\nContent-Type: \
+        "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: {connection}\r\nContent-Type: \
          application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{form}",
         form.len()
     )

@@ -61,7 +61,7 @@ fn the_log_says_once_if_the_volume_is_too_small_for_the_tree() {
         command.args(["serve", "--listen-client-urls", "http://127.0.0.1:0", "--tree-bytes", limit]);
         let said =
             command.arg("--data-dir").arg(data.path()).launch_with_log().log_until("serves clients on");
-        assert_eq!(said.matches("too little for --tree-bytes").count(), notes, "{said}");
+        assert_eq!(said.matches("so deleting keys may not bring writes back").count(), notes, "{said}");
     }
 }
 
@@ -79,7 +79,7 @@ fn kill_minus_9_loses_nothing() {
 
 #[test]
 fn contradictory_and_unsupported_flags_are_rejected_with_a_reason() {
-    let contradictions: [(&[&str], &str); 36] = [
+    let contradictions: [(&[&str], &str); 37] = [
         (&["--listen-client-urls", "localhost:2379"], "should begin with http:// or https://"),
         (&["--listen-client-urls", "http://localhost"], "should have a port"),
         (&["--listen-client-urls", "http://0.0.0.0:0"], "--advertise-client-urls"),
@@ -111,6 +111,14 @@ fn contradictory_and_unsupported_flags_are_rejected_with_a_reason() {
                 "/none",
             ],
             "--previous-peer-secret-file /none: No such",
+        ),
+        (
+            &[
+                "--listen-peer-urls=127.0.0.1:0",
+                "--peer-secret-file=/dev/null",
+                "--previous-peer-secret-file=/dev/null",
+            ],
+            "have the same secret",
         ),
         (&["--previous-peer-secret-file", "a"], "needs other members: set --listen-peer-urls"),
         (&["--allow-insecure-peers"], "needs other members: set --listen-peer-urls"),
@@ -364,7 +372,7 @@ fn the_v2_api_can_be_turned_off_and_commands_then_say_so() {
 }
 
 #[test]
-fn enabling_authentication_warns_until_the_store_is_closed() {
+fn enabling_authentication_closes_the_store_and_warns_if_guests_were_granted_all_keys() {
     const REMEDY: &str = "role revoke guest --path '/*' --readwrite";
 
     let mut server = Server::spinney(&[]);
@@ -375,6 +383,12 @@ fn enabling_authentication_warns_until_the_store_is_closed() {
         String::from_utf8(output.stderr).unwrap()
     };
     stderr_of("user add root:pw");
+    assert_eq!(stderr_of("auth enable"), "");
+    assert!(server.request("GET", "/v2/keys/", "").starts_with("HTTP/1.1 401"));
+    stderr_of(&REMEDY.replace('\'', ""));
+
+    stderr_of("role grant guest --path /* --readwrite");
+    stderr_of("auth disable");
     assert!(stderr_of("auth enable").contains(REMEDY));
     server.log_until(REMEDY);
     assert!(server.request("GET", "/spinney/v1/whoami", "").contains(r#""open":true"#));
@@ -603,9 +617,81 @@ fn the_classic_session_with_curl_and_etcdctl() {
 
 #[test]
 fn host_whitelist_refuses_other_hosts_and_names_the_flag() {
-    // The requests of this client name the host `test`.
-    let server = Server::spinney(&["--host-whitelist", "localhost,test"]);
+    let server = Server::spinney(&["--host-whitelist", "localhost,db.example"]);
     assert!(server.request("GET", "/version", "").starts_with("HTTP/1.1 200"));
     let refused = server.request("PUT", "http://other.example/v2/keys/a", "value=1");
     assert!(refused.starts_with("HTTP/1.1 421") && refused.contains("--host-whitelist"), "{refused}");
+}
+
+#[test]
+fn client_certificates_are_required_at_every_port_or_nothing_starts() {
+    let tls = ["--cert-file=a", "--key-file=b", "--trusted-ca-file=c"];
+    for urls in [
+        &["--client-cert-auth", "--listen-client-urls=https://localhost:0,http://localhost:0"][..],
+        &["--listen-client-urls=http://localhost:0"],
+        &["--listen-client-urls=https://localhost:0", "--listen-client-http-urls=http://localhost:0"],
+    ] {
+        let said = refused(&[&tls[..], urls].concat());
+        assert!(said.contains("http://localhost:0 would serve clients without one"), "{urls:?}: {said}");
+    }
+
+    let proxy = ["proxy", "--endpoints=http://127.0.0.1:9", "--listen-client-urls=http://localhost:0"];
+    let said = String::from_utf8(spinney().args(proxy).arg("--client-cert-auth").run().stderr).unwrap();
+    assert!(said.contains("--client-cert-auth requires certificates"), "{said}");
+}
+
+#[test]
+fn a_misspelled_restriction_in_the_config_file_is_refused() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "client-transport-security:\n  client-cert-aut: true\n").unwrap();
+    let said = refused(&["--config-file", file.path().to_str().unwrap()]);
+    assert!(said.contains("client-transport-security has no option client-cert-aut"), "{said}");
+}
+
+#[test]
+fn a_server_does_not_start_empty_in_place_of_etcd() {
+    let directory = crate::support::directory();
+    std::fs::create_dir_all(directory.path().join("n1.etcd/member/snap")).unwrap();
+    let serve = || {
+        let mut command = spinney();
+        command.args(["serve", "--name=n1", "--listen-client-urls=http://127.0.0.1:0"]);
+        command.current_dir(directory.path());
+        command
+    };
+    for _ in 0..2 {
+        let said = String::from_utf8(serve().run().stderr).unwrap();
+        assert!(
+            said.contains("n1.etcd is a data directory of etcd") && said.contains("--data-dir"),
+            "{said}"
+        );
+    }
+
+    // Once the server has a store of its own, it needs the flag no longer.
+    serve().arg("--data-dir=n1.spinney").launch_with_log().wait_for_url();
+    serve().launch_with_log().wait_for_url();
+}
+
+#[test]
+fn by_default_a_new_cluster_waits_for_all_its_members() {
+    let directory = crate::support::directory();
+    let peers = crate::support::addresses::free_addresses(3);
+    let mut command = spinney();
+    command
+        .args(["serve", "--name=n1", "--listen-client-urls=http://127.0.0.1:0"])
+        .current_dir(directory.path());
+    command.arg(format!("--listen-peer-urls={}", peers[0]));
+    command.arg(format!("--initial-cluster=n1={},n2={},n3={}", peers[0], peers[1], peers[2]));
+    command.launch_with_log().log_until("waiting until another member has a cluster, or all are new");
+}
+
+#[test]
+fn a_missing_role_is_not_granted() {
+    let server = Server::spinney(&[]);
+    let run = |words: &str| patient_client().args(["--endpoints", &server.url]).args(words.split(' ')).run();
+    assert!(run("user add bob:p").status.success() && run("role add a").status.success());
+    for (roles, why) in [("a --roles b", "Role b does not exist"), ("a,b", "Repeat --roles")] {
+        let Output { status, stderr, .. } = run(&format!("user grant bob --roles {roles}"));
+        assert!(!status.success() && String::from_utf8_lossy(&stderr).contains(why), "{roles}");
+    }
+    assert_eq!(run("user get bob").stdout, b"User: bob\nRoles: \n");
 }

@@ -81,11 +81,10 @@ fn show(played: &mut String, marker: char, text: &str) {
 }
 
 /// Removes the errors of `stty`, which etcdctl runs to hide passwords, and which needs a terminal. Also removes
-/// the warning about guests, which etcdctl lacks.
+/// the advice for guests, which etcd lacks.
 fn comparable_errors(text: &str) -> String {
-    let is_shared =
-        |line: &&str| !line.starts_with("stty:") && !line.starts_with("warning: anyone can still");
-    text.split_inclusive('\n').filter(is_shared).collect()
+    let text = text.replace(": log in, or grant the key to the role guest", "");
+    text.split_inclusive('\n').filter(|line| !line.starts_with("stty:")).collect()
 }
 
 /// Splits a command into words as a shell does, with single and double quotes, and inserts indexes.

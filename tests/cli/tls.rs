@@ -20,6 +20,10 @@ use crate::support::run::Run as _;
 impl Authority {
     /// Starts a server that requires client certificates of this authority.
     pub(crate) fn serve(&self) -> Server {
+        self.serve_with(&[])
+    }
+
+    pub(crate) fn serve_with(&self, flags: &[&str]) -> Server {
         self.sign("server");
         let (certificate, key, ca) = (
             self.path_argument("server.crt"),
@@ -28,8 +32,9 @@ impl Authority {
         );
         let url = ["--listen-client-urls", "https://localhost:0"];
         let own = ["--cert-file", &certificate, "--key-file", &key];
-        let server =
-            Server::spinney(&[&url[..], &own, &["--client-cert-auth", "--trusted-ca-file", &ca]].concat());
+        let server = Server::spinney(
+            &[&url[..], &own, &["--client-cert-auth", "--trusted-ca-file", &ca], flags].concat(),
+        );
         assert!(server.url.starts_with("https://localhost:"), "{}", server.url);
         server
     }

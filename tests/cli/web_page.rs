@@ -50,7 +50,7 @@ fn the_page_of_a_proxy_writes_and_follows_changes() {
     let mut stream = connect(&proxy.url);
     stream.send("GET", "/spinney/v1/changes", &[], None).unwrap();
     assert_eq!(stream.head().unwrap().status, 200);
-    for (origin, expected) in [("http://other.example", 403), ("http://test", 200)] {
+    for (origin, expected) in [("http://other.example", 403), ("http://localhost", 200)] {
         let (mut client, body) = (connect(&proxy.url), br#"{"operations": [{"set": "/a", "value": "1"}]}"#);
         client.send("POST", "/spinney/v1/txn", &[("Origin", origin)], Some(body)).unwrap();
         assert_eq!(client.head().unwrap().status, expected);

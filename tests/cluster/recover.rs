@@ -296,7 +296,7 @@ fn an_interrupted_recovery_leaves_the_old_or_the_new_cluster() {
 }
 
 #[test]
-fn the_directory_of_any_member_can_be_read_up_to_its_commit_index() {
+fn the_directory_of_any_member_can_be_read_up_to_the_end_of_its_log() {
     let cluster = start_with_steady_leader();
     let leader = wait_for_leader(&cluster);
     let index = cluster.store(leader).set("/n/1", "committed").unwrap().index();
@@ -310,12 +310,18 @@ fn the_directory_of_any_member_can_be_read_up_to_its_commit_index() {
 
     for n in 0..3 {
         let store = retry_while_locked(|| Store::open_read_only(cluster.path(n))).unwrap();
-        assert_eq!(content(&store), [("/n/1".to_owned(), "committed".to_owned())]);
+        // A log does not tell whether its last write was acknowledged.
+        let mut expected = vec![("/n/1".to_owned(), "committed".to_owned())];
+        let mut index = index;
+        if n == leader {
+            expected.push(("/n/2".to_owned(), "not committed".to_owned()));
+            index = index.next();
+        }
+        assert_eq!(content(&store), expected);
         let warnings = store.status().warnings;
         let extent = format!("n{}, one of 3 members, up to index {index}", n + 1);
         assert!(warnings[0].contains(&extent), "{warnings:?}");
-        // The others may have stopped with an entry that changes no key.
-        assert!(warnings[0].contains("may not be committed") || n != leader, "{warnings:?}");
+
         assert_eq!(store.backup(Vec::new()).unwrap().index, index);
         assert!(store.set("/n/3", "3").is_err());
         assert_eq!(retry_while_locked(|| Store::verify(cluster.path(n))).unwrap().index, index);

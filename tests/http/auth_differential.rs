@@ -328,6 +328,33 @@ fn request(random: &mut Random, is_enabled: bool) -> Request {
     }
 }
 
+/// Returns the requests after which `request` has the same effect on both servers. Unlike etcd, this server
+/// gives guests no permissions by itself, and revokes a role that it removes.
+fn preparations(request: &Request) -> Vec<Request> {
+    let put = |target: String, body: String| Request {
+        method: "PUT",
+        target,
+        headers: request.headers.clone(),
+        body: Some(body.into_bytes()),
+    };
+    if request.method == "PUT" && request.target == "/v2/auth/enable" {
+        let guest = r#"{"role":"guest","permissions":{"kv":{"read":["/*"],"write":["/*"]}}}"#;
+        return vec![put("/v2/auth/roles/guest".to_owned(), guest.to_owned())];
+    }
+
+    let is_removed = |role: &&&str| {
+        request.method == "DELETE" && request.target == format!("/v2/auth/roles/{}", encoded(role))
+    };
+    let Some(role) = ROLES[1..].iter().find(is_removed) else { return Vec::new() };
+    let revoke = |user: &&str| {
+        put(
+            format!("/v2/auth/users/{}", encoded(user)),
+            format!(r#"{{"user":{user:?},"revoke":[{role:?}]}}"#),
+        )
+    };
+    USERS.iter().map(revoke).collect()
+}
+
 /// Sends a request. Returns `None` if the server closes the connection, as etcd does after a panic.
 fn send(client: &mut Option<Client>, address: SocketAddr, request: &Request) -> Option<Response> {
     let mut open = client.take().unwrap_or_else(|| Client::new(address).unwrap());
@@ -355,7 +382,13 @@ fn comparable(request: &Request, response: &Response) -> (u16, Vec<String>, Stri
         })
         .collect();
     headers.sort_unstable();
-    let mut text = response.text();
+    let mut text = response.text().replace(": log in, or grant the key to the role guest", "");
+    // A user who may only write does not get the previous value.
+    let is_root = request.headers.iter().any(|(_, value)| *value == basic("root:p"));
+    if !is_root && let Some(at) = text.find("\"prevNode\"") {
+        let previous = text.split_off(at);
+        text += &previous.replace("\"value\":\"1\"", "\"value\":\"\"");
+    }
     if request.method == "GET" && request.target == "/v2/members"
         || request.target.starts_with("/v2/machines")
         || request.target == "/version"
@@ -410,6 +443,18 @@ fn authorization_is_that_of_etcd() {
             },
             None => request(&mut random, is_enabled),
         };
+        // etcd checks a guest's recursive request like a plain one.
+        let is_guest =
+            request.headers.iter().all(|(name, value)| *name != "Authorization" || value.is_empty());
+        if is_enabled && is_guest && request.target.contains("recursive=true") {
+            continue;
+        }
+        for preparation in preparations(&request) {
+            if send(&mut etcd_client, etcd.address, &preparation).is_some() {
+                send(&mut own_client, ours, &preparation);
+            }
+        }
+
         let expected = send(&mut etcd_client, etcd.address, &request);
         if expected.is_none() && request.method != "GET" {
             // etcd has panicked before it executed the write. This server would execute it.
@@ -423,7 +468,11 @@ fn authorization_is_that_of_etcd() {
         };
         let kind = if request.target.starts_with("/v2/auth") { "auth" } else { "else" };
         *statuses.entry((kind, expected.head.status)).or_insert(0) += 1;
-        if comparable(&request, &actual) != comparable(&request, &expected) {
+        // Revoking all keys from guests succeeds here even if it changes nothing.
+        let is_idle_revocation = request.target == "/v2/auth/roles/guest"
+            && expected.text().contains("Role not updated")
+            && actual.head.status == 200;
+        if !is_idle_revocation && comparable(&request, &actual) != comparable(&request, &expected) {
             let Request { method, target, headers, body } = request;
             let body = body.map(|body| String::from_utf8_lossy(&body).into_owned());
             let shown = |response: &Response| {

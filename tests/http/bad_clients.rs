@@ -62,7 +62,7 @@ fn an_incomplete_body_times_out() {
     let mut client = Client::new(address).unwrap();
     client
         .send_raw(
-            b"PUT /v2/keys/a HTTP/1.1\r\nHost: test\r\nContent-Length: 100\r\n\
+            b"PUT /v2/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\
               Content-Type: application/x-www-form-urlencoded\r\n\r\nvalue=",
         )
         .unwrap();
@@ -171,7 +171,7 @@ fn a_body_of_a_gigabyte_is_refused() {
         for length in [format!("Content-Length: {GIGABYTE}"), "Transfer-Encoding: chunked".to_owned()] {
             let chunk = if length.starts_with('T') { "40000000\r\n" } else { "" };
             let head = format!(
-                "PUT /v2/keys/a HTTP/1.1\r\nHost: test\r\nContent-Type: {content_type}\r\n{length}\r\n\r\n{chunk}"
+                "PUT /v2/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Type: {content_type}\r\n{length}\r\n\r\n{chunk}"
             );
             let (sent, status) = flood(address, &head);
             assert!(sent < 100 << 20, "{content_type}, {length}: the server accepted {sent} bytes");
@@ -275,7 +275,8 @@ fn only_options_may_have_an_asterisk_as_target() {
 fn pipelined_requests_get_responses_in_order() {
     let (_running, address) = serve();
     let mut client = Client::new(address).unwrap();
-    let request = |n| format!("PUT /v2/keys/n?value={n} HTTP/1.1\r\nHost: test\r\nContent-Length: 0\r\n\r\n");
+    let request =
+        |n| format!("PUT /v2/keys/n?value={n} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n");
     let requests: String = (0..200).map(request).collect();
     client.send_raw(requests.as_bytes()).unwrap();
     for n in 0..200 {

@@ -7,12 +7,22 @@ use std::thread;
 
 use crate::harness;
 use crate::support::{quick_and_long, recorded};
-use serde_json::Value;
+use serde_json::{Value, json};
 use spinney::Store;
 
 /// Intended differences, and the recorded cases that have them.
-const DIFFERENT: &[(&str, &[&str])] =
-    &[("a stream with an old index continues with new events", &["watch-stream-index-past"])];
+const DIFFERENT: &[(&str, &[&str])] = &[
+    ("a stream with an old index continues with new events", &["watch-stream-index-past"]),
+    ("a guest's permission on one key covers no subtree", &["auth-guest-recursive-quirk"]),
+];
+
+/// The cases that rely on etcd giving guests all permissions. They are replayed with that grant spelled out.
+const WITH_OPEN_GUESTS: [&str; 4] = [
+    "auth-enable-disable",
+    "auth-guest-may-do-all-by-default",
+    "auth-guest-restricted",
+    "auth-user-permissions",
+];
 
 /// Number of cases that run at the same time.
 const THREADS: usize = 24;
@@ -54,6 +64,10 @@ fn replay(title: &str, step: usize, store: impl Fn(Option<Store>) -> Store + Syn
             assert_eq!(before, cases.len() + 1, "{name} must be recorded once");
         }
     }
+    cases
+        .iter_mut()
+        .filter(|case| WITH_OPEN_GUESTS.iter().any(|name| case["name"] == *name))
+        .for_each(open_to_guests);
     let cases: Vec<_> = cases.into_iter().step_by(step).collect();
     let count = cases.len();
     let (queue, problems) = (Mutex::new(cases), Mutex::new(Vec::new()));
@@ -77,6 +91,23 @@ fn replay(title: &str, step: usize, store: impl Fn(Option<Store>) -> Store + Syn
     );
     let problems = problems.into_inner().unwrap();
     assert!(problems.is_empty(), "{} cases differ:\n{}", problems.len(), problems.join("\n"));
+}
+
+/// Makes `case` grant all keys to guests first, and expect the advice that a refused guest gets.
+fn open_to_guests(case: &mut Value) {
+    let steps = case["steps"].as_array_mut().unwrap();
+    for step in steps.iter_mut().filter(|step| step["request"]["headers"]["Authorization"].is_null()) {
+        if step["response"]["json"]["errorCode"] == 110 {
+            step["response"]["json"]["cause"] =
+                json!("Insufficient credentials: log in, or grant the key to the role guest");
+        }
+    }
+
+    let role = r#"{"role":"guest","permissions":{"kv":{"read":["/*"],"write":["/*"]}}}"#;
+    steps.insert(
+        0,
+        json!({"repeat": 1, "request": {"method": "PUT", "path": "/v2/auth/roles/guest", "body": role}}),
+    );
 }
 
 fn play(store: &Store, case: &Value) -> Result<(), String> {

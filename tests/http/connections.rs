@@ -37,7 +37,7 @@ fn half_closed_connections_get_responses() {
     assert!(written.starts_with("HTTP/1.0 201 "), "{written}");
     assert_eq!(store.get("/a").unwrap().text(), Some("1"));
 
-    let waiting = half_closed(address, "GET /v2/keys/a?wait=true HTTP/1.1\r\nHost: test\r\n\r\n");
+    let waiting = half_closed(address, "GET /v2/keys/a?wait=true HTTP/1.1\r\nHost: localhost\r\n\r\n");
     wait_until("a watch", || store.status().watches.watchers == 1);
     // In this time, the server sends the first probes.
     std::thread::sleep(Duration::from_millis(1500));
@@ -53,7 +53,8 @@ fn clients_of_all_http_versions_notice_an_aborted_watch() {
         let (running, address) = harness::serve(&Store::in_memory());
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(HANG_TIMEOUT)).unwrap();
-        write!(stream, "GET /v2/keys/a?wait=true&stream=true HTTP/{version}\r\nHost: test\r\n\r\n").unwrap();
+        write!(stream, "GET /v2/keys/a?wait=true&stream=true HTTP/{version}\r\nHost: localhost\r\n\r\n")
+            .unwrap();
         let mut response = vec![0; 4096];
         let count = stream.read(&mut response).unwrap();
         response.truncate(count);
@@ -134,7 +135,8 @@ fn a_connection_serves_further_requests_after_an_ignored_body() {
         ("PUT", "/nothing", 404),
         ("GET", "/v2/keys/%3C", 404),
     ] {
-        let head = format!("{method} {target} HTTP/1.1\r\nHost: test\r\nTransfer-Encoding: chunked\r\n\r\n");
+        let head =
+            format!("{method} {target} HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n");
         for chunk in [&head, "1\r\nx\r\n", "1\r\ny\r\n", "0\r\n\r\n"] {
             client.send_raw(chunk.as_bytes()).unwrap();
             std::thread::sleep(Duration::from_millis(5));

@@ -111,3 +111,85 @@ fn a_revoked_permission_and_a_replaced_password_end_at_once() {
     assert_eq!(server.status(&amy, "GET /v2/keys/app/a"), UNAUTHORIZED);
     assert_eq!(server.status(&basic("amy:new"), "GET /v2/keys/app/a"), 200);
 }
+
+#[test]
+fn guests_start_without_permissions_and_the_usual_revocation_succeeds() {
+    let store = Store::in_memory();
+    store.set("/a", 1).unwrap();
+    let (_running, address) = serve(&store);
+    manage(address, "users/root", json!({"user": "root", "password": "root"}));
+    manage(address, "enable", json!({}));
+    for method in ["GET", "PUT", "DELETE"] {
+        let (status, error) = call_as(address, "", method, "/v2/keys/a", None);
+        assert_eq!(status, UNAUTHORIZED);
+        assert!(error["cause"].as_str().unwrap().contains("the role guest"), "{error}");
+    }
+
+    let revoke = |kv| json!({"role": "guest", "revoke": {"kv": kv}});
+    manage(address, "roles/guest", revoke(json!({"write": ["/*"]})));
+    manage(address, "roles/guest", revoke(json!({"read": ["/*"]})));
+    let mistyped = Some(revoke(json!({"read": ["/public"]})));
+    assert_eq!(call_as(address, &basic("root:root"), "PUT", "/v2/auth/roles/guest", mistyped).0, 400);
+}
+
+#[test]
+fn a_permission_on_one_key_covers_no_subtree() {
+    let server = Protected::start();
+    let grant = json!({"read": ["/exact"], "write": ["/exact", "/apple"]});
+    manage(server.address, "roles/guest", json!({"role": "guest", "grant": {"kv": grant}}));
+    for user in [basic("amy:amy").as_str(), ""] {
+        for request in [
+            "GET /v2/keys/exact?recursive=true",
+            "GET /v2/keys/exact?recursive=true&wait=true&waitIndex=1",
+            "GET /spinney/v1/history/exact?recursive=true",
+            "DELETE /v2/keys/exact?recursive=true",
+            // The keys in a directory expire with it.
+            "PUT /v2/keys/exact?dir=true&prevExist=true&ttl=1",
+            "PUT /v2/keys/exact?prevExist=true&ttl=1",
+        ] {
+            assert_eq!(server.status(user, request), UNAUTHORIZED, "{user:?}: {request}");
+        }
+    }
+    assert_eq!(server.status("", "PUT /v2/keys/apple?prevExist=true&ttl=100&refresh=true"), 200);
+    assert_eq!(server.status(&basic("amy:amy"), "PUT /v2/keys/app/?dir=true&prevExist=true&ttl=100"), 200);
+}
+
+#[test]
+fn a_user_who_may_only_write_learns_no_value() {
+    let server = Protected::start();
+    manage(server.address, "roles/app", json!({"role": "app", "grant": {"kv": {"write": ["/drop/*"]}}}));
+    let call = |method, target: &str, body| {
+        server.store.set("/drop/a", "hunter2").unwrap();
+        let (status, response) = call_as(server.address, &basic("amy:amy"), method, target, body);
+        assert!(!response.to_string().contains("hunter2"), "{method} {target}: {response}");
+        status
+    };
+    for (method, query, status) in [
+        ("PUT", "value=1", 200),
+        ("PUT", "refresh=true&ttl=100", 200),
+        ("PUT", "value=1&prevIndex=1", 412),
+        ("DELETE", "", 200),
+        // Even the status would tell whether a guess is right.
+        ("PUT", "value=1&prevValue=guess", UNAUTHORIZED),
+        ("PUT", "value=1&prevValue=hunter2", UNAUTHORIZED),
+        ("DELETE", "prevValue=guess", UNAUTHORIZED),
+    ] {
+        assert_eq!(call(method, &format!("/v2/keys/drop/a?{query}"), None), status, "{method} {query}");
+    }
+    let transaction = json!({"operations": [{"set": "/drop/a", "value": "1"}]});
+    assert_eq!(call("POST", "/spinney/v1/txn", Some(transaction)), 200);
+}
+
+#[test]
+fn a_removed_role_leaves_no_trace_on_its_users() {
+    let server = Protected::start();
+    let root = basic("root:root");
+    assert_eq!(server.status(&root, "DELETE /v2/auth/roles/app"), 200);
+    assert_eq!(
+        call_as(server.address, &root, "GET", "/v2/auth/users/amy", None),
+        (200, json!({"user": "amy"}))
+    );
+
+    manage(server.address, "roles/app", json!({"role": "app", "permissions": {"kv": {"read": ["/*"]}}}));
+    assert_eq!(server.status(&basic("amy:amy"), "GET /v2/keys/app/a"), UNAUTHORIZED);
+}

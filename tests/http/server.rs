@@ -100,7 +100,7 @@ fn responses_have_cors_headers_only_for_listed_origins() {
             let headers: Vec<_> = origin.map(|origin| ("Origin", origin)).into_iter().collect();
             client.send(method, "/version", &headers, None).unwrap();
             let response = client.read_response(method).unwrap();
-            assert_eq!(response.head.status, 200);
+            assert_eq!(response.head.status, if origin == expected { 200 } else { 403 });
             assert_eq!(response.head.header("Access-Control-Allow-Origin"), expected, "{method} {origin:?}");
             assert_eq!(response.head.header("Access-Control-Allow-Methods").is_some(), expected.is_some());
         }
@@ -111,7 +111,7 @@ fn responses_have_cors_headers_only_for_listed_origins() {
 fn pages_of_other_origins_cannot_write_by_default() {
     let (_running, address) = harness::start(Server::new(Store::in_memory()));
     let mut client = Client::new(address).unwrap();
-    for (origin, status) in [("http://elsewhere", 403), ("http://test", 201)] {
+    for (origin, status) in [("http://elsewhere", 403), ("http://localhost", 201)] {
         client.send("PUT", "/v2/keys/a?value=1", &[("Origin", origin)], None).unwrap();
         let response = client.read_response("PUT").unwrap();
         assert_eq!(response.head.status, status, "{origin}: {}", response.text());
@@ -246,7 +246,7 @@ fn the_snapshot_is_closed_to_pages_that_are_not_listed_by_name() {
     for (cors, origin, status, allowed) in [
         (Cors::Any, "\r\nOrigin: http://a.example", 403, None),
         (Cors::Any, "\r\nOrigin: null", 403, None),
-        (Cors::Any, "\r\nOrigin: http://test", 200, None),
+        (Cors::Any, "\r\nOrigin: http://localhost", 200, None),
         (Cors::Any, "", 200, None),
         (listed.clone(), "\r\nOrigin: http://b.example", 403, None),
         (listed, "\r\nOrigin: http://a.example", 200, Some("http://a.example")),
@@ -255,7 +255,7 @@ fn the_snapshot_is_closed_to_pages_that_are_not_listed_by_name() {
         for request in
             ["GET /spinney/v1/snapshot", "GET /spinney/v1/snapsho%74", "OPTIONS /spinney/v1/snapshot"]
         {
-            let head = send(address, request, &format!("Host: test{origin}")).head;
+            let head = send(address, request, &format!("Host: localhost{origin}")).head;
             let found = (head.status, head.header("Access-Control-Allow-Origin"));
             assert_eq!(found, (status, allowed), "{request} {origin}");
         }
@@ -278,8 +278,30 @@ fn all_other_routes_are_open_to_any_page() {
         "//a",
     ];
     for path in own.iter().map(String::as_str).chain(of_etcd) {
-        let head = send(address, &format!("GET {path}"), "Host: test\r\nOrigin: http://a.example").head;
+        let head = send(address, &format!("GET {path}"), "Host: localhost\r\nOrigin: http://a.example").head;
         assert_ne!(head.status, 403, "{path}");
         assert_eq!(head.header("Access-Control-Allow-Origin"), Some("*"), "{path}");
+    }
+}
+
+#[test]
+fn by_default_a_loopback_listener_serves_no_foreign_host_or_origin() {
+    let server = Server::new(Store::in_memory()).client_urls(["http://db.example:2379"]);
+    let (_running, address) = harness::start(server);
+    let nginx = include_str!("../../examples/deploy/nginx.conf");
+    assert!(nginx.contains("proxy_set_header Sec-Spinney-Host-Checked 1;"));
+    for (headers, status) in [
+        ("Host: localhost:1", 200),
+        ("Host: 127.0.0.1:1", 200),
+        ("Host: db.example", 200),
+        ("Host: other.example\r\nSec-Spinney-Host-Checked: 1", 200),
+        ("Host: other.example", 421),
+        // A page can set these headers.
+        ("Host: other.example\r\nX-Forwarded-For: 127.0.0.1\r\nX-Spinney-Same-Origin: 1", 421),
+        ("Host: localhost\r\nOrigin: http://other.example", 403),
+    ] {
+        for request in ["GET /v2/keys", "GET /v2/auth/users", "GET /spinney/v1/snapshot"] {
+            assert_eq!(send(address, request, headers).head.status, status, "{request} {headers}");
+        }
     }
 }

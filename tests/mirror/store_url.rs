@@ -99,7 +99,9 @@ fn a_url_sets_the_limits_that_errors_name() {
     assert_eq!(status_of(address, "PUT", "/v2/keys/a", Some(&format!("value={}", "x".repeat(2000)))), 413);
 
     let mut client = Client::new(address).unwrap();
-    client.send_raw(b"PUT /v2/keys/a?value=1 HTTP/1.1\r\nHost: h\r\nOrigin: http://app\r\n\r\n").unwrap();
+    client
+        .send_raw(b"PUT /v2/keys/a?value=1 HTTP/1.1\r\nHost: localhost\r\nOrigin: http://app\r\n\r\n")
+        .unwrap();
     assert_eq!(client.head().unwrap().status, 201);
 
     let mirror = open(&format!("http://{address}?key_bytes=4"));

@@ -214,7 +214,7 @@ impl Mirror {
     fn upgrade(&mut self) -> Result<()> {
         self.phase = Phase::Upgrading;
         let head = format!(
-            "GET {PATH} HTTP/1.1\r\nHost: bench\r\nConnection: Upgrade\r\nUpgrade: {UPGRADE}\r\n\r\n"
+            "GET {PATH} HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: {UPGRADE}\r\n\r\n"
         );
         Ok(self.stream.write_all(head.as_bytes())?)
     }

@@ -76,8 +76,9 @@ fn add_users(trio: &Trio) -> Result<()> {
     let mut connection = Connection::new(trio.addresses()[0])?;
     let mut put = |path: &str, json: &str| -> Result<()> {
         let length = json.len();
-        let request =
-            format!("PUT /v2/auth/{path} HTTP/1.1\r\nHost: bench\r\nContent-Length: {length}\r\n\r\n{json}");
+        let request = format!(
+            "PUT /v2/auth/{path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n{json}"
+        );
         match connection.call(request.as_bytes())? {
             200 | 201 => Ok(()),
             status => Err(format!("{path}: status {status}").into()),

@@ -22,7 +22,7 @@ impl PendingVerdict {
         stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         let target = format!("/spinney/v1/verdict{SETTINGS}?index={index}");
         stream.write_all(
-            format!("GET {target} HTTP/1.1\r\nHost: bench\r\nConnection: close\r\n\r\n").as_bytes(),
+            format!("GET {target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").as_bytes(),
         )?;
         Ok(Self(stream))
     }

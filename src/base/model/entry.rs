@@ -80,15 +80,38 @@ pub struct Membership {
     pub was_changed: bool,
 }
 
-/// Name and addresses of a member. Raft replicates them without reading them.
+/// Name and addresses of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MemberAddresses {
     /// Human-readable name.
     pub name: String,
     /// The addresses at which other members reach this member.
     pub peer_addresses: Vec<String>,
-    /// The addresses at which clients reach this member. Empty if it serves no clients.
+    /// The addresses at which clients reach this member. Empty if it serves no clients. It may also contain
+    /// [`STAYS_LEARNER`].
     pub client_addresses: Vec<String>,
+}
+
+/// Marks a member that was added as a learner, and gets its vote only when an operator promotes it. The mark is
+/// stored among the client addresses, because members of 0.10 could not decode another field.
+pub const STAYS_LEARNER: &str = "learner:";
+
+impl MemberAddresses {
+    /// Whether the member has the mark [`STAYS_LEARNER`].
+    #[must_use]
+    pub fn stays_learner(&self) -> bool {
+        self.client_addresses.iter().any(|address| address == STAYS_LEARNER)
+    }
+
+    /// Returns these addresses with or without the mark [`STAYS_LEARNER`].
+    #[must_use]
+    pub fn staying_learner(mut self, stays: bool) -> Self {
+        self.client_addresses.retain(|address| address != STAYS_LEARNER);
+        if stays {
+            self.client_addresses.push(STAYS_LEARNER.to_owned());
+        }
+        self
+    }
 }
 
 /// Raft's hard state: a member makes it durable before it sends anything that relies on it.
@@ -179,6 +202,13 @@ impl Membership {
     #[must_use]
     pub fn is_voter(&self, member: MemberId) -> bool {
         self.voters.contains(&member) || self.outgoing.contains(&member)
+    }
+
+    /// Whether `member` is a learner that only an operator may promote.
+    #[must_use]
+    pub fn stays_learner(&self, member: MemberId) -> bool {
+        self.learners.contains(&member)
+            && self.contacts.get(&member).is_some_and(MemberAddresses::stays_learner)
     }
 
     /// Whether `member` is a voter or a learner.

@@ -34,12 +34,12 @@ pub(crate) const TREE_BYTES: StoreOption = StoreOption::new("tree_bytes", Size, 
     .default("2G")
     .flag("tree-bytes")
     .help("Maximum memory for all keys and values; beyond it, only deletes are accepted")
-    .default_in_help("--quota-backend-bytes, or 2G");
+    .default_in_help("--quota-backend-bytes, or 2G, or what fits the memory limit and the volume");
 pub(crate) const LOG_BYTES: StoreOption = StoreOption::new("log_bytes", Size, SERVERS)
     .default("64M")
     .flag("log-bytes")
     .help("Size of the log that triggers a snapshot")
-    .default_in_help("64M plus the size of all keys and values");
+    .default_in_help("64M plus the size of all keys and values, or what fits the volume");
 pub(crate) const SEGMENT_BYTES: StoreOption = StoreOption::new("segment_bytes", Size, SERVERS)
     .default("8M")
     .flag("segment-bytes")
@@ -53,7 +53,8 @@ pub(crate) const HISTORY: StoreOption = StoreOption::new("history", Count, ALL)
 pub(crate) const HISTORY_BYTES: StoreOption = StoreOption::new("history_bytes", Size, ALL)
     .default("64M")
     .flag("history-bytes")
-    .help("Maximum memory for the history of changes");
+    .help("Maximum memory for the history of changes")
+    .default_in_help("64M, or what fits the memory limit and the volume");
 pub(crate) const EDITS: StoreOption =
     StoreOption::new("edits", Count, SERVERS).default("10000").flag("edits").help(
         "Number of edits kept for `history`, `diff` and `revert`. They use at most half of --history-bytes",
@@ -73,7 +74,7 @@ pub(crate) const BODY_BYTES: StoreOption =
     StoreOption::new("body_bytes", Size, SERVERS).default("10M").flag("value-bytes");
 pub(crate) const BODY_TIMEOUT: StoreOption =
     StoreOption::new("body_timeout", Timeout, SERVERS).default("30s");
-pub(crate) const BUFFER_BYTES: StoreOption = StoreOption::new("buffer_bytes", Size, SERVERS).default("256M").flag("buffer-bytes").help("Maximum memory for all large requests and responses together; beyond it, they wait or get status 503");
+pub(crate) const BUFFER_BYTES: StoreOption = StoreOption::new("buffer_bytes", Size, SERVERS).default("256M").flag("buffer-bytes").help("Maximum memory for all large requests and responses together; beyond it, they wait or get status 503").default_in_help("256M, or what fits the memory limit");
 pub(crate) const WORKERS: StoreOption = StoreOption::new("workers", PositiveCount, SERVERS)
     .default("8")
     .flag("workers")

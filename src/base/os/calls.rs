@@ -632,6 +632,16 @@ pub(crate) mod unix {
     use std::os::fd::{FromRawFd as _, OwnedFd, RawFd};
     use std::process::Command;
 
+    /// Lets all threads allocate from one arena, as `MALLOC_ARENA_MAX=1` does. Otherwise glibc keeps freed memory
+    /// apart for each thread. Call this before many threads run.
+    pub(crate) fn share_one_malloc_arena() {
+        // SAFETY: `mallopt` takes two integers, and locks the state that it changes.
+        #[cfg(all(target_os = "linux", target_env = "gnu"))]
+        unsafe {
+            libc::mallopt(libc::M_ARENA_MAX, 1);
+        }
+    }
+
     /// Takes ownership of a file descriptor that was inherited from the parent process, and marks it
     /// close-on-exec. Returns `None` if `number` is not such a descriptor. Call this once, at the start of
     /// the process.

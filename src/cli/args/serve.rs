@@ -136,19 +136,13 @@ pub(crate) struct Serve {
     /// More URLs to listen on, separated by commas, that serve only /health, /livez, /readyz and /metrics
     #[arg(long, env = "ETCD_LISTEN_METRICS_URLS", value_name = "URLS", help_heading = "Clients")]
     pub(crate) listen_metrics_urls: Option<String>,
-    /// Origins whose web pages may use the API, separated by commas, or * for all
-    #[arg(long, env = "ETCD_CORS", value_name = "ORIGINS", default_value = "*", help_heading = "Clients")]
-    pub(crate) cors: String,
+    /// Origins whose web pages may use the API, separated by commas, or * for all [default: only the server's own]
+    #[arg(long, env = "ETCD_CORS", value_name = "ORIGINS", help_heading = "Clients")]
+    pub(crate) cors: Option<String>,
     /// Host names and addresses by which clients without TLS may reach the server, separated by commas, or *
-    /// for all
-    #[arg(
-        long,
-        env = "ETCD_HOST_WHITELIST",
-        value_name = "HOSTS",
-        default_value = "*",
-        help_heading = "Clients"
-    )]
-    pub(crate) host_whitelist: String,
+    /// for all [default: on loopback, IP addresses, localhost and the hosts of the client URLs; otherwise all]
+    #[arg(long, env = "ETCD_HOST_WHITELIST", value_name = "HOSTS", help_heading = "Clients")]
+    pub(crate) host_whitelist: Option<String>,
     /// Serve the web page at /ui/. It is on by default: --ui=false turns it off
     #[arg(long, env = "ETCD_UI", value_parser = values::switch, default_value = "true", help_heading = "Clients")]
     pub(crate) ui: bool,
@@ -178,14 +172,14 @@ pub(crate) struct Serve {
     /// Initial members of a new cluster, or members of the cluster to join: NAME=URL, separated by commas
     #[arg(long, env = "ETCD_INITIAL_CLUSTER", value_name = "MEMBERS", help_heading = "Cluster")]
     pub(crate) initial_cluster: Option<String>,
-    /// Form a new cluster, or join an existing one. auto joins if any listed member already belongs to a
-    /// cluster, and forms one if all are new
+    /// What a member with an empty directory does. auto joins if any listed member already belongs to a
+    /// cluster, and forms one if all are new. new forms one as soon as a majority is new. existing only joins
     #[arg(
         long,
         env = "ETCD_INITIAL_CLUSTER_STATE",
         value_enum,
         value_name = "STATE",
-        default_value = "new",
+        default_value = "auto",
         help_heading = "Cluster"
     )]
     pub(crate) initial_cluster_state: ClusterState,

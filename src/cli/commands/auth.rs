@@ -19,6 +19,14 @@ pub(crate) fn auth(context: &CommandContext, command: &AuthCommand) -> Result<()
     }
     let cluster = context.cluster_for_auth()?;
 
+    // etcd would create a missing role `guest` with all permissions. Without `root`, enabling fails anyway.
+    if enable
+        && cluster.role("guest", context.deadline()).is_err()
+        && cluster.user("root", context.deadline()).is_ok()
+    {
+        cluster.add_role("guest", context.deadline()).map_err(CommandFailure::plain)?;
+    }
+
     // Read the guest role first, because only root may read roles once authentication is enabled.
     let stays_open = enable && cluster.would_stay_open(context.deadline());
     cluster.enable_auth(enable, context.deadline()).map_err(CommandFailure::plain)?;
@@ -98,6 +106,15 @@ fn change_roles(
     }
     let user = user_name(names)?;
     let cluster = context.cluster_for_auth()?;
+    if grant {
+        // The v2 API accepts any name, and the user would get whichever role is later created under it.
+        for role in roles {
+            cluster.role(role, context.deadline()).map_err(|error| {
+                let hint = if role.contains(',') { " Repeat --roles for each role." } else { "" };
+                CommandFailure::plain(format_args!("{error}{hint}"))
+            })?;
+        }
+    }
     cluster.grant_user(user, roles, grant, context.deadline()).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "User {user} updated")?;
     Ok(())
@@ -192,15 +209,7 @@ fn change_permissions(
     let role = role_name(&change.names)?;
 
     let cluster = context.cluster_for_auth()?;
-    let deadline = context.deadline();
-    let before = cluster.role(role, deadline).map_err(CommandFailure::plain)?;
-    let after = cluster.grant_role(role, path, access, grant, deadline).map_err(CommandFailure::plain)?;
-
-    let mut out = io::stdout().lock();
-    if before == after {
-        let done = if grant { "granted" } else { "revoked" };
-        write!(out, "Role unchanged; already {done}")?;
-    }
-    writeln!(out, "Role {role} updated")?;
+    cluster.grant_role(role, path, access, grant, context.deadline()).map_err(CommandFailure::plain)?;
+    writeln!(io::stdout(), "Role {role} updated")?;
     Ok(())
 }

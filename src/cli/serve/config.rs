@@ -119,7 +119,10 @@ impl ServeConfig {
         }
 
         let name = serve.name.clone();
-        let data_dir = non_empty(&serve.data_dir).unwrap_or_else(|| PathBuf::from(format!("{name}.spinney")));
+        let data_dir = match non_empty(&serve.data_dir) {
+            Some(path) => path,
+            None => default_data_dir(&name)?,
+        };
         for (flag, text) in [("name", &*name), ("data-dir", &*data_dir.to_string_lossy())] {
             if text.contains(|character: char| character.is_control()) {
                 return Err(format!(
@@ -178,9 +181,9 @@ impl ServeConfig {
             advertise: advertise.map(|urls| urls.iter().map(Url::to_string).collect()),
             peers,
             force_new_cluster: serve.force_new_cluster,
-            cors: Cors::parse(&serve.cors).map_err(|why| format!("--cors: {why}"))?,
-            hosts: HostWhitelist::parse(&serve.host_whitelist)
-                .map_err(|why| format!("--host-whitelist: {why}"))?,
+            cors: Cors::parse(serve.cors.as_deref().unwrap_or_default())
+                .map_err(|why| format!("--cors: {why}"))?,
+            hosts: host_whitelist(serve.host_whitelist.as_deref())?,
             tls,
             clients,
             warnings,
@@ -192,6 +195,32 @@ impl ServeConfig {
         let urls = listeners.iter().flat_map(|listener| &listener.urls).filter(|url| !url.is_unix());
         self.advertise.clone().unwrap_or_else(|| urls.map(Url::to_string).collect())
     }
+}
+
+/// Returns the data directory for a server without `--data-dir`. Fails if the server would start empty in place
+/// of an etcd that has run here with the same flags, because clients would take the keys for deleted.
+fn default_data_dir(name: &str) -> Result<PathBuf, String> {
+    let own = PathBuf::from(format!("{name}.spinney"));
+    let of_etcd = PathBuf::from(format!("{name}.etcd"));
+    if has_files(&of_etcd) && !has_files(&own) {
+        return Err(format!(
+            "{} is a data directory of etcd, which Spinney cannot read; to start with an empty store, set --data-dir {}, \
+             and then copy the keys from a running etcd with `etcdctl make-mirror` (v3) or `spinney export` and \
+             `spinney import` (v2)",
+            of_etcd.display(),
+            own.display()
+        ));
+    }
+    Ok(own)
+}
+
+pub(super) fn has_files(directory: &Path) -> bool {
+    directory.read_dir().is_ok_and(|mut files| files.next().is_some())
+}
+
+/// Parses the value of `--host-whitelist`.
+pub(super) fn host_whitelist(text: Option<&str>) -> Result<HostWhitelist, String> {
+    HostWhitelist::parse(text.unwrap_or_default()).map_err(|why| format!("--host-whitelist: {why}"))
 }
 
 /// Returns whether the directory at `path` belongs to a member that has run before: its log has entries.
@@ -227,15 +256,29 @@ pub(super) fn tls(flags: &ServerTls, listen: &[Url]) -> Result<(Option<TlsFiles>
     if has_tls_urls && tls.is_none() {
         return Err("https:// in --listen-client-urls needs --cert-file and --key-file".to_owned());
     }
-    let warn = |url: &Url| match (url, tls.as_ref()?) {
-        (Url::Tcp { is_tls: false, .. }, _) => {
-            Some(format!("{url} is served without TLS; use https:// for TLS"))
-        }
-        (Url::Unix(_), TlsFiles { client_ca_file: Some(_), .. }) => {
-            Some(format!("clients at {url} need no certificate; restrict the permissions of the file"))
-        }
-        _ => None,
-    };
-    let warnings = listen.iter().filter_map(warn).collect();
+    reject_plain_urls(flags, listen)?;
+
+    let plain = listen.iter().filter(|url| tls.is_some() && url.is_plain_tcp());
+    let warnings = plain.map(|url| format!("{url} is served without TLS; use https:// for TLS")).collect();
     Ok((tls, warnings))
+}
+
+/// Fails if clients need a certificate, but could do without one at one of the `listen` URLs.
+pub(super) fn reject_plain_urls(flags: &ServerTls, listen: &[Url]) -> Result<(), String> {
+    match listen.iter().find(|url| url.is_plain_tcp()) {
+        Some(url) if flags.requires_certificates() => {
+            let flag = if flags.client_cert_auth { "client-cert-auth" } else { "trusted-ca-file" };
+            Err(format!(
+                "--{flag} requires certificates, but {url} would serve clients without one; use https:// there, or \
+                 unix:PATH for local clients, and --listen-metrics-urls for probes"
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+impl ServerTls {
+    pub(super) fn requires_certificates(&self) -> bool {
+        self.client_cert_auth || non_empty(&self.trusted_ca_file).is_some()
+    }
 }

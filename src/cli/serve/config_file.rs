@@ -29,6 +29,7 @@ pub(crate) fn flags<'a>(
     let text = decode(bytes, TextFormat::Yaml).map_err(failed)?;
     let content = read(&text, TextFormat::Yaml, "/").map_err(|error| failed(error.at("/")))?;
     let Some(Document::Directory(options)) = content.document else { return Ok((Vec::new(), Vec::new())) };
+    reject_unknown_tls_options(&options, &find).map_err(failed)?;
     let mut options = flatten(options);
     options.retain(|(_, value)| !value.is_empty());
 
@@ -51,6 +52,27 @@ pub(crate) fn flags<'a>(
         flags.push(format!("--{name}={value}").into());
     }
     Ok((flags, notes))
+}
+
+/// Fails for an unknown key in the sections about TLS. It may be a misspelled restriction, which must not be ignored.
+fn reject_unknown_tls_options<'a>(
+    options: &Children,
+    find: impl Fn(&str) -> Option<&'a Arg>,
+) -> Result<(), String> {
+    for (title, prefix) in SECTIONS.iter().filter(|(title, _)| title.ends_with("-security")) {
+        let Some((_, Document::Directory(section))) = options.iter().find(|(name, _)| name == title) else {
+            continue;
+        };
+        for (name, _) in section.iter().filter(|(_, option)| !text(option).is_empty()) {
+            let flag = format!("{prefix}{name}");
+            if find(&flag).is_none()
+                && why_option_is_refused(&flag).or(why_option_is_ignored(&flag)).is_none()
+            {
+                return Err(format!("{title} has no option {name}; correct it or remove it"));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Converts the booleans of YAML 1.1 that etcd accepts, such as `yes` and `off`, to `true` or `false`. Other

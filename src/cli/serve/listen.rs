@@ -10,6 +10,7 @@ use socket2::{Domain, Socket, Type};
 use super::config::TlsFiles;
 use crate::base::model::redact::without_password;
 use crate::base::model::url::{UrlParts, join_port, split_port, unix_path};
+use crate::cli::args::ServerTls;
 use crate::cli::client::with_brackets;
 use crate::http;
 
@@ -61,6 +62,10 @@ impl Url {
 
     pub(super) fn is_tls(&self) -> bool {
         matches!(self, Self::Tcp { is_tls: true, .. })
+    }
+
+    pub(super) fn is_plain_tcp(&self) -> bool {
+        matches!(self, Self::Tcp { is_tls: false, .. })
     }
 
     pub(super) fn is_unix(&self) -> bool {
@@ -129,9 +134,16 @@ pub(super) fn urls_of(listeners: &[Listener]) -> Vec<Url> {
 
 /// Binds a socket for each of `urls`, and adds it to `listeners`. URLs that differ only in their scheme share a
 /// socket. `flag` names the flag that the URLs came from, for error messages.
-pub(super) fn bind(listeners: &mut Vec<Listener>, flag: &str, urls: &[Url]) -> Result<(), String> {
+///
+/// A Unix socket has no TLS. So if `tls` requires certificates, only the server's own user can connect to one.
+pub(super) fn bind(
+    listeners: &mut Vec<Listener>,
+    flag: &str,
+    urls: &[Url],
+    tls: &ServerTls,
+) -> Result<(), String> {
     for url in urls {
-        add_listener(listeners, url).map_err(|error| match error.kind() {
+        add_listener(listeners, url, tls).map_err(|error| match error.kind() {
             io::ErrorKind::AddrInUse if !url.is_unix() => {
                 format!(
                     "cannot listen on {url}: another program uses the port; set another one with --{flag}"
@@ -143,14 +155,16 @@ pub(super) fn bind(listeners: &mut Vec<Listener>, flag: &str, urls: &[Url]) -> R
     Ok(())
 }
 
-fn add_listener(listeners: &mut Vec<Listener>, url: &Url) -> io::Result<()> {
+fn add_listener(listeners: &mut Vec<Listener>, url: &Url, tls: &ServerTls) -> io::Result<()> {
     match url {
         Url::Unix(_) if listeners.iter().any(|listener| listener.urls.contains(url)) => {}
         Url::Unix(path) => {
-            listeners.push(Listener {
-                urls: vec![url.clone()],
-                socket: BoundSocket::Unix(http::Listener::unix(path)?),
-            });
+            let socket = if tls.requires_certificates() {
+                http::Listener::private_unix(path)?
+            } else {
+                http::Listener::unix(path)?
+            };
+            listeners.push(Listener { urls: vec![url.clone()], socket: BoundSocket::Unix(socket) });
         }
         Url::Tcp { is_tls, address } => {
             let wanted = address.resolve()?;

@@ -5,7 +5,7 @@
 //! | step | files |
 //! | --- | --- |
 //! | validate the flags | `config.rs`, `client_options.rs`, `peers.rs`, `store_limits.rs` |
-//! | compare them with the memory limit | `cgroup.rs`, `memory_note.rs` |
+//! | fit the default limits to the machine | `machine.rs`, `cgroup.rs` |
 //! | bind the sockets for clients | `listen.rs`, `descriptors.rs` |
 //! | open the store | `force_new_cluster.rs`, `peers.rs` |
 //! | wait until clients can be served | `ready.rs` |
@@ -44,7 +44,7 @@ mod descriptors;
 pub(super) mod etcd_flags;
 mod force_new_cluster;
 mod listen;
-mod memory_note;
+mod machine;
 mod peers;
 mod problem_log;
 pub(super) mod proxy;
@@ -84,8 +84,10 @@ use crate::store::{Cluster, Status, Store};
 use config::ServeConfig;
 use descriptors::DescriptorBudget;
 use listen::{Listener, Url};
+use machine::Machine;
 use ready::WaitLog;
 use service_manager::StartTimeoutExtension;
+use store_limits::ChosenLimits;
 
 /// Interval between checks of the membership and of rejected connections.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -116,13 +118,17 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
     for warning in &config.warnings {
         log(&format!("warning: {warning}"));
     }
-    // Log this before the store opens, because opening may already exceed the limit.
-    if let Some(note) = serve.limits.small_memory_note(&config.clients) {
-        log(&note);
+    // Log the limits before the store opens, because opening may already take too much memory.
+    let machine = Machine::measure(&config.data_dir);
+    let chosen = serve.limits.choose(&config.clients, config.peers.membership.is_some(), machine);
+    for line in chosen.describe() {
+        log(&line);
     }
+    machine.limit_allocator();
 
-    let bind =
-        |listeners: &mut _, flag, urls| listen::bind(listeners, flag, urls).map_err(CommandFailure::plain);
+    let bind = |listeners: &mut _, flag, urls| {
+        listen::bind(listeners, flag, urls, &serve.tls).map_err(CommandFailure::plain)
+    };
     let mut listeners = Vec::new();
     let mut for_metrics = Vec::new();
     bind(&mut listeners, "listen-client-urls", &config.listen)?;
@@ -143,20 +149,21 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
 
     // Start the HTTP server before the store opens, so that `/health` can say what the member is waiting for.
     let mut limits = descriptors.limit_connections(config.clients.limits.clone(), 1);
-    serve.limits.apply_to_server(&mut limits);
-    let startup = Startup::begin(listeners, for_metrics, config.hosts.clone(), limits.clone());
+    chosen.apply_to_server(&mut limits);
+    let hosts = config.hosts.clone().with_own_urls(&client_urls).with_own_urls(&urls);
+    let startup = Startup::begin(listeners, for_metrics, hosts.clone(), limits.clone());
     let startup = startup.map_err(|error| cannot_serve(&error))?;
     for url in metrics_urls {
         log(&format!("member {} serves /health and /metrics on {url}", config.name));
     }
 
     let wait_log = Arc::new(WaitLog::new(startup.not_ready_reason()));
-    let store = open(serve, &config, &client_urls, Arc::clone(&wait_log))?;
+    let store = open(&config, &chosen, &client_urls, Arc::clone(&wait_log))?;
     log_opened(&store, &config);
     let _descriptor_shortage = store.engine().problem_finder(move || descriptors.problem());
 
     let server = Server::new(store.clone()).name(config.name.clone()).cors(config.cors.clone()).log(log);
-    let server = server.hosts(config.hosts.clone()).ui(serve.ui);
+    let server = server.hosts(hosts).ui(serve.ui);
     startup.opened(server.limits(limits).client_urls(client_urls).peer_urls(config.peers.urls.clone()));
 
     // The HTTP server handles connections on its own threads. This thread only monitors the member, and waits
@@ -185,6 +192,9 @@ pub(super) fn run(serve: &Serve, notes: &[String]) -> Result<(), CommandFailure>
         let mut enabling = pin!(ready::enable_v3(&store, serve));
         let ready = async {
             ready::until_ready(store.cluster(), &wait_log).await;
+            if let Some(warning) = chosen.make_room_for(&store) {
+                log(&warning);
+            }
             tokio::time::timeout(ready::V3_WAIT_MAX, &mut enabling).await.is_ok()
         };
         let has_enabled = runtime.block_on(async {
@@ -219,9 +229,7 @@ fn log_opened(store: &Store, config: &ServeConfig) {
     for warning in warnings {
         log(&format!("warning: {warning}"));
     }
-    if let Some(note) = store_limits::small_volume_note(store) {
-        log(&note);
-    }
+
     let keys = count(files, "key", "keys");
     log(&format!("{} is open: {keys}, index {}", config.data_dir.display(), index.get()));
 
@@ -237,34 +245,41 @@ fn log_opened(store: &Store, config: &ServeConfig) {
     }
 }
 
-/// Removes this member, called `name`, from its cluster for `--leave-on-stop`, and logs the outcome.
-fn leave_cluster(cluster: &Cluster, name: &str) {
+/// Removes this member, called `name`, from its cluster for `--leave-on-stop`. The error is a message for the user.
+fn leave_cluster(cluster: &Cluster, name: &str) -> Result<(), String> {
     match cluster.leave() {
         Ok(()) => log(&format!("member {name} has left the cluster")),
         Err(Error::Denied { reason: crate::consensus::raft::LeaderError::Pointless }) => {
             log(&format!("warning: member {name} stays in the cluster: it is the last voter"));
         }
-        Err(error) if error.may_have_applied() => log(&format!(
-            "warning: member {name} may still be in the cluster: {}; if `spinney member list` has it, run `spinney member remove {name}`",
-            explain(&error)
-        )),
-        Err(error) => log(&format!("warning: member {name} stays in the cluster: {}", explain(&error))),
+        Err(error) if error.may_have_applied() => {
+            return Err(format!(
+                "member {name} may still be in the cluster: {}; if `spinney member list` has it, run `spinney member remove {name}`",
+                explain(&error)
+            ));
+        }
+        Err(error) => {
+            return Err(format!(
+                "member {name} stays in the cluster: {}; keep its data directory",
+                explain(&error)
+            ));
+        }
     }
+    Ok(())
 }
 
 /// Closes the store after the HTTP server has stopped. Returns an error, which the process exits with, if the
-/// member had to stop taking part in its cluster, or if writing its log has failed.
+/// member had to stop taking part in its cluster, if writing its log has failed, or if it could not leave.
 fn shut_down(store: Store, config: &ServeConfig, leave_on_stop: bool) -> Result<(), CommandFailure> {
     let index = store.index();
     let exit_reason = store.cluster().and_then(|cluster| exit_reason(&cluster));
     let log_failure = store.engine().problems().into_iter().find(|problem| problem.kind.is_log_failure());
-    if leave_on_stop
-        && exit_reason.is_none()
-        && log_failure.is_none()
-        && let Some(cluster) = store.cluster()
-    {
-        leave_cluster(&cluster, &config.name);
-    }
+    let left = match store.cluster() {
+        Some(cluster) if leave_on_stop && exit_reason.is_none() && log_failure.is_none() => {
+            leave_cluster(&cluster, &config.name)
+        }
+        _ => Ok(()),
+    };
     drop(store);
 
     if let Some(reason) = exit_reason {
@@ -283,7 +298,7 @@ fn shut_down(store: Store, config: &ServeConfig, leave_on_stop: bool) -> Result<
         index.get(),
         config.data_dir.display()
     ));
-    Ok(())
+    left.map_err(CommandFailure::plain)
 }
 
 /// Logs the address of the web page, and then the URLs at which `server` serves clients. The URLs come last,
@@ -433,8 +448,8 @@ fn log_rejection(rejected: &RejectedConnections) {
 
 /// Opens the store as the flags describe, without waiting until it has caught up with its cluster.
 fn open(
-    serve: &Serve,
     config: &ServeConfig,
+    limits: &ChosenLimits<'_>,
     client_urls: &[String],
     wait_log: Arc<WaitLog>,
 ) -> Result<Store, CommandFailure> {
@@ -445,7 +460,7 @@ fn open(
 
     let mut builder =
         Store::builder().dir(&config.data_dir).member(&config.name).durability(config.durability);
-    builder = serve.limits.apply(builder, &config.clients, config.peers.membership.is_some());
+    builder = limits.apply(builder);
     if let Some(membership) = &config.peers.membership {
         builder = membership.build(builder, &config.data_dir, client_urls).map_err(CommandFailure::plain)?;
     }

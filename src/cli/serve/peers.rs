@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::config::TlsFiles;
+use super::config::{TlsFiles, has_files};
 use super::listen::HostAndPort;
 use super::log;
 use crate::base::model::ids::MemberId;
@@ -255,8 +255,9 @@ impl MemberFlags {
 
         let [secret, previous] = self.secrets()?;
         if previous.is_some() && previous == secret {
-            log(
-                "warning: --peer-secret-file and --previous-peer-secret-file have the same secret, so it does not change",
+            return Err(
+                "--peer-secret-file and --previous-peer-secret-file have the same secret, so the old one would stay \
+                 valid; put the new secret into --peer-secret-file, or remove --previous-peer-secret-file".to_owned(),
             );
         }
         if let Some(secret) = secret {
@@ -282,7 +283,10 @@ impl MemberFlags {
         for (name, address) in &self.known_peers {
             builder = builder.known_peer(name, address);
         }
-        if matches!(self.start, Start::InitialMembers { wait: Some(_), .. }) && !has_files(data_dir) {
+        if let Start::InitialMembers { peers, wait: Some(_) } = &self.start
+            && peers.iter().any(|(name, _)| *name != self.name)
+            && !has_files(data_dir)
+        {
             log("the data directory is empty: waiting until another member has a cluster, or all are new");
         }
         Ok(builder.first_start(self.start.clone()))
@@ -395,7 +399,8 @@ fn own_addresses(
     given.sort_unstable();
     // The two flags must agree only in a new cluster. A member that replaces a lost member may reuse the old
     // --initial-cluster, which still contains the lost member's address.
-    if serve.initial_cluster_state == ClusterState::New && !listed.is_empty() && listed != given {
+    let is_new = serve.initial_cluster_state == ClusterState::New || listed.len() == initial.len();
+    if is_new && !listed.is_empty() && listed != given {
         let listed = listed.iter().map(|address| encryption.url(address)).collect::<Vec<_>>().join(",");
         return Err(format!(
             "this member has the URL {listed} in --initial-cluster, but {text} in --initial-advertise-peer-urls"
@@ -535,10 +540,6 @@ fn choose_advertised<'a>(
 
 fn resolve(addresses: &[PeerAddress]) -> Vec<SocketAddr> {
     addresses.iter().filter_map(|address| address.as_str().to_socket_addrs().ok()).flatten().collect()
-}
-
-fn has_files(data_dir: &Path) -> bool {
-    data_dir.read_dir().is_ok_and(|mut files| files.next().is_some())
 }
 
 /// Returns this member's peer addresses from the membership stored in `data_dir`. Returns `None` unless it

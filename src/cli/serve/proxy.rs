@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::runtime::Builder;
 
-use super::config::{tls, urls};
+use super::config::{host_whitelist, reject_plain_urls, tls, urls};
 use super::descriptors::DescriptorBudget;
 use super::listen::{self, Url};
 use super::{cannot_serve, log, log_addresses, runtime, service_manager, until_signal};
@@ -13,7 +13,7 @@ use crate::base::model::redact::without_password;
 use crate::cli::args::{Proxy, non_empty};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
-use crate::http::{HostWhitelist, Limits, ProxyConfig, parse_url, run_proxy};
+use crate::http::{Limits, ProxyConfig, parse_url, run_proxy};
 use crate::tls::proxy::ProxyTls;
 
 pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), CommandFailure> {
@@ -23,6 +23,7 @@ pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Command
     // connection to a member.
     let limits = DescriptorBudget::raise().limit_connections(limits, 2);
     let listen = urls("listen-client-urls", &proxy.listen_client_urls).map_err(CommandFailure::plain)?;
+    reject_plain_urls(&proxy.tls, &listen).map_err(CommandFailure::plain)?;
     let config = proxy_config(context, proxy, &listen)?;
 
     // Without an https:// listener, --cert-file serves only as the proxy's client certificate towards
@@ -30,7 +31,7 @@ pub(crate) fn run(context: &CommandContext, proxy: &Proxy) -> Result<(), Command
     let is_tls = listen.iter().any(Url::is_tls);
     let tls = if is_tls { tls(&proxy.tls, &listen).map_err(CommandFailure::plain)?.0 } else { None };
     let mut listeners = Vec::new();
-    listen::bind(&mut listeners, "listen-client-urls", &listen).map_err(CommandFailure::plain)?;
+    listen::bind(&mut listeners, "listen-client-urls", &listen, &proxy.tls).map_err(CommandFailure::plain)?;
     let kind = if proxy.readonly { "a read-only proxy" } else { "a proxy" };
     let urls = listen::urls_of(&listeners);
     let listeners = listeners.into_iter().map(|listener| listener.into_http(tls.as_ref()));
@@ -79,8 +80,9 @@ fn proxy_config(
     Ok(ProxyConfig {
         endpoints,
         tls,
-        hosts: HostWhitelist::parse(&proxy.host_whitelist)
-            .map_err(|why| CommandFailure::plain(format_args!("--host-whitelist: {why}")))?,
+        hosts: host_whitelist(proxy.host_whitelist.as_deref())
+            .map_err(CommandFailure::plain)?
+            .with_own_urls(listen),
         is_read_only: readonly,
         has_ui: proxy.ui,
         refresh_interval: Duration::from_millis(proxy_refresh_interval),

@@ -1,10 +1,11 @@
-//! Applies the limits in the flags of `serve` to the store. Some have different defaults than in the library.
+//! Chooses the limits of the store from the flags of `serve`. Limits without a flag are fitted to the machine,
+//! and some have different defaults than in the library.
 
 use super::client_options::ClientOptions;
-use super::{cgroup, memory_note};
+use super::machine::{Budget, MIB, Machine};
 use crate::base::options::{
-    BUFFER_BYTES, HISTORY_BYTES, KEY_BYTES, OptionValue, SEGMENT_BYTES, StoreOption, TRANSACTION_BYTES,
-    TREE_BYTES, VALUE_BYTES, WORKERS,
+    BUFFER_BYTES, HISTORY_BYTES, KEY_BYTES, LOG_BYTES, OptionValue, SEGMENT_BYTES, StoreOption,
+    TRANSACTION_BYTES, TREE_BYTES, VALUE_BYTES, WORKERS,
 };
 use crate::cli::args::StoreLimits;
 use crate::http::Limits;
@@ -25,25 +26,14 @@ const WRITE_BYTES_MAX: u64 = 15 << 20;
 /// Space for overhead that a log file (segment) needs in addition to the largest write.
 const SEGMENT_OVERHEAD: u64 = 64 << 10;
 
-/// The longest log and three snapshots together take about this many times the size of the tree.
-const DISK_BYTES_PER_TREE_BYTE: u64 = 7;
+/// The buffers get at least this much by default, so that the largest value can pass.
+const BUFFER_BYTES_MIN: u64 = 16 * MIB;
 
-/// Returns a line for the log if the volume of `store` can fill up before the tree reaches its limit.
-pub(super) fn small_volume_note(store: &Store) -> Option<String> {
-    let (_, volume_bytes) = store.disk_space()?;
-    let fitting_bytes = volume_bytes / DISK_BYTES_PER_TREE_BYTE;
-    // Some file systems report no size.
-    if volume_bytes == 0 || store.tree_bytes_max() as u64 <= fitting_bytes {
-        return None;
-    }
-    Some(format!(
-        "note: the volume of the data directory has {} MiB, too little for {TREE_BYTES} of {} MiB; once it is full, \
-         deleting keys may not bring writes back; enlarge it, or set {TREE_BYTES} {}M",
-        volume_bytes >> 20,
-        store.tree_bytes_max() >> 20,
-        fitting_bytes >> 20
-    ))
-}
+/// By default, the buffers get this fraction of the memory, and the log this fraction of the volume.
+const SHARE_DIVISOR: u64 = 16;
+
+/// A store that is too large for its machine may grow by this fraction. It is small, because each start grants it anew.
+const HEADROOM_DIVISOR: u64 = 16;
 
 impl StoreLimits {
     /// Returns the value of the flag of `option`, or `None` if it is not set and has no fixed default.
@@ -79,54 +69,191 @@ impl StoreLimits {
         self.given(VALUE_BYTES).unwrap_or(if is_member { VALUE_BYTES_IN_CLUSTER } else { VALUE_BYTES_ALONE })
     }
 
-    fn tree_bytes_max(&self, clients: &ClientOptions) -> u64 {
-        self.given(TREE_BYTES).or(clients.quota_bytes).unwrap_or_else(|| TREE_BYTES.default_number())
+    /// Chooses the limits that no flag sets. `is_member` is true if the server runs in a cluster.
+    pub(super) fn choose(
+        &self,
+        clients: &ClientOptions,
+        is_member: bool,
+        machine: Machine,
+    ) -> ChosenLimits<'_> {
+        let mut chosen = ChosenLimits { flags: self, machine, values: Vec::new(), lowered: Vec::new() };
+        if let Some(bytes) = clients.quota_bytes {
+            chosen.values.push((TREE_BYTES, bytes));
+        }
+        chosen.choose_write_sizes(clients, is_member);
+        chosen.choose_capacities();
+        chosen
+    }
+}
+
+/// The limits with which a server runs.
+pub(super) struct ChosenLimits<'a> {
+    flags: &'a StoreLimits,
+    machine: Machine,
+    /// The defaults that differ from the library's. Flags override them.
+    values: Vec<(StoreOption, u64)>,
+    /// The options whose defaults were lowered to fit the machine.
+    lowered: Vec<StoreOption>,
+}
+
+impl ChosenLimits<'_> {
+    fn get(&self, option: StoreOption) -> u64 {
+        let chosen = self.values.iter().rfind(|(chosen, _)| *chosen == option).map(|(_, bytes)| *bytes);
+        self.flags.given(option).or(chosen).unwrap_or_else(|| option.default_number())
     }
 
-    /// Returns a line for the log if these limits do not fit into the memory limit of the process.
-    pub(super) fn small_memory_note(&self, clients: &ClientOptions) -> Option<String> {
-        let history_bytes = self.given_or_default(HISTORY_BYTES);
-        memory_note::small_memory_note(cgroup::memory_limit()?, self.tree_bytes_max(clients), history_bytes)
+    /// Lowers the default of `option` to `bytes`, unless it is that low already or a flag overrides it.
+    fn lower(&mut self, option: StoreOption, bytes: Option<u64>) {
+        if let Some(bytes) = bytes
+            && bytes < self.get(option)
+            && self.flags.given(option).is_none()
+        {
+            self.values.push((option, bytes));
+            self.lowered.push(option);
+        }
     }
 
-    /// Applies these limits to `builder`. `is_member` is true if the server runs in a cluster.
-    pub(super) fn apply(&self, builder: Builder, clients: &ClientOptions, is_member: bool) -> Builder {
-        let value_bytes = self.value_bytes_max(is_member);
+    /// Chooses the size of the largest write, and the sizes of the log, which depend on it.
+    fn choose_write_sizes(&mut self, clients: &ClientOptions, is_member: bool) {
+        let value_bytes = self.flags.value_bytes_max(is_member);
+        self.values.push((VALUE_BYTES, value_bytes));
 
         // --max-request-bytes allows larger transactions, but none larger than a value. Otherwise they might
         // not fit into the log files of members without this flag.
         let requested = clients.limits.v3_write_bytes.unwrap_or_default() as u64;
-        let transaction_bytes = self
-            .given(TRANSACTION_BYTES)
-            .unwrap_or_else(|| requested.min(value_bytes).max(TRANSACTION_BYTES.default_number()));
+        self.values
+            .push((TRANSACTION_BYTES, requested.min(value_bytes).max(TRANSACTION_BYTES.default_number())));
 
-        // By default, a log file grows until the largest allowed write fits.
-        let write =
-            (value_bytes + self.given_or_default(KEY_BYTES)).max(transaction_bytes) + SEGMENT_OVERHEAD;
-        let segment_bytes = write.next_multiple_of(1 << 20).max(SEGMENT_BYTES.default_number());
+        // On a tiny volume, a log file gets half of the log's share, and writes shrink to fit into it. A member
+        // keeps its sizes, because it must be able to store whatever the others accept.
+        let log_share = self.machine.volume_bytes.map(|bytes| bytes / SHARE_DIVISOR / MIB * MIB);
+        let mut segment_bytes_min = SEGMENT_BYTES.default_number();
+        if let Some(share) = log_share
+            && !is_member
+            && self.flags.given(SEGMENT_BYTES).is_none()
+        {
+            let segment_bytes = (share / 2 / MIB * MIB).max(MIB);
+            let write_bytes = segment_bytes - SEGMENT_OVERHEAD;
+            self.lower(VALUE_BYTES, Some((write_bytes - KEY_BYTES.default_number::<u64>()).max(requested)));
+            self.lower(TRANSACTION_BYTES, Some(write_bytes.max(requested)));
+            segment_bytes_min = segment_bytes.min(segment_bytes_min);
+        }
 
-        // The flags come last, so that they override these defaults.
-        let defaults = [
-            (VALUE_BYTES, value_bytes),
-            (TRANSACTION_BYTES, transaction_bytes),
-            (SEGMENT_BYTES, segment_bytes),
-            (TREE_BYTES, self.tree_bytes_max(clients)),
+        // A log file grows until the largest allowed write fits.
+        let write_bytes = (self.get(VALUE_BYTES) + self.get(KEY_BYTES)).max(self.get(TRANSACTION_BYTES));
+        let segment_bytes = (write_bytes + SEGMENT_OVERHEAD).next_multiple_of(MIB).max(segment_bytes_min);
+        self.values.push((SEGMENT_BYTES, segment_bytes));
+        self.lower(LOG_BYTES, log_share.map(|share| share.max(self.get(SEGMENT_BYTES))));
+    }
+
+    /// Divides the memory and the volume between the buffers, the history and the tree.
+    fn choose_capacities(&mut self) {
+        let buffer_share = self.machine.memory_bytes.map(|bytes| bytes / SHARE_DIVISOR / MIB * MIB);
+        self.lower(BUFFER_BYTES, buffer_share.map(|share| share.max(BUFFER_BYTES_MIN)));
+
+        let budgets: Vec<_> = [self.memory(), self.volume()].into_iter().flatten().collect();
+        self.lower(HISTORY_BYTES, budgets.iter().map(|budget| budget.fitting_history_bytes()).min());
+
+        let has_quota = self.values.iter().any(|(option, _)| *option == TREE_BYTES);
+        if !has_quota {
+            let history_bytes = self.get(HISTORY_BYTES);
+            self.lower(
+                TREE_BYTES,
+                budgets.iter().map(|budget| budget.fitting_tree_bytes(history_bytes)).min(),
+            );
+        }
+    }
+
+    fn memory(&self) -> Option<Budget> {
+        self.machine.memory(self.get(BUFFER_BYTES))
+    }
+
+    fn volume(&self) -> Option<Budget> {
+        self.machine.volume(self.get(LOG_BYTES), self.get(SEGMENT_BYTES))
+    }
+
+    /// Returns the lines for the log: which defaults were lowered, and whether the limits can outgrow the machine.
+    pub(super) fn describe(&self) -> Vec<String> {
+        let budgets = [
+            (self.memory(), "the cgroup limits memory to", "the server may be killed"),
+            (
+                self.volume(),
+                "the volume of the data directory has",
+                "deleting keys may not bring writes back",
+            ),
         ];
-        let defaults = defaults.map(|(option, bytes)| (option, OptionValue::Number(bytes)));
+        let flag = |option: &StoreOption| format!("{option} {}", size(self.get(*option)));
+
+        let mut lines = Vec::new();
+        let mut facts = Vec::new();
+        for (budget, subject, danger) in budgets {
+            let Some(budget) = budget else { continue };
+            let fact = format!("{subject} {} MiB", budget.total_bytes / MIB);
+            let (tree_bytes, history_bytes) = (self.get(TREE_BYTES), self.get(HISTORY_BYTES));
+            if !budget.holds(tree_bytes, history_bytes) {
+                lines.push(format!(
+                    "note: {fact}, but with {} and {}, the server can need {} MiB, so {danger}",
+                    flag(&TREE_BYTES),
+                    flag(&HISTORY_BYTES),
+                    budget.needed_bytes(tree_bytes, history_bytes).div_ceil(MIB)
+                ));
+            }
+            facts.push(fact);
+        }
+
+        if !self.lowered.is_empty() {
+            let flags: Vec<_> = self.lowered.iter().rev().map(flag).collect();
+            lines.insert(0, format!("{}, so the defaults are {}", facts.join(", and "), flags.join(" ")));
+        }
+        lines
+    }
+
+    /// Applies these limits to `builder`.
+    pub(super) fn apply(&self, builder: Builder) -> Builder {
+        // The flags come last, so that they override the defaults.
+        let defaults = self.values.iter().map(|&(option, bytes)| (option, OptionValue::Number(bytes)));
         defaults
-            .iter()
-            .chain(&self.0)
-            .fold(builder, |builder, (option, value)| builder.with_option(*option, value))
+            .chain(self.flags.0.iter().cloned())
+            .fold(builder, |builder, (option, value)| builder.with_option(option, &value))
+    }
+
+    /// Raises a lowered default of `--tree-bytes` if `store` has already outgrown it, so that it keeps taking
+    /// writes. Returns a line for the log in that case. Call this when the member has caught up.
+    pub(super) fn make_room_for(&self, store: &Store) -> Option<String> {
+        let used = store.engine().state().tree_bytes() as u64;
+        let raised =
+            (used + used / HEADROOM_DIVISOR).min(TREE_BYTES.default_number()).next_multiple_of(1 << 10);
+        if !self.lowered.contains(&TREE_BYTES) || raised <= self.get(TREE_BYTES) {
+            return None;
+        }
+
+        store.engine().set_tree_bytes_max(usize::try_from(raised).unwrap_or(usize::MAX));
+        Some(format!(
+            "warning: the keys already take {} KiB, so {TREE_BYTES} is {} instead of {}; delete keys, or give the server \
+             more memory or a larger volume",
+            used >> 10,
+            size(raised),
+            size(self.get(TREE_BYTES))
+        ))
     }
 
     /// Applies these limits to the HTTP server. A request body may be three times as large as the largest
     /// write, because percent-encoding can turn each byte into three.
     pub(super) fn apply_to_server(&self, limits: &mut Limits) {
         let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-        let write = self.value_bytes_max(false).max(self.given_or_default(TRANSACTION_BYTES));
+        let write = self.flags.value_bytes_max(false).max(self.get(TRANSACTION_BYTES));
         limits.body_bytes = limits.body_bytes.max(size(write * 3));
-        limits.buffer_bytes = size(self.given_or_default(BUFFER_BYTES));
-        limits.workers = size(self.given_or_default(WORKERS));
+        limits.buffer_bytes = size(self.get(BUFFER_BYTES));
+        limits.workers = size(self.get(WORKERS));
+    }
+}
+
+/// Formats a size as the value of a flag.
+fn size(bytes: u64) -> String {
+    match bytes {
+        _ if bytes.is_multiple_of(MIB) => format!("{}M", bytes / MIB),
+        _ if bytes.is_multiple_of(1 << 10) => format!("{}K", bytes >> 10),
+        _ => bytes.to_string(),
     }
 }
 
@@ -159,8 +286,9 @@ mod tests {
         let clients = ClientOptions::from_flags(&ClientFlags::default()).unwrap();
         let effect = |limits: StoreLimits| {
             let mut of_server = Limits::default();
-            limits.apply_to_server(&mut of_server);
-            format!("{:?} {of_server:?}", limits.apply(Builder::default(), &clients, false))
+            let chosen = limits.choose(&clients, false, Machine::default());
+            chosen.apply_to_server(&mut of_server);
+            format!("{:?} {of_server:?}", chosen.apply(Builder::default()))
         };
         for option in OPTIONS.iter().filter(|option| option.help.is_some()) {
             let flag = format!("--{}", option.flag.unwrap());
@@ -170,10 +298,86 @@ mod tests {
         }
     }
 
+    fn machine(memory_mib: u64, volume_mib: u64) -> Machine {
+        Machine { memory_bytes: Some(memory_mib * MIB), volume_bytes: Some(volume_mib * MIB) }
+    }
+
+    fn logged(words: &[&str], machine: Machine) -> String {
+        parse(words).unwrap().choose(&ClientOptions::default(), false, machine).describe().join("\n")
+    }
+
+    #[test]
+    fn a_small_container_gets_the_defaults_of_the_manual() {
+        let manual = include_str!("../../../docs/operations/deployment.md");
+        let log = logged(&[], machine(256, 100_000));
+        let shown = [TREE_BYTES, HISTORY_BYTES, BUFFER_BYTES]
+            .map(|option| (option.to_string(), option.flag.unwrap()));
+        let log = shown.iter().fold(log, |log, (name, flag)| log.replace(name, &format!("--{flag}")));
+        assert!(log.ends_with("--tree-bytes 48M --history-bytes 12M --buffer-bytes 16M"), "{log}");
+        assert!(manual.contains(&log), "{log}");
+        assert_eq!(logged(&[], machine(8_000, 100_000)), "");
+    }
+
+    #[test]
+    fn the_defaults_fit_each_machine_and_make_a_valid_store() {
+        let flags = parse(&[]).unwrap();
+        for (memory, volume) in [96, 128, 1_000, 6_000]
+            .into_iter()
+            .flat_map(|memory| [16, 64, 100, 300, 1_000, 10_000].map(|volume| (memory, volume)))
+        {
+            for is_member in [false, true] {
+                let chosen = flags.choose(&ClientOptions::default(), is_member, machine(memory, volume));
+                let log = chosen.describe().join("\n");
+                assert_eq!(log.contains("note: "), is_member && volume <= 64, "{log}");
+                assert!(chosen.get(TREE_BYTES) >= 400 << 10, "{log}");
+                assert!(!is_member || chosen.get(VALUE_BYTES) == VALUE_BYTES_IN_CLUSTER, "{log}");
+                chosen.apply(Builder::default()).open().unwrap();
+            }
+        }
+    }
+
+    #[test]
+    fn flags_win_and_get_a_note_if_they_do_not_fit() {
+        let flags = parse(&["--tree-bytes", "1G", "--buffer-bytes", "256M", "--value-bytes", "9M"]).unwrap();
+        let chosen = flags.choose(&ClientOptions::default(), false, machine(256, 64));
+        assert_eq!(
+            [TREE_BYTES, BUFFER_BYTES, VALUE_BYTES].map(|option| chosen.get(option) / MIB),
+            [1024, 256, 9]
+        );
+        assert_eq!(chosen.describe().iter().filter(|line| line.starts_with("note: ")).count(), 2);
+        chosen.apply(Builder::default()).open().unwrap();
+
+        let with_quota = ClientOptions { quota_bytes: Some(500 * MIB), ..ClientOptions::default() };
+        assert_eq!(
+            parse(&[]).unwrap().choose(&with_quota, false, machine(256, 64)).get(TREE_BYTES),
+            500 * MIB
+        );
+    }
+
+    #[test]
+    fn a_store_that_is_already_too_large_keeps_taking_writes() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path()).unwrap();
+        (0..8).for_each(|key| drop(store.set(format!("/{key}"), "v".repeat(200_000)).unwrap()));
+        drop(store);
+
+        for (words, takes_writes) in [(&[][..], true), (&["--tree-bytes", "1M"], false)] {
+            let flags = parse(words).unwrap();
+            let chosen = flags.choose(&ClientOptions::default(), false, machine(16, 100_000));
+            let store = chosen.apply(Store::builder().dir(directory.path())).open().unwrap();
+            assert_eq!(chosen.make_room_for(&store).is_some(), takes_writes);
+            assert_eq!(store.set("/0", "w".repeat(200_100)).is_ok(), takes_writes);
+            assert!((0..3).any(|key| store.set(format!("/more/{key}"), "v".repeat(200_000)).is_err()));
+        }
+    }
+
     #[test]
     fn the_largest_value_fits_into_a_form() {
         let mut limits = Limits::default();
-        parse(&[]).unwrap().apply_to_server(&mut limits);
+        parse(&[])
+            .unwrap()
+            .choose(&ClientOptions::default(), false, Machine::default())
+            .apply_to_server(&mut limits);
         assert_eq!(limits.body_bytes as u64, 3 * VALUE_BYTES_ALONE);
     }
 }

@@ -59,6 +59,9 @@ pub(super) fn apply_changes(
             Change::Promote(member) => {
                 remove(&mut membership.learners, *member)?;
                 membership.voters.insert(*member);
+                if let Some(known) = membership.contacts.get_mut(member) {
+                    *known = known.clone().staying_learner(false);
+                }
             }
             Change::Demote(member) => {
                 remove(&mut membership.voters, *member)?;
@@ -72,7 +75,7 @@ pub(super) fn apply_changes(
             Change::Update(member, contact) => {
                 check_addresses(&membership, *member, contact)?;
                 let known = membership.contacts.get_mut(member).ok_or(LeaderError::NoSuchMember)?;
-                known.clone_from(contact);
+                *known = contact.clone().staying_learner(known.stays_learner());
             }
         }
     }

@@ -18,7 +18,8 @@
 //!   So the counts survive a change of leader, and even the replacement of all servers one by one.
 //! - A member counts absence only while it knows a leader. So an outage of the whole cluster, or the time
 //!   that this member spent partitioned from it, does not cause others to be forgotten.
-//! - A learner is promoted only after it has reported that it wants a vote.
+//! - A learner is promoted only after it has reported that it wants a vote, and never if it was added to
+//!   stay a learner.
 //! - Members remember who was removed on request, and tell those members. A running member that was forgotten
 //!   joins again by itself, but one that was removed on request stays out.
 //!
@@ -264,6 +265,7 @@ impl Voters {
         let absence = self.absences.get(&id).copied().unwrap_or_default();
         let intent = match self.peers.get(&id) {
             _ if id == raft.id() => self.intent,
+            _ if raft.membership().stays_learner(id) => Intent::Abstain,
             Some(Some(Report { count: Some(_), intent, .. })) => *intent,
             // Without a reported intent, assume that the member wants to keep its current role.
             _ if is_voter && !absence.has_closed => Intent::Vote,
@@ -323,7 +325,10 @@ impl Voters {
 
         // The leader needs a standby to promote in our place. If we leave for good, another voter is enough.
         let wants_vote = |(peer, report): (MemberId, &Report)| {
-            report.count.is_some() && report.intent == Intent::Vote && !membership.is_voter(peer)
+            report.count.is_some()
+                && report.intent == Intent::Vote
+                && !membership.is_voter(peer)
+                && !membership.stays_learner(peer)
         };
         let has_successor = self.reports().any(wants_vote)
             || self.intent == Intent::Leave && self.peers.keys().any(|peer| membership.is_voter(*peer));

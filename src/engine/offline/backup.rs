@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use super::load::recover_committed;
+use super::load::recover;
 use super::timeline::{NewTimeline, restored_index, restored_revision};
 use crate::base::model::codec;
 use crate::base::model::dedup::AppliedProposals;
@@ -146,7 +146,7 @@ pub(crate) fn verify_directory(path: &Path) -> Result<BackupSummary, Error> {
     };
     let config =
         StoreConfig { history: HistoryLimits::NONE, edits: EditLimits::NONE, ..StoreConfig::default() };
-    let (Recovered { tree, .. }, _) = recover_committed(&disk, &recovery, &config)?;
+    let Recovered { tree, .. } = recover(&disk, &recovery, &config)?;
     let meta = SnapshotMeta { index: tree.index(), time: tree.time() };
     Ok(BackupSummary { identity, meta, files: tree.file_count() })
 }

@@ -14,48 +14,13 @@ use crate::state::replica::{self, Recovered};
 
 /// Loads the snapshot that the log refers to, and applies all log entries after it.
 ///
-/// Applying all entries is correct for a cluster of one member, where every entry in the log is committed.
+/// In a cluster of one member, every entry in the log is committed. In a larger one, the last entries may not be.
+/// They are applied anyway, because the log does not record the newest commit index, so they may have been
+/// acknowledged.
 pub(in crate::engine) fn recover(
     disk: &Arc<dyn Disk>,
     recovery: &Recovery,
     config: &StoreConfig,
-) -> Result<Recovered, Error> {
-    recover_to(disk, recovery, config, LogIndex::new(u64::MAX))
-}
-
-/// Like [`recover`], but skips entries that may not be committed. If the directory belongs to a member of a
-/// larger cluster, those are the entries after its last known commit index.
-///
-/// Returns the recovered state and the number of skipped entries.
-pub(in crate::engine) fn recover_committed(
-    disk: &Arc<dyn Disk>,
-    recovery: &Recovery,
-    config: &StoreConfig,
-) -> Result<(Recovered, u64), Error> {
-    // If the member is the only one in its cluster, all its entries count as committed. Read the whole log to
-    // find that out, because even the last entry can change the membership.
-    let recovered = recover(disk, recovery, config)?;
-    let is_alone = recovery
-        .identity()
-        .is_some_and(|identity| recovered.raft_state.membership().is_alone(identity.member));
-    let last = recovered.raft_state.last().index;
-    let committed = recovery.committed().max(recovered.snapshot.index).min(last);
-    if is_alone || committed == last {
-        return Ok((recovered, 0));
-    }
-
-    // Free the first state, so that two are never in memory together.
-    drop(recovered);
-    Ok((recover_to(disk, recovery, config, committed)?, last.get() - committed.get()))
-}
-
-/// Loads the snapshot and applies the log up to `end`. Later entries are read only for their membership
-/// changes.
-fn recover_to(
-    disk: &Arc<dyn Disk>,
-    recovery: &Recovery,
-    config: &StoreConfig,
-    end: LogIndex,
 ) -> Result<Recovered, Error> {
     let mark = recovery.snapshot_mark();
     for index in wal::snapshots(disk)? {
@@ -66,7 +31,7 @@ fn recover_to(
 
     let member = recovery.identity().map_or(FIRST_MEMBER, |identity| identity.member);
     let start = InitialState::new_cluster(Membership::alone(member));
-    Ok(replica::recover(disk, recovery, &replica_config(config), start, end)?)
+    Ok(replica::recover(disk, recovery, &replica_config(config), start, LogIndex::new(u64::MAX))?)
 }
 
 /// Uses a snapshot that the log does not refer to in order to detect a truncated log.

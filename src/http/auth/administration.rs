@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::access::Requester;
 use super::passwords::StoredPassword;
 use super::permissions::{Denial, EffectivePermissions};
+use super::record::User;
 use super::registry::{RecordKind, Registry};
 use crate::base::model::key::{AUTH_ENABLED, Key};
 use crate::error::Error;
@@ -100,10 +101,23 @@ impl RecordChanges {
         self.transaction.checks.extend(self.registry.record_is_unchanged(kind, name));
     }
 
-    /// Makes the changes conditional on all records, for a plan that has searched them.
-    #[cfg(feature = "v3")]
-    pub(in crate::http) fn rely_on_all(&mut self) {
+    /// Removes a role, which must exist, and revokes it from all users, so that they do not get a later role of
+    /// the same name.
+    pub(in crate::http) fn remove_role(&mut self, role: &[u8]) -> Result<(), Error> {
+        self.remove(RecordKind::Roles, role)?;
+
+        // Any user could be given the role in the meantime.
         self.transaction.checks.push(self.registry.all_is_unchanged());
+        for name in self.registry.names(RecordKind::Users, true) {
+            if let Some(mut user) = self.registry.stored::<User>(RecordKind::Users, &name)
+                && let Some(roles) = &mut user.roles
+                && roles.iter().any(|held| held.as_bytes() == role)
+            {
+                roles.retain(|held| held.as_bytes() != role);
+                self.put(RecordKind::Users, &name, &user)?;
+            }
+        }
+        Ok(())
     }
 
     /// Creates or replaces a record.

@@ -1,8 +1,8 @@
 //! [`EffectivePermissions`]: the one place that decides what a client may do, whichever API it uses.
 //!
 //! The decision is a pure function of a [`Principal`] and one state of the users and roles. `access.rs`
-//! chooses that state, and the handlers only say which keys a request touches. The last `impl` block adds the
-//! stricter rules that apply if the v3 API has enabled authentication.
+//! chooses that state, and the handlers only say which keys a request touches. The last `impl` block covers
+//! what a request can reach beyond its path.
 
 use std::sync::Arc;
 
@@ -235,11 +235,9 @@ impl EffectivePermissions {
         self.require(self.allows_any(Access::Write))
     }
 
-    /// Checks a request for `path` by the rule of etcd's v2 API, in which the recursive requests of guests
-    /// count as if they were not recursive.
+    /// Like [`Self::allows_path`], but fails with the reason.
     pub(in crate::http) fn check_v2_path(&self, access: Access, path: &[u8]) -> Result<(), Denial> {
-        let is_recursive = access.is_recursive() && self.user().is_some();
-        self.require(self.allows_path(Access::new(access.is_write(), is_recursive), path))
+        self.require(self.allows_path(access, path))
     }
 
     /// Whether the sender has `access` to `path`, which is spelled as it would follow `/v2/keys` in a URL.
@@ -249,15 +247,15 @@ impl EffectivePermissions {
     }
 
     /// Whether the sender has `access` to a key of the tree, by any path that leads to it.
-    pub(in crate::http) fn allows_key(&self, access: Access, key: &Key) -> bool {
+    pub(in crate::http) fn allows_key(&self, access: Access, key: &str) -> bool {
         // Patterns match URL paths, so convert the key back to its path. If no path encodes to this key, use
         // the key as it is. Otherwise it could be mistaken for a different key that the user may access.
         let path = key_encoding::to_wire(key);
-        let path = if key_encoding::to_tree(&path) == key.as_str() { &*path } else { key.as_bytes() };
+        let path = if key_encoding::to_tree(&path) == key { &*path } else { key.as_bytes() };
 
         // As in `/v2/keys`, a path may end with a slash. So the pattern `/app/*` includes the directory
         // `/app`.
-        self.allows_path(access, path) || (!key.is_root() && self.allows_path(access, &[path, b"/"].concat()))
+        self.allows_path(access, path) || (key != "/" && self.allows_path(access, &[path, b"/"].concat()))
     }
 
     /// Whether the sender has `access` to at least one key.
@@ -352,28 +350,32 @@ impl EffectivePermissions {
     }
 }
 
-/// Applies the rules of the v3 API to the other routes and to mirrors, if the v3 API has enabled
-/// authentication. Otherwise, the methods in this block allow all requests and hide nothing.
+/// The checks for v2, for Spinney's own routes and for mirrors that go beyond the path of a request.
 ///
-/// Those routes check the path of a request, as etcd's v2 API does. The path check alone would allow more
-/// than v3 does:
+/// etcd's v2 API checks only the path, which allows more than was granted:
 ///
 /// | permission | would also allow | prevented by |
 /// | --- | --- | --- |
 /// | to write a key | reading it, in `prevNode` or with a condition | [`Self::redact`], [`Self::confine`] |
-/// | to the key `/app` | using the keys below it | [`Self::allows_content`] |
+/// | to write the key `/app` | letting the keys below it expire | [`Self::confine`] |
+/// | to the key `/app` | listing it, and creating in-order keys | [`Self::allows_content`] |
 /// | to the prefix `/app/` | using the key `/app` | [`Self::allows_file`] |
+///
+/// Clients of v2 rely on the last two, so those are prevented only if the v3 API has enabled authentication.
 ///
 /// The last case arises because the path `/app/` leads to the node `/app`. The v3 key `/app` is either that
 /// node, or the hidden file `/app/_%value` in it, which is called the directory's *own value*.
 impl EffectivePermissions {
-    fn follows_v3(&self) -> bool {
+    fn has_v3_patterns(&self) -> bool {
         !self.is_unchecked() && self.registry().is_enabled_through_v3()
     }
 
-    /// Whether a request that is authorized for its path also has `access` to a file at `key`.
+    /// Whether the sender has `access` to a file at `key`.
     pub(in crate::http) fn allows_file(&self, access: Access, key: &str) -> bool {
-        !self.follows_v3() || self.allows_path(access, &key_encoding::to_wire(owner_of(key)))
+        if self.has_v3_patterns() {
+            return self.allows_path(access, &key_encoding::to_wire(owner_of(key)));
+        }
+        self.is_unchecked() || self.allows_key(access, key)
     }
 
     /// Like [`Self::allows_file`], but fails with an error that names the missing permission.
@@ -384,7 +386,7 @@ impl EffectivePermissions {
     /// Whether a request that is authorized for `path` also has `access` to the keys in that directory.
     pub(in crate::http) fn allows_content(&self, access: Access, path: &[u8]) -> bool {
         let directory = path.strip_suffix(b"/").unwrap_or(path);
-        !self.follows_v3() || self.allows_path(access, &[directory, b"/"].concat())
+        !self.has_v3_patterns() || self.allows_path(access, &[directory, b"/"].concat())
     }
 
     /// Whether `node` is a file that the sender may not read.
@@ -404,7 +406,7 @@ impl EffectivePermissions {
     /// deeper directories need no check, because their v3 keys have the same prefix as the other keys in
     /// `node`.
     pub(in crate::http) fn hide_own_value(&self, mut node: Node) -> Node {
-        if self.follows_v3()
+        if self.has_v3_patterns()
             && node.child(OWN_VALUE).is_some_and(|own| self.hides(own))
             && let Content::Directory(children) = &mut node.make_mut().content
         {
@@ -474,7 +476,7 @@ impl EffectivePermissions {
         find: impl Fn(&Key) -> Option<Node>,
     ) -> Result<Vec<Check>, Error> {
         let mut conditions = Vec::new();
-        if !self.follows_v3() {
+        if self.is_unchecked() {
             return Ok(conditions);
         }
 
@@ -485,8 +487,7 @@ impl EffectivePermissions {
 
         for operation in command.operations() {
             let key = operation.key();
-            if reaches_below(operation) && !self.allows_content(Access::WriteAll, &key_encoding::to_wire(key))
-            {
+            if self.reaches_below(operation, &find) && !self.allows_key(Access::WriteAll, key) {
                 return Err(missing_permission(Access::Write, &format!("{key}/*")));
             }
             if self.allows_file(Access::Write, key) {
@@ -501,6 +502,21 @@ impl EffectivePermissions {
             }
         }
         Ok(conditions)
+    }
+
+    /// Whether `operation` needs the permission to write all keys below its own. The TTL of a directory
+    /// does, because the keys in the directory expire with it.
+    fn reaches_below(&self, operation: OperationRef<'_>, find: impl Fn(&Key) -> Option<Node>) -> bool {
+        match operation {
+            OperationRef::CreateInOrder(_) => self.has_v3_patterns(),
+            OperationRef::Put(put) if operation.may_set_deadline() => {
+                // Clients of v2 renew a file by an update, with a permission on that file alone.
+                let may_be_directory =
+                    || self.has_v3_patterns() || find(&put.key).is_some_and(|node| node.is_dir());
+                put.dir || put.mode == PutMode::Update && may_be_directory()
+            }
+            OperationRef::Put(_) | OperationRef::Delete(_) => false,
+        }
     }
 }
 
@@ -518,16 +534,6 @@ fn keys_compared_by_value(command: &Command) -> impl Iterator<Item = &Key> {
     let checks = command.checks().iter().filter(|check| check.expect.compares_value());
     let operations = command.operations().filter(|operation| operation.compares_value());
     checks.map(|check| &check.key).chain(operations.map(OperationRef::key))
-}
-
-/// Whether `operation` creates a key below its own, or may set the TTL of a directory, with which all keys in
-/// the directory expire.
-fn reaches_below(operation: OperationRef<'_>) -> bool {
-    match operation {
-        OperationRef::CreateInOrder(_) => true,
-        OperationRef::Put(put) => operation.may_set_deadline() && (put.dir || put.mode == PutMode::Update),
-        OperationRef::Delete(_) => false,
-    }
 }
 
 /// Returns the conditions under which `operation` affects only a directory, and not the v3 key of the same
@@ -565,7 +571,8 @@ fn missing_permission(access: Access, key: &str) -> Error {
     }
 }
 
-/// Returns the names of the roles that `user` holds, or those of a guest.
+/// Returns the names of the roles that `user` holds, or those of a guest. etcd's v3 API knows no guests, so a
+/// role that its clients call `guest` is an ordinary one.
 fn role_names<'a>(user: Option<&'a User>, registry: &Registry) -> Vec<&'a str> {
     match user {
         Some(user) => names(&user.roles).iter().map(String::as_str).collect(),

@@ -166,6 +166,13 @@ impl Role {
         has_patterns(&self.grant) || has_patterns(&self.revoke)
     }
 
+    /// Whether this value, parsed from a request body, revokes the pattern `/*` and changes nothing else.
+    pub(super) fn only_revokes_all_keys(&self) -> bool {
+        let Some(Permissions { kv: Patterns { read, write } }) = &self.revoke else { return false };
+        !self.grant.as_ref().is_some_and(Permissions::has_patterns)
+            && names(read).iter().chain(names(write)).all(|pattern| pattern == "/*")
+    }
+
     /// Whether the role allows a request to the key at `path`.
     pub(super) fn allows(&self, path: &[u8], write: bool, recursive: bool) -> bool {
         let Patterns { read, write: write_patterns } = &self.permissions.kv;

@@ -83,8 +83,8 @@ impl Registry {
         self.node(AUTH_ENABLED).is_some_and(|node| node.value() == b"true")
     }
 
-    /// Whether authentication was enabled through the v3 API. The v3 rules then apply everywhere:
-    /// unauthenticated requests get no role, and a permission on a key does not extend to the keys below it.
+    /// Whether authentication was enabled through the v3 API. Unauthenticated requests then get no role,
+    /// and patterns mean on every route what they mean in v3.
     pub(in crate::http) fn is_enabled_through_v3(&self) -> bool {
         self.index_of(NO_GUESTS) > self.index_of(AUTH_ENABLED)
     }

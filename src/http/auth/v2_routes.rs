@@ -144,8 +144,8 @@ async fn handle_enable(administrator: Administrator<'_>, method: &Method) -> Res
     Ok(response::json(StatusCode::OK, ""))
 }
 
-/// Turns authorization on, which requires the user `root`. If the role `guest` is missing, it is created with
-/// access to all keys, so requests without credentials keep working.
+/// Turns authorization on, which requires the user `root`. If the role `guest` is missing, it is created
+/// without permissions, so that scripts can go on to grant or revoke some. etcd gives it all.
 fn enable(registry: &Registry, changes: &mut RecordChanges) -> Result<(), AuthError> {
     if registry.is_enabled() {
         return Err(conflict("already enabled"));
@@ -156,7 +156,8 @@ fn enable(registry: &Registry, changes: &mut RecordChanges) -> Result<(), AuthEr
 
     changes.rely_on(RecordKind::Users, ROOT.as_bytes());
     if !registry.contains(RecordKind::Roles, GUEST.as_bytes()) {
-        changes.put(RecordKind::Roles, GUEST.as_bytes(), &Role::for_all_keys(GUEST))?;
+        let guest = Role { role: GUEST.to_owned(), ..Role::default() };
+        changes.put(RecordKind::Roles, GUEST.as_bytes(), &guest)?;
     }
     changes.set_enabled(true);
     Ok(())
@@ -369,7 +370,15 @@ async fn put_role(
     let merge = |role: &Role| role.merge(&requested);
     let role = administrator
         .change(|registry, changes| {
-            update_record(changes, RecordKind::Roles, name, registry.role(name), merge)
+            match registry.role(name) {
+                // Scripts for etcd revoke the permissions that its guests start with.
+                Some(role) if name == GUEST.as_bytes() && requested.only_revokes_all_keys() => {
+                    let role = merge(&role)?;
+                    changes.put(RecordKind::Roles, name, &role)?;
+                    Ok(role)
+                }
+                role => update_record(changes, RecordKind::Roles, name, role, merge),
+            }
         })
         .await?;
     Ok(json_line(StatusCode::OK, role.to_json()))
@@ -433,7 +442,10 @@ fn remove_record(
         };
         return Err(record_error(kind, StatusCode::NOT_FOUND, name, what));
     }
-    Ok(changes.remove(kind, name)?)
+    match kind {
+        RecordKind::Users => Ok(changes.remove(kind, name)?),
+        RecordKind::Roles => Ok(changes.remove_role(name)?),
+    }
 }
 
 fn missing_record(kind: RecordKind, name: &[u8]) -> AuthError {
@@ -496,9 +508,14 @@ impl From<RecordContended> for AuthError {
     }
 }
 
-/// The v2 API does not tell a client why it was refused.
+/// The v2 API does not tell a client whether its password was wrong.
 impl From<Denial> for ApiError {
-    fn from(_: Denial) -> Self {
-        Self::unauthorized()
+    fn from(denial: Denial) -> Self {
+        match denial {
+            Denial::GuestLacksPermission => {
+                Self::lacks_permission("log in, or grant the key to the role guest")
+            }
+            _ => Self::unauthorized(),
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! Redacts the values that a mirror's user may not read. Such values exist only under the v3 rules, which
-//! `auth/permissions.rs` explains.
+//! Redacts the values that a mirror's user may not read. These are the previous values of keys that the user
+//! may only write, and own values, which `auth/permissions.rs` explains.
 //!
 //! The own value of a directory is sent as an empty file instead of being left out. A mirror counts the nodes
 //! of a directory for the condition that it is unchanged, and must arrive at the same number as its member.

@@ -32,19 +32,18 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::header::ORIGIN;
 use axum::http::request::Parts;
-use axum::http::{Method, Request, Response, StatusCode};
+use axum::http::{HeaderValue, Method, Request, Response, StatusCode};
 use bytes::Bytes;
 use http_body::Body as _;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use tokio::sync::watch;
 
-use super::cors::Cors;
 use super::metrics::{self, MetricsText, RequestMetrics};
 use super::server::BoundServer;
 use super::transport::busy_poll::Load;
 use super::transport::connection::{Handler, HandlerFuture};
-use super::transport::hosts::HostWhitelist;
+use super::transport::hosts::{HOST_CHECKED, HostWhitelist};
 use super::transport::limits::Limits;
 use super::transport::listener::Listener;
 use super::transport::memory::MemoryBudget;
@@ -152,8 +151,8 @@ impl Handler for Proxy {
         Box::pin(self.handle_request(request))
     }
 
-    fn refuse_host(&self, request: &Request<Body>) -> Option<ApiResponse> {
-        self.hosts.refusal(request, || "--host-whitelist".to_owned())
+    fn refuse_host(&self, request: &Request<Body>, is_loopback: bool) -> Option<ApiResponse> {
+        self.hosts.refusal(request, is_loopback, || "--host-whitelist".to_owned())
     }
 }
 
@@ -163,15 +162,15 @@ impl Proxy {
         let tunnel = Tunnel::of(&parts);
         remove_hop_by_hop(&mut parts.headers);
         set_user_header(&mut parts);
+        parts.headers.insert(HOST_CHECKED, HeaderValue::from_static("1"));
 
         let request_memory = self.memory.meter(&mut body, BODY_EXPANSION);
         let response = self.respond(&parts, body, tunnel).await;
-        let response =
-            self.memory.admit(&parts.method, request_memory, response).await.unwrap_or_else(|_| {
-                let mut response = buffers_full();
-                Cors::Any.apply(&parts.headers, response.headers_mut());
-                response
-            });
+        let response = self
+            .memory
+            .admit(&parts.method, request_memory, response)
+            .await
+            .unwrap_or_else(|_| buffers_full());
         self.request_metrics.count(&parts.method, response.status());
         response
     }
@@ -198,7 +197,8 @@ impl Proxy {
             return response::message(StatusCode::NOT_IMPLEMENTED, message);
         }
 
-        let mut response = match parts.uri.path() {
+        // Only members know which origins are allowed, so the proxy's own responses have no CORS headers.
+        match parts.uri.path() {
             // An OPTIONS request with an `Origin` is forwarded instead, because only the members know which
             // origins are allowed.
             _ if parts.method == Method::OPTIONS && !parts.headers.contains_key(ORIGIN) => {
@@ -210,14 +210,8 @@ impl Proxy {
             "/metrics" => self.metrics(&parts.method),
             _ if ui::is_for_page(parts) && self.has_ui => ui::handle(parts),
             _ if ui::is_for_page(parts) => response::not_found(),
-            _ => match self.forward(parts, body, tunnel).await {
-                // The member has set the CORS headers.
-                Ok(response) => return response,
-                Err(response) => response,
-            },
-        };
-        Cors::Any.apply(&parts.headers, response.headers_mut());
-        response
+            _ => self.forward(parts, body, tunnel).await.unwrap_or_else(|error| error),
+        }
     }
 
     fn metrics(&self, method: &Method) -> ApiResponse {

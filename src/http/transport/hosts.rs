@@ -7,23 +7,45 @@
 //! Requests over TLS need no check, because the browser rejects the server's certificate for that name.
 //! Neither do requests over a Unix socket, which no browser can reach.
 
-use axum::http::header::HOST;
+use std::net::IpAddr;
+
+use axum::http::header::{HOST, HeaderName};
 use axum::http::{Request, StatusCode};
 
 use super::response::{self, ApiResponse};
+use crate::base::model::url::UrlParts;
+
+/// The header with which a reverse proxy says that it has accepted the host that it passes on. Browsers do not
+/// let a page set a header that begins with `Sec-`.
+pub(crate) const HOST_CHECKED: HeaderName = HeaderName::from_static("sec-spinney-host-checked");
 
 /// Error messages truncate a host name to this length. No DNS name is longer.
 const SHOWN_CHARACTERS_MAX: usize = 253;
 
-/// Accepted host names and IP addresses, without ports and brackets. An empty list accepts all.
+/// The hosts that requests may name. Hosts are stored without ports and brackets.
+///
+/// Without a list, only loopback listeners check the host, because the names of other listeners are not known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct HostWhitelist(Vec<String>);
+pub(crate) struct HostWhitelist {
+    /// The hosts that the operator has listed. They apply to all listeners. As in etcd, `*` accepts all hosts.
+    listed: Vec<String>,
+    /// The hosts in the server's own URLs.
+    own: Vec<String>,
+}
 
 impl HostWhitelist {
-    /// Creates a whitelist from `hosts`, ignoring their ports. As in etcd, `*` accepts all hosts.
+    /// Creates a whitelist from `hosts`, ignoring their ports.
     pub(crate) fn new<T: AsRef<str>>(hosts: impl IntoIterator<Item = T>) -> Self {
-        let hosts: Vec<_> = hosts.into_iter().map(|host| without_port(host.as_ref()).to_owned()).collect();
-        if hosts.iter().any(|host| host == "*") { Self::default() } else { Self(hosts) }
+        let listed = hosts.into_iter().map(|host| without_port(host.as_ref()).to_owned()).collect();
+        Self { listed, own: Vec::new() }
+    }
+
+    /// Adds the URLs that the server listens on or advertises. Their hosts are accepted unless there is a list.
+    pub(crate) fn with_own_urls(mut self, urls: impl IntoIterator<Item = impl ToString>) -> Self {
+        for url in urls {
+            self.own.push(without_port(UrlParts::of(&url.to_string()).address).to_owned());
+        }
+        self
     }
 
     /// Parses a list of hosts, separated by commas.
@@ -40,23 +62,30 @@ impl HostWhitelist {
         }
     }
 
-    /// Returns a response with status 421, as etcd does, if the request names a host that is not listed.
-    /// Returns `None` if the host is allowed. `option` returns the name of the flag or option that
-    /// configures this list, for the error message.
+    /// Returns a response with status 421, as etcd does, if the request names a host that is not allowed.
+    /// `is_loopback` tells whether its listener is bound to a loopback address. `option` returns the name of
+    /// the flag or option that configures this list, for the error message.
     pub(crate) fn refusal<B>(
         &self,
         request: &Request<B>,
+        is_loopback: bool,
         option: impl FnOnce() -> String,
     ) -> Option<ApiResponse> {
-        if self.0.is_empty() {
-            return None;
-        }
-
         // If the request line contains an absolute URL, its host overrides the `Host` header (RFC 9112,
         // section 3.2.2).
         let header = || request.headers().get(HOST)?.to_str().ok();
         let host = without_port(request.uri().host().or_else(header).unwrap_or_default());
-        if self.0.iter().any(|listed| listed.eq_ignore_ascii_case(host)) {
+        let is_in =
+            |hosts: &[String]| hosts.iter().any(|known| known == "*" || known.eq_ignore_ascii_case(host));
+        let is_allowed = if self.listed.is_empty() {
+            !is_loopback
+                || is_in(&self.own)
+                || cannot_be_rebound(host)
+                || request.headers().contains_key(HOST_CHECKED)
+        } else {
+            is_in(&self.listed)
+        };
+        if is_allowed {
             return None;
         }
 
@@ -67,6 +96,12 @@ impl HostWhitelist {
         );
         Some(response::error_text(StatusCode::MISDIRECTED_REQUEST, message))
     }
+}
+
+/// Whether no foreign site can have the name `host`. It is empty if the client has sent none, which no browser does.
+fn cannot_be_rebound(host: &str) -> bool {
+    let last_label = host.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
+    host.is_empty() || host.parse::<IpAddr>().is_ok() || last_label.eq_ignore_ascii_case("localhost")
 }
 
 /// Returns the host of `host`, `host:port`, `[address]`, `[address]:port` or a bare IPv6 address.
@@ -89,7 +124,7 @@ mod tests {
 
     fn accepts(list: &[&str], target: &str, host: Option<&str>) -> bool {
         let request = host.iter().fold(Request::get(target), |request, host| request.header(HOST, *host));
-        HostWhitelist::new(list).refusal(&request.body(()).unwrap(), String::new).is_none()
+        HostWhitelist::new(list).refusal(&request.body(()).unwrap(), false, String::new).is_none()
     }
 
     #[test]
@@ -113,11 +148,27 @@ mod tests {
         assert!(accepts(&[], "/", Some("a")) && accepts(&["b", "*"], "/", None));
     }
 
+    #[test]
+    fn without_a_list_a_loopback_listener_accepts_only_names_that_no_foreign_site_can_have() {
+        let hosts = HostWhitelist::default().with_own_urls(["http://db.example:2379"]);
+        let accepts = |host: &str| {
+            hosts
+                .refusal(&Request::get("/").header(HOST, host).body(()).unwrap(), true, String::new)
+                .is_none()
+        };
+        for host in ["", "LocalHost.:1", "app.localhost", "10.0.0.1:1", "[::1]:1", "DB.example"] {
+            assert!(accepts(host), "{host}");
+        }
+        for host in ["other", "other.example", "localhost.example", "127.0.0.1.example", "a.db.example"] {
+            assert!(!accepts(host), "{host}");
+        }
+    }
+
     #[cfg(feature = "cli")]
     #[test]
     fn parses_lists_of_hosts() {
         assert_eq!(HostWhitelist::parse("a, [::1]:80,"), Ok(HostWhitelist::new(["a", "::1"])));
-        assert_eq!(HostWhitelist::parse(""), HostWhitelist::parse("a,*"));
+        assert_eq!(HostWhitelist::parse(""), Ok(HostWhitelist::default()));
         for invalid in ["http://a", "*.example", "a b", "u:secret@a"] {
             assert!(!HostWhitelist::parse(invalid).unwrap_err().contains("secret"), "{invalid}");
         }

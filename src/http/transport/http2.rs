@@ -76,6 +76,7 @@ pub(crate) fn stream_permits(limits: &Limits) -> Arc<Semaphore> {
 pub(super) async fn serve(
     stream: ClientStream,
     client: Client,
+    is_loopback: bool,
     user: Option<CertificateUser>,
     context: ServerContext,
     thread: Option<WorkerThread>,
@@ -107,6 +108,11 @@ pub(super) async fn serve(
         // A host that `AuthorityFilter` has overwritten cannot come from a browser, so it needs no check.
         let is_overwritten = request.uri().host().is_some_and(|host| host.bytes().all(|byte| byte == FILLER));
         let checks_host = !is_tls && client.address.is_some() && !is_overwritten;
+        // Neither can gRPC, whose clients name their first endpoint at all members. So only a list applies to it.
+        let is_grpc = request
+            .headers()
+            .get("content-type")
+            .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
         activity.requests.fetch_add(1, Ordering::Relaxed);
 
         async move {
@@ -125,7 +131,8 @@ pub(super) async fn serve(
             });
 
             let is_head = request.method() == Method::HEAD;
-            let refusal = if checks_host { handler.refuse_host(&request) } else { None };
+            let refusal =
+                if checks_host { handler.refuse_host(&request, is_loopback && !is_grpc) } else { None };
             let response = match refusal {
                 Some(refusal) => refusal,
                 None => handler.handle(request, load).await,

@@ -41,6 +41,11 @@ impl ApiError {
         Self::without_index(110, "Insufficient credentials")
     }
 
+    /// Like [`Self::unauthorized`], with `advice` after etcd's text. It is for requests that etcd would allow.
+    pub(crate) fn lacks_permission(advice: &str) -> Self {
+        Self::without_index(110, format!("Insufficient credentials: {advice}"))
+    }
+
     /// Creates the error for a watch that wants to start at index `requested`, although the oldest change
     /// that is still in the history is `first`. `index` is the store's current index.
     pub(crate) fn history_cleared(first: Index, requested: Index, index: Index) -> Self {
@@ -116,7 +121,7 @@ impl From<Error> for ApiError {
                 Self::new(code, cause, *index)
             }
             Error::CompareFailed { cause, index, .. } => Self::new(101, cause.as_bytes(), *index),
-            Error::Unauthorized { .. } => Self::unauthorized(),
+            Error::Unauthorized { reason } => Self::lacks_permission(reason),
             Error::RootReadOnly { index } => Self::new(107, "/", *index),
             Error::TooLarge { .. } => {
                 Self::without_index(210, error.to_string()).with_status(StatusCode::PAYLOAD_TOO_LARGE)

@@ -120,7 +120,7 @@ async fn add(context: &ApiContext, parts: &Parts, body: &mut Body) -> Result<Api
         return Err(url_exists());
     }
 
-    match change_members(context, MemberChange::Add { peer_urls: peer_urls.clone() })
+    match change_members(context, MemberChange::Add { peer_urls: peer_urls.clone(), stays_learner: false })
         .await
         .map_err(spawn_error)?
     {
@@ -380,6 +380,8 @@ pub(in crate::http) struct MembersAndLeader {
 pub(in crate::http) enum MemberChange {
     Add {
         peer_urls: Vec<String>,
+        /// Whether the member gets its vote only by a promotion, and not as soon as it has caught up.
+        stays_learner: bool,
     },
     #[cfg(feature = "v3")]
     Promote(MemberId),
@@ -474,7 +476,9 @@ pub(in crate::http) async fn change_members(
     let Some(cluster) = context.store().cluster() else { return Ok(Err(Error::Alone)) };
     let cluster = cluster.failing_fast();
     let change = move || match change {
-        MemberChange::Add { peer_urls } => cluster.add("", addresses(&peer_urls)).map(Some),
+        MemberChange::Add { peer_urls, stays_learner } => {
+            cluster.add_as(String::new(), addresses(&peer_urls), stays_learner).map(Some)
+        }
         #[cfg(feature = "v3")]
         MemberChange::Promote(member) => cluster.promote(member).map(|()| None),
         MemberChange::Remove(member) => cluster.remove(member).map(|()| None),

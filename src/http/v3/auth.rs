@@ -205,22 +205,18 @@ pub(super) async fn user_revoke_role(
         if request.name == ROOT && request.role == ROOT && registry.is_enabled() {
             return Err(Status::INVALID_AUTH_MANAGEMENT);
         }
-        let user = find_user(registry, &request.name)?;
+        let mut user = find_user(registry, &request.name)?;
         if !user.has_role(&request.role) {
             return Err(Status::ROLE_NOT_GRANTED);
         }
-        save_without_role(changes, user, &request.role)
+        user.roles.get_or_insert_default().retain(|held| *held != request.role);
+        save_user(changes, &user)
     })
     .await
 }
 
 fn find_user(registry: &Registry, name: &str) -> Result<User, Status> {
     registry.stored(Users, name.as_bytes()).ok_or(Status::USER_NOT_FOUND)
-}
-
-fn save_without_role(changes: &mut RecordChanges, mut user: User, role: &str) -> Result<(), Status> {
-    user.roles.get_or_insert_default().retain(|held| held != role);
-    save_user(changes, &user)
 }
 
 fn save_user(changes: &mut RecordChanges, user: &User) -> Result<(), Status> {
@@ -269,7 +265,6 @@ pub(super) async fn role_list(call: Call, _: Empty) -> Result<RolesResponse, Sta
     Ok(RolesResponse { header: call.current_header(), roles })
 }
 
-/// Removes a role, and revokes it from all users, so that they do not get a later role of the same name.
 pub(super) async fn role_delete(call: Call, request: RoleRequest) -> Result<HeaderResponse, Status> {
     let role = &request.role;
     change(&call, |registry, changes| {
@@ -277,17 +272,7 @@ pub(super) async fn role_delete(call: Call, request: RoleRequest) -> Result<Head
             return Err(Status::INVALID_AUTH_MANAGEMENT);
         }
         find_role(registry, role)?;
-        changes.remove(Roles, role.as_bytes())?;
-
-        changes.rely_on_all();
-        for name in all_names(registry, Users) {
-            if let Ok(user) = find_user(registry, &name)
-                && user.has_role(role)
-            {
-                save_without_role(changes, user, role)?;
-            }
-        }
-        Ok(())
+        Ok(changes.remove_role(role.as_bytes())?)
     })
     .await
 }

@@ -1,9 +1,8 @@
 //! etcd's `Cluster` service, which lists and changes the members, and the method `MoveLeader`, which
 //! transfers leadership. The handlers share their implementation and their permissions with `/v2/members`.
 //!
-//! Every new member of a Spinney cluster starts as a learner, and is promoted automatically once it has
-//! caught up. So the flag `isLearner` of `MemberAdd` makes no difference, and a script that calls
-//! `MemberPromote` often finds that the promotion has already happened.
+//! Every new member of a Spinney cluster starts as a learner. It is promoted automatically once it has
+//! caught up, unless `MemberAdd` had the flag `isLearner`.
 
 use super::Call;
 use super::kv::latest_root;
@@ -26,7 +25,8 @@ pub(super) async fn list(call: Call, request: MemberListRequest) -> Result<Membe
 pub(super) async fn add(call: Call, request: MemberAddRequest) -> Result<MemberAddResponse, Status> {
     call.catch_up_as_root().await?;
     let peer_urls = peer_urls(request.peer_urls).or(Err(Status::MEMBER_BAD_URLS))?;
-    let added = apply_change(&call, MemberChange::Add { peer_urls }).await?;
+    let added =
+        apply_change(&call, MemberChange::Add { peer_urls, stays_learner: request.is_learner }).await?;
 
     // The new member is missing from the list only if another client has already removed it again.
     let MemberListResponse { header, members } = member_list(&call);

@@ -45,7 +45,7 @@ pub(super) async fn status(call: Call, _: Empty) -> Result<StatusResponse, Statu
         version: ETCD_VERSION.to_owned(),
         db_size,
         db_size_in_use: db_size,
-        db_size_quota: i64::try_from(store.engine().config().tree_bytes).unwrap_or(i64::MAX),
+        db_size_quota: i64::try_from(store.tree_bytes_max()).unwrap_or(i64::MAX),
         storage_version: ETCD_VERSION.to_owned(),
         leader: leader.map_or(0, MemberId::get),
         raft_index: applied,

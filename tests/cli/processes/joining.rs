@@ -19,6 +19,8 @@ fn recommended(cluster: &mut Cluster, member: usize) -> Vec<String> {
 fn with_authentication_root_decides_which_members_join() {
     let mut cluster = Cluster::of_three(&[]);
     cluster.run(0, &["user", "add", "root:pw"]);
+    cluster.run(0, &["role", "add", "guest"]);
+    cluster.run(0, &["role", "grant", "guest", "--path", "/a", "--readwrite"]);
     cluster.run(0, &["auth", "enable"]);
     let new = cluster.new_member();
     cluster.kill(2);

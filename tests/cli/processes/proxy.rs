@@ -264,7 +264,7 @@ fn without_a_member_the_proxy_responds_as_that_of_etcd() {
     let none = "{\"message\":\"httpproxy: zero endpoints currently available\"}";
     assert_eq!((response.head.status, response.text().as_str()), (503, none));
     assert_eq!(response.head.header("Content-Type"), Some("application/json"));
-    assert_eq!(response.head.header("Access-Control-Allow-Origin"), Some("*"));
+    assert_eq!(response.head.header("Access-Control-Allow-Origin"), None, "only members allow origins");
     assert_eq!(proxy.call("GET", "/v2/config/local/proxy", None).text(), "{\"endpoints\":[]}\n");
     let response = proxy.call("POST", "/v2/config/local/proxy", None);
     assert_eq!((response.head.status, response.head.header("Allow")), (405, Some("GET")));

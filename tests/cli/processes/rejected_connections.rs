@@ -27,6 +27,7 @@ impl ForeignMember {
         let mut command = spinney();
         command.args(["serve", "--name", "n9", "--listen-client-urls", "http://127.0.0.1:0", "--data-dir"]);
         command.arg(own.path()).args([
+            "--initial-cluster-state=new",
             "--initial-cluster",
             &initial_members,
             "--listen-peer-urls",

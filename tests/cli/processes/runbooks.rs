@@ -62,3 +62,40 @@ fn etcdctl_moves_a_cluster_to_a_new_member_and_saves_a_backup() {
     );
     assert_eq!(spinney::Store::open(restored).unwrap().get("/a").unwrap().text(), Some("1"));
 }
+
+#[test]
+#[ignore = "long"]
+fn a_learner_gets_no_vote_until_it_is_promoted() {
+    if etcdctl().is_none() {
+        return skipped("etcdctl");
+    }
+    for flags in [&[][..], &["--voters", "3"]] {
+        let mut cluster = Cluster::prepared(1, flags);
+        cluster.bootstrap();
+        let new = cluster.new_member();
+        let peer_url = url(cluster.members[new].peers);
+        etcdctl_at(&cluster, 0, &["member", "add", "n2", "--learner", "--peer-urls", &peer_url]).unwrap();
+        let listed = |cluster: &Cluster| etcdctl_at(cluster, 0, &["member", "list"]).unwrap();
+
+        // The learner starts, restarts, and starts without its disk.
+        for is_wiped in [false, true, false] {
+            cluster.start(new, "existing");
+            // A member that is due for a vote serves clients only once it has it.
+            wait_until("the learner serves", || cluster.set(new, "/a", "1"));
+            std::thread::sleep(std::time::Duration::from_millis(500));
+            let client_url = url(cluster.members[new].clients);
+            assert!(listed(&cluster).ends_with(&format!(", {client_url}, true\n")), "{}", listed(&cluster));
+            cluster.kill(new);
+            wait_until("the first member writes alone", || cluster.set(0, "/a", "2"));
+            if is_wiped {
+                std::fs::remove_dir_all(cluster.data(new)).unwrap();
+            }
+        }
+
+        cluster.start(new, "existing");
+        wait_until("the learner serves", || cluster.set(new, "/a", "3"));
+        let id = cluster.id(0, new);
+        wait_until("it is promoted", || etcdctl_at(&cluster, 0, &["member", "promote", &id]).is_ok());
+        assert!(!listed(&cluster).contains("true"), "{}", listed(&cluster));
+    }
+}

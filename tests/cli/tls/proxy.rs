@@ -45,7 +45,7 @@ const OF_ROOT: [(&str, &str); 3] =
 #[test]
 fn a_page_of_another_site_is_a_guest_in_a_shared_watch() {
     let authority = Authority::new("ours");
-    let server = authority.serve();
+    let server = authority.serve_with(&["--cors", "*"]);
     authority.sign_for_user("root");
     for words in ["set /a 1", "user add root:pw", "role add guest", "auth enable"] {
         let (is_done, said) = run_as(&authority, "root", &server.url, words);

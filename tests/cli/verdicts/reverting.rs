@@ -176,6 +176,8 @@ fn with_user(read: &str, write: &str) -> Fleet {
         ("users/root", r#"{"user": "root", "password": "root"}"#),
         ("roles/ann", &role.to_string()),
         ("users/ann", r#"{"user": "ann", "password": "secret", "roles": ["ann"]}"#),
+        // The replica connects as a guest.
+        ("roles/guest", r#"{"role": "guest", "permissions": {"kv": {"read": ["/*"], "write": ["/*"]}}}"#),
         ("enable", ""),
     ] {
         let mut client = Client::new(fleet.address).unwrap();

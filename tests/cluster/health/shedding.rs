@@ -87,7 +87,7 @@ impl Served {
     fn open_clients(&self, member: usize) -> OpenClients {
         let watch = |version| {
             let mut client = self.connect(member);
-            let request = format!("GET /v2/keys/quiet?wait=true HTTP/{version}\r\nHost: test\r\n\r\n");
+            let request = format!("GET /v2/keys/quiet?wait=true HTTP/{version}\r\nHost: localhost\r\n\r\n");
             client.send_raw(request.as_bytes()).unwrap();
             assert_eq!(client.head().unwrap().status, 200);
             client

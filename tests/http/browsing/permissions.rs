@@ -157,7 +157,7 @@ fn a_refusal_makes_a_browser_neither_ask_for_a_password_nor_keep_one() {
 fn pages_of_other_sites_are_refused_although_cors_allows_any() {
     let site = Site::with(&FILES);
     for route in ROUTES.into_iter().chain(["cluster", "whoami"]) {
-        for (origin, status) in [("http://other.example", 403), ("null", 403), ("http://test", 200)] {
+        for (origin, status) in [("http://other.example", 403), ("null", 403), ("http://localhost", 200)] {
             let mut client = Client::new(site.address).unwrap();
             client.send("GET", &format!("/spinney/v1/{route}"), &[("Origin", origin)], None).unwrap();
             let head = client.head().unwrap();

@@ -47,9 +47,14 @@ impl Protected {
     }
 
     fn set_role(&self, name: &str, read: &[&str], write: &[&str]) {
-        call_as(self.address, &basic("root:root"), "DELETE", &format!("/v2/auth/roles/{name}"), None);
+        let (status, _) =
+            call_as(self.address, &basic("root:root"), "DELETE", &format!("/v2/auth/roles/{name}"), None);
         let kv = json!({"read": read, "write": write});
         manage(self.address, &format!("roles/{name}"), json!({"role": name, "permissions": {"kv": kv}}));
+        if name == "app" && status == 200 {
+            // Removing the role has revoked it.
+            manage(self.address, "users/amy", json!({"user": "amy", "grant": ["app"]}));
+        }
     }
 
     /// Enables authentication again, this time through the v3 API.
@@ -236,7 +241,7 @@ fn after_enabling_through_v3_a_single_key_grants_nothing_below_it() {
     let requests = [("GET", ""), ("POST", ""), ("PUT", "?dir=true&prevExist=true&ttl=9999")];
     let statuses =
         |path: &str| requests.map(|(method, query)| server.v2_status(method, &format!("{path}{query}")));
-    assert_eq!(statuses("/app"), [200, 201, 200]);
+    assert_eq!(statuses("/app"), [200, 201, 401]);
 
     server.enable_through_v3();
     assert_eq!(statuses("/app"), [401; 3]);
@@ -364,14 +369,16 @@ fn shown_keys(response: &Value, keys: &mut Vec<Vec<u8>>) {
 fn no_spelling_or_range_reaches_a_key_without_its_permission() {
     let server = Protected::start(&[], &[]);
     let users = || server.store.get("/_spinney/auth/users").unwrap();
-    let (users_before, allowed_ranges) = (users(), std::cell::Cell::new(0));
+    let (users_before, allowed_ranges) = (std::cell::RefCell::new(users()), std::cell::Cell::new(0));
     let patterns = || subsequence(PATTERNS, 0..5);
     let cases = if crate::support::is_long_run() { 200 } else { 8 };
     let config = ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() };
     let strategy = (patterns(), patterns(), prop::collection::vec(Attempt::any(), 40));
     let mut runner = TestRunner::new_with_rng(config, TestRunner::deterministic().new_rng());
     let result = runner.run(&strategy, |(read, write, attempts)| {
+        prop_assert!(users() == *users_before.borrow());
         server.set_role("app", &read, &write);
+        users_before.replace(users());
         let puts: Vec<_> = KEYS.iter().map(|key| json!({"request_put": pair(key, "secret")})).collect();
         server.root.call("kv/txn", json!({"success": puts})).unwrap();
         let (before, mut shown) = (server.content(), Vec::new());
@@ -401,6 +408,6 @@ fn no_spelling_or_range_reaches_a_key_without_its_permission() {
     assert!(allowed_ranges.get() > 0, "{allowed_ranges:?}");
 
     server.root.call("kv/deleterange", range("\0", "\0")).unwrap();
-    assert!(server.content().is_empty() && users() == users_before);
+    assert!(server.content().is_empty() && users() == *users_before.borrow());
     assert_eq!(server.amy.call("kv/range", range("\0", "\0")), denied());
 }

@@ -71,7 +71,7 @@ impl Connection {
 
     /// Begins a request whose body never comes.
     fn begin_request(&mut self, stream: u32) {
-        self.send_head(stream, 0, "POST", "test", "/v3/kv/range");
+        self.send_head(stream, 0, "POST", "localhost", "/v3/kv/range");
     }
 
     fn send_head(&mut self, stream: u32, flags: u8, method: &str, host: &str, path: &str) {
@@ -104,7 +104,7 @@ impl Connection {
     /// Opens a connection whose first stream watches `key`.
     fn watch(address: SocketAddr, key: &str) -> Self {
         let mut connection = Self::open(address);
-        connection.send_head(1, 0, "POST", "test", "/v3/watch");
+        connection.send_head(1, 0, "POST", "localhost", "/v3/watch");
         connection.send(DATA, END, 1, json!({"create_request": {"key": b64(key)}}).to_string().as_bytes());
         connection.until(DATA).unwrap();
         connection
@@ -250,7 +250,7 @@ fn a_client_that_stops_reading_a_response_loses_its_connection() {
     let (store, _running, address) = serve_with(|limits| limits.write_timeout = Duration::from_millis(100));
     store.set("/large", "x".repeat(500_000)).unwrap();
     let mut connection = Connection::open(address);
-    connection.request(1, "GET", "test", "/v2/keys/large");
+    connection.request(1, "GET", "localhost", "/v2/keys/large");
     let frames = std::iter::from_fn(|| connection.receive()).filter(|frame| frame.kind == DATA);
     assert!(frames.map(|frame| frame.payload.len()).sum::<usize>() <= 65_535);
 }
@@ -267,7 +267,7 @@ fn a_paused_watcher_keeps_its_stream_and_its_connection() {
 
     connection.open_windows();
     assert!(connection.watched_values(2) == [&large, "after the pause"]);
-    connection.request(3, "GET", "test", "/version");
+    connection.request(3, "GET", "localhost", "/version");
     assert!(connection.body().contains("etcdserver"));
 }
 
@@ -310,7 +310,7 @@ fn a_connection_ends_when_it_is_idle_but_not_while_it_waits() {
     // On a busy machine, a connection can be idle for too long before its request.
     wait_until("a watch", || {
         let connection = waiting.insert(Connection::open(address));
-        connection.request(1, "GET", "test", "/v2/keys/a?wait=true");
+        connection.request(1, "GET", "localhost", "/v2/keys/a?wait=true");
         let has_response =
             |frame: Frame| [HEADERS, GO_AWAY].contains(&frame.kind).then_some(frame.kind == HEADERS);
         std::iter::from_fn(|| connection.receive()).find_map(has_response) == Some(true)
@@ -327,7 +327,7 @@ fn reset_streams_release_their_watches() {
     let (store, _running, address) = serve_with(|_| {});
     let mut connection = Connection::open(address);
     let streams = (1..400).step_by(2);
-    streams.clone().for_each(|stream| connection.request(stream, "GET", "test", "/v2/keys/a?wait=true"));
+    streams.clone().for_each(|stream| connection.request(stream, "GET", "localhost", "/v2/keys/a?wait=true"));
     wait_until("all watches", || store.status().watches.watchers == 200);
     streams.take(150).for_each(|stream| connection.send(RESET, 0, stream, &[0, 0, 0, 8]));
     wait_until("the other watches", || store.status().watches.watchers == 50);
@@ -364,7 +364,7 @@ fn the_streams_of_all_connections_are_limited() {
         (limits.connections, limits.waits, limits.body_timeout) = (64, 1, HANG_TIMEOUT);
     });
     let is_refused = |connection: &mut Connection, stream| {
-        connection.request(stream, "GET", "test", "/version");
+        connection.request(stream, "GET", "localhost", "/version");
         connection.body().contains(REFUSAL)
     };
     let (mut first, mut second) = (Connection::open(address), Connection::open(address));

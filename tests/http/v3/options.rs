@@ -59,9 +59,10 @@ fn a_token_in_use_outlasts_its_lifetime() {
 fn a_store_that_stays_open_to_guests_has_a_warning_while_it_is_served() {
     let (store, running, address) = serve_with(|_| {});
     manage(address, "users/root", json!({"user": "root", "password": "root"}));
+    manage(address, "enable", json!({}));
     assert_eq!(store.status().warnings, [""; 0]);
 
-    manage(address, "enable", json!({}));
+    manage(address, "roles/guest", json!({"role": "guest", "grant": {"kv": {"write": ["/*"]}}}));
     assert!(store.status().warnings[0].starts_with("anyone can still change all keys"));
     let metrics = crate::support::http_client::Client::new(address).unwrap().call("GET", "/metrics", None);
     assert!(metrics.unwrap().text().contains("\nspinney_warnings 1\n"));

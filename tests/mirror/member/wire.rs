@@ -84,7 +84,7 @@ impl Wire {
         let user = user.map(|user| format!("Authorization: {}\r\n", basic(user))).unwrap_or_default();
         let path = mirror::PATH;
         let head = format!(
-            "GET {path} HTTP/1.1\r\nHost: test\r\nConnection: upgrade\r\nUpgrade: {protocol}\r\n{user}\r\n"
+            "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: upgrade\r\nUpgrade: {protocol}\r\n{user}\r\n"
         );
         stream.write_all(head.as_bytes()).unwrap();
         // Nothing follows status 101 until the mirror has spoken.

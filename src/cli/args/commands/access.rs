@@ -121,9 +121,8 @@ pub(crate) struct GrantRole {
 pub(crate) enum AuthCommand {
     /// Enable authentication; the user root must exist
     #[command(
-        after_help = "Clients without a password then have the role guest. If it does not exist, it is created with all permissions; \
-            `spinney role add guest` before this command creates it without any.\n\n\
-            Examples:\n  spinney user add root\n  spinney role add guest\n  spinney auth enable"
+        after_help = "Clients without a password then have the role guest, which starts without permissions.\n\n\
+            Examples:\n  spinney user add root\n  spinney auth enable"
     )]
     Enable(Names),
     /// Disable authentication: every client may read and write all keys

@@ -82,9 +82,9 @@ pub(crate) struct Proxy {
     #[command(flatten)]
     pub(crate) tls: ServerTls,
     /// Host names and IP addresses by which clients without TLS may reach the proxy, separated by commas. Prevents
-    /// DNS rebinding
-    #[arg(long, env = "ETCD_HOST_WHITELIST", value_name = "HOSTS", default_value = "*")]
-    pub(crate) host_whitelist: String,
+    /// DNS rebinding [default: on loopback, IP addresses, localhost and the hosts of the client URLs; otherwise all]
+    #[arg(long, env = "ETCD_HOST_WHITELIST", value_name = "HOSTS")]
+    pub(crate) host_whitelist: Option<String>,
     /// Memory for all large requests, large responses and events of shared watches together. Beyond this
     /// limit, requests wait or get status 503
     #[arg(long, env = "ETCD_BUFFER_BYTES", value_name = "SIZE", value_parser = size, default_value = "256M")]

@@ -1,5 +1,5 @@
 //! Keeps this member's entry in the membership up to date: publishes its addresses, and requests its
-//! promotion from learner to voter unless it was demoted.
+//! promotion from learner to voter unless it was demoted, or added as a learner.
 
 use crate::base::model::codec;
 use crate::base::model::entry::MemberAddresses;
@@ -75,14 +75,17 @@ impl OwnEntry {
             // come from our config, and so does not show what the cluster knows.
             return;
         }
-        if *known == self.addresses && !self.has_published_addresses {
+        if !self.has_published_addresses && known.clone().staying_learner(false) == self.addresses {
             self.has_published_addresses = true;
             local.status.update(|status| status.has_published_addresses = true);
         }
 
         let changes = if !self.has_published_addresses {
             self.updates(local)
-        } else if membership.learners.contains(&id) && local.votes.requests_promotion(raft) {
+        } else if membership.learners.contains(&id)
+            && !known.stays_learner()
+            && local.votes.requests_promotion(raft)
+        {
             vec![Change::Promote(id)]
         } else {
             return;

@@ -46,6 +46,7 @@ use super::client_response;
 use super::members::Members;
 use crate::compat::form::Parameters;
 use crate::http::transport::connection::X_SPINNEY_USER;
+use crate::http::transport::hosts::HOST_CHECKED;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_INDEX};
 use crate::http::transport::waiting::{HoldsSharedMemory, WaitsForEvents, connection_aborted};
 use decoder::{DecodeError, EventDecoder};
@@ -67,7 +68,7 @@ const STATUS_BYTES_MAX: usize = 1 << 20;
 /// The request headers that affect a member's response: they determine the user, whether CORS lets a web page
 /// read the response, and whether the host is allowed. Clients can share a watch only if these headers are
 /// equal.
-const VARY_HEADERS: [HeaderName; 4] = [AUTHORIZATION, X_SPINNEY_USER, ORIGIN, HOST];
+const VARY_HEADERS: [HeaderName; 5] = [AUTHORIZATION, X_SPINNEY_USER, ORIGIN, HOST, HOST_CHECKED];
 
 /// Properties on which clients have to agree to share a watch.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

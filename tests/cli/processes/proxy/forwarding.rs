@@ -42,19 +42,21 @@ fn accept(member: &TcpListener) -> (TcpStream, Vec<String>) {
 
 #[test]
 fn web_pages_get_the_same_response_as_from_a_member() {
-    for (flags, may_read) in [(&["--cors", "https://admin.example"][..], None), (&[], Some("*"))] {
+    for (flags, may_read) in
+        [(&["--cors", "https://admin.example"][..], None), (&[], None), (&["--cors", "*"], Some("*"))]
+    {
         let server = Server::spinney(flags);
         let member = address_of(&server);
         let proxy = Proxy::start(&[member], &[]);
         let watch = format!("/v2/keys/w/a?wait=true&waitIndex={}", set(member, "a", "1"));
         // Each request finds the watches of the earlier ones.
-        for origin in ["", "https://admin.example", "https://other.example", "http://db:1", ""] {
+        for origin in ["", "https://admin.example", "https://other.example", "http://localhost:1", ""] {
             let line = if origin.is_empty() { String::new() } else { format!("Origin: {origin}\r\n") };
             for (method, target) in
                 [("GET", watch.as_str()), ("GET", "/v2/keys/w/a"), ("OPTIONS", "/v2/keys/w/a")]
             {
                 let [direct, through] = [member, proxy.address].map(|server| {
-                    let head = response_head(server, method, target, &format!("Host: db:1\r\n{line}"));
+                    let head = response_head(server, method, target, &format!("Host: localhost:1\r\n{line}"));
                     (head.status, head.header("Access-Control-Allow-Origin").map(str::to_owned))
                 });
                 if method == "OPTIONS" && origin.is_empty() {
@@ -69,7 +71,7 @@ fn web_pages_get_the_same_response_as_from_a_member() {
 
 #[test]
 fn the_host_whitelists_of_the_proxy_and_of_members_apply() {
-    let server = Server::spinney(&["--host-whitelist", "127.0.0.1,test,both,member"]);
+    let server = Server::spinney(&["--host-whitelist", "127.0.0.1,localhost,both,member"]);
     let member = address_of(&server);
     let proxy = Proxy::start(&[member], &["--host-whitelist", "both,proxy"]);
     let watch = format!("/v2/keys/w/a?wait=true&waitIndex={}", set(member, "a", "1"));
@@ -94,7 +96,7 @@ fn headers_that_connection_names_end_at_the_proxy() {
     let mut names: Vec<_> = lines[1..].iter().map(|line| line.split(':').next().unwrap()).collect();
     names.sort_unstable();
     // Without `X-Spinney-User`, the client would have the permissions of the proxy's certificate.
-    assert_eq!(names, ["Host", "Via", "X-End", "X-Spinney-User"]);
+    assert_eq!(names, ["Host", "Sec-Spinney-Host-Checked", "Via", "X-End", "X-Spinney-User"]);
 
     let response =
         "HTTP/1.1 200 OK\r\nConnection: x-hop\r\nX-Hop: 1\r\nX-End: 2\r\nContent-Length: 0\r\n\r\n";
@@ -196,4 +198,17 @@ fn a_shared_watch_forwards_a_large_event() {
     let value = "<".repeat(100_000);
     let watch = format!("/v2/keys/w/a?wait=true&waitIndex={}", set(member, "a", &value));
     assert!(json(&proxy.call("GET", &watch, None))["node"]["value"] == value);
+}
+
+#[test]
+fn a_proxy_on_loopback_checks_the_host_in_place_of_its_members() {
+    let server = Server::spinney(&[]);
+    let member = address_of(&server);
+    let watch = format!("/v2/keys/w/a?wait=true&waitIndex={}", set(member, "a", "1"));
+    for (flags, status) in [(&[][..], 421), (&["--host-whitelist", "db.example"], 200)] {
+        let proxy = Proxy::start(&[member], flags);
+        for target in ["/v2/keys/w/a", &watch] {
+            assert_eq!(response_head(proxy.address, "GET", target, "Host: db.example\r\n").status, status);
+        }
+    }
 }

@@ -16,7 +16,8 @@ fn large_bodies_wait_for_each_other_and_small_ones_pass() {
     let server = Server::with_default_sizes(&[]);
     let proxy = Proxy::start(&[address_of(&server)], &["--buffer-bytes", "1M"]);
     let form = format!("value={}", "x".repeat(300_000));
-    let head = format!("PUT /v2/keys/a HTTP/1.1\r\nHost: test\r\nContent-Length: {}\r\n\r\n", form.len());
+    let head =
+        format!("PUT /v2/keys/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n", form.len());
     let mut clients = [(); 2].map(|()| Client::new(proxy.address).unwrap());
     clients[0].send_raw(head.as_bytes()).unwrap();
     wait_until("the body has its memory", || buffer_bytes(&proxy) > 0);
