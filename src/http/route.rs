@@ -19,6 +19,7 @@ pub(crate) enum Route<'a> {
     Verdict(&'a [u8]),
     Snapshot,
     Transaction,
+    Undo,
     Leader,
     Mirror,
     Metrics,
@@ -97,6 +98,7 @@ const ROUTES_WITH_ARGUMENT: &[(&str, RouteWithArgument)] = &[
 const EXACT_ROUTES: &[(&str, Route<'static>)] = &[
     ("/spinney/v1/snapshot", Route::Snapshot),
     ("/spinney/v1/txn", Route::Transaction),
+    ("/spinney/v1/undo", Route::Undo),
     ("/spinney/v1/leader", Route::Leader),
     ("/spinney/v1/mirror", Route::Mirror),
     ("/spinney/v1/status", Route::Status(StatusRoute::MemberStatus)),
@@ -178,6 +180,7 @@ impl<'a> Route<'a> {
             Self::Keys(_)
                 | Self::History(_)
                 | Self::Revert(_)
+                | Self::Undo
                 | Self::Snapshot
                 | Self::Transaction
                 | Self::Mirror

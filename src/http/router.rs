@@ -166,6 +166,7 @@ async fn dispatch(
         Route::Auth(rest) => Box::pin(auth::v2_routes::handle(context, parts, rest, body)).await,
         Route::History(key) => Box::pin(keys::history::read(context, parts, key)).await,
         Route::Revert(key) => Box::pin(keys::history::revert(context, parts, key)).await,
+        Route::Undo => Box::pin(keys::undo::handle(context, parts)).await,
         Route::Settings(directory) => Box::pin(settings::handle(context, parts, directory)).await,
         Route::Verdict(key) => Box::pin(verdict::handle(context, parts, key)).await,
         Route::Snapshot => Box::pin(snapshot::handle(context, parts)).await,

@@ -39,8 +39,9 @@ struct EarlierNode {
 
 /// # See and undo edits
 ///
-/// The store remembers its recent edits, with their authors and notes. Pass the [`previous`](Edit::previous) of an
-/// edit to [`Store::get_at`] to read what it has replaced, or to [`Store::revert`] to undo it.
+/// The store remembers its recent edits, with their authors and notes. [`Store::undo`] takes one back. Pass the
+/// [`previous`](Edit::previous) of an edit to [`Store::get_at`] to read what it has replaced, or to [`Store::revert`] to
+/// restore a whole directory as it was then.
 impl Store {
     /// Returns the edits at and below `key`, oldest first. An edit is a write or transaction that changes
     /// keys without a TTL. [`Builder::edits`](crate::Builder::edits) sets how many the store remembers. As in a

@@ -12,7 +12,7 @@
 //! | opening a store | `builder.rs`; `cluster_builder.rs` for a member, `connect.rs` for a mirror |
 //! | writing | `put.rs`, `delete.rs`, `transaction.rs`, `value.rs`, `limits.rs` |
 //! | reading | `view.rs`, `watch.rs`, `history.rs` |
-//! | undoing edits | `revert.rs`, `parts.rs` |
+//! | undoing edits | `undo.rs`, `revert.rs`, `parts.rs` |
 //! | administration | `status.rs`, `cluster.rs`, `membership_changes.rs`, `backup.rs`, `recover.rs` |
 //! | waiting, and the lifetime of a handle | `waiter.rs`, `handle.rs` |
 //! | calls for the HTTP server | `http_support.rs`, `v3.rs` |
@@ -42,6 +42,7 @@ mod status;
 #[cfg(feature = "testing")]
 pub(crate) mod stepped;
 mod transaction;
+mod undo;
 pub(crate) mod v3;
 mod value;
 mod view;

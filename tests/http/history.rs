@@ -117,6 +117,30 @@ fn a_previewed_revert_and_a_transaction_can_require_that_no_edit_came_between() 
     assert_eq!((remove(newer), remove(store.index())), (412, 200));
 }
 
+#[test]
+fn an_undo_changes_only_the_keys_of_its_edit() {
+    let store = Store::in_memory();
+    let first = store.set("/app/a", 1).unwrap().index();
+    let edit = store.txn().set("/app/a", 2).set("/db/url", 2).commit().unwrap()[1].index();
+    let last = store.set("/app/b", 3).unwrap().index();
+    let (_server, address) = serve(&store);
+    let undo = |query: String| call(address, "POST", &format!("/spinney/v1/undo?{query}"));
+    let expected = ["delete /db/url", "delete /db", "set /app/a"];
+
+    let (_, preview) = undo(format!("index={edit}&dry_run=true"));
+    assert_eq!((changes(&preview), store.index()), (expected.map(String::from).to_vec(), last));
+    let (status, refused) = undo(format!("index={first}"));
+    assert_eq!((status, &refused["errorCode"], &refused["cause"]), (412, &json!(101), &json!("/app/a")));
+
+    let (_, undone) = undo(format!("index={edit}&note=back"));
+    assert_eq!(changes(&undone), expected);
+    assert_eq!(undone["index"], json!(store.index().get()));
+    assert_eq!(store.edits("/app").wait().unwrap().pop().unwrap().note.as_deref(), Some("back"));
+    assert_eq!(undo(format!("index={edit}")).0, 412);
+    assert_eq!((undo("index=999".to_owned()).0, undo(String::new()).0), (400, 400));
+    assert_eq!(call(address, "GET", &format!("/spinney/v1/undo?index={last}")).0, 405);
+}
+
 /// As for the other requests, no client sees index 0.
 #[test]
 fn a_new_store_is_initialized_before_a_revert() {
@@ -154,8 +178,9 @@ fn a_large_history_is_complete() {
 fn the_history_needs_the_permissions_of_reads_and_writes() {
     let store = Store::in_memory();
     let first = store.set("/app/port", 80).unwrap().index();
-    store.set("/other", "secret").unwrap();
-    store.set("/app/port", 81).unwrap();
+    let foreign = store.set("/other", "secret").unwrap().index();
+    let mixed = store.txn().set("/app/name", "web").set("/more", 1).commit().unwrap()[0].index();
+    let own_edit = store.set("/app/port", 81).unwrap().index();
     let _settings = store.settings::<u32>("/app/port").start().wait().unwrap();
     let (_server, address) = serve(&store);
     let put = |path: &str, body: Value| {
@@ -192,6 +217,13 @@ fn the_history_needs_the_permissions_of_reads_and_writes() {
         (CAT, "POST", &format!("revert/app/port?{at}"), 401),
         ("", "GET", "history/app/port", 401),
         ("", "GET", "settings/app/port", 401),
+        (AMY, "POST", &format!("undo?index={foreign}&dry_run=true"), 401),
+        (AMY, "POST", &format!("undo?index={mixed}"), 401),
+        (AMY, "POST", "undo?index=999", 401),
+        (BOB, "POST", &format!("undo?index={own_edit}"), 401),
+        (CAT, "POST", &format!("undo?index={own_edit}"), 401),
+        ("", "POST", &format!("undo?index={own_edit}"), 401),
+        (AMY, "POST", &format!("undo?index={own_edit}"), 200),
         (AMY, "POST", &format!("revert/other?{at}"), 401),
         (AMY, "POST", &format!("revert/app/port?{at}"), 200),
     ] {

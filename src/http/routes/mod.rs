@@ -11,7 +11,7 @@
 //! | [`store_metrics`] | serves `/metrics` |
 //!
 //! Some other routes below `/spinney/v1/` live next to the code that they share: `history` and `revert` in
-//! `v2/keys/history.rs`, `leader` in `v2/members.rs`, `mirror` in `mirror/`, and the routes of the web page
+//! `v2/keys/history.rs`, `undo` beside it, `leader` in `v2/members.rs`, `mirror` in `mirror/`, and the routes of the web page
 //! in `ui/browse/`.
 //!
 //! A handler is an async function that receives the request and the

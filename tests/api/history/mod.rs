@@ -1,6 +1,7 @@
 //! Edits: which writes count, and how far `edits`, `history`, `get_at` and `revert` reach.
 
 mod model;
+mod undo;
 
 use std::time::Duration;
 

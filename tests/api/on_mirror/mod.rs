@@ -79,6 +79,7 @@ fn the_tests_of_stores_settings_and_locks_pass_on_a_mirror() {
     let mut tests = this_program::command();
     tests.env(VARIABLE, "1").args([
         "store::",
+        "history::undo::",
         "waiting::",
         "settings::",
         "locks::",

@@ -30,6 +30,21 @@ fn a_write_is_an_edit_with_its_author_and_the_use_of_a_lease_is_none() {
 }
 
 #[test]
+fn a_put_or_a_delete_is_undone_although_directories_come_and_go_with_it() {
+    let keys = ["/a", "/a/b", "/x/y/z"];
+    let store = open(Store::builder());
+    let values = || keys.map(|key| value_and_lease(&store, key));
+    for operation in keys.map(|key| put(key, key)).into_iter().chain([delete("/x/y/z"), delete("/a/b")]) {
+        let before = values();
+        write(&store, operation.clone());
+        let edit = store.edits("/").wait().unwrap().pop().unwrap();
+        store.undo(&edit).wait().unwrap();
+        assert_eq!(values(), before, "{operation:?}");
+        write(&store, operation);
+    }
+}
+
+#[test]
 fn a_file_that_moves_back_when_a_lease_expires_stays_in_the_edits() {
     let store = open(Store::builder().history(1));
     write(&store, put("/a", "1"));

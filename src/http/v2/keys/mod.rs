@@ -15,6 +15,7 @@
 pub(crate) mod history;
 mod listing;
 mod request;
+pub(in crate::http) mod undo;
 mod watch;
 
 use std::borrow::Cow;
