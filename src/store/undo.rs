@@ -143,7 +143,7 @@ impl Store {
         if let Some(mirror) = self.engine().mirror() {
             let reason = "a mirror cannot see all changes of this edit: undo it at a member";
             let whole = self.complete_on_mirror(edit).ok_or(Error::InvalidRequest { reason })?;
-            let mut later = mirror.edits(whole.scope()).await?;
+            let mut later = mirror.edits(scope(&whole)).await?;
             later.retain(|other| other.index > edit.index);
             return Ok((whole, later));
         }
@@ -371,6 +371,20 @@ impl<'a> Undo<'a> {
 /// Whether `node` may be restored: it would not have expired by `now`, and no process had to keep it alive.
 fn may_return(node: &Node, now: Timestamp) -> bool {
     node.ttl_at(now) != Some(Duration::ZERO) && !is_leased(node)
+}
+
+/// Returns the deepest key that contains all changes of `edit`.
+#[cfg(feature = "connect")]
+fn scope(edit: &Edit) -> Key {
+    let mut scope = edit.changes.first().map_or_else(Key::root, |change| change.key().clone());
+    for change in &edit.changes {
+        while !change.key().is_within(&scope)
+            && let Some(parent) = scope.parent()
+        {
+            scope = parent;
+        }
+    }
+    scope
 }
 
 fn removes_directory(change: &Change) -> bool {

@@ -32,12 +32,42 @@ test("locks have holders and waiters, and a lock ends after a confirmation", asy
 
   await button(page, "Release…").click();
   await see(page, "Release the lock /jobs/nightly by force?");
+  await see(page, "The next waiting process can acquire it immediately.");
+  await see(page, "is killed in the middle of its work");
   await button(page, "Cancel").click();
   assert.ok(await store.node(contenders[0].key));
   await button(page, "Release…").click();
   await button(page, "Release lock").click();
   await expectTexts(page.locator("[data-title=Token]"), [tokens[1]]);
   await expectTexts(page.locator("td.state"), ["holding"]);
+});
+
+test("the release of a shared lock promises no takeover, and leaves an empty list", async (t) => {
+  const page = await open(t, "locks/shared/report");
+  for (const states of [["holding"], ["holding", "holding"]]) {
+    const args = ["lock", "/shared/report", "--shared", "--ttl", "120", "--", "cat"];
+    t.after(start(PROGRAM, ["--endpoints", cluster.urls[0], ...args]).kill);
+    await expectTexts(page.locator("td.state"), states);
+  }
+
+  await button(page, "Release…").first().click();
+  await see(page, "It stays with 1 other holder, so nobody takes over.");
+  await button(page, "Release lock").click();
+  await expectTexts(page.locator("td.state"), ["holding"]);
+  await button(page, "Release…").click();
+  await see(page, "No process is waiting for it.");
+  await button(page, "Release lock").click();
+  await eventually(async () => assert.equal((await store.node("/shared/report"))?.nodes, undefined));
+  await go(page, "locks/shared/missing");
+  await see(page, "No locks or registrations");
+});
+
+test("the record of a periodic job is no registration", async (t) => {
+  const args = ["lock", "--once", "every 1h", "--ttl", "120", "/periodic/backup", "--", "true"];
+  const job = start(PROGRAM, ["--endpoints", cluster.urls[0], ...args]);
+  await eventually(() => assert.ok(!job.isRunning()));
+  assert.ok(await store.node("/periodic/backup/_done"), job.output());
+  await see(await open(t, "locks/periodic"), "No locks or registrations");
 });
 
 test("the cluster has a picture and charts, and the leadership moves", async (t) => {
@@ -78,7 +108,7 @@ test("the page continues by itself after the leader, the majority and its member
   await cluster.kill(third);
   await see(page, "This member has no leader.");
   await see(page.locator("[data-stale] .tree"), "survivor");
-  await see(page.locator(".banner"), `Open ${cluster.names[third]}`);
+  await expectTexts(page.locator(".banner a"), []);
   await see(overview.locator(".picture"), "No leader");
   await overview.close();
 
@@ -114,4 +144,18 @@ test("the page of a frozen member claims no health, and links the other members"
 
   cluster.signal(own, "SIGCONT");
   await page.locator("[data-stale]").waitFor({ state: "detached" });
+});
+
+test("a frozen follower is a problem before the cluster has noticed it", async (t) => {
+  const leader = await cluster.leader();
+  const frozen = (leader + 1) % 3;
+  const page = await open(t, "cluster", { url: cluster.urls[leader] });
+  await see(page, "no problems");
+
+  cluster.signal(frozen, "SIGSTOP");
+  t.after(() => cluster.signal(frozen, "SIGCONT"));
+  await see(page, `${cluster.names[frozen]} has not answered`);
+  assert.equal(await page.getByText("no problems").count(), 0);
+  const card = page.locator(`[data-member=${cluster.names[frozen]}]`);
+  assert.equal(await button(card, "Make leader…").count(), 0);
 });

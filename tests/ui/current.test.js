@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { PROGRAM, WAIT_MS, eventually, freePort, start } from "./support/cluster.js";
 import { suite } from "./support/suite.js";
-import { assertAccessible, button, edit, expectTexts, logIn, row, save, see } from "./support/tab.js";
+import { assertAccessible, button, edit, expectTexts, go, logIn, row, save, see } from "./support/tab.js";
 
 const NGINX = "/usr/sbin/nginx";
 const WITH_NGINX = { skip: !existsSync(NGINX) && "nginx is not installed" };
@@ -71,13 +71,15 @@ async function assertLive(t, url) {
   }
 }
 
-test("the history shows a change of TTL, and restores an expired directory", async (t) => {
+test("the history shows a change of TTL, and restores a directory as it was before that", async (t) => {
   await store.set({ "/brief/dir/port": "80" });
   await store.call("PUT", "v2/keys/brief/dir?dir=true&prevExist=true&ttl=1");
-  const page = await open(t, "history/brief");
-  await see(page, "TTL none → 1s");
-  await button(page.getByRole("listitem").filter({ hasText: "TTL ran out" }), "Revert…").click();
-  await see(page, "The directory returns without its TTL, so it will not expire again.");
+  const page = await open(t, "history/brief/dir");
+  const expiry = page.getByRole("listitem").filter({ hasText: "TTL ran out" });
+  await expiry.waitFor();
+  assert.equal(await expiry.getByRole("button").count(), 0);
+
+  await button(page.getByRole("listitem").filter({ hasText: "TTL none → 1s" }), "Revert to before…").click();
   await button(page, "Revert").click();
   await see(page, "Reverted /brief/dir.");
   assert.equal(await store.get("/brief/dir/port"), "80");
@@ -154,7 +156,10 @@ test("a user with deep rights sees that part of the history from above", async (
   await logIn(page, "deep");
   await expectTexts(page.locator(".timeline h2, .timeline ins"), ["both teams", "8080"]);
   assert.doesNotMatch(await page.content(), /classified/);
-  await button(page, "Revert…").click();
+  assert.equal(await button(page, "Undo…").count(), 0);
+
+  await go(page, "history/teams/web/port");
+  await button(page, "Revert to before…").click();
   await button(page, "Revert").click();
   await see(page, "Reverted /teams/web/port.");
 });

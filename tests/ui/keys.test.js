@@ -59,6 +59,10 @@ test("a large directory is paged and filtered, and the tree turns to the key of 
   await see(page, "1–50 of 2,000");
   await button(page, "Next page").click();
   await row(page, name(50)).waitFor();
+  await row(page, name(50)).getByRole("link").press("Enter");
+  await page.locator("main:focus pre").waitFor();
+  await page.goBack();
+  await see(page, "51–100 of 2,000");
   await page.getByLabel("Jump to a name").fill("k199");
   await see(page, "1,991–2,000 of 2,000");
   assert.ok((await page.locator("[data-key]").count()) < 100);
@@ -86,6 +90,19 @@ test("search finds names and values, and says when it stops", async (t) => {
   await see(page, "Nothing found");
 });
 
+test("a search ignores case and outer spaces, keeps its directory, and is repeated", async (t) => {
+  await store.set({ "/lands/at": "Österreich", "/elsewhere": "Österreich" });
+  const page = await open(t, "search/lands?q=nothing");
+  const box = page.getByLabel("Search names and values");
+  await box.fill("österreich ");
+  await box.press("Enter");
+  await expectTexts(page.locator("main mark"), ["Österreich"]);
+
+  await store.set({ "/lands/again": "ÖSTERREICH" });
+  await box.press("Enter");
+  await expectTexts(page.locator("main mark"), ["ÖSTERREICH", "Österreich"]);
+});
+
 test("a search result shows the end of a long key", async (t) => {
   await store.set({ [`/${"production/".repeat(15)}tail`]: "x" });
   const page = await open(t, "search?q=tail");
@@ -103,6 +120,16 @@ test("a directory gets a TTL, and is downloaded", async (t) => {
   await button(page.getByRole("dialog"), "Set TTL").click();
   await see(page.locator("main"), "Expires in");
   assert.ok((await store.node("/pack")).ttl > 4000);
+
+  await button(page, "Set TTL").click();
+  const ttl = page.getByLabel("TTL in seconds");
+  assert.ok(Number(await ttl.inputValue()) > 4000);
+  await ttl.fill("9".repeat(25));
+  assert.equal(await page.locator("dialog input:invalid").count(), 1);
+  await button(page, "Cancel").click();
+  await go(page, "keys/pack/a");
+  await see(page, /Expires with \/pack in 1h/);
+  await go(page, "keys/pack");
 
   await button(page, "Download").click();
   const [download] = await Promise.all([
@@ -257,6 +284,33 @@ test("the first view needs no editor and no other view, and says if they are mis
   await page.reload();
   await row(page, "/early/a").waitFor();
   await see(page, "A part of this page could not be loaded.");
+});
+
+test("the page loads its missing parts by itself after an outage", async (t) => {
+  await store.set({ "/outage": "1" });
+  const page = await open(t, "keys/outage");
+  const outage = /\/editor\.js$|\/v1\/changes/;
+  await page.route(outage, (route) => route.abort());
+  await page.reload();
+  await see(page, "A part of this page could not be loaded.");
+  await see(page, "The server is unreachable.");
+
+  // The page looks at its connection once per second.
+  await page.waitForRequest(/\/v1\/changes/);
+  await page.waitForRequest(/\/v1\/changes/);
+  await Promise.all([page.waitForEvent("load"), page.unroute(outage)]);
+  await button(page, "Edit").click();
+  await page.locator("textarea").waitFor();
+});
+
+test("a rename to a path with a trailing slash moves into that directory", async (t) => {
+  await store.set({ "/mv/file": "1" });
+  const page = await open(t, "keys/mv/file");
+  await button(page, "Rename…").click();
+  await page.getByLabel("New key").fill("/mv/newdir/");
+  await button(page, "Continue").click();
+  await button(page, "Rename").click();
+  await see(page, "Renamed /mv/file to /mv/newdir/file.");
 });
 
 test("a directory is copied and a key is renamed, each after a review", async (t) => {

@@ -94,7 +94,7 @@ test("a directory that exceeds a transaction is restored, after a warning of lat
   await store.set({ "/large/state": "fresh" }, "the later one");
   const page = await open(t, "history/large", { url: cluster.urls[1] });
   await see(page, "the later one");
-  await button(page, "Revert…").nth(1).click();
+  await button(page, "Revert to before…").nth(1).click();
 
   const dialog = page.getByRole("dialog");
   await see(dialog, "This also undoes later changes of 1 key.");
@@ -107,19 +107,35 @@ test("a directory that exceeds a transaction is restored, after a warning of lat
   assert.equal((await store.node("/large/1")).nodes.length, 50);
 });
 
-test("a rename is reverted from the history of the new name", async (t) => {
-  await store.set({ "/moved/old/port": "80" });
-  await store.txn([{ set: "/moved/new/port", value: "80" }, { remove: "/moved/old", recursive: true }]);
-  const page = await open(t, "history/moved/new");
-  await button(page, "Revert this part…").click();
+test("a rename is undone from the history of the new name, and later edits stay", async (t) => {
+  await store.set({ "/team/port": "80", "/other/x": "old" });
+  await store.txn([{ set: "/crew/port", value: "80" }, { remove: "/team", recursive: true }]);
+  await store.set({ "/other/x": "new", "/other/y": "new" });
+  const page = await open(t, "history/crew");
+  await button(page, "Revert to before…").click();
   await see(page, "This undoes only part of the edit.");
   await button(page, "Cancel").click();
 
-  await button(page, "Revert whole edit…").click();
-  await button(page, "Revert").click();
-  await see(page, "Reverted /moved.");
-  assert.equal(await store.get("/moved/old/port"), "80");
-  assert.equal(await store.node("/moved/new"), undefined);
+  await button(page, "Undo…").click();
+  await button(page, "Undo").click();
+  await see(page, "was undone.");
+  const values = await Promise.all(["/team/port", "/other/x", "/other/y"].map(store.get));
+  assert.deepEqual([values, await store.node("/crew")], [["80", "new", "new"], undefined]);
+});
+
+test("an undo is refused after a later edit of its key, and the root is never reverted", async (t) => {
+  await store.set({ "/p1/a": "1", "/p2/a": "1" }, "in two places");
+  await store.set({ "/p2/a": "2" });
+  const page = await open(t, "history");
+  await button(page.getByRole("listitem").filter({ hasText: "in two places" }), "Undo…").click();
+  await see(page, "/p2/a has changed since this edit.");
+  assert.ok(await button(page, "Undo").isDisabled());
+  assert.equal(await button(page, "Revert to before…").count(), 0);
+
+  // A link in a dialog closes it.
+  await page.getByRole("dialog").getByRole("link").click();
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+  await expectTexts(page.locator("h1"), ["History/p2/a"]);
 });
 
 test("an edited key still ends with its v3 lease", async (t) => {
@@ -204,7 +220,7 @@ test("random edits, deletions and reverts change exactly the keys that the dialo
       await reviewDeletion(page, below(2) === 0 ? dir : key);
     } else {
       const entry = page.getByRole("listitem").filter({ hasText: `round ${1 + below(round)}` });
-      await button(entry, "Revert…").click();
+      await button(entry, "Revert to before…").click();
     }
 
     // Apply what the cards say to a copy of the store.

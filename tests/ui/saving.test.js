@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { eventually } from "./support/cluster.js";
 import { suite } from "./support/suite.js";
-import { button, edit, expectTexts, go, save, see } from "./support/tab.js";
+import { button, edit, expectTexts, go, row, save, see } from "./support/tab.js";
 
 const { cluster, open, store } = await suite();
 
@@ -143,7 +143,7 @@ test("the history has time, author, note and difference, and a revert has a prev
   const time = Date.parse((await newest.locator("time").getAttribute("datetime")) ?? "");
   assert.ok(Math.abs(time - Date.now()) < 600_000);
 
-  await button(newest, "Revert…").click();
+  await button(newest, "Revert to before…").click();
   await see(page, "Revert /undo to before");
   await see(page.locator("dialog ins"), "kept");
   assert.equal(await store.get("/undo/a"), "two");
@@ -163,6 +163,26 @@ test("the history has time, author, note and difference, and a revert has a prev
   assert.deepEqual(values, ["one", "kept", undefined]);
 });
 
+test("unsaved keys and their directories are listed, and get further keys", async (t) => {
+  await store.set({ "/drafted/stored": "1" });
+  const page = await open(t, "keys/drafted");
+  await create(page, "/drafted", "db/url");
+  await page.locator("textarea").fill("postgres://db");
+  await create(page, "/drafted", "empty/");
+  await see(page, "This directory will be created");
+  await create(page, "/drafted/empty", "first");
+  await page.locator("textarea").fill("1");
+
+  await go(page, "keys/drafted");
+  await expectTexts(page.locator("main .label"), ["db", "empty", "stored"]);
+  const inTree = page.locator(".tree [data-key^='/drafted/'] .label");
+  await expectTexts(inTree, ["db", "url", "empty", "first", "stored"]);
+  await go(page, "keys/drafted/db");
+  await see(row(page, "/drafted/db/url"), "postgres://db");
+  await save(page);
+  assert.equal(await store.get("/drafted/empty/first"), "1");
+});
+
 test("a new key cannot have the name of an existing one, which shows a space at its end", async (t) => {
   await store.set({ "/taken/port ": "80" });
   const page = await open(t, "keys/taken");
@@ -176,7 +196,7 @@ test("a revert takes a key with a TTL for a part of its transaction", async (t) 
   const session = { set: "/mixed/session", value: "2", ttl: 600 };
   await store.txn([{ set: "/mixed/a", value: "2" }, session, { set: "/mixed/b", value: "2" }], "second");
   const page = await open(t, "history/mixed");
-  await button(page, "Revert…").first().click();
+  await button(page, "Revert to before…").first().click();
   await see(page, "2 keys changed, 1 key deleted");
   assert.doesNotMatch(await page.getByRole("dialog").innerText(), /later/);
 });
@@ -190,8 +210,8 @@ test("the history is paged, and restores a deleted key", async (t) => {
   await expectTexts(page.locator("ins"), ["v2", "v1"]);
   await button(page, "Newer").click();
   await see(page, "deleted");
-  await button(page, "Revert…").first().click();
-  await button(page, "Revert").click();
-  await see(page, "Reverted /gone");
+  await button(page, "Undo…").first().click();
+  await button(page, "Undo").click();
+  await see(page, "was undone.");
   assert.equal(await store.get("/gone"), "v16");
 });

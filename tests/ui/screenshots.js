@@ -59,6 +59,8 @@ await eventually(async () => (await store.node("/services")).nodes[1].key);
 // Edits by two users fill the History view.
 await store.addUser("anna", ["/*"], ["/*"]);
 await store.call("PUT", "v2/auth/users/root", { user: "root", password: "secret" });
+const ofPrograms = { read: ["/*"], write: ["/app*", "/jobs*", "/reports*", "/services*"] };
+await store.call("PUT", "v2/auth/roles/guest", { role: "guest", permissions: { kv: ofPrograms } });
 await store.call("PUT", "v2/auth/enable");
 await store.set({ "/shop/features/gift_cards": "true" }, "Launch gift cards");
 await client(url, "anna:secret").set({
@@ -82,7 +84,7 @@ const SCENES = {
   login: (page) => button(page, "Log in").click(),
   keys: (page) => logIn(page, "root").then(() => see(page, "Log out")).then(() => go(page, "keys/shop")),
   history: (page) => go(page, "history/shop"),
-  revert: (page) => button(page, "Revert…").nth(1).click(),
+  undo: (page) => button(page, "Undo…").nth(1).click(),
   large: (page) => page.keyboard.press("Escape").then(() => go(page, "keys/sessions")),
   json: (page) => go(page, "keys/shop/routes"),
   hex: (page) => go(page, "keys/shop/logo"),

@@ -93,7 +93,7 @@ test("a secret is masked in each view until it is asked for", async (t) => {
   await see(page, "Saved 1 edit");
 
   await go(page, "history/app/token");
-  await button(page, "Revert…").first().click();
+  await button(page, "Undo…").first().click();
   await page.getByRole("dialog").getByLabel("Hidden secret").waitFor();
   assert.doesNotMatch(await page.content(), /hunter/);
 });

@@ -4,7 +4,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { client } from "./support/store.js";
 import { suite } from "./support/suite.js";
-import { assertAccessible, button, edit, expectTexts, go, logIn, save, see } from "./support/tab.js";
+import {
+  PHONE, assertAccessible, button, edit, expectTexts, go, logIn, row, save, see,
+} from "./support/tab.js";
 
 const { cluster, open, store } = await suite();
 await store.set({ "/team/app/port": "80", "/team/notes": "read me", "/private/pay": "classified" });
@@ -71,14 +73,81 @@ test("a user edits within the roles, and is the author", async (t) => {
   await see(page.locator(".timeline"), "one more");
   await go(page, "history/team/app");
   await see(page.locator(".timeline li").first(), "anna");
-  await button(page, "Revert…").first().click();
-  await button(page, "Revert").click();
-  await see(page, "Reverted /team/app/port");
+  await button(page, "Undo…").first().click();
+  await button(page, "Undo").click();
+  await see(page, "was undone.");
   assert.equal(await root.get("/team/app/port"), "80");
 
   await go(page, "keys/team/app");
   await button(page, "Download").click();
   await Promise.all([page.waitForEvent("download"), button(page.getByRole("dialog"), "Download").click()]);
+});
+
+test("the drafts of a user whose password has changed return only for that user", async (t) => {
+  await root.addUser("paula", ["/private/*"], ["/private/*"]);
+  const page = await open(t, "keys/private/pay");
+  await logIn(page, "paula");
+  await edit(page, "/private/pay", "my draft");
+  await button(page, "Review").click();
+  await see(page, "Ready to save.");
+
+  await root.call("PUT", "v2/auth/users/paula", { user: "paula", password: "second" });
+  await see(page, "Unsaved edits are kept for the user who made them.");
+  assert.doesNotMatch(await page.content(), /classified|my draft/);
+  await logIn(page, "paula", "second");
+  assert.equal(await page.locator("textarea").inputValue(), "my draft");
+
+  await root.call("PUT", "v2/auth/users/paula", { user: "paula", password: "third" });
+  await logIn(page, "reader");
+  await see(page, "You do not have permission to see this");
+  assert.doesNotMatch(await page.content(), /classified|my draft|unsaved/i);
+});
+
+test("a revoked permission takes its value off the screen, also out of an editor", async (t) => {
+  await root.addUser("rita", ["/private/*", "/team/*"], ["/private/*"]);
+  const page = await open(t, "keys/private/pay");
+  await logIn(page, "rita");
+  await button(page, "Edit").click();
+
+  // Without the server's help, the page would notice only when its stream ends, after 30 s.
+  await root.call("PUT", "v2/auth/roles/rita", { role: "rita", revoke: { kv: { read: ["/private/*"] } } });
+  await page.getByText("You do not have permission to see this").waitFor({ timeout: 15_000 });
+  assert.doesNotMatch(await page.content(), /classified/);
+});
+
+test("a user who may read only a directory sees the names in it", async (t) => {
+  await root.addUser("dora", ["/team", "/private/other"], []);
+  const page = await open(t, "keys/team");
+  await logIn(page, "dora");
+  await expectTexts(page.locator("main .label"), ["app", "notes"]);
+  await see(row(page, "/team/notes"), "no permission");
+  assert.doesNotMatch(await page.content(), /read me/);
+
+  await go(page, "keys/private");
+  await see(page, "No keys that you may read");
+});
+
+test("a logout asks before it discards edits, and works on a phone without a server", async (t) => {
+  const page = await open(t, "keys", PHONE);
+  await logIn(page, "root");
+  await see(page.locator(".user"), "root");
+  await assertAccessible(page);
+  await edit(page, "/private/pay", "my draft");
+
+  await page.route(/\/spinney\/v1\//, (route) => route.abort());
+  await button(page, "Log out").click();
+  await see(page, "This discards 1 unsaved edit.");
+  await button(page, "Discard and log out").click();
+  await see(page, "The server is unreachable.");
+  assert.doesNotMatch(await page.content(), /classified|my draft/);
+});
+
+test("a login without a response says that it has failed", async (t) => {
+  const page = await open(t, "keys");
+  await page.getByLabel("User name").waitFor();
+  await page.route(/\/whoami/, (route) => route.abort());
+  await logIn(page, "root");
+  await see(page, "You are not logged in. The server is not responding.");
 });
 
 test("a banner warns while guests may change all keys", async (t) => {

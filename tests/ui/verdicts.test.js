@@ -81,12 +81,12 @@ test("a deletion shows its verdict", async (t) => {
   await see(page, "Applied by 1 of 1 replica.");
 });
 
-test("a revert to a refused state is taken back", async (t) => {
+test("an undo that restores a refused value is taken back", async (t) => {
   await setAndWait("0");
   await setAndWait("8");
   const page = await openPatiently(t, `history${KEY}`);
-  await button(page, "Revert this part…").first().click();
-  await button(page, "Revert").click();
+  await button(page, "Undo…").first().click();
+  await button(page, "Undo").click();
   await see(page.getByRole("dialog"), "It was reverted automatically.");
   assert.equal(await store.get(KEY), "8");
 });

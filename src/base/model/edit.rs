@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::event::Change;
 use super::ids::{Index, Timestamp};
-use super::key::Key;
 
 /// The maximum length of the note that can be attached to a write. This is enough for a paragraph, and still
 /// fits into one log record together with the largest write.
@@ -31,21 +30,6 @@ pub struct Edit {
     pub note: Option<String>,
     /// The edit's changes in order, limited to the keys whose edits were requested. Never empty.
     pub changes: Vec<Arc<Change>>,
-}
-
-impl Edit {
-    /// Returns the deepest key that contains all listed changes.
-    pub(crate) fn scope(&self) -> Key {
-        let mut scope = self.changes.first().map_or_else(Key::root, |change| change.key().clone());
-        for change in &self.changes {
-            while !change.key().is_within(&scope)
-                && let Some(parent) = scope.parent()
-            {
-                scope = parent;
-            }
-        }
-        scope
-    }
 }
 
 /// Who made an [`Edit`], as determined by the member that accepted the write. `Display` prints the kind and

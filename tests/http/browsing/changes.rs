@@ -55,6 +55,17 @@ fn what_a_line_cannot_list_is_a_reset() {
 }
 
 #[test]
+fn a_stream_ends_as_soon_as_a_role_changes() {
+    let mut site = Site::with(&[]);
+    site.restrict(&["/a*", "/b*"]);
+    let stream = site.changes(site.store.index());
+    manage(site.address, "roles/app", json!({"role": "app", "revoke": {"kv": {"read": ["/a*"]}}}));
+
+    // In its whole lifetime, a stream sends about 40 heartbeats.
+    assert!(stream.count() < 20);
+}
+
+#[test]
 fn a_stream_counts_as_a_watch() {
     let mut limits = Limits::default();
     limits.waits = 0;

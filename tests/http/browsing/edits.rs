@@ -13,10 +13,13 @@ fn the_changes_of_a_large_edit_are_paged() {
 
     let page = site.get("edits?limit=1");
     let edit = &page["edits"][0];
-    assert_eq!(json!([page["more"], edit["total"], edit["scope"]]), json!([true, 25, "/app/db"]));
+    assert_eq!(json!([page["more"], edit["total"], edit["undoable"]]), json!([true, 25, true]));
     assert_eq!(keys(&edit["changes"]).len(), 10);
     assert_eq!(keys(&site.get("edits?limit=1&offset=24")["edits"][0]["changes"]), ["/app/db/34"]);
-    assert_eq!(site.get(&format!("edits?until={}", edit["previous"]))["edits"][0]["scope"], "/first");
+    assert_eq!(
+        keys(&site.get(&format!("edits?until={}", edit["previous"]))["edits"][0]["changes"]),
+        ["/first"]
+    );
 }
 
 #[test]
@@ -24,16 +27,16 @@ fn a_user_with_deep_permissions_sees_only_that_part_of_the_history() {
     let mut site = Site::with(&[]);
     site.store.txn().set("/app/db/url", 1).note("classified").commit().unwrap();
     site.store.txn().set("/app/web/port", 1).set("/app/db/url", 2).commit().unwrap();
-    assert_eq!(site.get("edits/app/web")["edits"][0]["whole_scope"], "/app");
-    assert_eq!(site.get("edits/app")["edits"][0]["whole_scope"], json!(null));
+    assert_eq!(site.get("edits/app/web")["edits"][0]["partial"], true);
+    assert_eq!(site.get("edits/app")["edits"][0]["partial"], json!(null));
     site.restrict(&["/app/web/*"]);
 
     for route in ["edits", "edits/app", "edits/app/web"] {
         let edits = site.get(route)["edits"].take();
         assert_eq!(keys(&edits[0]["changes"]), ["/app/web/port"]);
         assert_eq!(
-            json!([edits[0]["total"], edits[0]["scope"], edits[0]["whole_scope"], edits[1]]),
-            json!([1, "/app/web/port", null, null])
+            json!([edits[0]["total"], edits[0]["undoable"], edits[0]["partial"], edits[1]]),
+            json!([1, null, null, null])
         );
     }
     assert_eq!(site.call("edits/app/db").0, 401);

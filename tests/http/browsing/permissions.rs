@@ -32,6 +32,15 @@ fn a_user_navigates_to_the_readable_keys_and_sees_no_others() {
     assert_eq!(site.call("nodes/apple").0, 404);
 }
 
+#[test]
+fn a_user_who_may_read_only_a_directory_sees_the_names_in_it() {
+    let mut site = Site::with(&["/app/_hidden", "/app/db/url", "/app/port"]);
+    site.restrict(&["/app"]);
+    let names = json!([{"key": "/app/db", "dir": true, "unreadable": true}, {"key": "/app/port", "unreadable": true}]);
+    assert_eq!(site.get("nodes/app")["children"], names);
+    assert_eq!((site.call("nodes/app/port").0, site.call("nodes/app/db").0), (401, 401));
+}
+
 /// For random patterns, each route shows exactly the files that `/v2/keys` lets the user read one by one.
 #[test]
 fn all_routes_agree_with_the_permissions_of_single_keys() {
@@ -71,13 +80,15 @@ fn all_routes_agree_with_the_permissions_of_single_keys() {
     TestRunner::new(config).run(&subsequence(patterns, 1..4), check).unwrap();
 }
 
-/// Lists the files below `dir`, in pages of one child.
+/// Lists the readable files below `dir`, in pages of one child.
 fn files_below(site: &Site, dir: &str) -> Vec<String> {
     let page = |offset| site.get(&format!("nodes{dir}?offset={offset}&limit=1"));
     let children = (0..page(0)["total"].as_u64().unwrap()).map(|offset| page(offset)["children"][0].take());
-    let files = children.flat_map(|child| match child["key"].as_str().unwrap() {
-        key if child["dir"] == true => files_below(site, key),
-        key => vec![key.to_owned()],
+    let files = children.filter(|child| child["unreadable"] != true).flat_map(|child| {
+        match child["key"].as_str().unwrap() {
+            key if child["dir"] == true => files_below(site, key),
+            key => vec![key.to_owned()],
+        }
     });
     files.collect()
 }

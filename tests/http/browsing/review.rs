@@ -89,7 +89,7 @@ fn a_review_predicts_whether_the_history_can_restore_a_deletion() {
 }
 
 #[test]
-fn an_expired_directory_is_restored_with_a_warning_and_without_its_leased_keys() {
+fn a_directory_is_restored_as_it_was_before_its_ttl_and_without_its_leased_keys() {
     let site = Site::with(&["/dir/port"]);
     let store = &site.store;
 
@@ -97,13 +97,11 @@ fn an_expired_directory_is_restored_with_a_warning_and_without_its_leased_keys()
     store.put("/dir/lock/00000000000000000001").value("exclusive 1\n").ttl(TTL).send().unwrap();
     store.put("/dir/web").ttl(TTL).send().unwrap();
     let permanent = store.put("/dir/web").ttl(TTL).refresh().send().unwrap().index();
-    let expiring = store.put("/dir").dir().if_exists().ttl(Duration::from_millis(1)).send().unwrap().index();
+    store.put("/dir").dir().if_exists().ttl(Duration::from_millis(1)).send().unwrap();
     wait_until("the directory expires", || store.get("/dir").is_err());
 
-    assert_eq!(site.review(&json!({"revert": {"key": "/dir", "index": permanent}}))["revived"], false);
-    let intent = json!({"revert": {"key": "/dir", "index": expiring}});
+    let intent = json!({"revert": {"key": "/dir", "index": permanent}});
     let review = site.review(&intent);
-    assert_eq!(review["revived"], true);
     assert_eq!(keys(&review["changes"]), ["/dir", "/dir/port"]);
     assert_eq!(site.confirm(&intent, &review), 200);
 }
@@ -131,6 +129,21 @@ fn a_rename_in_parts_keeps_ttls_and_copies_no_lock() {
     // A client that has lost the response tries again, and can learn that the work is done.
     assert_eq!(site.confirm(&rename("/new"), &review), 412);
     assert_eq!(site.review(&rename("/new"))["done"], true);
+}
+
+#[test]
+fn an_undo_is_reviewed_and_names_a_key_that_has_changed_since() {
+    let site = Site::with(&["/a"]);
+    let first = site.store.index();
+    let edit = site.store.txn().set("/a", 2).set("/db/url", 2).commit().unwrap()[1].index();
+    site.store.set("/later", 3).unwrap();
+    assert_eq!(keys(&site.review(&json!({"undo": {"edit": first}}))["conflicts"]), ["/a"]);
+
+    let intent = json!({"undo": {"edit": edit}});
+    let review = site.review(&intent);
+    assert_eq!((keys(&review["changes"]).len(), &review["recorded"]), (3, &json!(true)));
+    assert_eq!(site.confirm(&intent, &review), 200);
+    assert_eq!(keys(&site.get("nodes")["children"]), ["/a", "/later"]);
 }
 
 #[test]
@@ -171,6 +184,7 @@ fn a_review_requires_the_permissions_of_its_write_and_shows_only_readable_keys()
         json!({"copy": {"from": "/own", "to": "/exact"}}),
         json!({"rename": {"from": "/read/a", "to": "/own/b"}}),
         json!({"expire": {"key": "/read", "ttl": 5}}),
+        json!({"undo": {"edit": index}}),
         json!({"revert": {"key": "/blind", "index": index}}),
         json!({"revert": {"key": "/exact", "index": index}}),
     ] {

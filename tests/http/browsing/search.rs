@@ -25,6 +25,14 @@ fn a_search_finds_names_and_values_in_any_case() {
 }
 
 #[test]
+fn a_search_and_a_filter_ignore_the_case_of_all_letters() {
+    let site = Site::with(&["/Österreich"]);
+    site.store.set("/value", "İẞ ÖSTERREICH").unwrap();
+    assert_eq!(keys(&site.get("search?q=%C3%B6sterreich")["matches"]), ["/value", "/Österreich"]);
+    assert_eq!(keys(&site.get("nodes?filter=%C3%B6ST")["children"]), ["/Österreich"]);
+}
+
+#[test]
 fn a_search_says_when_there_are_more_matches() {
     let site = Site::with(&["/a1", "/a2", "/a3"]);
     let found = site.get("search?q=a&limit=2");

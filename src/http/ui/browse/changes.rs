@@ -51,6 +51,9 @@ const KEY_BYTES_MAX: usize = 64 << 10;
 struct ChangesBody {
     store: Store,
     visible: Visibility,
+    /// The permissions with which the stream has started. It ends when they may have changed, so that the client
+    /// loads them again.
+    visible_at_start: Visibility,
     /// The index of the last change that the stream has covered. The next poll starts after it.
     after: Index,
     ticks: Interval,
@@ -71,8 +74,16 @@ pub(super) async fn start(context: &ApiContext, parts: &Parts) -> Result<ApiResp
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let after = after.map_or_else(|| store.index(), Index::new);
     let _permit = context.watch_permit()?;
-    let changes =
-        ChangesBody { store, visible, after, ticks, next_heartbeat: now, end: now + LIFETIME, _permit };
+    let changes = ChangesBody {
+        store,
+        visible_at_start: visible.clone(),
+        visible,
+        after,
+        ticks,
+        next_heartbeat: now,
+        end: now + LIFETIME,
+        _permit,
+    };
 
     let mut response = response::json(StatusCode::OK, Body::new(changes));
     response.extensions_mut().insert(WaitsForEvents);
@@ -161,6 +172,9 @@ impl http_body::Body for ChangesBody {
             let from = self.after;
             let keys = self.advance();
             let edited = self.edited_keys(from);
+            if !self.visible_at_start.is_current(&self.store) {
+                self.end = now;
+            }
             let has_changes = !edited.is_empty() || keys.as_ref().is_none_or(|keys| !keys.is_empty());
             if has_changes || now >= self.next_heartbeat {
                 self.next_heartbeat = now + SILENCE_MAX;

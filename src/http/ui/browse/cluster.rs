@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 
 use crate::base::model::ids::MemberId;
@@ -32,15 +33,25 @@ pub(super) async fn describe(context: &ApiContext) -> Value {
     let others = members.iter().filter(|entry| entry.id != context.member_id());
     let urls = others.filter_map(|entry| entry.client_urls.iter().find(|url| url.starts_with("http://")));
     let cluster = store.identity().cluster.to_string();
-    let statuses = context.peers.fetch(urls.cloned().collect()).await;
+    let PeerAnswers { statuses, silent_urls } = context.peers.fetch(urls.cloned().collect()).await;
 
     // Ignore responses from foreign clusters, because a URL such as `http://localhost:2379` can lead to any
     // server.
     let ours = || statuses.iter().filter(|status| status.cluster == cluster);
     let status_of = |id: MemberId| ours().find(|status| status.member == id.to_string());
 
+    // The connections to a frozen member stay open for many seconds, so the store notices it much later.
+    let standing = |entry: &MemberEntry| role_and_reachability(store, entry.id).unwrap_or(("voter", true));
+    let is_silent = |entry: &MemberEntry| {
+        entry.id != context.member_id() && entry.client_urls.iter().any(|url| silent_urls.contains(url))
+    };
+    let silence = members.iter().filter(|entry| is_silent(entry) && standing(entry).1).map(|entry| {
+        let text = format!("member {} has not answered within {} ms", entry.name, STATUS_TIMEOUT.as_millis());
+        json!({"text": text, "remedy": "Check whether its process is frozen, or its machine overloaded."})
+    });
+
     let member = |entry: &MemberEntry| {
-        let (role, is_reachable) = role_and_reachability(store, entry.id).unwrap_or(("voter", true));
+        let (role, is_connected) = standing(entry);
         let lag = || Some(status_of(leader?)?.applied.saturating_sub(status_of(entry.id)?.applied));
         let mirrors = if entry.id == context.member_id() {
             Some(context.mirrors().connected())
@@ -51,7 +62,8 @@ pub(super) async fn describe(context: &ApiContext) -> Value {
             "id": entry.id.to_string(),
             "name": entry.name,
             "role": role,
-            "reachable": is_reachable,
+            "reachable": is_connected && !is_silent(entry),
+            "serves": status_of(entry.id).map(|_| true),
             "lag": entry.lag.or_else(lag),
             "mirrors": mirrors,
             "client_urls": entry.client_urls,
@@ -66,7 +78,7 @@ pub(super) async fn describe(context: &ApiContext) -> Value {
         "leader": leader.map(|leader| leader.to_string()),
         "term": store.term().get(),
         "members": Vec::from_iter(members.iter().map(member)),
-        "problems": Vec::from_iter(problems.map(problem)),
+        "problems": Vec::from_iter(problems.map(problem).chain(silence)),
         "counters": counters,
     })
 }
@@ -142,30 +154,52 @@ pub(crate) struct PeerStatuses(Mutex<StatusCache>);
 struct StatusCache {
     /// When the statuses were last fetched. `None` before the first request.
     fetched_at: Option<Instant>,
+    answers: PeerAnswers,
+}
+
+#[derive(Clone, Default)]
+struct PeerAnswers {
     statuses: Vec<PeerProgress>,
+    /// The URLs that have accepted a connection, but have not responded in time. A URL that cannot be reached at
+    /// all proves nothing, because it may be meant for clients in another network.
+    silent_urls: Vec<String>,
 }
 
 impl PeerStatuses {
-    /// Returns the statuses of the members at `urls` in any order, from the cache if it is fresh. Members
-    /// that fail to respond in time are left out.
-    async fn fetch(&self, urls: Vec<String>) -> Vec<PeerProgress> {
-        let StatusCache { fetched_at, statuses } = &mut *self.0.lock().await;
+    /// Returns the answers of the members at `urls` in any order, from the cache if it is fresh.
+    async fn fetch(&self, urls: Vec<String>) -> PeerAnswers {
+        let StatusCache { fetched_at, answers } = &mut *self.0.lock().await;
         if fetched_at.is_none_or(|fetched_at| fetched_at.elapsed() >= CACHE_LIFETIME) {
             *fetched_at = Some(Instant::now());
             let requests: JoinSet<_> =
-                urls.into_iter().map(|url| timeout(STATUS_TIMEOUT, fetch_status(url))).collect();
-            *statuses = requests.join_all().await.into_iter().flatten().flatten().collect();
+                urls.into_iter().map(|url| async { (fetch_status(&url).await, url) }).collect();
+
+            let mut fresh = PeerAnswers::default();
+            for (answer, url) in requests.join_all().await {
+                match answer {
+                    Some(Ok(status)) => fresh.statuses.extend(status),
+                    Some(Err(Elapsed { .. })) => fresh.silent_urls.push(url),
+                    None => {}
+                }
+            }
+            *answers = fresh;
         }
-        statuses.clone()
+        answers.clone()
     }
 }
 
-async fn fetch_status(url: String) -> Option<PeerProgress> {
-    let address = UrlParts::of(&url).address;
+/// Returns `None` if there is no connection, and `Some(Ok(None))` for a response that is no status.
+async fn fetch_status(url: &str) -> Option<Result<Option<PeerProgress>, Elapsed>> {
+    let address = UrlParts::of(url).address;
     let (host, port) = split_port(address);
-    let stream = dial::connect(host, port?.parse().ok()?, STATUS_TIMEOUT).await.ok()?;
-    let request = Request::get("/spinney/v1/status").header(HOST, address).body(Body::empty()).ok()?;
-    let response = dial::http_handshake(stream).await.ok()?.send_request(request).await.ok()?;
-    let body = axum::body::to_bytes(Body::new(response.into_body()), STATUS_BYTES_MAX).await.ok()?;
-    serde_json::from_slice(&body).ok()
+    let connecting = dial::connect(host, port?.parse().ok()?, STATUS_TIMEOUT);
+    let stream = timeout(STATUS_TIMEOUT, connecting).await.ok()?.ok()?;
+
+    let status = async {
+        let request = Request::get("/spinney/v1/status").header(HOST, address).body(Body::empty()).ok()?;
+        let response = dial::http_handshake(stream).await.ok()?.send_request(request).await.ok()?;
+        let body = axum::body::to_bytes(Body::new(response.into_body()), STATUS_BYTES_MAX).await.ok()?;
+        serde_json::from_slice(&body).ok()
+    };
+    Some(timeout(STATUS_TIMEOUT, status).await)
 }

@@ -3,8 +3,6 @@
 //! Unlike `/spinney/v1/history`, this route keeps all bytes, marks secrets, and shows a user the readable
 //! part of any directory.
 
-use std::sync::Arc;
-
 use axum::http::request::Parts;
 use serde_json::{Value, json};
 
@@ -12,7 +10,7 @@ use super::nodes::{ChangeFormat, NodeFormat};
 use super::visible::Visibility;
 use super::{ParameterReader, parameters, parse_key, read_limit};
 use crate::base::model::edit::{Author, Edit};
-use crate::base::model::event::Change;
+use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::http::context::ApiContext;
@@ -62,8 +60,10 @@ fn page(store: &Store, key: &Key, mut visible: Visibility, query: Option<&str>) 
         let changes = edit.changes.iter().skip(offset).take(CHANGES_PER_EDIT);
         let mut fields = heading(edit);
         fields["previous"] = edit.previous.get().into();
-        fields["scope"] = scope(key, &edit.changes).as_str().into();
-        fields["whole_scope"] = whole_scope(store, key, edit, &visible).as_ref().map(Key::as_str).into();
+        if let Ok(whole) = store.whole_edit(edit.index) {
+            fields["undoable"] = is_undoable(&whole, &visible).then_some(true).into();
+            fields["partial"] = is_partial(&whole, key, &visible).then_some(true).into();
+        }
         fields["total"] = edit.changes.len().into();
         fields["changes"] = changes.map(|change| format.change(change)).collect();
         described.push(fields);
@@ -94,24 +94,12 @@ fn heading(edit: &Edit) -> Value {
     })
 }
 
-/// If `edit` has also changed keys beside `viewed`, as a rename does, returns the deepest key that contains
-/// all its changes. Only the changes that the user may see count.
-fn whole_scope(store: &Store, viewed: &Key, edit: &Edit, visible: &Visibility) -> Option<Key> {
-    let is_visible = |change: &Change| visible.contains(&change.node);
-    let whole = store.engine().state().edits().edits(edit.index, is_visible).next()?;
-    let is_partial = whole.changes.iter().any(|change| !change.key().is_nested_with(viewed));
-    is_partial.then(|| scope(&Key::root(), &whole.changes))
+/// Whether the user may undo `whole`, an edit with all its changes. Nobody can undo an expiry.
+fn is_undoable(whole: &Edit, visible: &Visibility) -> bool {
+    whole.changes.iter().all(|change| change.action != Action::Expire && visible.may_undo(change))
 }
 
-/// Returns the deepest key at or below `viewed` that contains all `changes`. Reverting that key undoes them.
-fn scope(viewed: &Key, changes: &[Arc<Change>]) -> Key {
-    let mut scope = changes.first().map_or(viewed, |change| change.key()).clone();
-    for change in changes {
-        while !change.key().is_within(&scope)
-            && let Some(parent) = scope.parent()
-        {
-            scope = parent;
-        }
-    }
-    if scope.is_within(viewed) { scope } else { viewed.clone() }
+/// Whether `whole` has also changed keys beside `viewed`, as a rename does. Only the keys that the user may see count.
+fn is_partial(whole: &Edit, viewed: &Key, visible: &Visibility) -> bool {
+    whole.changes.iter().any(|change| !change.key().is_nested_with(viewed) && visible.contains(&change.node))
 }

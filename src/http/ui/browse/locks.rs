@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::BrowseRequest;
-use super::nodes::{NodeFormat, PREVIEW_BYTES, preview};
+use super::nodes::{NodeFormat, PREVIEW_BYTES, is_kept_alive, preview};
 use super::search::NODES_MAX;
 use crate::http::v2::error::ApiError;
 use crate::locks::listing::{self, LockListEntry, LockRole};
@@ -18,7 +18,7 @@ pub(super) fn list(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
         request;
     let mut nodes = std::iter::once(top).chain(visible.below(top));
     let entries = nodes.by_ref().take(NODES_MAX).flat_map(|node| listing::at(node, now));
-    let mut readable = entries.filter(|entry| visible.contains(&entry.file));
+    let mut readable = entries.filter(|entry| visible.contains(&entry.file) && is_kept_alive(&entry.file));
 
     let mut locks = BTreeMap::<_, Vec<_>>::new();
     let mut registrations = Vec::new();

@@ -7,10 +7,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use super::search::TEXT_BYTES_MAX;
+use super::search::{TEXT_BYTES_MAX, lower_case};
 use super::visible::Visibility;
 use super::{BrowseRequest, edits};
 use crate::base::model::event::{Action, Change};
+use crate::base::model::key;
 use crate::base::node::leased::is_leased;
 use crate::base::node::list::{item_rank, sort_items};
 use crate::base::node::{Children, Node};
@@ -51,6 +52,9 @@ pub(super) fn page(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
     if !node.is_dir() || visible.may_read_all_below(node.key()) {
         body["edit"] = edits::origin_of(store, node.modified()).into();
     }
+    if parameters.0.first("index").is_none() {
+        body["expires_with"] = expiring_ancestor(format.root, node).into();
+    }
     let Some(children) = node.entries() else { return Ok(body) };
 
     let filter = parameters.0.first("filter").unwrap_or_default();
@@ -61,11 +65,13 @@ pub(super) fn page(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
         ));
     }
 
+    let filter = &lower_case_bytes(filter)[..];
+
     // The page starts at the name in `from`, or at `offset`. Offsets count only the children that the user
     // sees.
     let from = parameters.0.first("from").map(key_encoding::to_tree);
     let from = from.as_deref();
-    let order = list_order(visible, children, filter, from)
+    let order = list_order(visible.lists(node.key()), children, filter, from)
         .unwrap_or_else(|| name_order(visible_ranges(visible, node, children, filter), children, from));
     let total: usize = order.ranges.iter().map(Range::len).sum();
     let offset = match order.offset {
@@ -75,10 +81,18 @@ pub(super) fn page(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
 
     let positions = order.ranges.into_iter().flatten().skip(offset).take(limit);
     let page = positions.filter_map(|position| children.iter_from(position).next());
-    body["children"] = page.map(|child| preview(request, child)).collect();
+    let row = |child| if visible.contains(child) { preview(request, child) } else { name_only(child) };
+    body["children"] = page.map(row).collect();
     body["total"] = total.into();
     body["offset"] = offset.into();
     Ok(body)
+}
+
+/// Describes the directory above `node` whose TTL runs out first, unless `node` expires even sooner.
+fn expiring_ancestor(root: &Node, node: &Node) -> Option<Value> {
+    let paths = std::iter::successors(key::parent(node.key()), |path| key::parent(path));
+    let (deadline, path) = paths.filter_map(|path| Some((root.descendant(path)?.deadline()?, path))).min()?;
+    node.deadline().is_none_or(|own| deadline < own).then(|| json!({"key": path, "expires": deadline.get()}))
 }
 
 /// The children that a request can list, in the order in which they are shown.
@@ -91,7 +105,7 @@ struct ListingOrder {
 
 /// Orders the children by number. Returns `None` unless the children that the user sees form a list.
 fn list_order(
-    visible: &Visibility,
+    is_listed: impl Fn(&Node) -> bool,
     children: &Children<Node>,
     filter: &[u8],
     from: Option<&str>,
@@ -101,7 +115,7 @@ fn list_order(
     }
 
     let mut items = Vec::new();
-    for (position, child) in children.iter().enumerate().filter(|(_, child)| visible.contains(child)) {
+    for (position, child) in children.iter().enumerate().filter(|(_, child)| is_listed(child)) {
         item_rank(child.name())?;
         if matches_filter(child, filter) {
             items.push((child.name(), position..position + 1));
@@ -135,10 +149,11 @@ fn visible_ranges(
     filter: &[u8],
 ) -> Vec<Range<usize>> {
     if !filter.is_empty() || !visible.may_read_all_below(dir.key()) {
+        let is_listed = visible.lists(dir.key());
         let seen = children
             .iter()
             .enumerate()
-            .filter(|(_, child)| matches_filter(child, filter) && visible.contains(child));
+            .filter(|(_, child)| matches_filter(child, filter) && is_listed(child));
         return seen.map(|(position, _)| position..position + 1).collect();
     }
 
@@ -154,13 +169,23 @@ fn visible_ranges(
     vec![all]
 }
 
-/// Whether the name of `node` contains `filter`, ignoring ASCII case. For an escaped name, the v3 key counts
+/// Whether the name of `node` contains `filter`, which is in lower case. For an escaped name, the v3 key counts
 /// too, because the page shows the v3 key instead.
 fn matches_filter(node: &Node, filter: &[u8]) -> bool {
-    let is_in = |text: &[u8]| text.windows(filter.len()).any(|window| window.eq_ignore_ascii_case(filter));
+    let is_in = |text: &[u8]| lower_case_bytes(text).windows(filter.len()).any(|window| window == filter);
     filter.is_empty()
         || is_in(&key_encoding::to_wire(node.name()))
         || (node.name().starts_with(v3::ESCAPE) && v3::key_of(node.key()).is_some_and(|key| is_in(&key)))
+}
+
+/// Converts a name to lower case, and keeps the bytes that are not UTF-8.
+fn lower_case_bytes(name: &[u8]) -> Vec<u8> {
+    let mut lower = Vec::with_capacity(name.len());
+    for chunk in name.utf8_chunks() {
+        lower.extend(lower_case(chunk.valid()).as_bytes());
+        lower.extend(chunk.invalid());
+    }
+    lower
 }
 
 /// Returns the number of children whose names sort before `name`.
@@ -209,7 +234,7 @@ fn describe(format: NodeFormat<'_>, node: &Node, value_bytes: usize, reveal: boo
     let is_secret = format.settings.is_secret(node.key());
     fields["v3"] = v3::other_key(key).map(|key| key_encoding::to_tree(&key).into_owned()).into();
     fields["size"] = node.value().len().into();
-    fields["leased"] = is_leased(node).then_some(true).into();
+    fields["leased"] = is_kept_alive(node).then_some(true).into();
     fields["secret"] = is_secret.then_some(true).into();
     if let Some(id) = node.lease() {
         fields["lease"] = format!("{id:016x}").into();
@@ -225,6 +250,17 @@ fn describe(format: NodeFormat<'_>, node: &Node, value_bytes: usize, reveal: boo
         }
     }
     fields
+}
+
+/// Describes a node that the user may not read.
+fn name_only(node: &Node) -> Value {
+    json!({"key": node.key().as_str(), "dir": node.is_dir().then_some(true), "unreadable": true})
+}
+
+/// Whether a running process keeps `node` alive. The record of a periodic job looks like such a key, because it
+/// has a TTL and is rewritten, but it outlives the job's processes.
+pub(super) fn is_kept_alive(node: &Node) -> bool {
+    is_leased(node) && node.name() != "_done"
 }
 
 /// Describes the changes in one response, with whole values as long as they fit into [`CHANGED_BYTES_MAX`].
@@ -250,10 +286,7 @@ impl<'a> ChangeFormat<'a> {
 
     /// Describes a node of the store. If the user may not read it, the result only says that it exists.
     pub(super) fn stored(&mut self, node: &Node) -> Value {
-        if self.nodes.visible.contains(node) {
-            return self.version(node);
-        }
-        json!({"key": node.key().as_str(), "dir": node.is_dir().then_some(true), "unreadable": true})
+        if self.nodes.visible.contains(node) { self.version(node) } else { name_only(node) }
     }
 
     /// Treats a node that has already been described as a secret.

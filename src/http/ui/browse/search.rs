@@ -1,5 +1,4 @@
-//! `GET /spinney/v1/search/DIR?q=TEXT`: finds the nodes whose key or value contains a text, ignoring ASCII
-//! case.
+//! `GET /spinney/v1/search/DIR?q=TEXT`: finds the nodes whose key or value contains a text, ignoring case.
 
 use serde_json::{Value, json};
 
@@ -27,7 +26,7 @@ const CONTEXT_CHARACTERS: usize = 30;
 /// search early, the response says which one in its field `stopped`.
 pub(super) fn search(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
     let text = request.parameters.0.first("q").and_then(|text| str::from_utf8(text).ok());
-    let text = text.filter(|text| (1..=TEXT_BYTES_MAX).contains(&text.len())).map(str::to_ascii_lowercase);
+    let text = text.filter(|text| (1..=TEXT_BYTES_MAX).contains(&text.len())).map(lower_case);
     let invalid =
         || ApiError::without_index(209, format!("\"q\" needs 1 to {TEXT_BYTES_MAX} bytes of UTF-8"));
     let text = text.ok_or_else(invalid)?;
@@ -69,13 +68,25 @@ pub(super) fn search(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
 /// directory. `text` must be in lower case.
 fn ends_in_name(node: &Node, text: &str) -> bool {
     let start = node.key().len().saturating_sub(node.name().len() + text.len());
-    node.key().to_ascii_lowercase().rfind(text).is_some_and(|found| found >= start)
+    lower_case(node.key()).rfind(text).is_some_and(|found| found >= start)
 }
 
 /// Returns the part of the value around the first match of `text`, which is in lower case.
 fn excerpt(node: &Node, text: &str) -> Option<String> {
     let value = String::from_utf8_lossy(node.value());
-    let found = value.to_ascii_lowercase().find(text)?;
+    let found = lower_case(&value).find(text)?;
     let start = value[..found].char_indices().nth_back(CONTEXT_CHARACTERS - 1).map_or(0, |(start, _)| start);
     Some(value[start..].chars().take(PREVIEW_BYTES).collect())
+}
+
+/// Converts `text` to lower case, except for the few letters whose length in bytes would change. So a position in
+/// the result is also a position in `text`.
+pub(super) fn lower_case(text: &str) -> String {
+    if text.is_ascii() {
+        return text.to_ascii_lowercase();
+    }
+    let convert = |letter: char| {
+        letter.to_lowercase().next().filter(|lower| lower.len_utf8() == letter.len_utf8()).unwrap_or(letter)
+    };
+    text.chars().map(convert).collect()
 }

@@ -2,16 +2,19 @@
 
 use axum::http::request::Parts;
 
+use crate::base::model::event::Change;
 use crate::base::model::key::Key;
 use crate::base::node::{Children, Node};
 use crate::compat::key_encoding;
 use crate::http::auth::{Access, EffectivePermissions, Requester};
 use crate::http::context::ApiContext;
 use crate::http::v2::error::ApiError;
+use crate::http::v2::keys::undo::may_undo;
 use crate::store::Store;
 
 /// Decides which nodes a user may see: the keys that the user may read, and the directories on the way to
 /// them. The store's internal directory `/_spinney` is never visible.
+#[derive(Clone)]
 pub(super) struct Visibility(EffectivePermissions);
 
 impl Visibility {
@@ -44,6 +47,11 @@ impl Visibility {
         Ok(permissions.require(permissions.allows_any(Access::Read))?)
     }
 
+    /// Whether no user or role has changed since these permissions were looked up.
+    pub(super) fn is_current(&self, store: &Store) -> bool {
+        self.0.is_current(store)
+    }
+
     /// Returns true if the user may see that `node` exists: either it is readable, or it is a directory on
     /// the way to readable keys.
     pub(super) fn contains(&self, node: &Node) -> bool {
@@ -54,6 +62,18 @@ impl Visibility {
         !key_encoding::is_reserved_key(key)
             && self.0.allows_path(Access::Read, &key_encoding::to_wire(key))
             && self.0.allows_file(Access::Read, key)
+    }
+
+    /// Returns a test of whether the listing of `dir` shows a child. As in `/v2/keys`, a user who may read a
+    /// directory learns the names in it, even without permission for those keys.
+    pub(super) fn lists(&self, dir: &Key) -> impl Fn(&Node) -> bool {
+        let shows_names =
+            self.may_read(dir) && self.0.allows_content(Access::ReadAll, &key_encoding::to_wire(dir));
+        move |child| (shows_names && !child.is_hidden()) || self.contains(child)
+    }
+
+    pub(super) fn may_undo(&self, change: &Change) -> bool {
+        may_undo(&self.0, change)
     }
 
     /// Returns `node` if the user may see it, without an own value that the user may not read.

@@ -16,11 +16,12 @@
 // `lib/query.js` to see how views keep state and load data. A new file must be listed in `files.rs`.
 
 import {
-  currentRoute, discardDrafts, drafts, followChanges, isPending, pendingDrafts, redraw, session, setRootView,
+  currentRoute, discardUntouchedDrafts, followChanges, hasUnsavedEdits, pendingDrafts, redraw, session,
+  setRootView,
 } from "./lib/index.js";
 import { escapeInvisible } from "./parts/index.js";
 import { shell } from "./shell.js";
-import { deferredAction, preloadDeferred } from "./views/loader.js";
+import { deferredAction, preloadDeferred, reloadAfterOutage } from "./views/loader.js";
 
 /** Interval between periodic redraws, which update the countdowns and start the queries that are due. */
 const TICK_MS = 1000;
@@ -66,7 +67,27 @@ function onNavigation() {
 
   // Close the editors in which nothing was typed, because they could show a stale value when the user
   // returns. This call also schedules the redraw that shows the new view.
-  discardDrafts([...drafts.values()].filter((draft) => !isPending(draft)));
+  discardUntouchedDrafts();
+}
+
+/** A link within a view disappears with that view, so the new view gets the focus after it is drawn. */
+function restoreFocus() {
+  queueMicrotask(() => {
+    if (document.activeElement === document.body) document.querySelector("main")?.focus();
+  });
+}
+
+/**
+ * Ignores the second click of a double click. The first may have put another button under the pointer, such
+ * as one that discards an edit. Pagers and the tree are exempt, because users click them in quick succession.
+ * @param {MouseEvent} event
+ */
+function ignoreRepeatedClick(event) {
+  const control = event.target instanceof Element && event.target.closest("button, a");
+  if (event.detail > 1 && control && !control.closest(".pager, .tree")) {
+    event.preventDefault();
+    event.stopPropagation();
+  }
 }
 
 /**
@@ -74,12 +95,13 @@ function onNavigation() {
  * @param {BeforeUnloadEvent} event
  */
 function onBeforeUnload(event) {
-  if (pendingDrafts().length > 0) event.preventDefault();
+  if (hasUnsavedEdits()) event.preventDefault();
 }
 
 function onTick() {
   // The Keys view has usually done this already, but the page may be showing the login instead.
   if (session.me) preloadDeferred();
+  reloadAfterOutage();
 
   if (!document.hidden) redraw();
 }
@@ -90,5 +112,7 @@ followChanges();
 
 setInterval(onTick, TICK_MS);
 addEventListener("hashchange", onNavigation);
+addEventListener("hashchange", restoreFocus);
+addEventListener("click", ignoreRepeatedClick, { capture: true });
 addEventListener("keydown", onKeyDown);
 addEventListener("beforeunload", onBeforeUnload);

@@ -1,7 +1,9 @@
 // Chooses the view for the current URL, and renders the layout around it: the top bar, the warning banners,
 // the tree of keys, and the bar that counts unsaved edits.
 
-import { capitalize, currentRoute, h, mayReadAnyKey, session, viewUrl } from "./lib/index.js";
+import {
+  capitalize, connection, currentRoute, h, mayReadAnyKey, refreshAll, session, viewUrl,
+} from "./lib/index.js";
 import { badge, emptyState, icon, lateFailureBanner, notice, overlays, whenLoaded } from "./parts/index.js";
 import { clusterQuery, connectionBanner, connectionStatus, staleness } from "./views/cluster/health.js";
 import { keysView } from "./views/keys/node.js";
@@ -59,7 +61,8 @@ function currentView(route) {
   if (!view) {
     return emptyState("search", "Page not found", h("a", { href: viewUrl("keys") }, "Show all keys"));
   }
-  return whenLoaded({ data: session.me }, () => (mayReadAnyKey() ? view(route) : noAccessView()));
+  const login = { data: session.me, error: connection.error };
+  return whenLoaded(login, () => (mayReadAnyKey() ? view(route) : noAccessView()));
 }
 
 /** @param {Route} route */
@@ -69,7 +72,7 @@ function topBar(route) {
   return h("header.top",
     h("a.brand", { href: viewUrl("keys"), "aria-label": "Spinney" }, icon("logo"), h("span", "Spinney")),
     h("nav", { "aria-label": "Views" }, TABS.map((view) => tab(view, route, problemCount))),
-    mayReadAnyKey() && searchBox(route.searchText),
+    mayReadAnyKey() && searchBox(route),
     h("div.status", connectionStatus(), accountControls()),
   );
 }
@@ -90,12 +93,16 @@ function tab(view, route, problemCount) {
   );
 }
 
-/** @param {string} searchText */
-function searchBox(searchText) {
+/** @param {Route} route */
+function searchBox({ view, key, searchText }) {
   /** @param {SubmitEvent & {target: HTMLFormElement}} event */
   function onsubmit(event) {
     event.preventDefault();
-    location.hash = viewUrl("search", "/", String(new FormData(event.target).get("q")));
+    const text = String(new FormData(event.target).get("q")).trim();
+
+    // A search that was narrowed to a directory stays there.
+    location.hash = viewUrl("search", view === "search" ? key : "/", text);
+    if (view === "search" && text === searchText) refreshAll();
   }
 
   const label = "Search names and values";

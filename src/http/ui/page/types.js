@@ -26,6 +26,7 @@
  * @property {number} [modified] The index of the last change.
  * @property {number} [expires] The time of expiry, in milliseconds on the store's clock.
  * @property {string} [excerpt] In a search result, the text around the match.
+ * @property {boolean} [unreadable] Whether the user may only know that the node exists.
  * @property {string} [v3] The key in etcd's v3 API, if it differs from `key`.
  */
 
@@ -37,6 +38,7 @@
  * @property {number} total
  * @property {number} offset
  * @property {KeyNode[]} [children]
+ * @property {{key: string, expires: number}} [expires_with] The directory above whose TTL ends the node.
  * @property {{index: number, time: number, author?: string, author_kind?: string, note?: string}} [edit] The
  *   write that last changed the file or created the directory, if the history still contains it.
  */
@@ -72,23 +74,18 @@
  * @property {string} [author]
  * @property {string} [author_kind] What `author` names, such as "user" or "member".
  * @property {string} [note]
- * @property {string} scope The deepest key that contains all changes.
- * @property {string} [whole_scope] The same for the whole edit, if only a part of it is listed.
+ * @property {boolean} [undoable] Whether the user has the permissions to undo the whole edit.
+ * @property {boolean} [partial] Whether the edit has also changed keys beside the requested one.
  * @property {number} total The number of changes, of which `changes` is one page.
  * @property {KeyChange[]} changes
- */
-
-/**
- * A node before or after a change. If it is `unreadable`, the user may only know that it exists.
- * @typedef {KeyNode & {unreadable?: boolean}} ChangeSide
  */
 
 /**
  * The change of one key in the history or in a review.
  * @typedef {object} KeyChange
  * @property {string} key
- * @property {ChangeSide} [before]
- * @property {ChangeSide} [after]
+ * @property {KeyNode} [before]
+ * @property {KeyNode} [after]
  * @property {boolean} [expired] Whether the key was deleted because its TTL ran out.
  * @property {{keys: number, directories: number, size: number}} [content] All that is below a directory.
  * @property {number} [later] In a revert, how many of these keys have changed after the reverted edit.
@@ -99,7 +96,7 @@
  * @typedef {object} Review
  * @property {number} index
  * @property {number} now
- * @property {{key: string, node?: ChangeSide}[]} [conflicts] The keys that are not as the user expects.
+ * @property {{key: string, node?: KeyNode}[]} [conflicts] The keys that are not as the user expects.
  * @property {boolean} [done] Whether the store already contains the result of the write.
  * @property {string} [token] Identifies exactly these changes.
  * @property {number} [total] The number of changes, of which `changes` is one page.
@@ -108,7 +105,7 @@
  * @property {{key: string, state: "holds" | "waits" | "registered", value?: string}[]} [ending]
  * @property {boolean} [unreadable] Whether a deleted directory may contain keys that the user cannot see.
  * @property {boolean} [revertible]
- * @property {boolean} [revived] Whether an expired directory is restored without its TTL.
+ * @property {boolean} [recorded] Whether the history will contain the write and its note.
  * @property {number} [transactions]
  */
 
@@ -182,6 +179,7 @@
  * @property {string} name
  * @property {string} role "voter", "standby" or "learner".
  * @property {boolean} reachable
+ * @property {boolean} [serves] Whether the member has just answered a request at its client URL.
  * @property {number} [lag] How many log entries the member is behind, if that is known.
  * @property {number} [mirrors] The number of mirrors that are connected to the member, if that is known.
  * @property {string[]} [client_urls]

@@ -88,7 +88,8 @@ pub(in crate::http) fn permitted_edit(
     Ok(edit?)
 }
 
-fn may_undo(permissions: &EffectivePermissions, change: &Change) -> bool {
+/// Whether the user may read and write all that `change` concerns.
+pub(in crate::http) fn may_undo(permissions: &EffectivePermissions, change: &Change) -> bool {
     let key = change.key();
 
     // The deletion of a directory, or a change of its TTL, concerns everything in it.
@@ -107,7 +108,7 @@ fn may_undo(permissions: &EffectivePermissions, change: &Change) -> bool {
 }
 
 /// Converts an error of an undo. The cause of error 101 is the key that has changed since the edit.
-pub(in crate::http) fn name_changed_key(error: Error) -> ApiError {
+fn name_changed_key(error: Error) -> ApiError {
     match error {
         Error::CompareFailed { key, index, .. } => ApiError::new(101, key_encoding::to_wire(&key), index),
         error => error.into(),

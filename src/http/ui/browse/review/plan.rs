@@ -1,6 +1,7 @@
 //! Turns an intent into operations, checks the user's permissions, and tries the operations on a copy of the
 //! tree.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use super::request::{Draft, DraftKind, Intent, Relocation, ReviewRequest, invalid};
@@ -11,10 +12,13 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::node::leased::is_leased;
 use crate::compat::key_encoding;
+use crate::error::Error;
 use crate::http::auth::{Access, EffectivePermissions};
 use crate::http::v2::error::ApiError;
+use crate::http::v2::keys::undo::permitted_edit;
+use crate::settings::Outline;
 use crate::state::tree::{self, Command, Operation, Transaction, is_permanent};
-use crate::store::{Put, Store, View, parts};
+use crate::store::{Put, Store, View, block_on, parts};
 
 /// Maximum memory of the nodes that one copy or rename creates. The dry run holds all of them at once.
 const COPY_BYTES_MAX: usize = 32 << 20;
@@ -66,6 +70,19 @@ pub(super) fn plan(
         Intent::Copy(relocation) => planner.copy(relocation, false)?,
         Intent::Rename(relocation) => planner.copy(relocation, true)?,
         Intent::Expire { key, ttl } => planner.expire(key, *ttl)?,
+        Intent::Undo { edit } => {
+            let edit = permitted_edit(store, planner.permissions, *edit)?;
+            let planned = {
+                let mut planning = pin!(store.plan_undo(&edit, &view));
+                block_on(|context| planning.as_mut().poll(context))
+            };
+            match planned {
+                Err(Error::CompareFailed { key, .. }) => {
+                    return Ok(PlanOutcome::Conflicts { view, keys: vec![key], is_done: false });
+                }
+                planned => planned?,
+            }
+        }
         Intent::Revert { key, index, .. } => planner.revert(key, *index)?,
     };
 
@@ -75,7 +92,7 @@ pub(super) fn plan(
     planner.permissions.confine_with(&command, |key| planner.node(key).cloned())?;
 
     // The engine runs the guards, and refuses a write for which the tree has no space.
-    store.engine().check(&command)?;
+    store.engine().check(&command).map_err(|error| planner.hide_copied_secrets(&request.intent, error))?;
 
     let mut effects = Vec::new();
     tree::preview(view.root().clone(), view.index(), store.now(), transaction.clone(), |one| {
@@ -123,6 +140,8 @@ impl Planner<'_> {
                 self.require(Access::new(true, is_dir), to)
             }
             Intent::Expire { key, .. } => self.require(Access::WriteAll, key),
+            // The permissions depend on the edit, so they are checked when it is looked up.
+            Intent::Undo { .. } => Ok(()),
             Intent::Revert { key, .. } => {
                 self.require(Access::new(false, self.is_dir(key)), key)?;
                 self.require(Access::new(true, self.is_dir(key)), key)
@@ -138,6 +157,21 @@ impl Planner<'_> {
             self.permissions.allows_key(access, key)
         };
         Ok(self.permissions.require(is_allowed && !key_encoding::is_reserved_key(key))?)
+    }
+
+    /// A guard may quote a value that it refuses, and does not know that the copy of a secret is one.
+    fn hide_copied_secrets(&self, intent: &Intent, error: Error) -> Error {
+        if let Error::Refused { key, .. } = &error
+            && let Intent::Copy(Relocation { from, .. }) | Intent::Rename(Relocation { from, .. }) = intent
+            && let Some(source) = self.node(from)
+        {
+            let settings = Outline::read(self.view, from);
+            if subtree(source).any(|node| settings.is_secret(node.key())) {
+                let reason = "the reason is not shown, because it could quote a secret".to_owned();
+                return Error::Refused { key: key.clone(), reason };
+            }
+        }
+        error
     }
 
     /// Returns the keys that are not as `intent` expects them.
@@ -160,7 +194,7 @@ impl Planner<'_> {
                     keys.push(to.clone());
                 }
             }
-            Intent::Expire { .. } | Intent::Revert { .. } => {}
+            Intent::Expire { .. } | Intent::Undo { .. } | Intent::Revert { .. } => {}
         }
         Ok(keys)
     }
@@ -188,7 +222,7 @@ impl Planner<'_> {
             Intent::Drafts(drafts) => drafts.iter().all(|draft| self.is_saved(draft)),
             Intent::Copy(relocation) => self.is_copied(relocation),
             Intent::Rename(Relocation { from, to }) => self.node(from).is_none() && self.node(to).is_some(),
-            Intent::Expire { .. } | Intent::Revert { .. } => false,
+            Intent::Expire { .. } | Intent::Undo { .. } | Intent::Revert { .. } => false,
         }
     }
 

@@ -12,13 +12,13 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::leased::is_leased;
 use crate::base::node::{Children, Node};
-use crate::http::ui::browse::nodes::{ChangeFormat, NodeFormat, PREVIEW_BYTES};
+use crate::http::ui::browse::nodes::{ChangeFormat, NodeFormat, PREVIEW_BYTES, is_kept_alive};
 use crate::http::ui::browse::read_limit;
 use crate::http::ui::browse::visible::Visibility;
 use crate::http::v2::error::ApiError;
 use crate::locks::listing;
 use crate::settings::Outline;
-use crate::state::tree::{EditLimits, EditLog};
+use crate::state::tree::{EditLimits, EditLog, is_edit};
 use crate::store::{Store, View};
 
 /// A report names at most this many of the locks and registrations that would end, and counts the others.
@@ -119,7 +119,7 @@ fn describe_plan(
         "keys": totals,
         "ending": Vec::from_iter(ending.into_iter().map(|file| describe_ending(file, &plan.view, nodes.settings))),
         "unreadable": removed.any(|dir| !nodes.visible.may_read_all_below(dir.key())),
-        "revived": revives_directory(store, &request.intent, plan)?,
+        "recorded": plan.effects.iter().any(is_edit),
         "transactions": plan.parts.len(),
         "revertible": fits_history(plan, store.engine().config().edits),
     }))
@@ -138,13 +138,13 @@ fn count_files<'a>(effects: &'a [Effect], visible: &Visibility) -> (ReviewTotals
         for old in replaced_nodes(effect).filter(|old| !old.is_dir() && visible.contains(old)) {
             if change.action.is_removal() {
                 totals.deleted += 1;
-                totals.ending += usize::from(is_leased(old));
-                if is_leased(old) && ending.len() < LISTED_LEASED_KEYS_MAX {
+                totals.ending += usize::from(is_kept_alive(old));
+                if is_kept_alive(old) && ending.len() < LISTED_LEASED_KEYS_MAX {
                     ending.push(old);
                 }
             } else {
                 totals.changed += 1;
-                totals.detached += usize::from(is_leased(old) && change.node.lease().is_none());
+                totals.detached += usize::from(is_kept_alive(old) && change.node.lease().is_none());
             }
         }
     }
@@ -190,16 +190,6 @@ fn exposes(Relocation { from, to }: &Relocation, copy: &Node, settings: &Outline
         && settings.is_secret(&format!("{from}{}", &key[to.len()..]))
 }
 
-/// Whether `plan` restores an expired directory without its TTL. Some clients of etcd register a service by
-/// renewing the TTL of a directory, so this could bring back the address of a dead process for good.
-fn revives_directory(store: &Store, intent: &Intent, plan: &WritePlan) -> Result<bool, ApiError> {
-    let Intent::Revert { key, index, .. } = intent else { return Ok(false) };
-    let creates_permanent_node = plan.effects.iter().any(|Effect { change, .. }| {
-        change.key() == key && change.prev_node.is_none() && change.node.deadline().is_none()
-    });
-    Ok(creates_permanent_node && store.get_at(key, *index)?.is_some_and(|then| then.deadline().is_some()))
-}
-
 /// Whether the edit log would keep all that is needed to undo `plan`. This is found out by recording the plan
 /// in an empty log with the same limits, so that the result cannot differ from what the store does.
 fn fits_history(plan: &WritePlan, limits: EditLimits) -> bool {
@@ -217,7 +207,7 @@ fn fits_history(plan: &WritePlan, limits: EditLimits) -> bool {
     log.since(plan.view.index()).is_ok_and(|mut kept| !kept.any(has_lost_content))
 }
 
-/// The edit that a revert is meant to undo. The revert also undoes whatever has happened to its key since.
+/// The oldest edit that a revert undoes. The revert also undoes whatever has happened to its key since.
 struct ChosenEdit<'a> {
     key: &'a Key,
     index: Index,

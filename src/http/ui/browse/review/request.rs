@@ -49,6 +49,10 @@ pub(super) enum Intent {
         key: Key,
         ttl: Option<u64>,
     },
+    /// Takes back the edit with this index.
+    Undo {
+        edit: Index,
+    },
     /// Restores `key` as it was at `index`. The report marks the keys that have changed after the index
     /// `edit`.
     Revert {

@@ -57,13 +57,14 @@ export function asApiError(error) {
 }
 
 /**
- * Checks a password, and uses it for all later requests if it is correct. Without arguments, it switches
- * back to the guest.
+ * Checks a password, and uses it for all later requests if it is correct.
+ * @param {string} name
+ * @param {string} password
  * @returns {Promise<User>}
  */
-export async function authenticate(name = "", password = "") {
+export async function authenticate(name, password) {
   const credentials = new TextEncoder().encode(`${name}:${password}`);
-  const authorization = name ? `Basic ${toBase64(credentials)}` : "";
+  const authorization = `Basic ${toBase64(credentials)}`;
 
   const signal = AbortSignal.timeout(TIMEOUT_MS);
   const response = await sendRequest(apiPath("whoami"), { signal }, authorization);
@@ -71,6 +72,16 @@ export async function authenticate(name = "", password = "") {
 
   currentAuthorization = authorization;
   return user;
+}
+
+/** Whether the user has logged in with a password, and not with the browser's certificate. */
+export function hasPassword() {
+  return currentAuthorization !== "";
+}
+
+/** Sends all later requests without a password. */
+export function forgetPassword() {
+  currentAuthorization = "";
 }
 
 /**

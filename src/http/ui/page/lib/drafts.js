@@ -17,6 +17,7 @@ import { redraw } from "./frame.js";
  * @property {"text" | "crlf" | "mixed" | "hex"} format How `text` encodes the value. See `toEditorText`.
  * @property {string} [mixedOriginal] The value before the edit, if its format was "mixed".
  * @property {string} [ttl] The TTL in seconds, as typed. If it is missing, the key keeps its deadline.
+ * @property {number} [firstTtl] The seconds that the key had left when the user began to edit.
  * @property {boolean} [isTouched] Whether the user has changed anything in the editor.
  */
 
@@ -32,6 +33,9 @@ const LONE_CR_OR_LF = /\r(?!\n)|(?<!\r)\n/;
  */
 export const drafts = new Map();
 
+/** The note for the drafts. It is kept while their review is closed. */
+export const draftsNote = { text: "" };
+
 /**
  * Starts a draft, which replaces any earlier draft of the same key.
  * @param {string} key
@@ -40,14 +44,21 @@ export const drafts = new Map();
  */
 export function addDraft(key, kind, listing) {
   const base = listing?.node;
-  drafts.set(key, { key, kind, base, index: listing?.index ?? 0, ...toEditorText(base ?? {}) });
+  const firstTtl = base?.expires && Math.max(1, secondsUntil(base.expires));
+  drafts.set(key, { key, kind, base, index: listing?.index ?? 0, firstTtl, ...toEditorText(base ?? {}) });
   redraw();
 }
 
 /** @param {Draft[]} discarded */
 export function discardDrafts(discarded) {
   for (const { key } of discarded) drafts.delete(key);
+  if (pendingDrafts().length === 0) draftsNote.text = "";
   redraw();
+}
+
+/** Closes the editors in which nothing was typed. */
+export function discardUntouchedDrafts() {
+  discardDrafts([...drafts.values()].filter((draft) => !isPending(draft)));
 }
 
 /**
@@ -99,14 +110,21 @@ export function contentToWrite({ text, format }) {
 
 /**
  * Returns the TTL in seconds that saving the draft would write, or `undefined` if the key will not expire.
+ *
+ * Unless the user has typed a TTL, a key keeps its deadline. If it has lost that deadline, for example by
+ * expiring, it gets the time that it had left when the user began to edit.
  * @param {Draft} draft
+ * @param {KeyNode} [stored] The key as it is now.
  */
-export function ttlToWrite({ ttl, base }) {
+export function ttlToWrite({ ttl, base, firstTtl }, stored) {
   if (ttl !== undefined) return ttl.trim() === "" ? undefined : Number(ttl);
   if (!base?.expires) return undefined;
+  return stored?.expires ? Math.max(1, secondsUntil(stored.expires)) : firstTtl;
+}
 
-  const remainingSeconds = Math.round((base.expires - storeNow()) / 1000);
-  return Math.max(1, remainingSeconds);
+/** @param {number} time */
+export function secondsUntil(time) {
+  return Math.round((time - storeNow()) / 1000);
 }
 
 /**
@@ -115,7 +133,7 @@ export function ttlToWrite({ ttl, base }) {
  */
 export function validationError(draft) {
   if (!VALID_TTL.test(draft.ttl ?? "")) {
-    return "The TTL must be a whole number of seconds, at least 1.";
+    return "The TTL must be a whole number of seconds, from 1 to 9999999999.";
   }
   if (draft.kind === "set" && draft.format === "hex" && !isHex(draft.text)) {
     return "Enter two hex digits for each byte, as in 0a ff.";

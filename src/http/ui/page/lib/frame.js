@@ -80,6 +80,12 @@ export function rememberedStates() {
   return currentStates.values();
 }
 
+/** Drops all state that views have stored with `remember`, including the results of their queries. */
+export function forgetStates() {
+  currentStates.clear();
+  redraw();
+}
+
 /**
  * Assigns `fields` to `state`, and schedules a redraw.
  * @template {object} T

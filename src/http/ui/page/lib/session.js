@@ -2,7 +2,9 @@
 //
 // The server enforces the permissions. The page checks them only to hide actions that would be rejected.
 
-import { ERROR_CODE, apiPath, asApiError, authenticate, callApi } from "./api.js";
+import { ERROR_CODE, apiPath, asApiError, authenticate, callApi, forgetPassword } from "./api.js";
+import { discardDrafts, discardUntouchedDrafts, drafts, pendingDrafts } from "./drafts.js";
+import { forgetStates } from "./frame.js";
 import { isWithin } from "./keys.js";
 import { refreshAll } from "./query.js";
 
@@ -12,25 +14,46 @@ import { refreshAll } from "./query.js";
  */
 export const session = {};
 
+/**
+ * The unsaved edits of a user whose login has ended unexpectedly, as after a change of password. They are
+ * hidden until that user logs in again. `owner` is missing if authentication was disabled until then.
+ * @type {{owner?: string, drafts: Draft[]}}
+ */
+let setAside = { drafts: [] };
+
+/** @type {(() => void)[]} */
+const cleanups = [];
+
+/**
+ * Registers a function that removes what the next user must not see. It is needed only for state that is not
+ * kept with `remember`.
+ * @param {() => void} cleanup
+ */
+export function onUserLeft(cleanup) {
+  cleanups.push(cleanup);
+}
+
+/** Whether closing the tab would lose an edit. */
+export function hasUnsavedEdits() {
+  return pendingDrafts().length > 0 || setAside.drafts.length > 0;
+}
+
 /** Reloads the user's permissions. If the password is no longer valid, the user becomes a guest. */
 export async function refreshSession() {
   const previous = session.me;
 
+  /** @type {User} */
   let me;
   try {
     me = await callApi(apiPath("whoami"));
   } catch (error) {
     if (asApiError(error).code !== ERROR_CODE.unauthorized) throw error;
-    me = await authenticate();
+    if (session.me === previous) forgetPassword();
+    me = await callApi(apiPath("whoami"));
   }
 
-  // If the user has logged in during the request, this response is already out of date.
-  if (session.me !== previous) return;
-
-  if (JSON.stringify(me) !== JSON.stringify(previous)) {
-    session.me = me;
-    refreshAll();
-  }
+  // If the user has logged in or out during the request, this response is already out of date.
+  if (session.me === previous && JSON.stringify(me) !== JSON.stringify(previous)) setUser(me);
 }
 
 /**
@@ -38,8 +61,47 @@ export async function refreshSession() {
  * @param {string} password
  */
 export async function logIn(name, password) {
-  session.me = await authenticate(name, password);
+  setUser(await authenticate(name, password));
+}
+
+/** Forgets the password, the unsaved edits and all loaded data. This works without the server. */
+export function logOut() {
+  forgetPassword();
+  forgetUser();
+  session.me = undefined;
+
+  // If this fails, the stream of changes repeats it and reports the failure.
+  refreshSession().catch(() => undefined);
+}
+
+/** @param {User} me */
+function setUser(me) {
+  const previous = session.me;
+  const hasLeft = previous && me.auth && (previous.user ? previous.user !== me.user : !previous.auth);
+  if (hasLeft) {
+    setAside = { owner: previous.user, drafts: pendingDrafts() };
+    forgetUser();
+  }
+  session.me = me;
+
+  if (me.user || !me.auth) {
+    const isOwner = !me.auth || setAside.owner === undefined || setAside.owner === me.user;
+    for (const draft of setAside.drafts) {
+      const mayReturn = isOwner && (setAside.owner !== undefined || mayRead(draft.key));
+      if (mayReturn && !drafts.has(draft.key)) drafts.set(draft.key, draft);
+    }
+    setAside = { drafts: [] };
+  }
+
+  // An open editor would keep showing a value that the user may no longer read.
+  discardUntouchedDrafts();
   refreshAll();
+}
+
+function forgetUser() {
+  discardDrafts([...drafts.values()]);
+  forgetStates();
+  for (const cleanup of cleanups) cleanup();
 }
 
 /** Whether the user may do everything, either as root or because authentication is disabled. */

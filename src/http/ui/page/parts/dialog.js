@@ -1,6 +1,6 @@
 // The two things that appear on top of the page: a modal dialog, and a toast that briefly reports a success.
 
-import { asApiError, h, refreshAll, remember, setState } from "../lib/index.js";
+import { asApiError, h, onUserLeft, refreshAll, remember, setState } from "../lib/index.js";
 import { button, notice } from "./controls.js";
 import { inlineText } from "./text.js";
 
@@ -39,6 +39,12 @@ const toast = { visibleUntil: 0 };
  * @type {{title?: Child, error?: unknown}}
  */
 const lateFailure = {};
+
+onUserLeft(() => {
+  closeDialog();
+  toast.visibleUntil = 0;
+  lateFailure.error = undefined;
+});
 
 /** An error whose message is written for the user. If `submit` throws it, the dialog shows it unchanged. */
 export class FormError extends Error {}
@@ -122,6 +128,10 @@ function dialog(form) {
     key: id,
     "aria-labelledby": "dialog-title",
     mounted: (element) => element.showModal(),
+    onclick(event) {
+      // Otherwise, the view that a link opens would be hidden behind the dialog.
+      if (event.target.closest("a[href^='#']")) closeDialog();
+    },
     onclose() {
       if (id === currentDialog.id) closeDialog();
     },

@@ -99,8 +99,8 @@ export function difference(id, before, after, isSecret) {
 }
 
 /**
- * Converts two versions to the same format: hex if either is binary, indented JSON if both are JSON, and
- * otherwise plain text. A version that does not exist stays `undefined`.
+ * Converts two versions to the same format: hex if either is binary, indented JSON if both are JSON in
+ * one line, and otherwise plain text. A version that does not exist stays `undefined`.
  * @param {KeyVersion[]} versions
  */
 function comparableTexts(versions) {
@@ -110,7 +110,7 @@ function comparableTexts(versions) {
     return isBinary ? toHex(bytesOf(version)) : (version.value ?? "");
   });
 
-  if (texts.every((text) => text === undefined || isJson(text))) {
+  if (texts.every((text) => text === undefined || (!text.trimEnd().includes("\n") && isJson(text)))) {
     const indented = texts.map((text) => text && indentJson(text));
     // If only white space has changed, indenting would hide the change.
     if (indented[0] !== indented[1]) return indented;

@@ -100,12 +100,12 @@ export function escapeInvisible(text) {
 
 /**
  * Renders `text`, and highlights the first occurrence of `searchText`. Like the server's search, it ignores
- * the case of ASCII letters only.
+ * case.
  * @param {string} text
  * @param {string} searchText
  */
 export function highlightMatch(text, searchText) {
-  const start = toAsciiLowerCase(text).indexOf(toAsciiLowerCase(searchText));
+  const start = lowerCase(text).indexOf(lowerCase(searchText));
   if (start < 0) return inlineText(text);
 
   const end = start + searchText.length;
@@ -116,7 +116,10 @@ export function highlightMatch(text, searchText) {
   );
 }
 
-/** @param {string} text */
-function toAsciiLowerCase(text) {
-  return text.replace(/[A-Z]/g, (letter) => letter.toLowerCase());
+/**
+ * Converts a text to lower case without changing its length, so that positions stay valid.
+ * @param {string} text
+ */
+function lowerCase(text) {
+  return text.replace(/\p{Lu}/gu, (letter) => letter.toLowerCase().slice(0, letter.length));
 }

@@ -25,6 +25,7 @@ export function maskedSecret() {
  * @param {Omit<KeyNode, "key">} node
  */
 export function valuePreview(node) {
+  if (node.unreadable) return h("span.muted", "no permission");
   if (node.dir) return node.count !== undefined && h("span.muted", formatCount(node.count, "key"));
   if (node.secret) return maskedSecret();
   if (node.base64 !== undefined) return h("code.muted", toHex(bytesOf(node).slice(0, HEX_BYTES_PER_LINE)));

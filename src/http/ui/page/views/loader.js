@@ -3,7 +3,7 @@
 // They are fetched as soon as the first view is on the screen. Waiting until the user needs them would be
 // too late, because the member that serves them may have died by then.
 
-import { setState } from "../lib/index.js";
+import { connection, hasPassword, hasUnsavedEdits, setState } from "../lib/index.js";
 import { button, notice, whenLoaded } from "../parts/index.js";
 
 /** @typedef {typeof import("./deferred.js")} DeferredViews */
@@ -15,6 +15,7 @@ export const deferred = {};
 let loading;
 
 let isPreloadScheduled = false;
+let hasSeenOutage = false;
 
 /** Loads the modules once. Returns `undefined` if that fails, in which case `loadFailureBanner` appears. */
 export async function loadDeferred() {
@@ -60,6 +61,16 @@ export function deferredAction(action) {
     const views = await loadDeferred();
     if (views) action(views);
   };
+}
+
+/** Reloads the page if an outage has kept the modules away, unless that would lose a login or an edit. */
+export function reloadAfterOutage() {
+  if (connection.error) {
+    hasSeenOutage = true;
+  } else if (hasSeenOutage && deferred.hasFailed && !hasPassword() && !hasUnsavedEdits()) {
+    hasSeenOutage = false;
+    location.reload();
+  }
 }
 
 /** Browsers remember that a module has failed to load, so only reloading the page can fetch it again. */

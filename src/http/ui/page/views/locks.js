@@ -2,7 +2,8 @@
 // are keys that exist only while a process renews them, and the leases of etcd's v3 API.
 
 import {
-  ERROR_CODE, apiPath, asApiError, callApi, formatDuration, h, mayRead, mayWrite, query, storeNow,
+  ERROR_CODE, apiPath, asApiError, callApi, formatCount, formatDuration, h, mayRead, mayWrite, query,
+  storeNow,
 } from "../lib/index.js";
 import {
   FormError, badge, button, countdown, emptyState, heading, icon, keyLink, keyText, notice, openDialog,
@@ -36,7 +37,10 @@ const LEASE_COLUMNS = [
 export function locksView({ key }) {
   // The stream of changes omits renewals, so without polling, the TTLs of live holders would run down to 0.
   const result = query(`locks ${key}`, apiPath("locks", key), { watchedKey: key, isPolled: true });
-  return [heading("locks", key), whenLoaded(result, locksAndRegistrations)];
+
+  // The directory of a lock disappears with its last holder.
+  const isGone = result.error?.code === ERROR_CODE.keyNotFound;
+  return [heading("locks", key), whenLoaded(isGone ? { data: {} } : result, locksAndRegistrations)];
 }
 
 /** @param {{locks?: NamedLock[], registrations?: KeyNode[], leases?: Lease[], stopped?: string}} response */
@@ -88,18 +92,19 @@ function valueWithLease(node) {
 }
 
 /** @param {NamedLock} lock */
-function lockCard({ key, contenders }) {
+function lockCard(lock) {
+  const { key, contenders } = lock;
   return h("div.card.list.lock", { key },
     h("header", icon("lock"), h("h3", keyText(key))),
-    table(CONTENDER_COLUMNS, contenders.map((contender) => contenderRow(key, contender))),
+    table(CONTENDER_COLUMNS, contenders.map((contender) => contenderRow(lock, contender))),
   );
 }
 
 /**
- * @param {string} lockKey
+ * @param {NamedLock} lock
  * @param {Contender} contender
  */
-function contenderRow(lockKey, contender) {
+function contenderRow(lock, contender) {
   const mayRelease = contender.holds && mayWrite(contender.key);
   const holderLabel = contender.mode === "v3-election" ? "leading" : "holding";
   const cells = [
@@ -110,17 +115,17 @@ function contenderRow(lockKey, contender) {
     contender.mode.replace(/^permit-of-/, "1 of ").replace("v3-", "v3 "),
     contender.since !== undefined && formatDuration(storeNow() - contender.since),
     countdown(contender.expires),
-    mayRelease && button("Release…", () => openReleaseDialog(lockKey, contender)),
+    mayRelease && button("Release…", () => openReleaseDialog(lock, contender)),
   ];
   return { key: contender.key, cells };
 }
 
 /**
  * Asks for confirmation, then takes a lock away from its holder.
- * @param {string} lockKey
+ * @param {NamedLock} lock
  * @param {Contender} holder
  */
-function openReleaseDialog(lockKey, holder) {
+function openReleaseDialog(lock, holder) {
   async function submit() {
     // Every holder has its own key. So if the lock has changed hands while the dialog was open, the key is
     // already gone, and the new holder is not affected. Only a v3 client uses the same key each time.
@@ -137,18 +142,36 @@ function openReleaseDialog(lockKey, holder) {
   }
 
   openDialog(() => ({
-    title: ["Release the lock ", keyText(lockKey), " by force?"],
+    title: ["Release the lock ", keyText(lock.key), " by force?"],
     body: [
       h("p",
         "The holder with token ", h("b", holder.token),
         holder.value && [" (", valuePreview(holder), ")"],
-        " loses the lock, and the next waiting process can acquire it immediately."),
+        " loses the lock. ", describeSuccession(lock, holder)),
       h("p.muted", holder.lease
         ? "A client of the v3 API is not notified, so it keeps working as if it still held the lock."
-        : "The holder is notified, but it may still be working when the next process starts."),
+        : [
+          "A command under ", h("code", "spinney lock"), " is killed in the middle of its work. A program ",
+          "that uses the library is notified, but may still be working when the next process starts.",
+        ]),
     ],
     submitLabel: "Release lock",
     isDangerous: true,
     submit,
   }));
+}
+
+/**
+ * Says who has the lock once `holder` has lost it.
+ * @param {NamedLock} lock
+ * @param {Contender} holder
+ */
+function describeSuccession({ contenders }, holder) {
+  const otherHolders = contenders.filter((other) => other.holds && other !== holder);
+  if (holder.mode === "shared" && otherHolders.length > 0) {
+    return `It stays with ${formatCount(otherHolders.length, "other holder")}, so nobody takes over.`;
+  }
+
+  const hasWaiter = contenders.some(({ holds }) => !holds);
+  return hasWaiter ? "The next waiting process can acquire it immediately." : "No process is waiting for it.";
 }

@@ -1,6 +1,8 @@
 // Logs the user in and out. The password is kept in a variable in `lib/api.js`, and is never stored.
 
-import { ERROR_CODE, asApiError, h, logIn, session } from "../lib/index.js";
+import {
+  ERROR_CODE, asApiError, formatCount, h, hasPassword, hasUnsavedEdits, logIn, logOut, pendingDrafts, session,
+} from "../lib/index.js";
 import { FormError, button, emptyState, field, inlineText, openDialog } from "../parts/index.js";
 
 /** Renders the user's name and a button to log in or out, if authentication is enabled. */
@@ -8,9 +10,24 @@ export function accountControls() {
   const { auth: isAuthEnabled, user } = session.me ?? {};
   if (!user) return isAuthEnabled && button("Log in", openLoginDialog);
 
-  // Reloading the page discards the password, along with all data that was loaded with it.
-  const logOut = () => location.reload();
-  return [h("b.user", inlineText(user)), button("Log out", logOut, { classes: "quiet" })];
+  // The browser sends a certificate with every request, so the page cannot end such a login.
+  const logOutButton = hasPassword() && button("Log out", confirmLogout, { classes: "quiet" });
+  return [h("b.user", inlineText(user)), logOutButton];
+}
+
+function confirmLogout() {
+  if (pendingDrafts().length === 0) {
+    logOut();
+    return;
+  }
+
+  openDialog(() => ({
+    title: "Log out?",
+    body: h("p", `This discards ${formatCount(pendingDrafts().length, "unsaved edit")}.`),
+    submitLabel: "Discard and log out",
+    isDangerous: true,
+    submit: logOut,
+  }));
 }
 
 /** Replaces the current view if the user may not read any key. For a guest, it opens the login dialog. */
@@ -37,6 +54,8 @@ function openLoginDialog() {
       field("Password", {
         name: "password", autocomplete: "current-password", type: "password", required: true,
       }),
+      hasUnsavedEdits() && pendingDrafts().length === 0 &&
+        h("p", "Unsaved edits are kept for the user who made them. Another user's login discards them."),
       h("p.muted", "This page does not store your password, so reloading it logs you out."),
     ],
     submitLabel: "Log in",
@@ -52,6 +71,6 @@ async function submitLogin({ username, password }) {
     if (asApiError(error).code === ERROR_CODE.unauthorized) {
       throw new FormError("The user name or password is incorrect.");
     }
-    throw error;
+    throw new FormError(`You are not logged in. ${asApiError(error).message}.`);
   }
 }

@@ -5,8 +5,6 @@ import { button, keyText, notice } from "../parts/index.js";
 import { openReviewDialog } from "./review/dialog.js";
 import { draftsSubject } from "./review/drafts.js";
 
-export { noteField } from "./review/dialog.js";
-
 /** Renders the bar at the bottom of the page that counts the unsaved edits, if there are any. */
 export function unsavedBar() {
   const count = pendingDrafts().length;

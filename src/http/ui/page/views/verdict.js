@@ -5,8 +5,8 @@
 // predict its report. The page therefore asks for the verdict after each write, and reverts a refused edit.
 
 import {
-  ERROR_CODE, apiPath, asApiError, callApi, formatCount, formatNumber, h, refreshAll, sendWrite, setState,
-  subtreeKey, viewUrl,
+  ERROR_CODE, apiPath, asApiError, callApi, formatCount, formatNumber, h, onUserLeft, refreshAll, sendWrite,
+  setState, subtreeKey, viewUrl,
 } from "../lib/index.js";
 import { FormError, button, escapeInvisible, inlineText, keyText, notice } from "../parts/index.js";
 
@@ -15,6 +15,7 @@ import { FormError, button, escapeInvisible, inlineText, keyText, notice } from 
  * @type {{problem?: {tone: "warn" | "bad", title: string, lines: Child[], directory: string}}}
  */
 const banner = {};
+onUserLeft(() => setState(banner, { problem: undefined }));
 
 /** The error for an edit that was stored, but that replicas refused. Its message says if it was reverted. */
 export class EditRefusedError extends FormError {
@@ -33,7 +34,7 @@ export function verdictBanner() {
   if (!banner.problem) return undefined;
   const { tone, title, lines, directory } = banner.problem;
 
-  const historyLink = h("a", { href: viewUrl("history", directory) }, "View or revert it in the history.");
+  const historyLink = h("a", { href: viewUrl("history", directory) }, "View or undo it in the history.");
   const text = [lines.map((line) => [line, " "]), tone === "warn" && historyLink];
   return notice(tone, title, text, button("Dismiss", () => setState(banner, { problem: undefined })));
 }

@@ -64,10 +64,13 @@ export function connectionBanner() {
   }
 }
 
-/** Links to the current view on each other member. They open a new tab, so that unsaved edits survive. */
+/** Links to the current view on the other members that run. They open a new tab, so unsaved edits survive. */
 function otherMemberLinks() {
   const cluster = clusterQuery().data;
-  const others = cluster?.members.filter(({ id }) => id !== cluster.member) ?? [];
+
+  // A member that is cut off from its peers may still reach their client URLs.
+  const running = cluster?.members.filter(({ reachable, serves }) => reachable || serves) ?? [];
+  const others = running.filter(({ id }) => id !== cluster?.member);
   others.sort((left, right) => left.name.localeCompare(right.name));
 
   return others.map((member) => {

@@ -1,10 +1,10 @@
 // The History view. It lists the edits of a key or directory, newest first.
 
 import {
-  apiPath, formatDuration, formatTime, h, mayRead, mayWrite, query, remember, setState, storeNow,
+  apiPath, formatDuration, formatTime, h, mayRead, mayWrite, query, remember, setState, storeNow, subtreeKey,
 } from "../../lib/index.js";
 import {
-  button, emptyState, heading, inlineText, keyText, notice, paginate, whenLoaded,
+  button, emptyState, heading, inlineText, keyLink, keyText, notice, paginate, whenLoaded,
 } from "../../parts/index.js";
 import { describeChange } from "../review/change.js";
 import { openReviewDialog } from "../review/dialog.js";
@@ -73,7 +73,7 @@ function timelineEntry(key, edit) {
     h("span", `Index ${index}`),
   );
   return h("li", { key: index, "data-index": index },
-    h("header", h("div.grow", title, facts), revertButtons(edit)),
+    h("header", h("div.grow", title, facts), undoButton(edit), revertButton(key, edit)),
     changeList(key, edit),
   );
 }
@@ -102,43 +102,54 @@ function changeList(key, edit) {
 }
 
 /**
- * Renders the button that reverts an edit. If this history shows only a part of the edit, such as the new
- * name of a rename, the user chooses between the whole edit and that part.
+ * Renders the button that takes back a whole edit, and changes no other keys.
  * @param {Edit} edit
  */
-function revertButtons(edit) {
-  const { scope, whole_scope: wholeScope } = edit;
-  if (!wholeScope) return revertButton("Revert…", edit, scope);
+function undoButton({ index, undoable }) {
+  if (!undoable) return undefined;
 
-  const warning = notice("bad", "This undoes only part of the edit.", [
-    "Its other changes in ", keyText(wholeScope), " stay. For a rename, this leaves both names or neither.",
+  /** @param {{key: string}} conflict */
+  const conflictNotice = ({ key }) => notice("bad", [keyText(key), " has changed since this edit."], [
+    "An undo would overwrite that change. To go back all the same, revert ", keyLink(key, "history"),
+    " in its own history.",
   ]);
-  return [
-    revertButton("Revert whole edit…", edit, wholeScope),
-    revertButton("Revert this part…", edit, scope, [warning]),
-  ];
+
+  /** @returns {import("../review/dialog.js").ReviewSubject} */
+  const subject = () => ({
+    intent: { undo: { edit: index } },
+    title: `Undo edit ${index}`,
+    submitLabel: "Undo",
+    successMessage: `Edit ${index} was undone.`,
+    defaultNote: `Undo edit ${index}`,
+    whenBlocked: (review) => review?.conflicts?.map(conflictNotice),
+  });
+  return button("Undo…", () => openReviewDialog(subject), { iconName: "undo" });
 }
 
 /**
- * Renders a button that restores `scope` as it was before an edit, if the user has the permissions for that.
- * @param {string} label
+ * Renders the button that restores the viewed key as it was before an edit, which drops its later edits too.
+ * The whole store is not offered, because that is hardly ever what a click means.
+ * @param {string} key
  * @param {Edit} edit
- * @param {string} scope
- * @param {Child[]} [warnings]
  */
-function revertButton(label, { index, previous, changes }, scope, warnings) {
-  // The permission `/app/*` covers the directory `/app`, but matches it only with a slash at its end.
-  const isDir = changes.some(({ key, before, after }) => key !== scope || before?.dir || after?.dir);
-  const path = isDir && scope !== "/" ? `${scope}/` : scope;
-  if (!mayRead(path, isDir) || !mayWrite(path, isDir)) return undefined;
+function revertButton(key, { index, previous, changes, partial }) {
+  const isDir = changes.some((change) => change.key !== key || change.before?.dir || change.after?.dir);
+  const path = isDir ? subtreeKey(key) : key;
+  const mayRevert = mayRead(path, isDir) && (mayWrite(path, isDir) || (isDir && mayWrite(`${key}/`, true)));
 
+  // Just before an expiry, the keys already had the TTL that has run out.
+  if (key === "/" || !mayRevert || changes.some(({ expired }) => expired)) return undefined;
+
+  const warning = notice("bad", "This undoes only part of the edit.", [
+    "Its changes outside ", keyText(key), " stay. For a rename, this leaves both names or neither.",
+  ]);
   const subject = () => ({
-    intent: { revert: { key: scope, index: previous, edit: index } },
-    title: ["Revert ", keyText(scope), ` to before edit ${index}`],
+    intent: { revert: { key, index: previous, edit: index } },
+    title: ["Revert ", keyText(key), ` to before edit ${index}`],
     submitLabel: "Revert",
-    successMessage: ["Reverted ", keyText(scope), "."],
-    defaultNote: `Revert edit ${index}`,
-    warnings,
+    successMessage: ["Reverted ", keyText(key), "."],
+    defaultNote: `Revert to before edit ${index}`,
+    warnings: partial ? [warning] : [],
   });
-  return button(label, () => openReviewDialog(subject), { iconName: "undo" });
+  return button("Revert to before…", () => openReviewDialog(subject), { classes: "quiet" });
 }

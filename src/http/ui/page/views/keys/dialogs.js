@@ -2,13 +2,17 @@
 
 import {
   V3_OWN_VALUE, V3_RELATIVE_DIR, addDraft, apiPath, callApi, drafts, h, isWithin, joinKey, mayCreateIn,
-  mayWrite, nameOf, parentOf, pathOfRelativeKey, sendRequest, setState, splitKey, subtreeKey, viewUrl,
+  mayWrite, nameOf, parentOf, pathOfRelativeKey, secondsUntil, sendRequest, setState, splitKey, subtreeKey,
+  viewUrl,
 } from "../../lib/index.js";
-import { FormError, field, keyText, openDialog } from "../../parts/index.js";
+import { FormError, countdown, field, keyText, openDialog } from "../../parts/index.js";
 import { openCopyReview, openRenameReview, openTtlReview } from "../saving.js";
 
 /** The page cannot tell when the browser has saved a download, so it frees the data after this time. */
 const DOWNLOAD_LIFETIME_MS = 60_000;
+
+/** About 300 years, as in the editor. */
+const TTL_SECONDS_MAX = 9_999_999_999;
 
 /**
  * Asks for the name of a new key, and starts a draft for it. Nothing is written until the user saves.
@@ -99,8 +103,11 @@ export function openTargetDialog(verb, source) {
   async function submit({ path }, isOpen) {
     if (path.split("/").includes("..")) throw new FormError("Enter the full path instead of “..”.");
 
+    // As with `mv`, a path that ends with a slash names the directory to move into.
+    const named = path.endsWith("/") ? path + nameOf(source) : path;
+    const target = joinKey(splitKey(named.startsWith("/") ? named : `${parentOf(source)}/${named}`));
+
     // The review checks the target too, but here the user can still correct what was typed.
-    const target = joinKey(splitKey(path.startsWith("/") ? path : `${parentOf(source)}/${path}`));
     const existing = await findNode(target);
     if (!isOpen()) return false;
     if (existing) throw new FormError("This key already exists. Choose another name.");
@@ -131,8 +138,11 @@ export function openTargetDialog(verb, source) {
 /**
  * Asks for a directory's TTL, and continues with the review.
  * @param {string} dir
+ * @param {number} [expires] Its current deadline.
  */
-export function openTtlDialog(dir) {
+export function openTtlDialog(dir, expires) {
+  const value = expires ? String(Math.max(1, secondsUntil(expires))) : "";
+
   /** @param {Record<string, string>} fields */
   function submit({ ttl }) {
     openTtlReview(dir, ttl === "" ? undefined : Number(ttl));
@@ -145,7 +155,10 @@ export function openTtlDialog(dir) {
       h("p",
         "When the time to live (TTL) runs out, the directory and everything in it are deleted. ",
         "The countdown starts when you confirm the review."),
-      field("TTL in seconds", { name: "ttl", type: "number", min: 1, placeholder: "Never expires" }),
+      expires && h("p", "It now expires in ", countdown(expires), ". Clear the field to remove the TTL."),
+      field("TTL in seconds", {
+        name: "ttl", type: "number", min: 1, max: TTL_SECONDS_MAX, value, placeholder: "Never expires",
+      }),
     ],
     submitLabel: "Continue",
     submit,

@@ -1,12 +1,11 @@
 // Shows a directory as a table of its children.
 
 import {
-  formatCount, formatSize, h, mayCreateIn, mayRead, mayWrite, nameOf, parentOf, pendingDrafts, subtreeKey,
-  viewUrl,
+  formatCount, formatSize, h, mayCreateIn, mayRead, mayWrite, nameOf, subtreeKey, viewUrl,
 } from "../../lib/index.js";
 import { button, countdown, emptyState, inputValue, pager, table, valuePreview } from "../../parts/index.js";
 import { deferredAction } from "../loader.js";
-import { PAGE_SIZES, nodeLabel } from "./listing.js";
+import { PAGE_SIZES, nodeLabel, unsavedChildren } from "./listing.js";
 
 /** @typedef {import("./listing.js").ListingOptions} ListingOptions */
 
@@ -20,25 +19,24 @@ const COLUMNS = [
 /** A character takes at most four bytes, so a filter of this length fits the server's limit of 256 bytes. */
 const FILTER_CHARACTERS_MAX = 64;
 
-/** Maximum length of an unsaved value in the table. The server truncates stored values similarly. */
-const PREVIEW_CHARACTERS_MAX = 200;
+/** @param {string} dir */
+export function newKeyButton(dir) {
+  const open = deferredAction((views) => views.openNewKeyDialog(dir));
+  return mayCreateIn(dir) && button("New key", open, { classes: "primary.new", iconName: "add" });
+}
 
 /**
  * Renders the buttons for the actions that the user may perform on a directory.
- * @param {string} dir
+ * @param {KeyNode} node
  */
-export function directoryActions(dir) {
-  const actions = [];
-  if (mayCreateIn(dir)) {
-    const open = deferredAction((views) => views.openNewKeyDialog(dir));
-    actions.push(button("New key", open, { classes: "primary.new", iconName: "add" }));
-  }
+export function directoryActions({ key: dir, expires }) {
+  const actions = [newKeyButton(dir)];
   if (mayRead(subtreeKey(dir), true)) {
     const open = deferredAction((views) => views.openDownloadDialog(dir));
     actions.push(button("Download", open, { iconName: "download" }));
   }
   if (dir !== "/" && mayWrite(dir)) {
-    const open = deferredAction((views) => views.openTtlDialog(dir));
+    const open = deferredAction((views) => views.openTtlDialog(dir, expires));
     actions.push(button("Set TTL", open, { iconName: "clock" }));
   }
   return actions;
@@ -57,13 +55,16 @@ export function directoryTable({ node, children = [], offset, total }, { filter,
 
   // Once the user has typed a filter, its input stays, so that it cannot lose the focus.
   if (isEmpty && filter === undefined) {
-    return emptyState("dir", "No keys yet", "Keys appear here as soon as they are written.");
+    return mayRead(subtreeKey(node.key), true)
+      ? emptyState("dir", "No keys yet", "Keys appear here as soon as they are written.")
+      : emptyState("lock", "No keys that you may read", "Your roles do not cover all of this directory.");
   }
 
   const hasSeveralPages = total > PAGE_SIZES.table || offset > 0;
   const controls = h("header",
     h("input.filter", {
       type: "search",
+      value: filter ?? "",
       "aria-label": "Filter by name",
       placeholder: "Filter by name",
       maxlength: FILTER_CHARACTERS_MAX,
@@ -82,22 +83,6 @@ export function directoryTable({ node, children = [], offset, total }, { filter,
 
   const link = h("a", { href: viewUrl("search", node.key, filter) }, "Search all names and values in it.");
   return h("div.card.list", controls, filter && h("p.muted", "No name in this directory matches. ", link));
-}
-
-/**
- * Returns a node for each key that the user has created in `dir`, but has not saved yet.
- * @param {string} dir
- * @param {KeyNode[]} storedChildren These keys are already listed, so they are skipped.
- */
-function unsavedChildren(dir, storedChildren) {
-  const nodes = [];
-  for (const { key, base, kind, text } of pendingDrafts()) {
-    const isNewChild = !base && parentOf(key) === dir;
-    if (isNewChild && !storedChildren.some((child) => child.key === key)) {
-      nodes.push({ key, dir: kind === "mkdir", value: text.slice(0, PREVIEW_CHARACTERS_MAX) });
-    }
-  }
-  return nodes;
 }
 
 /** @param {KeyNode} node */

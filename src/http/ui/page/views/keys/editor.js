@@ -46,7 +46,7 @@ export function editor(draft, stored) {
       editorHeader(draft, text, findings),
       area,
       findingLines(draft, findings),
-      editorFooter(draft),
+      editorFooter(draft, stored),
     ),
     h("p.muted", "This edit is kept if you open another key, so you can save several edits together."),
   ];
@@ -193,10 +193,17 @@ function findingLines(draft, { language, problem, invisible }) {
   );
 }
 
-/** @param {Draft} draft */
-function editorFooter(draft) {
-  // The remaining TTL is computed only once. Otherwise it would count down while the user tries to edit it.
-  const initialTtl = remember(`ttl ${draft.key}`, () => draft.ttl ?? String(ttlToWrite(draft) ?? ""));
+/**
+ * @param {Draft} draft
+ * @param {QueryResult<Listing>} stored
+ */
+function editorFooter(draft, { data, error }) {
+  // The remaining TTL counts down, except while the user is in the field.
+  const shown = remember(`ttl ${draft.key}`, () => ({ ttl: "" }));
+  if (!document.activeElement?.matches(".editor footer input")) {
+    const current = error?.code === ERROR_CODE.keyNotFound ? undefined : (data?.node ?? draft.base);
+    shown.ttl = draft.ttl ?? String(ttlToWrite(draft, current) ?? "");
+  }
   const hasLease = draft.base?.lease !== undefined;
 
   /** @param {Event} event */
@@ -207,7 +214,7 @@ function editorFooter(draft) {
   }
 
   return h("footer",
-    field("TTL in seconds", { value: initialTtl, placeholder: hasLease ? "Keep lease" : "None", oninput }),
+    field("TTL in seconds", { value: shown.ttl, placeholder: hasLease ? "Keep lease" : "None", oninput }),
     h("div.actions",
       button("Discard", () => discardDrafts([draft])),
       button("Review and save", openReview, { classes: "primary", isDisabled: !isPending(draft) }),

@@ -4,11 +4,11 @@ import {
   V3_ESCAPE, V3_OWN_VALUE, V3_RELATIVE_DIR, formatAge, formatCount, formatTime, h, isWithin, mayWrite, nameOf,
   parentOf, splitKey, storeNow, viewUrl,
 } from "../../lib/index.js";
-import { badge, copyButton, countdown, exactText, inlineText, keyText } from "../../parts/index.js";
+import { badge, copyButton, countdown, exactText, inlineText, keyLink, keyText } from "../../parts/index.js";
 
 /** @param {Listing} listing */
 export function nodeFacts(listing) {
-  const { node, total } = listing;
+  const { node, total, expires_with: expiringDir } = listing;
   const { key, v3 } = node;
   const explanation = explainName(key);
 
@@ -17,7 +17,9 @@ export function nodeFacts(listing) {
       node.dir && h("span", formatCount(node.count ?? total, "key")),
       lastEdit(listing),
       v3 && h("span", "Key in the v3 API: ", exactText(v3), copyButton("the v3 key", () => v3)),
-      node.expires && h("span", "Expires in ", countdown(node.expires)),
+      expiringDir
+        ? h("span", "Expires with ", keyLink(expiringDir.key), " in ", countdown(expiringDir.expires))
+        : node.expires && h("span", "Expires in ", countdown(node.expires)),
       node.lease && h("span", "Lease ", h("code", node.lease)),
       node.leased && badge("info", "kept alive by a process"),
       node.secret && badge("warn", "secret"),
@@ -34,7 +36,9 @@ export function nodeFacts(listing) {
 function lastEdit({ node, edit }) {
   if (!node.modified) return undefined;
 
-  const link = h("a", { href: viewUrl("history", node.key) }, "Show history");
+  // The history leaves out files with a TTL or a lease.
+  const isRecorded = node.dir || !(node.expires || node.lease);
+  const link = isRecorded && h("a", { href: viewUrl("history", node.key) }, "Show history");
   const event = node.dir ? "Created" : "Changed";
   if (!edit) return [h("span", `${event} at index ${node.modified}, time and author unknown`), link];
 

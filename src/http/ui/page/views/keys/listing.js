@@ -1,12 +1,16 @@
 // The code that the tree and the table of a directory share: loading a page of children, and labelling them.
 
 import {
-  V3_ESCAPE, V3_RELATIVE_DIR, apiPath, drafts, h, isPending, nameOf, query, remember, setState,
+  V3_ESCAPE, V3_RELATIVE_DIR, apiPath, drafts, h, isPending, isWithin, joinKey, nameOf, pendingDrafts, query,
+  remember, setState, splitKey, storeNow,
 } from "../../lib/index.js";
 import { exactText, icon } from "../../parts/index.js";
 
 /** Number of children per page. Only one page is loaded, so a huge directory is as cheap as a small one. */
 export const PAGE_SIZES = { tree: 25, table: 50 };
+
+/** Maximum length of an unsaved value in a list. The server truncates stored values similarly. */
+const PREVIEW_CHARACTERS_MAX = 200;
 
 /**
  * @typedef {object} ListingOptions
@@ -23,16 +27,52 @@ export const PAGE_SIZES = { tree: 25, table: 50 };
  * @param {string} key
  */
 export function listingQuery(owner, key) {
-  /** @type {{options: ListingOptions}} */
-  const state = remember(`${owner} ${key}`, () => ({ options: {} }));
+  // The browser's history keeps the table's page, so that Back returns to it.
+  const isTable = owner === "table";
+  const savedOptions = isTable && history.state?.key === key ? history.state.options : {};
+  /** @type {{options: ListingOptions, isPolled?: boolean}} */
+  const state = remember(`${owner} ${key}`, () => ({ options: savedOptions }));
 
   /** @param {ListingOptions} options */
-  const setOptions = (options) => setState(state, { options });
+  function setOptions(options) {
+    setState(state, { options });
+    if (isTable) history.replaceState({ key, options: { ...options, reveal: undefined } }, "");
+  }
 
   const path = apiPath("nodes", key, { limit: PAGE_SIZES[owner], ...state.options });
   /** @type {QueryResult<Listing>} */
-  const result = query(`${owner} ${key}`, path, { watchedKey: key });
+  const result = query(`${owner} ${key}`, path, { watchedKey: key, isPolled: state.isPolled });
+  state.isPolled = result.data && mayChangeUnannounced(result.data);
   return { result, options: state.options, setOptions };
+}
+
+/**
+ * Whether a listing needs polling. The stream of changes omits renewals, and keys that the user cannot read.
+ * @param {Listing} listing
+ */
+function mayChangeUnannounced({ node, children = [], expires_with: expiringDir }) {
+  const isOverdue = (/** @type {{expires?: number}} */ { expires = Infinity }) => expires < storeNow();
+  return [node, expiringDir ?? {}, ...children].some(isOverdue) || children.some((child) => child.unreadable);
+}
+
+/**
+ * Returns a node for each child of `dir` that will exist only after the user has saved. That includes the
+ * directories above a new key.
+ * @param {string} dir
+ * @param {KeyNode[]} storedChildren These keys are already listed, so they are skipped.
+ */
+export function unsavedChildren(dir, storedChildren = []) {
+  /** @type {Map<string, KeyNode>} */
+  const nodes = new Map();
+  for (const { key, base, kind, text } of pendingDrafts()) {
+    if (base || key === dir || !isWithin(key, dir)) continue;
+
+    const child = joinKey(splitKey(key).slice(0, splitKey(dir).length + 1));
+    const isDir = child !== key || kind === "mkdir";
+    nodes.set(child, { key: child, dir: isDir, value: text.slice(0, PREVIEW_CHARACTERS_MAX) });
+  }
+  for (const { key } of storedChildren) nodes.delete(key);
+  return [...nodes.values()];
 }
 
 /**

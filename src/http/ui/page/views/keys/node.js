@@ -1,15 +1,18 @@
 // The Keys view. It shows the selected key as a directory, as a value, or in the editor.
 
 import {
-  ERROR_CODE, addDraft, discardDrafts, drafts, h, mayCreateIn, mayRead, mayWrite, subtreeKey, viewUrl,
+  ERROR_CODE, addDraft, apiPath, discardDrafts, drafts, h, mayCreateIn, mayRead, mayWrite, query, subtreeKey,
+  viewUrl,
 } from "../../lib/index.js";
 import {
   button, copyButton, emptyState, heading, maskedSecret, notice, valueCard, whenLoaded,
 } from "../../parts/index.js";
 import { deferred, deferredAction, preloadDeferred, renderDeferred } from "../loader.js";
-import { directoryActions, directoryTable } from "./directory.js";
+import { directoryActions, directoryTable, newKeyButton } from "./directory.js";
 import { nodeFacts } from "./facts.js";
-import { listingQuery } from "./listing.js";
+import { listingQuery, unsavedChildren } from "./listing.js";
+
+const UNSAVED_DIR = "This directory will be created when you save.";
 
 /** @param {Route} route */
 export function keysView({ key }) {
@@ -22,7 +25,12 @@ export function keysView({ key }) {
     return [keyHeading(key), result.data && nodeFacts(result.data), editor];
   }
   if (result.error?.code === ERROR_CODE.keyNotFound) {
-    return [keyHeading(key), draft ? draftNotice(draft) : missingKey(key)];
+    const isUnsavedDir = draft?.kind === "mkdir" || unsavedChildren(key).length > 0;
+    if (!isUnsavedDir) return [keyHeading(key), draft ? draftNotice(draft) : missingKey(key)];
+
+    const listing = { index: 0, node: { key, dir: true }, total: 0, offset: 0 };
+    const unsavedNotice = draft ? draftNotice(draft) : notice("warn", UNSAVED_DIR);
+    return [keyHeading(key, newKeyButton(key)), unsavedNotice, directoryTable(listing, options, setOptions)];
   }
 
   const isMasked = result.data !== undefined && needsMask(result.data.node, options.reveal);
@@ -77,7 +85,7 @@ function nodeActions(key, listing, isMasked, toggleReveal) {
 
   const actions = [];
   if (dir) {
-    actions.push(...directoryActions(key));
+    actions.push(...directoryActions(listing.node));
   } else if (!isMasked && mayWrite(key)) {
     const startEditing = () => addDraft(key, "set", listing);
     actions.push(button("Edit", startEditing, { classes: "primary.edit", iconName: "edit" }));
@@ -107,7 +115,7 @@ function nodeActions(key, listing, isMasked, toggleReveal) {
 function draftNotice(draft) {
   let title;
   if (draft.kind === "mkdir") {
-    title = "This directory will be created when you save.";
+    title = UNSAVED_DIR;
   } else if (draft.base?.dir) {
     title = "This directory and everything in it will be deleted when you save.";
   } else {
@@ -118,9 +126,10 @@ function draftNotice(draft) {
 
 /** @param {string} key */
 function missingKey(key) {
+  const lastEdit = query(`last edit ${key}`, apiPath("edits", key, { limit: 1 }), { watchedKey: key });
   const historyLink = h("a", { href: viewUrl("history", key) }, "its history");
   return emptyState("file", "This key does not exist",
-    ["If it was deleted, you may be able to restore it from ", historyLink, "."],
+    lastEdit.data?.edits.length > 0 && ["You may be able to restore it from ", historyLink, "."],
     mayWrite(key) && button("Create key", () => addDraft(key, "set"), { iconName: "add" }),
   );
 }

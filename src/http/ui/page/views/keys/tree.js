@@ -4,7 +4,7 @@ import {
   formatNumber, h, isWithin, joinKey, nameOf, parentOf, redraw, remember, splitKey, viewUrl,
 } from "../../lib/index.js";
 import { countdown, icon } from "../../parts/index.js";
-import { PAGE_SIZES, listingQuery, nodeLabel } from "./listing.js";
+import { PAGE_SIZES, listingQuery, nodeLabel, unsavedChildren } from "./listing.js";
 
 const expandedDirs = new Set(["/"]);
 
@@ -89,7 +89,8 @@ function expandArrow({ key, dir }) {
  */
 function childRows(dir, route) {
   const { result, setOptions } = listingQuery("tree", dir);
-  if (!result.data?.children) return undefined;
+  const unsaved = unsavedChildren(dir, result.data?.children).map((child) => nodeRows(child, route));
+  if (!result.data?.children) return result.error && unsaved;
   const { children, offset, total } = result.data;
 
   // When a key below this directory becomes selected, jump to the page with the child that leads to it.
@@ -115,6 +116,7 @@ function childRows(dir, route) {
   const countBefore = Math.min(offset, total);
   const countAfter = total - offset - children.length;
   return [
+    unsaved,
     countBefore > 0 && pageRow("before", countBefore, Math.max(0, countBefore - PAGE_SIZES.tree)),
     children.map((child) => nodeRows(child, route)),
     countAfter > 0 && pageRow("more", countAfter, offset + children.length),

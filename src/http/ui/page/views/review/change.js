@@ -58,7 +58,7 @@ export function changeContent(id, { before, after, content }) {
  * @param {KeyNode} after
  * @param {number} time
  */
-function lifetimeBadge(before, after, time) {
+export function lifetimeBadge(before, after, time) {
   if (after.lease) return badge("info", before?.lease === after.lease ? "keeps its lease" : "gets a lease");
 
   const oldTtl = before?.expires && formatDuration(before.expires - time);

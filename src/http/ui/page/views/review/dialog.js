@@ -1,11 +1,15 @@
-// The dialog that precedes each write: saving drafts, reverting, copying, renaming, and setting a TTL.
+// The dialog that precedes each write: saving drafts, undoing, reverting, copying, renaming, setting a TTL.
 //
 // It shows the server's dry run, and guesses nothing. That review comes with a token, which the dialog sends
 // back when the user confirms. If the write would now do anything else, the server refuses it, and the dialog
 // shows a new review.
 
-import { ERROR_CODE, apiPath, asApiError, callApi, connection, h, setState } from "../../lib/index.js";
-import { button, field, inlineText, notice, openDialog, pager, reportSuccess } from "../../parts/index.js";
+import {
+  ERROR_CODE, apiPath, asApiError, callApi, connection, h, onUserLeft, setState,
+} from "../../lib/index.js";
+import {
+  button, field, inlineText, inputValue, notice, openDialog, pager, reportSuccess,
+} from "../../parts/index.js";
 import { EditRefusedError, writeAndVerify } from "../verdict.js";
 import { describeChange } from "./change.js";
 import { dangersOf, totalsLine } from "./summary.js";
@@ -18,6 +22,7 @@ import { dangersOf, totalsLine } from "./summary.js";
  * @property {string} submitLabel
  * @property {Child} successMessage
  * @property {string} [defaultNote]
+ * @property {{text: string}} [note] Keeps what the user types as the note, for the next review.
  * @property {Child[]} [warnings] Notices about risks that only the page knows of.
  * @property {(key: string) => Child} [actionsFor] Renders the buttons in the card of a change.
  * @property {(review?: Review) => Child} [whenBlocked] Renders conflicts, or whatever else helps the user
@@ -48,10 +53,13 @@ const RETRY_MS = 5000;
 const NOTE_CHARACTERS_MAX = 256;
 
 /**
- * Whether the outcome of the last write is unknown. Changes that seem to come from another client may then be
- * the user's own. This outlives the dialog, because the user may close it before trying again.
+ * The intent of the last write as JSON, if its outcome is unknown. Changes that seem to come from another
+ * client may then be the user's own. This outlives the dialog, because the user may close it before trying
+ * again.
+ * @type {string | undefined}
  */
-let isLastWriteUnconfirmed = false;
+let unconfirmedIntent;
+onUserLeft(() => (unconfirmedIntent = undefined));
 
 /**
  * Opens the dialog.
@@ -93,7 +101,7 @@ export function openReviewDialog(prepare) {
 
   /** @param {Child} detail */
   function finish(detail) {
-    isLastWriteUnconfirmed = false;
+    unconfirmedIntent = undefined;
     state.subject.onWritten?.();
     reportSuccess(state.subject.successMessage, detail && [" ", detail]);
     return true;
@@ -114,7 +122,7 @@ export function openReviewDialog(prepare) {
         state.hasFailed = true;
         throw error;
       }
-      if (asApiError(error).isTransient) isLastWriteUnconfirmed = true;
+      if (asApiError(error).isTransient) unconfirmedIntent = JSON.stringify(subject.intent);
       if (asApiError(error).code !== ERROR_CODE.compareFailed) {
         state.hasFailed = true;
         throw error;
@@ -125,7 +133,7 @@ export function openReviewDialog(prepare) {
     // lost.
     state.isRenewed = true;
     await startOver();
-    const isDone = state.review?.done || state.review?.total === 0;
+    const isDone = isUnconfirmed(subject) && (state.review?.done || state.review?.total === 0);
     return isDone ? finish("The changes had already been written.") : false;
   }
 
@@ -140,7 +148,7 @@ export function openReviewDialog(prepare) {
     return {
       title: subject.title,
       body: review?.token ? planBody(state, review, dangers, loadPage) : blockedBody(state, recheck),
-      footer: !isSaved && noteField(dangers.length > 0),
+      footer: !isSaved && noteField(subject, review, dangers.length > 0),
       submitLabel: isSaved ? "Done" : subject.submitLabel,
       isBlocked: !review?.total && !isSaved,
       isDangerous: dangers.length > 0,
@@ -153,9 +161,11 @@ export function openReviewDialog(prepare) {
 
 /**
  * Renders the input for the note that the history shows with an edit.
- * @param {boolean} [requiresButton] Keeps Enter from confirming the write, because users press it by habit.
+ * @param {ReviewSubject} subject
+ * @param {Review | undefined} review
+ * @param {boolean} requiresButton Keeps Enter from confirming the write, because users press it by habit.
  */
-export function noteField(requiresButton = false) {
+function noteField({ note }, review, requiresButton) {
   /** @param {KeyboardEvent} event */
   function onkeydown(event) {
     if (requiresButton && event.key === "Enter") event.preventDefault();
@@ -164,7 +174,9 @@ export function noteField(requiresButton = false) {
   return field("Note", {
     name: "note",
     maxlength: NOTE_CHARACTERS_MAX,
-    placeholder: "Optional reason, shown in the history",
+    placeholder: review?.recorded === false ? "Will not be kept" : "Optional reason, shown in the history",
+    value: note?.text ?? "",
+    oninput: (event) => note && setState(note, { text: inputValue(event) }),
     autofocus: true,
     onkeydown,
   });
@@ -190,8 +202,13 @@ async function dryRun({ intent }, offset) {
  * Whether the store contains the result of a write whose response was lost.
  * @param {ReviewState} state
  */
-function isAlreadySaved({ review }) {
-  return isLastWriteUnconfirmed && Boolean(review?.done);
+function isAlreadySaved({ subject, review }) {
+  return isUnconfirmed(subject) && Boolean(review?.done);
+}
+
+/** @param {ReviewSubject} subject */
+function isUnconfirmed({ intent }) {
+  return intent !== undefined && JSON.stringify(intent) === unconfirmedIntent;
 }
 
 /**
@@ -212,6 +229,8 @@ function planBody({ subject, offset, isRenewed, hasFailed }, review, dangers, lo
     dangers,
     isHarmless && notice("good", "Ready to save.",
       "The server has checked these changes. They will be written together, or not at all."),
+    !review.recorded && notice("info", "The history will not record this write or its note.",
+      "It leaves out keys with a TTL or a lease, so you cannot undo this write."),
     h("div.row", totalsLine(review), pager(offset, CHANGES_PER_PAGE, total, loadPage, "changes")),
     changes.map((change, i) => {
       const id = `review ${offset + i} ${change.key}`;
@@ -242,6 +261,6 @@ function blockedBody(state, recheck) {
 }
 
 function unconfirmedNotice() {
-  return isLastWriteUnconfirmed && notice("warn", "Your last attempt may have been written.",
+  return unconfirmedIntent && notice("warn", "Your last attempt may have been written.",
     "The server has not confirmed it, so some of the newer changes may be your own. Check the history.");
 }

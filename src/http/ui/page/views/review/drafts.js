@@ -2,13 +2,13 @@
 // user began to edit it, the dialog shows both versions of that key, and the user chooses one.
 
 import {
-  cached, contentToWrite, discardDrafts, drafts, formatCount, h, pendingDrafts, rebaseDrafts, validationError,
-  viewUrl,
+  cached, contentToWrite, discardDrafts, drafts, draftsNote, formatCount, h, pendingDrafts, rebaseDrafts,
+  storeNow, ttlToWrite, validationError, viewUrl,
 } from "../../lib/index.js";
 import { syntaxWarning } from "../../lib/syntax/index.js";
 import { changeCard } from "../../parts/difference.js";
 import { badge, button, closeDialog, inlineText, keyText, notice } from "../../parts/index.js";
-import { changeContent } from "./change.js";
+import { changeContent, lifetimeBadge } from "./change.js";
 
 /**
  * Describes the write that saves all drafts.
@@ -25,6 +25,7 @@ export function draftsSubject(recheck) {
     title: `Review ${formatCount(reviewed.length, "edit")}`,
     submitLabel: "Save",
     successMessage: `Saved ${formatCount(reviewed.length, "edit")}.`,
+    note: draftsNote,
     warnings: reviewed.map(syntaxNotice).filter(Boolean),
     actionsFor: (key) => button("Discard", () => discard(key, recheck)),
     whenBlocked: (review) => blockedDrafts(reviewed, review, recheck),
@@ -106,7 +107,7 @@ function blockedDrafts(reviewed, review, recheck) {
 /**
  * Renders another client's change beside the user's draft, with a button to keep each of them.
  * @param {Draft} draft
- * @param {ChangeSide | undefined} stored The current node, unless it was deleted.
+ * @param {KeyNode | undefined} stored The current node, unless it was deleted.
  * @param {number} index The store's index at which `stored` was read.
  * @param {() => void} recheck
  */
@@ -120,7 +121,7 @@ function conflictCard(draft, stored, index, recheck) {
     }
 
     // Base the draft on the stored version, so that saving overwrites that version.
-    drafts.set(key, { ...draft, base: stored, index });
+    drafts.set(key, { ...draft, base: stored, index, ttl: ttlAfterConflict(draft, stored) });
     recheck();
   }
 
@@ -132,7 +133,7 @@ function conflictCard(draft, stored, index, recheck) {
   if (stored?.unreadable) {
     theirChange = h("p", "The key exists, but you do not have permission to read it.");
   } else if (stored?.dir) {
-    const historyLink = h("a", { href: viewUrl("history", key), onclick: closeDialog }, "Its history");
+    const historyLink = h("a", { href: viewUrl("history", key) }, "Its history");
     theirChange = h("p", "This is a directory. ", historyLink, " shows what has changed.");
   } else {
     theirChange = changeContent(`theirs ${key}`, { key, before: base, after: stored });
@@ -143,14 +144,49 @@ function conflictCard(draft, stored, index, recheck) {
     h("div.conflict",
       h("section",
         h("header", h("h3", theirTitle), button("Keep theirs", () => discard(key, recheck))),
+        stored && !stored.unreadable && lifetimeLine(lifetimeBadge(base, stored, storeNow())),
         theirChange,
       ),
       h("section",
         h("header", h("h3", "Your edit"), canKeepMine && button("Keep mine", keepMine)),
+        kind === "set" && lifetimeLine(ownLifetimeBadge(draft, stored)),
         draftDifference(draft, stored?.secret),
       ),
     ),
   );
+}
+
+/**
+ * Returns the `ttl` with which a draft keeps the lifetime that its editor shows, although it replaces
+ * `stored`. Without a `ttl`, it would take over the lifetime of `stored`.
+ * @param {Draft} draft
+ * @param {KeyNode} [stored]
+ */
+function ttlAfterConflict(draft, stored) {
+  const { base, kind, ttl } = draft;
+  const isSameKind = Boolean(base?.expires) === Boolean(stored?.expires) && base?.lease === stored?.lease;
+  if (kind !== "set" || ttl !== undefined || isSameKind) return ttl;
+  return String(ttlToWrite(draft, stored) ?? "");
+}
+
+/**
+ * Says how long the key would live if the user kept the draft.
+ * @param {Draft} draft
+ * @param {KeyNode} [stored]
+ */
+function ownLifetimeBadge(draft, stored) {
+  const seconds = ttlToWrite(draft, stored);
+  const expires = seconds && storeNow() + seconds * 1000;
+  const lease = ttlAfterConflict(draft, stored) === undefined ? stored?.lease : undefined;
+
+  // A key that has lost its lease must not become permanent unnoticed.
+  const before = stored ?? (draft.base?.lease ? draft.base : undefined);
+  return lifetimeBadge(before, { key: draft.key, expires, lease }, storeNow());
+}
+
+/** @param {Child} lifetime */
+function lifetimeLine(lifetime) {
+  return lifetime && h("p", lifetime);
 }
 
 /**

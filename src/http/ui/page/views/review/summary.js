@@ -26,7 +26,7 @@ export function dangersOf(review, intent = {}) {
 
   if (keys.later > 0) {
     dangers.push(notice("bad", `This also undoes later changes of ${formatCount(keys.later, "key")}.`,
-      "They are listed first. To keep them, cancel and revert single keys from their own history."));
+      "They are listed first. To keep them, cancel and undo single edits."));
   }
   if (review.unreadable) {
     dangers.push(notice("bad", "This deletes a directory that you may not read in full.",
@@ -37,12 +37,8 @@ export function dangersOf(review, intent = {}) {
   if ("expire" in intent && changes[0]?.after?.expires) {
     dangers.push(notice("warn", "The directory and everything in it will be deleted when the TTL runs out."));
   }
-  if (review.revived) {
-    dangers.push(notice("warn", "The directory returns without its TTL, so it will not expire again.",
-      "If a process kept it alive to announce itself, check that this process is still running."));
-  }
   if (!review.revertible && (keys.deleted > 0 || keys.changed > 0 || review.unreadable)) {
-    dangers.push(notice("bad", "This is too large for the history, so you cannot count on reverting it.",
+    dangers.push(notice("bad", "This is too large for the history, so you cannot count on undoing it.",
       ["To keep a copy, run ", h("code", "spinney export"), " first."]));
   }
   if (keys.ending > 0) dangers.push(endingNotice(keys.ending, review.ending ?? []));
@@ -77,6 +73,6 @@ function endingNotice(total, named) {
   return notice("bad", `This ends ${formatCount(total, "lock or registration", "locks or registrations")}.`, [
     lines,
     total > named.length && h("span.item", `${formatNumber(total - named.length)} more`),
-    "Their processes may still be running, and a revert does not bring them back.",
+    "Their processes may still be running, and an undo does not bring them back.",
   ]);
 }
