@@ -26,6 +26,7 @@ compile_error!(
 );
 
 mod args;
+mod bookkeeping;
 mod client;
 mod commands;
 mod context;
@@ -266,6 +267,7 @@ fn dispatch(arguments: Arguments, notes: &[String]) -> Result<(), CommandFailure
         Command::Edit(edit) => commands::edit::run(&context.prompting_on_terminal(), &edit),
         Command::Diff(diff) => commands::diff::run(&context.prompting_on_terminal(), &diff),
         Command::History(history) => commands::history::history(&context.prompting_on_terminal(), &history),
+        Command::Undo(undo) => commands::history::undo(&context.prompting_on_terminal(), &undo),
         Command::Revert(revert) => commands::history::revert(&context.prompting_on_terminal(), &revert),
         Command::Settings(settings) => commands::settings::run(&context.prompting_on_terminal(), &settings),
         Command::Export(export) => commands::export::run(&context.prompting_on_terminal(), &export),
@@ -290,6 +292,7 @@ fn check_output_format(command: &Command, format: &Format) -> Result<(), Command
     let (has_json, advice) = match command {
         Command::Tree(_)
         | Command::History(_)
+        | Command::Undo(_)
         | Command::Revert(_)
         | Command::Settings(_)
         | Command::Locks(_)

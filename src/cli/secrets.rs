@@ -1,11 +1,8 @@
-//! Redacts secret values in output to a terminal. A key is secret if an application's settings declare it
-//! with the type `Secret`.
+//! Redacts secret values in the output of commands, unless `--reveal` is set. A key is secret if an application's
+//! settings declare it with the type `Secret`.
 
-use std::io::{self, IsTerminal as _};
-
-use super::client::{ClusterClient, ResponseNode};
+use super::client::{ClientError, ClusterClient, ErrorBody, KeysResponse, ResponseNode};
 use super::context::CommandContext;
-use super::failure::CommandFailure;
 use super::terminal;
 use crate::settings::Outline;
 use crate::store::Store;
@@ -13,31 +10,35 @@ use crate::typed::secret::REDACTED;
 
 /// The set of keys whose values are redacted in the output. The default mask redacts nothing.
 #[derive(Default)]
-pub(crate) struct SecretMask(Outline);
+pub(crate) struct SecretMask {
+    outline: Outline,
+    /// True if it is unknown which keys are secret.
+    hides_all: bool,
+}
 
 impl SecretMask {
-    /// Fetches the set of secret keys at or below `key` from the server. If stdout is not a terminal, or
-    /// `--reveal` is set, returns a mask that redacts nothing.
-    pub(crate) fn new(
-        context: &CommandContext,
-        cluster: &ClusterClient,
-        key: &[u8],
-    ) -> Result<Self, CommandFailure> {
-        if !is_needed(context) {
-            return Ok(Self::default());
+    /// Fetches the set of secret keys at or below `key` from the server. If that fails, for example because the user
+    /// may only write, the mask redacts every value.
+    pub(crate) fn new(context: &CommandContext, cluster: &ClusterClient, key: &[u8]) -> Self {
+        if context.global.reveal {
+            return Self::default();
         }
-        let outline =
-            cluster.outline(key, context.deadline()).map_err(|error| CommandFailure::server(&error))?;
-        Ok(Self(outline))
+        match cluster.outline(key, context.deadline()) {
+            Ok(outline) => Self { outline, hides_all: false },
+            Err(_) => Self { hides_all: true, ..Self::default() },
+        }
     }
 
     /// Like [`SecretMask::new`], but finds the secret keys in a local `store` instead of querying a server.
     pub(crate) fn of_store(context: &CommandContext, store: &Store, key: &str) -> Self {
-        if is_needed(context) { Self(Outline::read(&store.view(), key)) } else { Self::default() }
+        if context.global.reveal {
+            return Self::default();
+        }
+        Self { outline: Outline::read(&store.view(), key), hides_all: false }
     }
 
     pub(crate) fn hides(&self, key: &str) -> bool {
-        self.0.is_secret(key)
+        self.hides_all || self.outline.is_secret(key)
     }
 
     /// Returns `value` quoted and shortened for display, or a placeholder if `key` is secret.
@@ -54,8 +55,25 @@ impl SecretMask {
             self.redact(child);
         }
     }
-}
 
-fn is_needed(context: &CommandContext) -> bool {
-    !context.global.reveal && io::stdout().is_terminal()
+    /// Redacts the new and the previous value in the response to a write.
+    pub(crate) fn redact_write(&self, response: &mut KeysResponse) {
+        // A removal has no new value.
+        if !response.node.value.is_empty() {
+            self.redact(&mut response.node);
+        }
+        if let Some(previous) = &mut response.prev_node {
+            self.redact(previous);
+        }
+    }
+
+    /// Removes the cause from the error of a failed comparison with `key`, because it quotes the stored value.
+    pub(crate) fn redact_comparison(&self, key: &str, error: &mut ClientError) {
+        // Code 101 is etcd's "Compare failed".
+        if let ClientError::Refused(ErrorBody { code: 101, cause, .. }) = error
+            && self.hides(key)
+        {
+            REDACTED.clone_into(cause);
+        }
+    }
 }

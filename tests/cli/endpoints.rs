@@ -259,3 +259,15 @@ fn a_watch_that_moves_warns_if_its_start_has_left_the_history() {
     let (code, _, err) = run_at(&member, &server, &format!("watch --after-index {index} /a"));
     assert!(code == 4 && err.contains("401"), "{err}");
 }
+
+#[test]
+fn a_watch_that_moves_fails_if_it_has_missed_a_write() {
+    let server = Server::spinney(&["--history", "10"]);
+    let member = mock_peer_of(&server, &aborted_watch(server.index()));
+    good(&server, &["set", "/a", "missed"]);
+    for _ in 0..20 {
+        server.index();
+    }
+    let (code, _, err) = run_at(&member, &server, "watch /a");
+    assert!(code == 4 && err.contains("401"), "{err}");
+}

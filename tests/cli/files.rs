@@ -68,12 +68,16 @@ fn exported_files_can_be_imported() {
 }
 
 #[test]
-fn keys_that_are_not_utf8_are_omitted_with_a_note_and_not_removed() {
+fn keys_that_are_not_utf8_are_omitted_only_on_request_and_not_removed() {
     let server = Server::spinney(&[]);
     for (key, value) in [("binary", "%FF"), ("Z%FCrich", "1"), ("Z%FDrich", "2"), ("plain", "%EF%BF%BD")] {
         server.request("PUT", &format!("/v2/keys/d/{key}"), &format!("value={value}"));
     }
-    let (code, out, err) = on(&server, &["export", "/d"]);
+    for flags in [&[][..], &["--all"], &["--format", "yaml"]] {
+        let (code, out, err) = on(&server, &[&["export", "/d"], flags].concat());
+        assert!(code == 1 && out.is_empty() && err.contains("use --partial"), "{flags:?}: {out}{err}");
+    }
+    let (code, out, err) = on(&server, &["export", "--partial", "/d"]);
     assert_eq!((code, out.as_str()), (0, "{\n  \"plain\": \"\u{fffd}\"\n}\n"));
     assert_eq!(err.matches("omitted /d/Z\u{fffd}rich: its name is not UTF-8").count(), 2, "{err}");
     assert!(err.contains("omitted /d/binary: its value is not UTF-8"), "{err}");
@@ -87,7 +91,8 @@ fn keys_that_are_not_utf8_are_omitted_with_a_note_and_not_removed() {
     let data = data.to_str().unwrap();
     server.signal("TERM");
     let (_, _, _directory) = server.wait();
-    let (code, yaml, err) = run(spinney(), &["export", "--data-dir", data, "--format", "yaml", "/d"], "");
+    let (code, yaml, err) =
+        run(spinney(), &["export", "--partial", "--data-dir", data, "--format", "yaml", "/d"], "");
     assert_eq!((code, yaml.as_str()), (0, "binary: !!binary /w==\n"), "{err}");
     let words = ["import", "--data-dir", data, "--yes", "--format", "yaml", "/copy", "-"];
     assert_eq!(run(spinney(), &words, &yaml).0, 0);
@@ -130,7 +135,8 @@ fn an_import_is_one_transaction() {
         good(&server, &["ls", "--sort", "-r", "-p", "/app"]),
         "/app/cache/\n/app/cache/size\n/app/lease\n/app/name\n/app/port\n"
     );
-    let (code, out, err) = on(&server, &["export", "/app"]);
+    assert_eq!(on(&server, &["export", "/app"]).0, 1);
+    let (code, out, err) = on(&server, &["export", "--partial", "/app"]);
     assert!(code == 0 && !out.contains("lease"), "{out}");
     assert_eq!(err, "omitted 1 key with a TTL; use --all to include such keys\n");
 }
@@ -582,17 +588,30 @@ fn hidden_keys_are_imported_and_need_a_flag_to_be_removed() {
     let words = ["--endpoints", &server.url, "import", "--yes", "--prune", "/app", "-"];
     let text = r#"{"_note": "2", "_new": {"a": "3"}, "b": "4"}"#;
     let (code, _, err) = run(patient_client(), &words, text);
-    assert!(
-        code == 4 && err.starts_with("nothing was changed: the directory /app/old is not empty"),
-        "{err}"
-    );
-    assert!(err.contains("--hidden"), "{err}");
+    assert!(code == 1 && err.contains("(/app/old/_secret), which needs --hidden"), "{err}");
     let (code, out, err) = run(patient_client(), &[&words[..], &["--hidden"]].concat(), text);
     assert_eq!((code, err.as_str()), (0, ""), "{out}");
     assert!(out.contains("- /app/_note = \"1\"\n+ /app/_note = \"2\"\n"), "{out}");
     assert_eq!(good(&server, &["get", "/app/_new/a"]), "3\n");
     let (_, out, _) = run(patient_client(), &words, text);
     assert_eq!(out, "/app already matches the file\n");
+
+    let without_note = good(&server, &["export", "/app"]).replace("  \"_note\": \"2\",\n", "");
+    for (flag, expected, is_kept) in [("--yes", 1, true), ("--partial", 0, true), ("--hidden", 0, false)] {
+        let (code, _, err) = run(patient_client(), &[&words[..], &[flag]].concat(), &without_note);
+        assert_eq!((code, on(&server, &["get", "/app/_note"]).0 == 0), (expected, is_kept), "{flag}: {err}");
+    }
+    assert_eq!(good(&server, &["get", "/app/_new/a"]), "3\n");
+}
+
+#[test]
+fn an_export_that_would_be_read_as_a_dump_is_refused() {
+    let server = Server::spinney(&[]);
+    good(&server, &["set", "/app/header", "Shop"]);
+    good(&server, &["set", "/app/kvs/0/key", "YQ=="]);
+    let (code, _, err) = on(&server, &["export", "/app"]);
+    assert!(code == 1 && err.contains("use another --format"), "{err}");
+    good(&server, &["export", "--format", "yaml", "/app"]);
 }
 
 #[test]
@@ -618,7 +637,8 @@ fn lists_survive_a_round_trip() {
     assert_eq!(run(patient_client(), &words, text).0, 0);
     assert_eq!(good(&server, &["get", "/app/hosts/1"]), "beta\n");
     assert_eq!(good(&server, &["export", "--lists", "/app"]), text);
-    assert!(good(&server, &["export", "/app"]).contains("\"0\": \"alpha\""));
+    assert_eq!(good(&server, &["export", "/app"]), text);
+    assert!(good(&server, &["export", "--no-lists", "/app"]).contains("\"0\": \"alpha\""));
 }
 
 #[test]

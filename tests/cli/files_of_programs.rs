@@ -33,7 +33,7 @@ impl App {
     }
 
     fn keys(&self) -> Value {
-        serde_json::from_str(&self.run("export", &[]).1).unwrap()
+        serde_json::from_str(&self.run("export", &["--no-lists"]).1).unwrap()
     }
 }
 
@@ -104,13 +104,13 @@ fn flags_that_do_not_fit_the_file_are_rejected() {
 }
 
 #[test]
-fn values_of_a_env_file_keep_their_meaning_or_get_a_note() {
-    let (keys, out) = imported(".env", "COLOR=#ff8800\nTITLE=Shop\nSENDER=\"${TITLE} team\"\n", &[]);
-    assert_eq!(keys, json!({"COLOR": "#ff8800", "TITLE": "Shop", "SENDER": "${TITLE} team"}));
-    assert!(
-        out.starts_with("1 value has a reference such as ${NAME} (SENDER), which is stored as text"),
-        "{out}"
-    );
+fn values_of_a_env_file_keep_their_meaning_or_are_refused() {
+    let (keys, _) = imported(".env", "COLOR=#ff8800\nSENDER='${TITLE} team'\n", &[]);
+    assert_eq!(keys, json!({"COLOR": "#ff8800", "SENDER": "${TITLE} team"}));
+    for value in ["${TITLE} team", r"C:\new\table"] {
+        let (code, _, err) = App(directory()).import(".env", &format!("A=\"{value}\"\n"), &[]);
+        assert!(code == 1 && err.contains("use single quotes"), "{err}");
+    }
 }
 
 #[test]
@@ -152,9 +152,10 @@ fn names_without_directories_stay_unless_there_is_a_prefix() {
 fn variables_change_the_keys_that_they_stand_for() {
     let app =
         App::with(&json!({"Db": {"maxConns": "5", "note": ""}, "log-level": "info", "none": {}, "old": "1"}));
-    let (_, text, err) = app.run("export", &["--format", "env"]);
+    assert_eq!(app.run("export", &["--format", "env"]).0, 1);
+    let (_, text, err) = app.run("export", &["--format", "env", "--partial"]);
     assert!(err.contains("omitted 2 empty keys (/app/Db/note, /app/none)"), "{err}");
-    assert!(err.contains("2 keys have capitals or - (/app/Db/maxConns, /app/log-level)"), "{err}");
+    assert!(err.contains("the capitals or - of 2 keys (/app/Db/maxConns, /app/log-level)"), "{err}");
     let edited = text.replace("MAXCONNS=5", "MAXCONNS=6").replace("APP__OLD=1", "APP__DB__NEW=2");
     assert_eq!(app.import(".env", &edited, &["--prune"]).0, 0);
     assert_eq!(
@@ -182,7 +183,7 @@ fn the_library_reads_exported_variables() {
         return assert_eq!(*live.load(), Settings { max_conns: 5, hosts: vec!["it's".into(), "$b".into()] });
     }
     let app = App::with(&json!({"maxConns": "5", "db-hosts": ["it's", "$b"]}));
-    let (_, text, _) = app.run("export", &["--format", "env", "--env-prefix", "EXPORTED"]);
+    let (_, text, _) = app.run("export", &["--format", "env", "--env-prefix", "EXPORTED", "--partial"]);
     assert!(text.contains("\nEXPORTED__MAXCONNS="), "{text}");
     let script = format!("set -a\n{text}exec \"$0\" --exact {NAME}");
     let output =
@@ -216,8 +217,11 @@ fn incomplete_dumps_remove_nothing() {
 }
 
 #[test]
-fn the_value_of_a_folder_of_consul_is_reported() {
-    let (keys, out) = imported("consul.json", r#"[{"key": "billing/", "flags": 0, "value": "b24="}]"#, &[]);
+fn the_value_of_a_folder_of_consul_is_omitted_only_on_request() {
+    let dump = r#"[{"key": "billing/", "flags": 0, "value": "b24="}]"#;
+    let (code, _, err) = App(directory()).import("consul.json", dump, &[]);
+    assert!(code == 1 && err.contains("use --partial"), "{err}");
+    let (keys, out) = imported("consul.json", dump, &["--partial"]);
     assert_eq!(keys, json!({"billing": {}}));
     assert!(out.contains("\nomitted the value of 1 directory (billing/)"), "{out}");
 }

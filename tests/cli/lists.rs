@@ -1,7 +1,11 @@
 //! `import` of a list over a stored list.
 
-use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
+use serde_json::{Value, json};
+use spinney::Store;
+
+use crate::history::serve;
 use crate::own::{Outcome, good, run};
 use crate::servers::{LONG_TIMEOUTS, Server, spinney};
 
@@ -12,7 +16,7 @@ fn import(server: &Server, key: &str, format: &str, text: &str) -> Outcome {
 }
 
 fn stored(server: &Server, key: &str) -> Value {
-    serde_json::from_str(&good(server, &["export", "--lists", key])).unwrap()
+    serde_json::from_str(&good(server, &["export", key])).unwrap()
 }
 
 #[test]
@@ -58,4 +62,52 @@ fn a_file_that_looks_truncated_shortens_no_list() {
     import(&server, "/site", "yaml", "l:\n- a\n- b\n");
     let (code, _, err) = import(&server, "/site", "yaml", "l:\n- a");
     assert!(code == 1 && err.contains("replacing the lists would remove 1 key"), "{err}");
+}
+
+#[test]
+fn an_item_that_is_removed_from_an_export_is_removed_by_its_import() {
+    let server = Server::spinney(&[]);
+    import(&server, "/site", "yaml", "admins: [deploy, intern]\n");
+    let mut exported = stored(&server, "/site");
+    exported["admins"].as_array_mut().unwrap().pop();
+    assert_eq!(import(&server, "/site", "json", &exported.to_string()).0, 0);
+    assert_eq!(stored(&server, "/site"), json!({"admins": ["deploy"]}));
+}
+
+#[test]
+fn a_list_of_settings_stays_whole_or_stays_an_edit_of_items() {
+    type Lists = BTreeMap<String, Vec<String>>;
+    let store = Store::in_memory();
+    let (_server, url) = serve(&store);
+    let defaults = Lists::from([("hosts".to_owned(), ["a", "b", "c"].map(str::to_owned).into())]);
+    let live = store.settings::<Lists>("/app").defaults(defaults).guard().start().wait().unwrap();
+    let command = |words: &[&str], input: &str| {
+        let mut command = spinney();
+        command.args(LONG_TIMEOUTS).args(["--endpoints", &url]).env("VISUAL", "sed -i /\\\"y/d");
+        let (code, out, err) = run(command, words, input);
+        assert_eq!(code, 0, "{words:?}: {out}{err}");
+        out
+    };
+    let import = |text: &str| command(&["import", "--yes", "--prune", "/app", "-"], text);
+    let hosts = || live.load()["hosts"].join(" ");
+
+    // The export of an edit of one item is no list of one item.
+    command(&["set", "/app/hosts/1", "x"], "");
+    crate::support::wait_until("the edit is bound", || store.get("/app/hosts/_binding").is_ok());
+    assert!(import(&command(&["export", "/app"], "")).contains("already matches"));
+    assert_eq!(hosts(), "a x c");
+
+    import(r#"{"hosts": ["x"]}"#);
+    assert_eq!(hosts(), "x");
+    let exported = command(&["export", "/app"], "");
+    assert_eq!(serde_json::from_str::<Value>(&exported).unwrap(), json!({"hosts": ["x"]}));
+    assert!(import(&exported).contains("already matches"));
+
+    // The mark goes with its list.
+    import("{}");
+    assert_eq!(hosts(), "a b c");
+
+    import(r#"{"hosts": ["x", "y"]}"#);
+    command(&["edit", "/app"], "");
+    assert_eq!(hosts(), "x");
 }

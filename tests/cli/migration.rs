@@ -161,18 +161,18 @@ fn import_creates_a_missing_data_directory() {
 }
 
 #[test]
-fn omitted_keys_users_and_roles_are_reported() {
+fn omitted_users_and_roles_are_reported() {
     let server = with_services();
     good(&server, &["set", "/_top/a", "1"]);
     good(&server, &["set", "/app/_note", "2"]);
     for words in [&["user", "add", "anna:pw"][..], &["role", "add", "editor"]] {
         good(&server, &[&["--timeout", "30s", "--total-timeout", "30s"], words].concat());
     }
-    let hidden = "omitted 2 hidden keys (/_top, /app/_note); use --all to include them\n";
     let access = "omitted 1 user (anna) and 1 role (editor); use `spinney user add`, `role add` and `role grant` to create \
                   them elsewhere\n";
-    let (_, _, err) = on(&server, &["export", "/"]);
-    assert_eq!(err, format!("{hidden}{access}"));
+    let (_, plain, err) = on(&server, &["export", "/"]);
+    assert_eq!(err, access);
+    assert!(plain.contains("\"_note\": \"2\"") && !plain.contains("_spinney"), "{plain}");
     let (_, all, err) = on(&server, &["export", "--all", "/"]);
     assert_eq!(err, access);
     assert!(all.contains("\"_note\": \"2\"") && all.contains("\"_top\": {"), "{all}");
@@ -181,7 +181,7 @@ fn omitted_keys_users_and_roles_are_reported() {
     let data = data.to_str().unwrap();
     server.signal("TERM");
     let (_, _, _directory) = server.wait();
-    assert_eq!(run(spinney(), &["export", "--data-dir", data, "/"], "").2, format!("{hidden}{access}"));
+    assert_eq!(run(spinney(), &["export", "--data-dir", data, "/"], ""), (0, plain, access.to_owned()));
     assert_eq!(
         run(spinney(), &["export", "--data-dir", data, "--all", "/"], ""),
         (0, all, access.to_owned())
@@ -260,7 +260,7 @@ fn the_last_comparison_counts_the_keys_that_are_left_behind() {
     for key in keys {
         put(&old, key);
     }
-    let export = || on(&old, &["export", "--all", "/"]).1;
+    let export = || on(&old, &["export", "--all", "--partial", "/"]).1;
     let (code, out, _) = import(&new, &["--prune"], "/", &export());
     assert!(code == 0 && out.contains("\n3 keys of the source are left behind ("), "{out}");
     let compare = || {

@@ -2,10 +2,15 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 
-use crate::servers::{Server, spinney};
+use rustls::pki_types::PrivateKeyDer;
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use serde_json::json;
+
+use crate::servers::{LONG_TIMEOUTS, Server, spinney};
 use crate::support::run::Run as _;
 
 /// Starts a proxy that rejects all requests and sends their headers to the channel.
@@ -200,4 +205,52 @@ fn a_redirection_takes_passwords_only_to_endpoints_and_members() {
         said.contains(&format!("redirects to {}, which is neither an endpoint nor a member", strict.url)),
         "{said}"
     );
+}
+
+/// Starts a mock member at an https URL, whose other member advertises `plain_url`. It responds to every request but
+/// that for the members with `response`. Returns its URL and its certificate.
+fn member_with_tls(plain_url: &str, response: String) -> (String, String) {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let certificate =
+        rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap().self_signed(&key).unwrap();
+    let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+    let config = ServerConfig::builder().with_no_client_auth();
+    let config = Arc::new(config.with_single_cert(vec![certificate.der().clone()], key).unwrap());
+
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    let members = json!({"members": [{"clientURLs": [url]}, {"clientURLs": [plain_url]}]}).to_string();
+    let head = format!("HTTP/1.1 200 OK\r\nX-Etcd-Cluster-Id: 1\r\nContent-Length: {}", members.len());
+    let members = format!("{head}\r\nConnection: close\r\n\r\n{members}");
+    thread::spawn(move || {
+        for connection in listener.incoming().map_while(Result::ok) {
+            let mut stream =
+                StreamOwned::new(ServerConnection::new(Arc::clone(&config)).unwrap(), connection);
+            let lines = BufReader::new(&mut stream).lines().map_while(Result::ok);
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
+            let response = if head.starts_with("GET /v2/members ") { &members } else { &response };
+            // An error means that the client has gone.
+            let _ = stream.write_all(response.as_bytes());
+        }
+    });
+    (url, certificate.pem())
+}
+
+#[test]
+fn a_command_for_https_never_moves_to_http() {
+    let plain = TcpListener::bind("127.0.0.1:0").unwrap();
+    plain.set_nonblocking(true).unwrap();
+    let plain_url = format!("http://{}", plain.local_addr().unwrap());
+    let directory = crate::support::directory();
+    let ca = directory.path().join("ca.pem");
+
+    for (status, reason) in [("500 X", "Internal Server Error"), ("307 X", "which has no TLS")] {
+        let response = format!("HTTP/1.1 {status}\r\nLocation: {plain_url}/\r\nContent-Length: 0\r\n\r\n");
+        let (url, certificate) = member_with_tls(&plain_url, response);
+        std::fs::write(&ca, certificate).unwrap();
+        let mut command = spinney();
+        command.args(LONG_TIMEOUTS).args(["--endpoints", &url, "-u", "ann:secret", "--ca-file"]).arg(&ca);
+        let said = String::from_utf8(command.args(["get", "/a"]).run().stderr).unwrap();
+        assert!(said.contains(reason) && plain.accept().is_err(), "{said}");
+    }
 }

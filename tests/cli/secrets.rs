@@ -1,4 +1,4 @@
-//! Secrets of settings are masked on a terminal, and only there.
+//! Secrets of settings are masked, unless the user asks for them.
 
 use std::collections::BTreeMap;
 
@@ -38,21 +38,49 @@ fn fill(store: &Store) -> String {
     index
 }
 
-/// Checks that the command shows secrets in a pipe and with `--reveal`, and else only `plain`.
+/// Checks that the command shows secrets with `--reveal`, and else only `plain`.
 fn check(words: &[&str], plain: &str) {
+    let (_, revealed, error) = run(spinney(), &[words, &["--reveal"]].concat(), "");
+    assert!(revealed.contains("hunter") && !revealed.contains("[secret]"), "{words:?}: {revealed}{error}");
+
+    let is_masked =
+        |shown: &str| !shown.contains("hunter") && shown.contains("[secret]") && shown.contains(plain);
     let (_, piped, error) = run(spinney(), words, "");
-    assert!(piped.contains("hunter") && !piped.contains("[secret]"), "{words:?}: {piped}{error}");
+    assert!(is_masked(&piped), "{words:?}: {piped}{error}");
     let Some((shown, _)) = on_terminal(&spinney(), words, ("", "")) else { return skipped("script") };
-    assert!(
-        !shown.contains("hunter") && shown.contains("[secret]") && shown.contains(plain),
-        "{words:?}: {shown}"
-    );
-    let (revealed, _) = on_terminal(&spinney(), &[words, &["--reveal"]].concat(), ("", "")).unwrap();
-    assert_eq!(revealed.matches("hunter").count(), piped.matches("hunter").count(), "{words:?}: {revealed}");
+    assert!(is_masked(&shown), "{words:?}: {shown}");
 }
 
 #[test]
-fn a_terminal_shows_no_secret_unless_it_is_asked_for() {
+fn a_write_shows_neither_the_new_nor_the_old_secret() {
+    let scratch = directory();
+    let data = scratch.path().join("data");
+    let writes = |flags: &[&str]| {
+        for line in [
+            "set /svc/app/password hunter7",
+            "-o json set /svc/app/password hunter8",
+            "set --swap-with-value wrong /svc/app/password hunter9",
+            "rm --with-value wrong /svc/app/password",
+            "rm /svc/app/password",
+        ] {
+            let (_, out, err) = run(spinney(), &[&Vec::from_iter(line.split(' ')), flags].concat(), "");
+            let shown = out + &err;
+            assert!(!shown.contains("hunter") && shown.contains("[secret]"), "{line}: {shown}");
+        }
+        assert_eq!(run(spinney(), &[&["set", "/svc/app/user", "cat"], flags].concat(), "").1, "cat\n");
+    };
+
+    let store = Store::open(&data).unwrap();
+    fill(&store);
+    let (server, url) = serve(&store);
+    writes(&["--endpoints", &url, "--timeout", "30s", "--total-timeout", "30s"]);
+    drop(server);
+    store.close();
+    writes(&["--data-dir", data.to_str().unwrap()]);
+}
+
+#[test]
+fn no_command_shows_a_secret_unless_it_is_asked_for() {
     let (store, scratch) = (Store::in_memory(), directory());
     let index = fill(&store);
     let (_server, url) = serve(&store);
@@ -77,9 +105,8 @@ fn a_terminal_shows_no_secret_unless_it_is_asked_for() {
     let get = [&server[..], &["get", "/svc/app/password"]].concat();
     assert!(on_terminal(&spinney(), &get, ("", "")).is_none_or(|(shown, _)| shown == "hunter4\n"));
     let revert = [&server[..], &["revert", "/svc", "--to", &index]].concat();
-    if let Some((shown, _)) = on_terminal(&spinney(), &revert, ("", "")) {
-        assert!(shown.contains("amy") && !shown.contains("hunter"), "{shown}");
-    }
+    let (_, shown, _) = run(spinney(), &revert, "");
+    assert!(shown.contains("amy") && !shown.contains("hunter"), "{shown}");
 }
 
 #[test]

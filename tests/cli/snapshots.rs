@@ -379,3 +379,26 @@ fn a_plain_export_has_all_permanent_v3_keys() {
         );
     }
 }
+
+#[test]
+fn a_backup_and_a_cache_are_written_through_a_link_to_a_missing_file() {
+    let server = Server::spinney(&[]);
+    good(&server, &["set", "/app/port", "80"]);
+    for name in ["backup", "cache"] {
+        let volume = server.scratch().join(format!("{name}-volume"));
+        let link = server.scratch().join(name);
+        std::os::unix::fs::symlink(volume.join(name), &link).unwrap();
+        let path = link.to_str().unwrap();
+        let write = || match name {
+            "backup" => on(&server, &["snapshot", "save", path]),
+            _ => on(&server, &["run", "--env", "/app", "--cache", path, "--", "true"]),
+        };
+
+        let (_, _, err) = write();
+        assert!(err.contains("-volume: No such file") && link.is_symlink() && !volume.exists(), "{err}");
+
+        std::fs::create_dir(&volume).unwrap();
+        assert_eq!(write().0, 0);
+        assert!(link.is_symlink() && volume.join(name).is_file(), "{name}");
+    }
+}

@@ -95,12 +95,15 @@ fn an_import_over_json_values_points_to_entries() {
 
     let (code, _, err) = import(&server, &["/flags"], file);
     assert!(code != 0 && err.contains("use --entries"), "{err}");
-    let (code, out, _) =
-        import(&server, &["--prune", "/flags"], r#"{"search": {"percent": 25}, "new": "text"}"#);
+    let plain = r#"{"search": {"percent": 25}, "new": "text"}"#;
+    let (code, _, err) = import(&server, &["--prune", "/flags"], plain);
     assert!(
-        code == 0 && out.contains("(/flags/new, /flags/search): for a table of JSON values, use --entries"),
-        "{out}"
+        code == 1 && err.contains("(/flags/new, /flags/search): for a table of JSON values, use --entries"),
+        "{err}"
     );
+    let (code, _, err) = import(&server, &["--entries", "/flags"], &good(&server, &["export", "/flags"]));
+    assert!(code == 1 && err.contains("would be encoded twice"), "{err}");
+    assert_eq!(import(&server, &["--prune", "--no-entries", "/flags"], plain).0, 0);
 
     assert_eq!(import(&server, &["--entries", "--prune", "/flags"], file).0, 0);
     assert_eq!(good(&server, &["get", "/flags/search"]), "{\"percent\":25}\n");
@@ -112,7 +115,8 @@ fn an_imported_entry_keeps_its_ttl() {
     good(&server, &["set", "--ttl", "3600", "/logins/a", "1"]);
     assert_eq!(import(&server, &["--entries", "/logins"], r#"{"a": 2, "b": 3}"#).0, 0);
     assert_eq!(good(&server, &["get", "/logins/a"]), "2\n");
-    let (_, out, err) = on(&server, &["export", "--entries", "/logins"]);
+    assert_eq!(on(&server, &["export", "--entries", "/logins"]).0, 1);
+    let (_, out, err) = on(&server, &["export", "--entries", "--partial", "/logins"]);
     assert!(out == "{\n  \"b\": 3\n}\n" && err.starts_with("omitted 1 key with a TTL"), "{out}{err}");
 }
 

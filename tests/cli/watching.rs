@@ -97,6 +97,20 @@ fn exec_watch_runs_the_program_for_each_change() {
 }
 
 #[test]
+fn exec_watch_runs_one_program_at_a_time_and_outlasts_awkward_values() {
+    let server = Server::spinney(&[]);
+    let index = server.index().to_string();
+    for value in ["0.3", "a%00b", "%FF", &"x".repeat(1_100_000), "0"] {
+        server.request("PUT", "/v2/keys/x?noValueOnSuccess=true", &format!("value={value}"));
+    }
+    let script = "sleep ${ETCD_WATCH_VALUE-0}; echo ${ETCD_WATCH_VALUE-unset}";
+    let mut client = spinney();
+    client.env("ETCD_WATCH_VALUE", "inherited");
+    let words = ["exec-watch", "--after-index", &index, "/x", "--", "sh", "-c", script];
+    assert_eq!(Watching::start(client, &server, &words).lines(5), "0.3\nunset\nunset\nunset\n0\n");
+}
+
+#[test]
 fn exec_watch_passes_flags_to_the_program_and_reports_a_missing_one() {
     let server = Server::spinney(&[]);
     let index = server.index().to_string();

@@ -220,6 +220,14 @@ impl<'a> CommandLineReader<'a> {
             }
             ArgAction::SetTrue => {
                 if self.switch_value(flag)? {
+                    // The last of `--verify` and `--no-verify` wins. clap's own rule for that would also make
+                    // the flag conflict with the environment variable of its opposite.
+                    let opposite = match name.strip_prefix("--no-") {
+                        Some(positive) => format!("--{positive}"),
+                        None => name.replacen("--", "--no-", 1),
+                    };
+                    let words = if is_global { &mut self.globals } else { &mut self.flags };
+                    words.retain(|word| *word != *opposite);
                     Some(name.into())
                 } else {
                     // clap does not accept `--flag=false`. Record it separately, and drop any earlier

@@ -10,7 +10,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         &["get", "set", "watch", "ls", "tree", "rm", "mk", "update", "mkdir", "setdir", "updatedir", "rmdir"],
     ),
     ("Edit settings and whole directories", &["edit", "settings", "import", "export"]),
-    ("See and undo edits", &["history", "diff", "revert"]),
+    ("See and undo edits", &["history", "diff", "undo", "revert"]),
     ("Serve other programs", &["run", "lock", "locks", "register", "render", "exec-watch"]),
     ("Operate a cluster", &["cluster-health", "member"]),
     ("Control access", &["user", "role", "auth"]),

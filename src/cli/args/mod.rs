@@ -20,8 +20,8 @@ use clap::{Args, Parser};
 pub(crate) use commands::{
     AuthCommand, Backup, ClusterHealth, Command, Completions, Diff, Directory, Edit, ExecWatch, Export, Get,
     GrantRole, History, Import, ImportMode, Ls, MemberCommand, Mk, Proxy, Recover, Revert, Rm, Rmdir,
-    RoleCommand, Set, Settings, SnapshotCommand, SnapshotRestore, TextFormat, Tree, Update, UserCommand,
-    Watch, env_prefix,
+    RoleCommand, Set, Settings, SnapshotCommand, SnapshotRestore, TextFormat, Tree, Undo, Update,
+    UserCommand, Watch, env_prefix,
 };
 pub(crate) use commands::{Lock, Locks, OnChange, Register, Render, Run, Supervision};
 pub(crate) use serve::Serve;
@@ -82,18 +82,21 @@ pub(crate) struct GlobalFlags {
     /// Output format: simple, extended or json
     #[arg(long, short, value_name = "FORMAT", default_value = "simple")]
     pub(crate) output: String,
-    /// Show secret settings, which tree, history, diff, revert and import otherwise hide on a terminal
+    /// Show secret settings, which all commands but get, ls, watch and export otherwise mask
     #[arg(long)]
     pub(crate) reveal: bool,
     /// User and password, also from ETCDCTL_USER and ETCDCTL_PASSWORD; prompts for the password if none is given
     #[arg(long, short, value_name = "USER[:PASSWORD]", env = "ETCDCTL_USERNAME", hide_env_values = true)]
     pub(crate) username: Option<String>,
-    /// Note to record with the edit (set, rm, edit, revert, import and others); `spinney history` shows it
+    /// Note to record with the edit (set, rm, edit, undo, import and others); `spinney history` shows it
     #[arg(long, short, value_name = "TEXT")]
     pub(crate) message: Option<String>,
-    /// Undo the edit and fail if the guard of a running replica refuses the new settings
-    #[arg(long, env = "SPINNEY_VERIFY", value_parser = values::switch)]
-    pub(crate) verify: bool,
+    /// Fail if a running replica refuses edited settings, and undo the edit if it has a guard; this is the default
+    #[arg(long, env = "SPINNEY_VERIFY", value_parser = values::switch, default_value = "true")]
+    verify: bool,
+    /// Keep an edit of settings, and only warn if replicas refuse it
+    #[arg(long)]
+    no_verify: bool,
     /// How long to wait for a response to begin, and for replicas to report whether they accept edited
     /// settings
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = values::duration)]
@@ -122,4 +125,10 @@ pub(crate) struct GlobalFlags {
     /// Print the version
     #[arg(long, short = 'v')]
     pub(crate) version: bool,
+}
+
+impl GlobalFlags {
+    pub(crate) fn verifies(&self) -> bool {
+        self.verify && !self.no_verify
+    }
 }

@@ -53,6 +53,11 @@ impl ClusterClient {
         self.writes.take()
     }
 
+    /// Returns whether a write since the last [`ClusterClient::take_writes`] has changed an application's settings.
+    pub(crate) fn has_changed_settings(&self) -> bool {
+        self.writes.borrow().settings_changes.is_some()
+    }
+
     /// Returns the URLs of the endpoints, joined by `separator`.
     pub(crate) fn endpoints(&self, separator: &str) -> String {
         self.urls().join(separator)
@@ -64,7 +69,8 @@ impl ClusterClient {
     }
 
     /// Fetches the list of members, and appends their client URLs to the endpoints. If the user has given a
-    /// Unix socket, nothing is appended, so that the command stays off the network.
+    /// Unix socket, nothing is appended, so that the command stays off the network. If the user has given an
+    /// https URL, only https URLs are appended, so that neither a password nor a value leaves TLS.
     pub(crate) fn sync_endpoints(&self, deadline: Deadline) -> Result<(), ClientError> {
         let members = self.members(deadline)?;
         let mut endpoints = self.endpoints.borrow_mut();
@@ -76,7 +82,10 @@ impl ClusterClient {
         urls.sort_unstable();
         urls.dedup();
         urls.retain(|url| endpoints.iter().all(|given| given.without_user() != **url));
-        let advertised: Vec<_> = urls.into_iter().filter_map(|url| Endpoint::parse(url).ok()).collect();
+        let mut advertised: Vec<_> = urls.into_iter().filter_map(|url| Endpoint::parse(url).ok()).collect();
+        if endpoints.iter().any(|given| given.scheme() == "https") {
+            advertised.retain(|endpoint| endpoint.scheme() == "https");
+        }
         self.transport.trust(&advertised);
 
         // In a single-member cluster, the advertised URL would at best retry a failed request at the same

@@ -1,4 +1,4 @@
-//! Client of `/spinney/v1/history` and `/spinney/v1/revert`, which etcd does not have.
+//! Client of `/spinney/v1/history`, `/spinney/v1/revert` and `/spinney/v1/undo`, which etcd does not have.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,6 +6,11 @@ use super::cluster::{self, ClusterClient};
 use super::error::ClientError;
 use super::keys::{KeysResponse, ResponseNode, parse_keys_response, path_in};
 use super::request::{Deadline, Request, Response};
+use super::settings::whole_directory;
+use crate::compat::url::escape_query;
+use crate::settings::Verdict;
+
+const UNDO_PATH: &str = "/spinney/v1/undo";
 
 /// The past changes of a key, as far back as the server has kept them.
 #[derive(Debug, Deserialize, Serialize)]
@@ -44,7 +49,7 @@ pub(crate) struct RecordedChange {
     pub(crate) time: Option<String>,
 }
 
-/// Result of a revert.
+/// Result of a revert or an undo.
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct RevertResponse {
     /// The index of the last change that the revert made, or the store's current index if it changed nothing.
@@ -94,11 +99,42 @@ impl ClusterClient {
     ) -> Result<RevertResponse, ClientError> {
         let mut query = vec![format!("index={index}")];
         query.extend(self.note_parameter());
-        let request = Request::new("POST", path_in("/spinney/v1/revert", key)).query(query.join("&"));
-        // Never retry a revert, because the retry could undo a change that was made after the first attempt.
-        // Restoring a large directory can take longer than `--timeout`, so only `deadline` applies.
-        parse(&self.send(&request.at_most_once(true).without_header_timeout().edit(), deadline)?)
+        parse(&self.send(&restoring(path_in("/spinney/v1/revert", key), query.join("&")), deadline)?)
     }
+
+    /// Undoes the edit with the change `index`. Fails with code 101 if one of its keys was edited since.
+    pub(crate) fn undo(&self, index: u64, deadline: Deadline) -> Result<RevertResponse, ClientError> {
+        let mut query = vec![format!("index={index}")];
+        query.extend(self.note_parameter());
+        parse(&self.send(&restoring(UNDO_PATH, query.join("&")), deadline)?)
+    }
+
+    /// Undoes the refused edit that `verdict` is about, as [`ClusterClient::undo`] does.
+    pub(crate) fn take_back(
+        &self,
+        verdict: &Verdict,
+        deadline: Deadline,
+    ) -> Result<RevertResponse, ClientError> {
+        let Verdict { directory, index, previous, .. } = verdict;
+        // The note omits why the replicas refused the edit, because that reason can quote a value.
+        let note = escape_query(format!("Take back edit {index}, which replicas refuse").as_bytes());
+        let response = self.send(&restoring(UNDO_PATH, format!("index={index}&note={note}")), deadline)?;
+        if response.status != 404 {
+            return parse(&response);
+        }
+
+        // During a rolling upgrade, the member may run 0.10, which has no undo. A revert of the directory has the same
+        // effect as long as no other edit has followed.
+        let path = path_in("/spinney/v1/revert", &whole_directory(directory));
+        let query = format!("index={previous}&unchanged_since={index}&note={note}");
+        parse(&self.send(&restoring(path, query), deadline)?)
+    }
+}
+
+/// Returns the request for a revert or an undo. It is never retried, because the retry could undo a change that was
+/// made after the first attempt. A large directory can take longer than `--timeout`, so only the deadline applies.
+fn restoring(path: impl Into<Vec<u8>>, query: String) -> Request {
+    Request::new("POST", path).query(query).at_most_once(true).without_header_timeout().edit()
 }
 
 /// Parses a JSON response from one of Spinney's own routes (`/spinney/v1/…`). Any status other than 200

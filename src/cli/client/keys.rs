@@ -1,5 +1,7 @@
 //! Client of `/v2/keys`.
 
+use std::ops::RangeInclusive;
+
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -316,9 +318,13 @@ impl<'a> Watcher<'a> {
                 // The server ended the response without a change, for example because it is stopping.
                 Err(ClientError::EmptyBody) => {}
                 // The history no longer reaches back to the start of the watch, as is normal for a quiet key
-                // in a busy store. The user has requested no particular index, so the watch continues.
+                // in a busy store. The user has requested no particular index, so the watch continues unless
+                // it has missed a write.
                 Err(ClientError::Refused(refusal)) if refusal.code == 401 && self.wait_index == 0 => {
                     let index = resume_index(&refusal);
+                    if self.has_missed_write(requested_index(&refusal)..=index)? {
+                        return Err(ClientError::Refused(refusal));
+                    }
                     eprintln!(
                         "spinney: warning: the watch has reconnected, and may have missed changes up to index {index}"
                     );
@@ -333,6 +339,27 @@ impl<'a> Watcher<'a> {
         }
     }
 
+    /// Returns whether a watched value was last written at one of the `skipped` indexes. A removal leaves no
+    /// such trace.
+    fn has_missed_write(&self, skipped: RangeInclusive<u64>) -> Result<bool, ClientError> {
+        let get = GetRequest { key: self.key, recursive: self.recursive, ..GetRequest::default() };
+        let mut nodes = match self.cluster.get(&get, Deadline::NEVER) {
+            Ok(response) => vec![response.node],
+            // These codes are etcd's "Key not found" and "Not a directory".
+            Err(error) if matches!(error.code(), Some(100 | 104)) => return Ok(false),
+            Err(error) => return Err(error),
+        };
+        while let Some(node) = nodes.pop() {
+            if !node.dir && skipped.contains(&node.modified_index) {
+                return Ok(true);
+            }
+            if self.recursive {
+                nodes.extend(node.nodes);
+            }
+        }
+        Ok(false)
+    }
+
     fn request(&self, wait_index: u64) -> Request {
         Request::new("GET", path(self.key)).query(format!("recursive={}", self.recursive)).watch(wait_index)
     }
@@ -345,6 +372,11 @@ fn resume_index(refusal: &ErrorBody) -> u64 {
     // The cause ends with `[oldest/requested]`.
     let oldest = refusal.cause.split(['[', '/']).nth(1).and_then(|oldest| oldest.parse::<u64>().ok());
     oldest.map_or(refusal.index, |oldest| oldest + refusal.index.saturating_sub(oldest) / 8)
+}
+
+/// Returns the index from which a watch has asked for changes that are no longer in the history.
+fn requested_index(refusal: &ErrorBody) -> u64 {
+    refusal.cause.rsplit(['/', ']']).nth(1).and_then(|requested| requested.parse().ok()).unwrap_or(0)
 }
 
 /// Returns the query parameters for a compare-and-swap or a compare-and-delete.

@@ -11,12 +11,11 @@ use serde::Deserialize;
 
 use super::cluster::ClusterClient;
 use super::error::ClientError;
-use super::history::{RevertResponse, parse};
+use super::history::parse;
 use super::keys::path_in;
 use super::request::{Deadline, Request};
 use crate::base::model::key::Key;
 use crate::compat::key_encoding;
-use crate::compat::url::escape_query;
 use crate::settings::{Outline, Overview, Verdict};
 
 /// A write sends this header to learn whether it changes an application's settings. The server responds in
@@ -56,9 +55,6 @@ pub(crate) struct WriteSummary {
     pub(crate) count: usize,
     /// Range from the first to the last write that has changed settings. `None` if no write has.
     pub(crate) settings_changes: Option<ChangeRange>,
-    /// True if a server did not say whether a write changed settings, because it is etcd or an older Spinney
-    /// version.
-    pub(crate) lacks_hint: bool,
 }
 
 impl WriteSummary {
@@ -66,8 +62,8 @@ impl WriteSummary {
     pub(super) fn record(&mut self, hint: Option<VerdictHint>) {
         self.count += 1;
         match hint {
-            None => self.lacks_hint = true,
-            Some(VerdictHint::NoSettings) => {}
+            // etcd sends no hint, and has no settings.
+            None | Some(VerdictHint::NoSettings) => {}
             Some(VerdictHint::Settings(range)) => match &mut self.settings_changes {
                 Some(earlier) => earlier.index = range.index,
                 None => self.settings_changes = Some(range),
@@ -103,26 +99,6 @@ impl ClusterClient {
             return Ok(VerdictResponse { verdicts: Vec::new(), is_incomplete: true });
         }
         parse(&response)
-    }
-
-    /// Reverts the edit that `verdict` is about. Fails with code 101 if the directory was edited again since.
-    pub(crate) fn revert_refused_edit(
-        &self,
-        verdict: &Verdict,
-        deadline: Deadline,
-    ) -> Result<RevertResponse, ClientError> {
-        // The note in the history omits why the replicas refused the edit, because that reason can quote a
-        // value.
-        let note = format!("Take back edit {}, which replicas refuse", verdict.index);
-        let note = escape_query(note.as_bytes());
-        let query = format!("index={}&unchanged_since={}&note={note}", verdict.previous, verdict.index);
-        let path = path_in("/spinney/v1/revert", &whole_directory(&verdict.directory));
-        // Do not retry. If the first attempt succeeded but its response was lost, a retry would mistake that
-        // revert for another client's edit.
-        parse(&self.send(
-            &Request::new("POST", path).query(query).at_most_once(true).without_header_timeout().edit(),
-            deadline,
-        )?)
     }
 
     /// Returns, for each service replica that reads its settings from `dir`, which edit it has applied or

@@ -210,6 +210,13 @@ impl Transport {
                 print_curl_command(request, endpoint, &url);
             }
             let origin = Origin::parse(endpoint, &url)?;
+            if endpoint.scheme() == "https" && !origin.is_tls {
+                return Err(unusable(format!(
+                    "{endpoint} redirects to {}, which has no TLS; to send the request unencrypted, name that URL in \
+                     --endpoints",
+                    without_password(origin.text)
+                )));
+            }
 
             // A redirect can point anywhere. Send a password, in the body or in a header, only to known
             // servers.

@@ -19,15 +19,16 @@ use crate::cli::client::{
 };
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, explain};
+use crate::cli::ownership;
+use crate::cli::secrets::SecretMask;
 use crate::cli::transfer::backend::directory;
-use crate::cli::{ownership, verdict};
 use crate::compat::key_encoding::{to_tree, to_wire};
 use crate::compat::url::clean_path;
 use crate::error::Error;
 use crate::store::{Store, Transaction};
 
 /// The global flags that work without a server.
-const OFFLINE_FLAGS: [&str; 3] = ["output", "message", "reveal"];
+const OFFLINE_FLAGS: [&str; 4] = ["output", "message", "reveal", "no-verify"];
 
 /// Fails if one of the four commands has both `--data-dir` and a global flag that needs a server. Environment
 /// variables do not count, because they are usually set for a whole session.
@@ -85,7 +86,7 @@ pub(super) fn set(
         }
         put.value(request.value.unwrap_or_default())
     });
-    commit(context, transaction)
+    commit(context, &store, request.key, transaction)
 }
 
 /// Removes a key or a directory.
@@ -112,7 +113,7 @@ pub(super) fn remove(
         }
         delete
     });
-    commit(context, transaction)
+    commit(context, &store, request.key, transaction)
 }
 
 fn open_for_writing(path: &Path) -> Result<Store, CommandFailure> {
@@ -124,19 +125,31 @@ fn open_for_writing(path: &Path) -> Result<Store, CommandFailure> {
     })
 }
 
-/// Commits a transaction of one operation, with `--message` as its note.
-fn commit(context: &CommandContext, transaction: Transaction<'_>) -> Result<KeysResponse, CommandFailure> {
-    let changes = transaction.note(context.message().unwrap_or_default()).commit().map_err(failure)?;
-    verdict::warn_without_server(context);
+/// Commits a transaction of one operation on `key`, with `--message` as its note. Redacts secrets in the result.
+fn commit(
+    context: &CommandContext,
+    store: &Store,
+    key: &[u8],
+    transaction: Transaction<'_>,
+) -> Result<KeysResponse, CommandFailure> {
+    let key = parse_key(key)?;
+    let mask = SecretMask::of_store(context, store, &key);
+    let changes = transaction.note(context.message().unwrap_or_default()).commit().map_err(|error| {
+        let mut error = client_error(&error);
+        mask.redact_comparison(&key, &mut error);
+        CommandFailure::server(&error)
+    })?;
 
     let change = changes.first().expect("an operation that succeeds makes a change");
-    Ok(KeysResponse {
+    let mut response = KeysResponse {
         action: change.action.to_string(),
         node: response_node(&change.node, change.time),
         prev_node: change.prev_node.as_ref().map(|node| response_node(node, change.time)),
         has_hidden: false,
         index: change.index().get(),
-    })
+    };
+    mask.redact_write(&mut response);
+    Ok(response)
 }
 
 fn parse_key(argument: &[u8]) -> Result<Key, CommandFailure> {
@@ -177,13 +190,17 @@ fn text(bytes: &[u8]) -> String {
     text
 }
 
-/// Reports an error about the stored keys with etcd's code, and any other error with the store's message.
 fn failure(error: Error) -> CommandFailure {
-    CommandFailure::server(&match (error.code(), error.message(), error.index()) {
+    CommandFailure::server(&client_error(&error))
+}
+
+/// Gives an error about the stored keys etcd's code, and any other error the store's message.
+fn client_error(error: &Error) -> ClientError {
+    match (error.code(), error.message(), error.index()) {
         (Some(code), Some(message), Some(index)) => {
             let cause = text(&to_wire(error.cause()));
             ClientError::Refused(ErrorBody { code, message: message.to_owned(), cause, index: index.get() })
         }
-        _ => ClientError::Message(explain(&error)),
-    })
+        _ => ClientError::Message(explain(error)),
+    }
 }

@@ -55,7 +55,7 @@ pub(crate) fn run(context: &CommandContext, diff: &Diff) -> Result<(), CommandFa
     let old = state(Some(diff.from))?;
     let new = state(diff.to)?;
 
-    let mask = SecretMask::new(context, &cluster, key)?;
+    let mask = SecretMask::new(context, &cluster, key);
     let mut out = io::BufWriter::new(anstream::stdout().lock());
     for key in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
         let old = old.get(key);

@@ -1,6 +1,7 @@
 //! `edit`: opens a value ([`EditedValue`]) or a directory ([`EditedDirectory`]) in an editor, and saves it
 //! without overwriting what another client has changed meanwhile.
 
+use std::collections::BTreeSet;
 use std::env;
 use std::ffi::OsString;
 use std::fs;
@@ -11,8 +12,9 @@ use std::process::Command;
 use tempfile::TempPath;
 
 use super::confirm::confirm;
-use super::export::{normalize_key, plain_document, reject_empty_key};
+use super::export::{editable_document, normalize_key, reject_empty_key};
 use crate::cli::args::{Edit, TextFormat};
+use crate::cli::bookkeeping::{is_hidden, is_settings_record};
 use crate::cli::client::{ClusterClient, GetRequest, PrevExist, PutRequest};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit};
@@ -27,7 +29,6 @@ use crate::cli::transfer::plan::{ImportPlan, ImportRules, ImportStep};
 use crate::cli::transfer::stored::{StoredContent, StoredNode};
 use crate::cli::verdict::{self, Undo, VerdictFailure};
 use crate::compat::url::clean_path;
-use crate::state::tree::v3::ESCAPE;
 
 const HEADING: &str = "# Your changes are saved as one edit. A key that you remove here is deleted.\n\
     # Hidden keys, keys with a TTL or a lease, and binary values are not shown, and stay as they are.\n";
@@ -345,7 +346,7 @@ impl<'a> EditedDirectory<'a> {
         // The usual permission `/app/*` covers `/app/`, but not `/app`.
         let before =
             target.backend.read(&below(&key, ""), true)?.node.filter(StoredNode::is_dir).ok_or_else(gone)?;
-        let document = plain_document(&key, before.clone(), TextFormat::Yaml).ok_or_else(gone)?;
+        let document = editable_document(&key, before.clone()).ok_or_else(gone)?;
         Ok(Self { target, key, before: Some(before), document })
     }
 
@@ -357,7 +358,7 @@ impl<'a> EditedDirectory<'a> {
     /// keys that it writes, so it would miss that a list was renumbered, or that their directory was removed.
     fn check_conflicts(&self, wanted: &Document) -> Result<(), SaveError> {
         let stored = self.target.backend.read(&below(&self.key, ""), true).map_err(SaveError::Refused)?;
-        let current = stored.node.and_then(|node| plain_document(&self.key, node, TextFormat::Yaml));
+        let current = stored.node.and_then(|node| editable_document(&self.key, node));
         let shown = self.before.as_ref().map(|_| &self.document);
         match find_conflict(&self.key, [shown, Some(wanted), current.as_ref()]) {
             Some(key) => Err(SaveError::Conflict(CommandFailure::with_code(
@@ -368,8 +369,13 @@ impl<'a> EditedDirectory<'a> {
         }
     }
 
-    /// Plans the changes that lead to `wanted`, and prints them after the parser's `notes`.
-    fn plan(&self, wanted: &Document, notes: &[String]) -> Result<ImportPlan, CommandFailure> {
+    /// Plans the changes that lead to `wanted`, which has these `lists`, and prints them after the parser's `notes`.
+    fn plan(
+        &self,
+        wanted: &Document,
+        lists: BTreeSet<String>,
+        notes: &[String],
+    ) -> Result<ImportPlan, CommandFailure> {
         if let Some(key) = self.before.as_ref().and_then(|before| find_unseen(before, &self.document, wanted))
         {
             return Err(CommandFailure::plain(format_args!(
@@ -381,7 +387,9 @@ impl<'a> EditedDirectory<'a> {
 
         let mut before = self.before.clone();
         before.iter_mut().for_each(leave_out_hidden);
-        let rules = ImportRules { prune: true, ..ImportRules::default() };
+        let whole_directory = below(&self.key, "");
+        let settings = self.target.backend.settings_directories(&whole_directory)?;
+        let rules = ImportRules { prune: true, settings, lists, ..ImportRules::default() };
         let plan =
             ImportPlan::new(&self.key, before.as_ref(), wanted, rules).map_err(CommandFailure::plain)?;
         if transactions(&plan.steps, ApplyOptions { one_by_one: false, with_hidden: false }) > 1 {
@@ -390,7 +398,7 @@ impl<'a> EditedDirectory<'a> {
             ));
         }
 
-        let mask = self.target.backend.mask(self.target.context, &self.key)?;
+        let mask = self.target.backend.mask(self.target.context, &whole_directory);
         let show = || {
             let mut out = io::BufWriter::new(anstream::stdout().lock());
             for note in notes {
@@ -439,7 +447,7 @@ impl Editable for EditedDirectory<'_> {
         }
 
         self.check_conflicts(&wanted)?;
-        let plan = self.plan(&wanted, &content.notes).map_err(SaveError::Refused)?;
+        let plan = self.plan(&wanted, content.lists, &content.notes).map_err(SaveError::Refused)?;
         if plan.steps.is_empty() {
             return Ok(None);
         }
@@ -496,10 +504,10 @@ fn child<'a>(document: &'a Document, name: &str) -> Option<&'a Document> {
 }
 
 /// Removes the hidden keys from `stored`. The editor has not shown them, so they must not be pruned. The
-/// editor does show the escaped names of v3 keys.
+/// records of settings stay, because the plan has to update them.
 fn leave_out_hidden(stored: &mut StoredNode) {
     let StoredContent::Directory(nodes) = &mut stored.content else { return };
-    nodes.retain(|node| !name(&node.key).starts_with('_') || name(&node.key).starts_with(ESCAPE));
+    nodes.retain(|node| !is_hidden(name(&node.key)) || is_settings_record(name(&node.key)));
     nodes.iter_mut().for_each(leave_out_hidden);
 }
 

@@ -2,17 +2,20 @@
 
 use std::io::{self, Write as _};
 
+use crate::base::node::list::item_rank;
 use crate::cli::args::{Export, TextFormat};
+use crate::cli::bookkeeping::{FIELD_RECORD_NAME, is_hidden, is_settings_record};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
 use crate::cli::output::count;
 use crate::cli::terminal::{self, list};
 use crate::cli::transfer::backend::{Backend, StoredSubtree};
 use crate::cli::transfer::document::{Children, Document, FormatError, below, name};
-use crate::cli::transfer::formats::{self, ExportedVariables, Metadata};
+use crate::cli::transfer::formats::{self, ExportedVariables, Metadata, Selection};
 use crate::cli::transfer::stored::{StoredContent, StoredNode};
 use crate::compat::url::clean_path;
 use crate::state::tree::v3::ESCAPE;
+use crate::typed::write::{BINDING_NAME, WHOLE_LIST};
 
 pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), CommandFailure> {
     let key = normalize_key(&export.key)?;
@@ -41,6 +44,9 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Comma
         directory: key.trim_end_matches('/'),
         format: export.format,
         all: export.all,
+        lists: export.writes_lists(),
+        has_entries: export.entries,
+        omits_hidden: export.entries,
         // Only Spinney can list hidden keys, so this tells it apart from etcd.
         has_leases: has_hidden,
         metadata: Metadata { index: Some(index), ..Metadata::default() },
@@ -48,15 +54,25 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Comma
     };
     let document = exporter.document(node).ok_or_else(|| CommandFailure::plain("the key is not UTF-8"))?;
     let Exporter { metadata, omitted, .. } = exporter;
-    let (text, notes) = format_file(export, &key, &document, &metadata)
+    let ExportedFile { text, mut notes, mut losses } = format_file(export, &key, &document, &metadata)
         .map_err(|error| CommandFailure::plain(error.at(&key)))?;
+    notes.extend(omitted.notes());
+    losses.extend(omitted.losses(if export.entries { "--all instead of --entries" } else { "--all" }));
+    if !export.partial && !losses.is_empty() {
+        let lines: String = losses.iter().map(|loss| format!("cannot export {loss}\n")).collect();
+        return Err(CommandFailure::plain(format_args!(
+            "{lines}nothing was exported; use --partial to export the rest"
+        )));
+    }
     io::stdout().write_all(text.as_bytes())?;
 
     // Tell the user what the file lacks. This goes to stderr, so that it does not end up in the file.
     for note in &notes {
         eprintln!("{note}");
     }
-    omitted.report(if export.entries { "--all instead of --entries" } else { "--all" });
+    for loss in &losses {
+        eprintln!("omitted {loss}");
+    }
     if !has_hidden && (export.all || key == "/") {
         eprintln!(
             "omitted hidden keys, if there are any: this server cannot list them; use `spinney export --all /_NAME` for each \
@@ -69,12 +85,15 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Comma
     Ok(())
 }
 
-/// Returns what `export` writes of the directory `key` without any flags, or `None` if its name is not UTF-8.
-pub(super) fn plain_document(key: &str, node: StoredNode, format: TextFormat) -> Option<Document> {
+/// Returns what `edit` shows of the directory `key`, or `None` if its name is not UTF-8.
+pub(super) fn editable_document(key: &str, node: StoredNode) -> Option<Document> {
     let mut exporter = Exporter {
         directory: key.trim_end_matches('/'),
-        format,
+        format: TextFormat::Yaml,
         all: false,
+        lists: true,
+        has_entries: false,
+        omits_hidden: true,
         has_leases: false,
         metadata: Metadata::default(),
         omitted: OmittedKeys::default(),
@@ -82,18 +101,26 @@ pub(super) fn plain_document(key: &str, node: StoredNode, format: TextFormat) ->
     exporter.document(node)
 }
 
-/// Formats the exported directory `key` in the requested format. Returns the file's text, and notes for the
-/// user about how keys were converted into variables.
+#[derive(Default)]
+struct ExportedFile {
+    text: String,
+    notes: Vec<String>,
+    /// What an import of the file would not bring back.
+    losses: Vec<String>,
+}
+
+/// Formats the exported directory `key` in the requested format.
 fn format_file(
     export: &Export,
     key: &str,
     document: &Document,
     metadata: &Metadata,
-) -> Result<(String, Vec<String>), FormatError> {
+) -> Result<ExportedFile, FormatError> {
     if export.entries
         && let Document::Directory(children) = document
     {
-        return Ok((formats::write_entries(children, export.format)?, Vec::new()));
+        let text = formats::write_entries(children, export.format)?;
+        return Ok(ExportedFile { text, ..ExportedFile::default() });
     }
     let metadata = if export.all { Some(metadata) } else { None };
 
@@ -101,7 +128,9 @@ fn format_file(
     let needs_prefix = export.format == TextFormat::Env && document.has_directories();
     let default_prefix = if needs_prefix { formats::default_prefix(key) } else { None };
     let Some(prefix) = export.env_prefix.as_ref().or(default_prefix.as_ref()) else {
-        return Ok((formats::write(document, metadata, export.format, export.lists)?, Vec::new()));
+        let text = formats::write(document, metadata, export.format, export.writes_lists())?;
+        check_round_trip(&text, export.format, key, document)?;
+        return Ok(ExportedFile { text, ..ExportedFile::default() });
     };
 
     let variables = ExportedVariables::of(document, prefix)?;
@@ -121,18 +150,33 @@ fn format_file(
             "the names have the form {prefix}__DIRECTORY__KEY, since there are directories; use --env-prefix for another prefix"
         ));
     }
+    let mut losses = Vec::new();
     if !empty.is_empty() {
         let number = count(empty.len(), "empty key", "empty keys");
-        notes.push(format!("omitted {number} ({}): an empty variable counts as unset", keys(empty)));
+        losses.push(format!("{number} ({}): an empty variable counts as unset", keys(empty)));
     }
     if !respelled.is_empty() {
-        let number = count(respelled.len(), "key has", "keys have");
+        let number = count(respelled.len(), "key", "keys");
         let keys = keys(respelled);
-        notes.push(format!(
-            "{number} capitals or - ({keys}): where such a key is missing, `import` creates it in lower case and with _"
+        losses.push(format!(
+            "the capitals or - of {number} ({keys}): where such a key is missing, `import` creates it in lower case and with _"
         ));
     }
-    Ok((formats::write_variables(&variables, metadata, prefix)?, notes))
+    Ok(ExportedFile { text: formats::write_variables(&variables, metadata, prefix)?, notes, losses })
+}
+
+/// Fails unless `import` reads `text` as `document`. Some names make a file look like a dump of etcd, for example.
+fn check_round_trip(
+    text: &str,
+    format: TextFormat,
+    key: &str,
+    document: &Document,
+) -> Result<(), FormatError> {
+    let read = formats::read_selected(text, format, key, Selection::default());
+    if read.is_ok_and(|read| read.document.unwrap_or(Document::Directory(Children::new())) == *document) {
+        return Ok(());
+    }
+    Err(FormatError::new("`import` would not read these keys back from such a file; use another --format"))
 }
 
 /// Normalises a key from the command line: resolves `.` and `..`, and removes a trailing slash.
@@ -161,8 +205,13 @@ struct Exporter<'a> {
     /// Exported directory, without a slash at the end.
     directory: &'a str,
     format: TextFormat,
-    /// Whether hidden keys are included.
+    /// Whether the export is an exact copy, which includes keys with a TTL and the records of settings.
     all: bool,
+    /// Whether directories with the children 0, 1, 2 and so on become lists.
+    lists: bool,
+    /// Whether the keys are the entries of a table.
+    has_entries: bool,
+    omits_hidden: bool,
     /// Whether keys with a renewed TTL are marked in the metadata as belonging to a running process. This is
     /// true for an export from Spinney, and false for an export from etcd.
     has_leases: bool,
@@ -175,6 +224,9 @@ struct Exporter<'a> {
 struct OmittedKeys {
     /// The number of keys that were left out because they have a TTL.
     with_ttl: usize,
+    /// The number of keys that were left out because they belong to a running process that holds a lock or renews
+    /// their TTL.
+    held: usize,
     /// The number of keys that were left out because they are attached to a lease of etcd's v3 API. Importing
     /// them would make them permanent.
     leased: usize,
@@ -203,18 +255,25 @@ impl Exporter<'_> {
                 let mut children = Children::new();
                 for node in nodes {
                     let name = name(&node.key).to_owned();
-                    // The escaped name of a v3 key begins with `_`, but is not hidden from v3 clients, so it
-                    // is exported. The exception is a .env file, because a variable cannot have such a name.
-                    let is_v3 = name.starts_with(ESCAPE) && self.format != TextFormat::Env;
-                    if !self.all && name.starts_with('_') && !is_v3 {
-                        self.omitted.hidden.push(node.key);
-                    } else if node.has_lease {
+                    if node.has_lease {
                         self.omitted.leased += 1;
+                    } else if self.omits_hidden && is_hidden(&name) && !is_settings_record(&name) {
+                        self.omitted.hidden.push(node.key);
+                    } else if self.format == TextFormat::Env && name.starts_with(ESCAPE) {
+                        self.omit(&node, "a variable cannot have the name of this v3 key; use --format yaml");
                     } else if !self.all && node.ttl.is_some() {
-                        self.omitted.with_ttl += 1;
+                        // An entry that was updated looks like a renewed key, too.
+                        if node.is_contender() || node.is_renewed() && !self.has_entries {
+                            self.omitted.held += 1;
+                        } else {
+                            self.omitted.with_ttl += 1;
+                        }
                     } else if let Some(document) = self.document(node) {
                         children.insert(name, document);
                     }
+                }
+                if !self.all {
+                    self.remove_settings_records(&mut children);
                 }
                 Some(Document::Directory(children))
             }
@@ -229,6 +288,23 @@ impl Exporter<'_> {
                               --format yaml`";
                 self.omit(&node, reason)
             }
+        }
+    }
+
+    /// Removes the keys in which settings record how they read a directory, except for a binding without which the
+    /// file would mean something else: numbered keys can be a whole list, or edits of single items of a list in the
+    /// application's own file. With its binding, a directory is written as a map.
+    fn remove_settings_records(&self, children: &mut Children) {
+        children.remove(FIELD_RECORD_NAME);
+        let Some(binding) = children.remove(BINDING_NAME) else { return };
+
+        let has_items = !children.is_empty() && children.keys().all(|name| item_rank(name).is_some());
+        let is_list =
+            self.lists && (0..children.len()).all(|number| children.contains_key(&number.to_string()));
+        let is_implied = is_list && binding == Document::text(WHOLE_LIST);
+        // Variables are meant for programs, which know no bindings.
+        if has_items && !is_implied && !self.has_entries && self.format != TextFormat::Env {
+            children.insert(BINDING_NAME.to_owned(), binding);
         }
     }
 
@@ -248,22 +324,33 @@ impl Exporter<'_> {
 }
 
 impl OmittedKeys {
-    /// Prints the omitted keys to stderr, and the `flag` that would include them.
-    fn report(&self, flag: &str) {
+    /// Describes the keys that belong to running processes. They are no loss, because their holders write them again.
+    fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        if self.held > 0 {
+            notes.push(format!("omitted {} of locks and registrations", count(self.held, "key", "keys")));
+        }
+        if self.leased > 0 {
+            notes.push(format!("omitted {} with a lease of the v3 API", count(self.leased, "key", "keys")));
+        }
+        notes
+    }
+
+    /// Describes the other keys, with the `flag` that would include them.
+    fn losses(&self, flag: &str) -> Vec<String> {
+        let mut losses = Vec::new();
         for (key, reason) in &self.not_representable {
-            eprintln!("omitted {}: {reason}", terminal::name(key));
+            losses.push(format!("{}: {reason}", terminal::name(key)));
         }
         if self.with_ttl > 0 {
             let keys = count(self.with_ttl, "key", "keys");
-            eprintln!("omitted {keys} with a TTL; use {flag} to include such keys");
-        }
-        if self.leased > 0 {
-            eprintln!("omitted {} with a lease of the v3 API", count(self.leased, "key", "keys"));
+            losses.push(format!("{keys} with a TTL; use {flag} to include such keys"));
         }
         if !self.hidden.is_empty() {
             let keys = count(self.hidden.len(), "hidden key", "hidden keys");
-            eprintln!("omitted {keys} ({}); use {flag} to include them", list(&self.hidden));
+            losses.push(format!("{keys} ({}); use {flag} to include them", list(&self.hidden)));
         }
+        losses
     }
 }
 

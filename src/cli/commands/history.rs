@@ -1,4 +1,4 @@
-//! `history` lists the edits of a key or directory, and `revert` restores it to an earlier state.
+//! `history` lists the edits of a key or directory, `undo` undoes one of them, and `revert` restores an earlier state.
 //!
 //! A *change* affects one key. An *edit* is a group of changes that were made together, with their time,
 //! author and note.
@@ -10,8 +10,10 @@ use anstyle::Style;
 
 use super::diff::{has_lines, show_lines};
 use super::export::reject_empty_key;
-use crate::cli::args::{History, Revert};
-use crate::cli::client::{ClientError, GetRequest, HistoryResponse, RecordedChange, ResponseNode};
+use crate::cli::args::{self, History, Revert};
+use crate::cli::client::{
+    ClientError, ClusterClient, GetRequest, HistoryResponse, RecordedChange, ResponseNode, RevertResponse,
+};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format, after_change, count};
@@ -25,7 +27,7 @@ const DIMMED: Style = Style::new().dimmed();
 pub(crate) fn history(context: &CommandContext, history: &History) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = history.key.as_encoded_bytes();
-    let mask = SecretMask::new(context, &cluster, key)?;
+    let mask = SecretMask::new(context, &cluster, key);
     let read = |edits| -> Result<_, CommandFailure> {
         let found = match cluster.history(key, true, edits, context.deadline()) {
             // Code 110 means that permission was denied. The user may be allowed to read the key itself but
@@ -78,59 +80,97 @@ pub(crate) fn history(context: &CommandContext, history: &History) -> Result<(),
 pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), CommandFailure> {
     reject_empty_key(&revert.key)?;
     let cluster = context.cluster()?;
-    let mask = SecretMask::new(context, &cluster, revert.key.as_encoded_bytes())?;
+    let mask = SecretMask::new(context, &cluster, revert.key.as_encoded_bytes());
 
     let reverted = cluster.revert(revert.key.as_encoded_bytes(), revert.to, context.import_deadline());
     let shown = revert.key.to_string_lossy();
     let shown = terminal::name(&shown);
-    let mut reverted = reverted.map_err(|error| {
-        let failure = at_index_failure(&error, &revert.key);
-        if !error.is_unconfirmed() {
-            return failure;
-        }
-        let text = format!("{}The change may have been made; `spinney history` shows it.", failure.text());
-        CommandFailure::with_code(text, failure.code())
-    })?;
+    let mut reverted =
+        reverted.map_err(|error| with_outcome(&error, at_index_failure(&error, &revert.key)))?;
     redact_secrets(&mask, reverted.changes.iter_mut());
 
-    let is_missing = || {
-        let get = GetRequest { key: revert.key.as_encoded_bytes(), ..GetRequest::default() };
-        cluster.get(&get, context.deadline()).is_err_and(|error| error.code() == Some(100))
-    };
-    let print = || {
-        let mut out = io::BufWriter::new(anstream::stdout().lock());
-        if context.format == Format::Json {
-            writeln!(out, "{}", output::json(&reverted))?;
-            return out.flush();
-        }
-        show(&mut out, &reverted.changes, "")?;
-        for change in reverted.changes.iter().filter(|change| change.action == "delete" && change.node.dir) {
-            let before = change.node.modified_index - 1;
-            let get = GetRequest {
-                key: change.node.key.as_bytes(),
-                recursive: true,
-                at: Some(before),
-                ..GetRequest::default()
-            };
-            // The revert has succeeded, so it is not an error if the count is not available.
-            if let Ok(deleted) = cluster.get(&get, context.deadline()) {
-                let keys = count(count_values(&deleted.node), "key", "keys");
-                writeln!(out, "{keys} deleted with {}/", terminal::name(&change.node.key))?;
-            }
-        }
-        let changes = reverted.changes.len();
-        if changes == 0 && is_missing() {
-            writeln!(out, "{shown} does not exist, and did not exist at index {}", revert.to)?;
-        } else if changes == 0 {
-            writeln!(out, "{shown} is as it was at index {} already", revert.to)?;
-        } else {
-            writeln!(out, "{} made; the index is {}", count(changes, "change", "changes"), reverted.index)?;
-        }
-        out.flush()
-    };
-
     let key = revert.key.as_encoded_bytes();
-    Ok(verdict::finish(context, &cluster, key, Undo::Automatic, || after_change(print()))?)
+    let unchanged = || {
+        let found = cluster.get(&GetRequest { key, ..GetRequest::default() }, context.deadline());
+        if found.is_err_and(|error| error.code() == Some(100)) {
+            format!("{shown} does not exist, and did not exist at index {}", revert.to)
+        } else {
+            format!("{shown} is as it was at index {} already", revert.to)
+        }
+    };
+    let print = || after_change(show_reverted(context, &cluster, &reverted, unchanged));
+    Ok(verdict::finish(context, &cluster, key, Undo::Automatic, print)?)
+}
+
+pub(crate) fn undo(context: &CommandContext, undo: &args::Undo) -> Result<(), CommandFailure> {
+    let cluster = context.cluster()?;
+    let undone = cluster.undo(undo.index, context.import_deadline());
+    let mut undone = undone.map_err(|error| with_outcome(&error, CommandFailure::server(&error)))?;
+
+    // Ask about the closest key that covers the changes, because the user may not be allowed to read more.
+    let key = common_key(&undone.changes);
+    redact_secrets(&SecretMask::new(context, &cluster, key.as_bytes()), undone.changes.iter_mut());
+
+    let unchanged = || format!("the edit {} has left nothing to undo", undo.index);
+    let print = || after_change(show_reverted(context, &cluster, &undone, unchanged));
+    Ok(verdict::finish(context, &cluster, key.as_bytes(), Undo::Automatic, print)?)
+}
+
+/// Returns the key of the only change, or else the closest directory above all `changes`, with a final slash.
+fn common_key(changes: &[RecordedChange]) -> String {
+    let mut common = changes.first().map_or("/", |change| &change.node.key);
+    for change in changes.iter().skip(1) {
+        while !(common.ends_with('/') && change.node.key.starts_with(common)) {
+            let Some(slash) = common.trim_end_matches('/').rfind('/') else { break };
+            common = &common[..=slash];
+        }
+    }
+    common.to_owned()
+}
+
+/// Adds to the `failure` of a revert or an undo that the change may have been made, if `error` leaves that open.
+fn with_outcome(error: &ClientError, failure: CommandFailure) -> CommandFailure {
+    if !error.is_unconfirmed() {
+        return failure;
+    }
+    let text = format!("{}The change may have been made; `spinney history` shows it.", failure.text());
+    CommandFailure::with_code(text, failure.code())
+}
+
+/// Prints the changes of a revert or an undo, or the line of `unchanged` if there are none.
+fn show_reverted(
+    context: &CommandContext,
+    cluster: &ClusterClient,
+    reverted: &RevertResponse,
+    unchanged: impl FnOnce() -> String,
+) -> io::Result<()> {
+    let mut out = io::BufWriter::new(anstream::stdout().lock());
+    if context.format == Format::Json {
+        writeln!(out, "{}", output::json(reverted))?;
+        return out.flush();
+    }
+
+    show(&mut out, &reverted.changes, "")?;
+    for change in reverted.changes.iter().filter(|change| change.action == "delete" && change.node.dir) {
+        let get = GetRequest {
+            key: change.node.key.as_bytes(),
+            recursive: true,
+            at: Some(change.node.modified_index - 1),
+            ..GetRequest::default()
+        };
+        // The change has been made, so it is not an error if the count is not available.
+        if let Ok(deleted) = cluster.get(&get, context.deadline()) {
+            let keys = count(count_values(&deleted.node), "key", "keys");
+            writeln!(out, "{keys} deleted with {}/", terminal::name(&change.node.key))?;
+        }
+    }
+    match reverted.changes.len() {
+        0 => writeln!(out, "{}", unchanged())?,
+        changes => {
+            writeln!(out, "{} made; the index is {}", count(changes, "change", "changes"), reverted.index)?
+        }
+    }
+    out.flush()
 }
 
 fn count_values(node: &ResponseNode) -> usize {

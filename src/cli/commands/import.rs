@@ -36,6 +36,8 @@ pub(super) struct ImportSource {
     pub(super) lists: BTreeSet<String>,
     /// Notes to print before the changes.
     pub(super) notes: Vec<String>,
+    /// What the file contains, but the store cannot hold.
+    pub(super) losses: Vec<String>,
     /// Set if the file shows signs of being incomplete.
     pub(super) incompleteness: Option<Incompleteness>,
     /// If the file is a dump of only one key or subdirectory within the target directory, this is that key.
@@ -50,13 +52,24 @@ pub(super) struct ImportSource {
     pub(super) adapts_names: bool,
     /// Whether the keys are the entries of a table. A number in their names is then no index.
     pub(super) has_entries: bool,
+    /// Whether the user has said that the directory is no table, although its stored values may look like one.
+    pub(super) is_no_table: bool,
 }
 
 pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), CommandFailure> {
     reject_empty_key(&import.key)?;
     let key = normalize_key(&import.key)?;
-    let FileContent { document, metadata, lists, notes, incompleteness, scope, has_variable_names, .. } =
-        read(import, &key)?;
+    let FileContent {
+        document,
+        metadata,
+        lists,
+        notes,
+        losses,
+        incompleteness,
+        scope,
+        has_variable_names,
+        ..
+    } = read(import, &key)?;
     let complete = import.mode.complete;
     let file = shown(&import.file);
     let wanted = match document {
@@ -88,12 +101,14 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Comma
         index,
         lists,
         notes,
+        losses,
         incompleteness,
         scope,
         omitted,
         renewed,
         adapts_names,
         has_entries: import.entries,
+        is_no_table: import.no_entries,
     };
     import_source(context, &mut backend, &key, &import.file, wanted, source, &import.mode)
 }
@@ -114,23 +129,27 @@ pub(super) fn import_source(
         index: source_index,
         lists,
         notes,
+        mut losses,
         incompleteness,
         scope,
         omitted,
         renewed,
         adapts_names,
         has_entries,
+        is_no_table,
     } = source;
-    let ImportMode { prune, yes, dry_run, one_by_one, hidden, complete } = *mode;
+    let ImportMode { prune, yes, dry_run, one_by_one, hidden, complete, partial } = *mode;
 
     // Read the stored keys, and adjust both sides so that they can be compared name by name.
-    let StoredSubtree { node: mut current, index, .. } = backend.read(key, false)?;
+    let StoredSubtree { node: mut current, index, has_hidden } = backend.read(key, true)?;
     if let Some(current) = &mut current {
         if adapts_names {
             formats::adapt_variables(&mut wanted, current);
         }
         follow_moves(&mut wanted, current, &mut ttls);
-        add_hidden(backend, key, &wanted, current)?;
+        if !has_hidden {
+            add_hidden(backend, key, &wanted, current)?;
+        }
         if let Some(scope) = &scope {
             narrow(current, scope);
         }
@@ -148,6 +167,8 @@ pub(super) fn import_source(
     let stale = if changes_renewed || source_index > Some(index) { BTreeSet::new() } else { renewed };
     let rules = ImportRules {
         prune,
+        prunes_hidden: hidden,
+        settings: if lists.is_empty() { Vec::new() } else { backend.settings_directories(key)? },
         lists,
         ttls,
         copies_store: source_index.is_some(),
@@ -156,6 +177,7 @@ pub(super) fn import_source(
         has_entries,
     };
     let plan = ImportPlan::new(key, current.as_ref(), &wanted, rules).map_err(CommandFailure::plain)?;
+    losses.extend(plan.losses());
 
     // The store's index must reach the index of the source, and any index in the name of an in-order key.
     // `to` is `None` if it is high enough already.
@@ -164,7 +186,7 @@ pub(super) fn import_source(
 
     // Show the plan to the user.
     let options = ApplyOptions { one_by_one, with_hidden: hidden };
-    let mask = backend.mask(context, key)?;
+    let mask = backend.mask(context, key);
     let show = || {
         let mut out = io::BufWriter::new(anstream::stdout().lock());
         for note in &notes {
@@ -175,12 +197,15 @@ pub(super) fn import_source(
         }
         plan.show(&mut out, &mask)?;
         plan.show_kept(&mut out, key, prune)?;
-        plan.show_not_json(&mut out)?;
+        if partial {
+            losses.iter().try_for_each(|loss| writeln!(out, "omitted {loss}"))?;
+        }
         show_left_behind(&mut out, &left_behind)?;
         match to {
             Some(to) => writeln!(out, "the index changes from {index} to {to}, as in the source")?,
             // Some keys were skipped, so do not claim that the store matches the file.
-            None if plan.steps.is_empty() && !(left_behind.is_empty() && plan.leased.is_empty()) => {}
+            None if plan.steps.is_empty()
+                && !(left_behind.is_empty() && plan.leased.is_empty() && losses.is_empty()) => {}
             None if plan.steps.is_empty() => {
                 let is_same = plan.kept.is_empty() && plan.kept_bytes.is_empty();
                 let state =
@@ -202,6 +227,17 @@ pub(super) fn import_source(
         out.flush()
     };
     before_change(show())?;
+
+    if !partial && !losses.is_empty() {
+        let lines: String = losses.iter().map(|loss| format!("cannot import {loss}\n")).collect();
+        return Err(CommandFailure::plain(format_args!(
+            "{lines}nothing was changed; use --partial to import the rest"
+        )));
+    }
+    if !is_no_table {
+        plan.check_entries()
+            .map_err(|reason| CommandFailure::plain(format_args!("nothing was changed: {reason}")))?;
+    }
 
     // A dry run reports through its exit status whether the store differs from the file.
     if plan.steps.is_empty() && to.is_none() {
@@ -254,13 +290,10 @@ fn apply_and_report(
         after_change(writeln!(io::stdout(), "{changes} made; the index is {index}"))
     };
 
-    if let Some(cluster) = backend.cluster() {
-        verdict::finish(context, cluster, key.as_bytes(), undo, print)?;
-    } else {
-        print()?;
-        verdict::warn_without_server(context);
+    match backend.cluster() {
+        Some(cluster) => Ok(verdict::finish(context, cluster, key.as_bytes(), undo, print)?),
+        None => print(),
     }
-    Ok(())
 }
 
 /// Fails if `file`, which looks incomplete, would cause keys to be removed or values to be emptied.
@@ -278,7 +311,8 @@ fn check_incomplete_file(
         Incompleteness::MissingValues(why) if plan.replacements() > 0 => {
             (format!("{} would become empty", count(plan.replacements(), "value", "values")), why)
         }
-        _ => return Ok(()),
+        Incompleteness::MissingValues(why) => ("the new keys would be empty".to_owned(), why),
+        Incompleteness::MissingKeys(_) => return Ok(()),
     };
     Err(CommandFailure::plain(format_args!(
         "nothing was changed: {loss}, but {} may be incomplete: {why}; use --complete if it is complete",
@@ -381,7 +415,7 @@ fn narrow(current: &mut StoredNode, scope: &str) {
 }
 
 /// Reads each hidden key that the file (`wanted`) mentions from the store, and adds it to `current`. This is
-/// necessary because a recursive read omits hidden keys, whose names begin with `_`.
+/// necessary because etcd cannot list hidden keys, whose names begin with `_`.
 fn add_hidden(
     backend: &Backend<'_>,
     key: &str,

@@ -3,6 +3,7 @@
 use std::io::{self, Write as _};
 use std::pin::pin;
 use std::task::Poll;
+use std::time::Duration;
 
 use crate::base::model::ids::Timestamp;
 use crate::cli::args;
@@ -111,6 +112,8 @@ fn hold(
     let limits = TimeLimits {
         deadline: Some(deadline()),
         margin: flags.ttl / MARGIN_DIVISOR,
+        // Work in the background needs the lock as much as the command does, and cannot be told from a daemon.
+        wait_for_all: if flags.leave_daemons { None } else { Some(Duration::MAX) },
         ..TimeLimits::default()
     };
     let job = wrapper.start(&variables, limits)?;
@@ -132,11 +135,6 @@ fn hold(
         let Some(exit_status) = job.exit_status()? else { continue };
         if exit_status == CommandExit::Expired {
             note(format_args!("stopped the command: the lock {} has expired or was deleted", flags.key));
-        }
-        if let Some(daemons) = job.daemons() {
-            note(format_args!(
-                "these daemons keep running without the lock: {daemons}; to wait for them, use --wait-for-all"
-            ));
         }
         return Ok(exit_status);
     }
@@ -170,9 +168,9 @@ fn run_once(
 
     // Many programs exit with 0 when they are asked to stop, although their work is incomplete. The command
     // has to be idempotent anyway, whereas a skipped period would go unnoticed.
-    if wrapper.stopped_by.is_some() {
+    if let Some(signal) = wrapper.stopped_by {
         note("the command was asked to stop, so its period does not count as done");
-        return Ok(exit_status);
+        return Ok(CommandExit::Signal(signal));
     }
 
     // A signal does not interrupt the commit, because the command would then run again elsewhere. The driver

@@ -24,6 +24,7 @@ use crate::base::node::Node;
 use crate::base::node::leased::{is_contender, is_leased};
 use crate::base::problem::ProblemKind;
 use crate::cli::args::{OnChange, Run, Supervision};
+use crate::cli::bookkeeping::{JOB_RECORD_NAME, is_settings_record};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, explain};
 use crate::cli::terminal;
@@ -32,8 +33,10 @@ use crate::cli::wrap::variables::{self, VariableLayer, Variables};
 use crate::cli::wrap::{
     self, CommandExit, ControlMessage, RETRY_INTERVAL, TimeLimits, Wrapper, awaits_cluster, note, now,
 };
+use crate::compat::key_encoding::is_reserved_key;
 use crate::engine::mirror::protocol::PREFIXES_MAX;
 use crate::error::{Error, ErrorKind};
+use crate::state::tree::v3::ESCAPE;
 use crate::state::watch::Watch;
 use crate::store::{Store, block_on, parse};
 
@@ -47,7 +50,7 @@ pub(crate) fn run(context: &CommandContext, flags: &Run) -> Result<CommandExit, 
     let mut watches = Vec::new();
     if flags.on_change.is_some() {
         for directory in environment.directories() {
-            watches.push(store.watch(directory).recursive().start()?);
+            watches.push(store.watch(directory).recursive().hidden().start()?);
         }
     }
 
@@ -298,8 +301,8 @@ impl<'a> Environment<'a> {
             }
 
             let mut files = Vec::new();
-            for file in node.descendants() {
-                if file.is_dir() || is_contender(file.name(), file.value()) {
+            for file in node.descendants_with_hidden() {
+                if file.is_dir() || is_bookkeeping(file) {
                     continue;
                 }
 
@@ -347,6 +350,16 @@ impl<'a> Environment<'a> {
         self.decisions.borrow_mut().insert(identity, is_setting);
         Ok(is_setting)
     }
+}
+
+/// Returns true if the library or the server has written `file` for its own use.
+fn is_bookkeeping(file: &Node) -> bool {
+    let name = file.name();
+    is_contender(name, file.value())
+        || is_settings_record(name)
+        || name == JOB_RECORD_NAME
+        || name.starts_with(ESCAPE)
+        || is_reserved_key(file.key())
 }
 
 /// Tells the user which keys were classified as registrations, in case one of them is a setting.

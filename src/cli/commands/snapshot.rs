@@ -5,7 +5,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Seek as _, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::json;
 use tempfile::NamedTempFile;
@@ -16,6 +16,7 @@ use crate::base::model::ids::Timestamp;
 use crate::base::model::lineage::{Lineage, Relation};
 use crate::base::node::leased::is_leased;
 use crate::base::node::{Children as Nodes, Node};
+use crate::base::os::links;
 use crate::cli::args::{ImportMode, SnapshotCommand, SnapshotRestore};
 use crate::cli::client::{ClientError, Request};
 use crate::cli::context::CommandContext;
@@ -85,11 +86,8 @@ fn save(context: &CommandContext, path: &Path) -> Result<(), CommandFailure> {
         ));
     }
 
-    let target = resolve_target(path).map_err(|error| failed(&error))?;
-    let directory = target.parent().filter(|directory| !directory.as_os_str().is_empty());
-    let directory = directory.unwrap_or(Path::new("."));
-    fs::metadata(directory)
-        .map_err(|error| CommandFailure::plain(format_args!("{}: {error}", directory.display())))?;
+    let target = links::resolve(path).map_err(|error| failed(&error))?;
+    let directory = target.parent().expect("a resolved path has a directory");
 
     // Download to a temporary file, which is deleted if anything fails. Only its owner can read it, which
     // matters because the backup contains password hashes.
@@ -120,16 +118,6 @@ fn save(context: &CommandContext, path: &Path) -> Result<(), CommandFailure> {
         "{} has cluster {cluster} up to index {index}: {keys}",
         path.display()
     ))
-}
-
-/// Returns the path of the file to write, after following symbolic links.
-fn resolve_target(path: &Path) -> io::Result<PathBuf> {
-    match fs::metadata(path) {
-        Ok(metadata) if metadata.is_file() => fs::canonicalize(path),
-        Ok(_) => Err(io::Error::other("exists, and is not a file")),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(path.to_owned()),
-        Err(error) => Err(error),
-    }
 }
 
 /// Verifies the downloaded backup, and moves it to `target`.

@@ -32,7 +32,7 @@ pub(crate) fn run(context: &CommandContext, tree: &Tree) -> Result<(), CommandFa
         eprintln!("names that begin with _ are hidden: --all shows them");
     }
 
-    let mask = &SecretMask::new(context, &cluster, key)?;
+    let mask = &SecretMask::new(context, &cluster, key);
     let mut out = io::BufWriter::new(anstream::stdout().lock());
     if context.format == Format::Json {
         mask.redact(&mut response.node);

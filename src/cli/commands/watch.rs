@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::{self, Child, Command, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -18,10 +18,15 @@ use crate::cli::context::{self, CommandContext};
 use crate::cli::failure::{CommandFailure, exit};
 use crate::cli::output;
 use crate::cli::signals::{self, Signal};
+use crate::cli::terminal;
+use crate::cli::wrap::note;
 
-/// When `exec-watch` exits, the programs that it started get this long to react to SIGTERM before they are
-/// killed.
+/// When `exec-watch` exits, its program gets this long to react to SIGTERM before it is killed.
 const KILL_AFTER: Duration = Duration::from_secs(5);
+
+/// The number of changes that `exec-watch` keeps in memory while its program runs. Later ones have to wait in the
+/// server's history.
+const WAITING_CHANGES_MAX: usize = 1000;
 
 pub(crate) fn watch(context: &CommandContext, watch: &Watch) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
@@ -53,10 +58,10 @@ pub(crate) fn exec_watch(context: &CommandContext, watch: &ExecWatch) -> Result<
     }
     let key = context::key(watch.key.as_ref())?;
 
-    let programs = Arc::<ChildProcesses>::default();
-    let running = Arc::clone(&programs);
+    let handler = Arc::new(ChangeHandler::new(&watch.program));
+    let running = Arc::clone(&handler);
     signals::handle(move |signal| {
-        running.terminate_all();
+        running.terminate();
         match signal {
             // etcdctl also exits with status 0 after Ctrl-C.
             Signal::Interrupt => process::exit(0),
@@ -64,83 +69,109 @@ pub(crate) fn exec_watch(context: &CommandContext, watch: &ExecWatch) -> Result<
         }
     })?;
 
+    // The watch continues while the program runs, because the server's history may not outlast a slow program.
+    let (queue, changes) = mpsc::sync_channel(WAITING_CHANGES_MAX);
+    let running = Arc::clone(&handler);
+    spawn("spinney-exec", move || changes.iter().for_each(|change| running.run(&change)))
+        .map_err(CommandFailure::plain)?;
+
     let mut watcher = Watcher::new(&cluster, key, watch.recursive, index(watch.after_index));
     let failure = loop {
         match watcher.next() {
-            Ok(response) if response.node.dir => eprintln!("Ignored dir {} change", response.node.key),
-            Ok(response) => {
-                if let Err(failure) = programs.start(&watch.program, &response) {
-                    break failure;
-                }
-            }
+            Ok(change) if change.node.dir => eprintln!("Ignored dir {} change", change.node.key),
+            Ok(change) => queue.send(change).expect("the thread runs until the process exits"),
             Err(error) => break CommandFailure::server(&error),
         }
     };
-    programs.terminate_all();
+    handler.terminate();
     Err(failure)
 }
 
-/// The programs that `exec-watch` has started and that are still running. Each runs in its own process group,
-/// so that signals also reach its child processes.
-#[derive(Default)]
-struct ChildProcesses {
-    running: Mutex<Vec<Pid>>,
-    child_exited: Condvar,
+/// Runs the program of `exec-watch` for one change at a time, so that an old value is never applied last.
+struct ChangeHandler {
+    program: Vec<OsString>,
+    state: Mutex<HandlerState>,
+    program_exited: Condvar,
 }
 
-impl ChildProcesses {
-    /// Starts `program` with the change in its environment variables, and does not wait for it. So the next
-    /// change may start another instance while this one is still running.
-    fn start(self: &Arc<Self>, program: &[OsString], response: &KeysResponse) -> Result<(), CommandFailure> {
-        let (name, arguments) =
-            program.split_first().expect("`exec_watch` has checked that there is a program");
-        let mut running = self.running.lock();
-        let child = Command::new(name)
-            .args(arguments)
-            .stdin(Stdio::null())
-            .env("ETCD_WATCH_ACTION", &response.action)
-            .env("ETCD_WATCH_MODIFIED_INDEX", response.node.modified_index.to_string())
-            .env("ETCD_WATCH_KEY", &response.node.key)
-            .env("ETCD_WATCH_VALUE", &response.node.value)
-            .process_group(0)
-            .spawn();
-        let child = child.map_err(|error| {
+#[derive(Default)]
+struct HandlerState {
+    /// The process group of the running program. A signal to the group also reaches the program's children.
+    group: Option<Pid>,
+    /// True once `exec-watch` is exiting, so that no further program may start.
+    is_terminated: bool,
+}
+
+impl ChangeHandler {
+    fn new(program: &[OsString]) -> Self {
+        Self { program: program.to_vec(), state: Mutex::default(), program_exited: Condvar::new() }
+    }
+
+    /// Runs the program for `change`, and waits for it. Exits the process if the program cannot be started.
+    fn run(&self, change: &KeysResponse) {
+        let mut state = self.state.lock();
+        if state.is_terminated {
+            return;
+        }
+        let mut child = self.start(change).unwrap_or_else(|error| {
             let why = match error.kind() {
                 io::ErrorKind::NotFound => "no such file or directory".to_owned(),
                 io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
                 _ => error.to_string(),
             };
             // etcdctl prints no line break here.
-            eprint!("fork/exec {}: {why}", name.to_string_lossy());
-            CommandFailure::silent(exit::BAD_ARGUMENTS)
-        })?;
+            let _ = write!(io::stderr(), "fork/exec {}: {why}", self.program[0].to_string_lossy());
+            process::exit(exit::BAD_ARGUMENTS.into())
+        });
+        state.group = Some(Pid::from_child(&child));
+        drop(state);
 
-        running.push(Pid::from_child(&child));
-        let programs = Arc::clone(self);
-        let wait = move || programs.wait_for(child);
-        spawn("spinney-exec", wait).map_err(CommandFailure::plain)?;
-        Ok(())
-    }
-
-    fn wait_for(&self, mut child: Child) {
-        let group = Pid::from_child(&child);
         let _ = child.wait();
-        self.running.lock().retain(|running| *running != group);
-        self.child_exited.notify_all();
+        self.state.lock().group = None;
+        self.program_exited.notify_all();
     }
 
-    /// Sends SIGTERM to all running programs, and waits for them to exit. Kills any that are still running
-    /// after [`KILL_AFTER`].
-    fn terminate_all(&self) {
-        let mut running = self.running.lock();
-        let signal = |running: &[Pid], signal| {
-            for group in running {
-                // An error means that the program has already exited.
-                let _ = kill_process_group(*group, signal);
+    /// Starts the program with `change` in its environment. Leaves out a value that a variable cannot hold.
+    fn start(&self, change: &KeysResponse) -> io::Result<Child> {
+        let node = &change.node;
+        let command = || {
+            let mut command = Command::new(&self.program[0]);
+            command
+                .args(&self.program[1..])
+                .stdin(Stdio::null())
+                .env("ETCD_WATCH_ACTION", &change.action)
+                .env("ETCD_WATCH_MODIFIED_INDEX", node.modified_index.to_string())
+                .env("ETCD_WATCH_KEY", &node.key)
+                .process_group(0);
+            command
+        };
+
+        let problem = if node.is_value_lossy || node.value.contains('\0') {
+            "is binary"
+        } else {
+            // The limit depends on the system, and on the other variables.
+            match command().env("ETCD_WATCH_VALUE", &node.value).spawn() {
+                Err(error) if error.kind() == io::ErrorKind::ArgumentListTooLong => "is too large",
+                started => return started,
             }
         };
-        signal(&running, rustix::process::Signal::TERM);
-        self.child_exited.wait_while_for(&mut running, |running| !running.is_empty(), KILL_AFTER);
-        signal(&running, rustix::process::Signal::KILL);
+        let key = terminal::name(&node.key);
+        note(format_args!("the value of {key} {problem}, so the program runs without ETCD_WATCH_VALUE"));
+        command().env_remove("ETCD_WATCH_VALUE").spawn()
+    }
+
+    /// Sends SIGTERM to the running program, and waits for it to exit. Kills it after [`KILL_AFTER`].
+    fn terminate(&self) {
+        let mut state = self.state.lock();
+        state.is_terminated = true;
+        let signal = |state: &HandlerState, signal| {
+            if let Some(group) = state.group {
+                // An error means that the program has already exited.
+                let _ = kill_process_group(group, signal);
+            }
+        };
+        signal(&state, rustix::process::Signal::TERM);
+        self.program_exited.wait_while_for(&mut state, |state| state.group.is_some(), KILL_AFTER);
+        signal(&state, rustix::process::Signal::KILL);
     }
 }

@@ -8,13 +8,16 @@ use super::data_dir;
 use crate::base::model::key::Key;
 use crate::cli::args::{Directory, Mk, Rm, Rmdir, Set, Update};
 use crate::cli::client::{
-    ClusterClient, GetRequest, KeysResponse, PrevExist, PutRequest, RemoveRequest, whole_directory,
+    ClientError, ClusterClient, GetRequest, KeysResponse, PrevExist, PutRequest, RemoveRequest,
+    whole_directory,
 };
 use crate::cli::context::{self, CommandContext};
 use crate::cli::failure::CommandFailure;
 use crate::cli::output::{self, Format};
+use crate::cli::secrets::SecretMask;
 use crate::cli::terminal::shell_word;
 use crate::cli::verdict::{self, Undo, VerdictFailure};
+use crate::compat::url::clean_path;
 
 pub(crate) fn set(context: &CommandContext, set: &Set) -> Result<(), CommandFailure> {
     let prev_value = set.swap_with_value.as_ref().map_or(&b""[..], |value| value.as_encoded_bytes());
@@ -61,7 +64,9 @@ fn put_value(
         None => failure,
     };
 
-    let response = cluster.put(&put, context.deadline()).map_err(|error| match error.code() {
+    let mut response = cluster.put(&put, context.deadline());
+    redact_secrets(context, &cluster, key, put.prev_value, &mut response);
+    let response = response.map_err(|error| match error.code() {
         // These codes are etcd's "Not a file" and "Not a directory", and the refusal of a guard.
         Some(102 | 104 | 209) if put.ttl == 0 => with_hint(CommandFailure::server(&error)),
         _ => CommandFailure::server(&error),
@@ -71,6 +76,26 @@ fn put_value(
         VerdictFailure::Reverted(failure) => with_hint(failure),
         VerdictFailure::Other(failure) => failure,
     })
+}
+
+/// Redacts the result of a write to `key` if that key is secret. Most writes need no further request for this,
+/// because only settings have secrets.
+fn redact_secrets(
+    context: &CommandContext,
+    cluster: &ClusterClient,
+    key: &[u8],
+    compared_value: &[u8],
+    result: &mut Result<KeysResponse, ClientError>,
+) {
+    let mask = || SecretMask::new(context, cluster, key);
+    match result {
+        Ok(response) if cluster.has_changed_settings() => mask().redact_write(response),
+        // Code 101 is etcd's "Compare failed".
+        Err(error) if error.code() == Some(101) && !compared_value.is_empty() => {
+            mask().redact_comparison(&String::from_utf8_lossy(&clean_path(key)), error);
+        }
+        _ => {}
+    }
 }
 
 /// Returns the line that suggests `edit` after a write to `key` was refused. A list, an optional struct or an
@@ -114,7 +139,9 @@ fn put_directory(
     let cluster = context.cluster()?;
     let key = context::key(directory.key.as_ref())?;
     let put = PutRequest { key, ttl: directory.ttl, exist, ..PutRequest::default() };
-    let response = cluster.put(&put, context.deadline()).map_err(|error| CommandFailure::server(&error))?;
+    let mut response = cluster.put(&put, context.deadline());
+    redact_secrets(context, &cluster, key, b"", &mut response);
+    let response = response.map_err(|error| CommandFailure::server(&error))?;
     let print = || {
         // A directory has no value to print.
         if context.format == Format::Simple {
@@ -161,8 +188,9 @@ fn remove_node(
     cluster: &ClusterClient,
     remove: &RemoveRequest<'_>,
 ) -> Result<(), CommandFailure> {
-    let response =
-        cluster.remove(remove, context.deadline()).map_err(|error| CommandFailure::server(&error))?;
+    let mut response = cluster.remove(remove, context.deadline());
+    redact_secrets(context, cluster, remove.key, remove.prev_value, &mut response);
+    let response = response.map_err(|error| CommandFailure::server(&error))?;
     Ok(verdict::finish(context, cluster, remove.key, Undo::Automatic, || print_removal(context, &response))?)
 }
 

@@ -49,6 +49,16 @@ impl Document {
         children.values().any(|child| matches!(child, Self::Directory(_)))
     }
 
+    /// Returns the number of values and empty directories.
+    pub(crate) fn leaf_count(&self) -> usize {
+        match self {
+            Self::Directory(children) if !children.is_empty() => {
+                children.values().map(Self::leaf_count).sum()
+            }
+            _ => 1,
+        }
+    }
+
     /// If this is a directory whose children are named `0`, `1`, `2` and so on without gaps, returns them in
     /// that order. Returns `None` otherwise, and for an empty directory.
     pub(crate) fn elements(&self) -> Option<Vec<&Self>> {

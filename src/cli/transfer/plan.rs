@@ -8,12 +8,15 @@ use anstyle::AnsiColor;
 
 use super::document::{self, Children, Document, below, name};
 use super::stored::{StoredContent, StoredNode};
+use crate::base::model::key::Key;
 use crate::base::node::leased::is_contender;
 use crate::base::node::list::item_rank;
+use crate::cli::bookkeeping::{is_hidden, is_settings_record};
 use crate::cli::output::count;
 use crate::cli::secrets::SecretMask;
 use crate::cli::terminal::{self, list};
-use crate::state::tree::v3::{ESCAPE, OWN_VALUE};
+use crate::state::tree::v3::OWN_VALUE;
+use crate::typed::write::{BINDING_NAME, WHOLE_LIST};
 
 /// Maps each key that expires to its remaining TTL in seconds.
 pub(crate) type RemainingTtls = BTreeMap<String, u64>;
@@ -31,6 +34,10 @@ const TTL_DEFICIT_MAX: u64 = 1;
 pub(crate) struct ImportRules {
     /// Whether keys that are not in the file are removed.
     pub(crate) prune: bool,
+    /// Whether hidden keys are removed as other keys are. Many files cannot contain them, such as those from etcd.
+    pub(crate) prunes_hidden: bool,
+    /// The directories from which applications read their settings. Lists in them may need a mark.
+    pub(crate) settings: Vec<Key>,
     /// The keys that the file writes as lists. Their items are pruned even without `prune`, because an item would
     /// otherwise inherit the fields of the stored item at its position.
     pub(crate) lists: BTreeSet<String>,
@@ -84,9 +91,13 @@ pub(crate) struct ImportPlan {
     /// Stored keys that `--prune` spares because their name or value is not UTF-8. Most formats cannot
     /// represent such keys, so their absence from the file means nothing.
     pub(crate) kept_bytes: Vec<String>,
+    /// Stored keys that would be removed if they were not hidden.
+    kept_hidden: Vec<String>,
     /// Keys that differ between the file and the store, but are skipped because they belong to a lock or a
     /// lease.
     pub(crate) leased: Vec<String>,
+    /// The keys in `leased` for which an ordinary file has a value.
+    unwritten: Vec<String>,
     /// Keys that are not written as JSON values, although their directory seems to be a table of such values.
     not_json: Vec<String>,
     rules: ImportRules,
@@ -189,7 +200,7 @@ impl ImportPlan {
         }
 
         let prefix_len = key.trim_end_matches('/').len();
-        let is_hidden = |name: &str| name.starts_with('_') && !name.starts_with(ESCAPE);
+        let is_hidden = |name: &str| is_hidden(name) && !is_settings_record(name);
         let mut hidden = Vec::new();
         for step in &self.steps {
             if step.precondition == Precondition::Absent && step.key[prefix_len..].split('/').any(is_hidden) {
@@ -207,6 +218,9 @@ impl ImportPlan {
                 |node: &StoredNode| matches!(wanted, Document::Value(value) if value == node.value());
             if !stored.is_some_and(is_same) {
                 self.leased.push(key.to_owned());
+                if self.rules.ttls.is_none() {
+                    self.unwritten.push(key.to_owned());
+                }
             }
             return Ok(());
         }
@@ -236,12 +250,15 @@ impl ImportPlan {
     ) -> Result<(), String> {
         let mut existing: BTreeMap<&str, &StoredNode> = BTreeMap::new();
         let mut lossy = BTreeSet::new();
+        let earlier_steps = self.steps.len();
         match stored.map(|stored| &stored.content) {
             Some(StoredContent::Directory(nodes)) => {
-                if !nodes.is_empty() && nodes.iter().all(|node| self.may_be_entry(node)) {
+                let mut visible = nodes.iter().filter(|node| !is_hidden(name(&node.key))).peekable();
+                if visible.peek().is_some() && visible.all(|node| self.may_be_entry(node)) {
                     let is_json_value =
                         |child: &Document| matches!(child, Document::Value(value) if is_json(value));
-                    let others = children.iter().filter(|(_, child)| !is_json_value(child));
+                    let others =
+                        children.iter().filter(|(name, child)| !is_hidden(name) && !is_json_value(child));
                     self.not_json.extend(others.map(|(name, _)| below(key, name)));
                 }
                 for node in nodes {
@@ -249,10 +266,10 @@ impl ImportPlan {
                     if node.is_key_lossy {
                         lossy.insert(name);
                         self.remove_or_keep(node);
-                    } else if !children.contains_key(name) {
-                        self.remove_or_keep(node);
-                    } else {
+                    } else if children.contains_key(name) || self.stays_with_directory(name) {
                         existing.insert(name, node);
+                    } else {
+                        self.remove_or_keep(node);
                     }
                 }
             }
@@ -278,7 +295,41 @@ impl ImportPlan {
         {
             self.compare(&document::below(key, name), existing.get(name).copied(), child)?;
         }
+
+        if self.rules.lists.contains(key) && self.rules.ttls.is_none() {
+            let is_changed = self.steps.len() > earlier_steps;
+            self.mark_whole_list(key, children, existing.get(BINDING_NAME).copied(), is_changed);
+        }
         Ok(())
+    }
+
+    /// Returns whether the absence of `name` from the file means nothing, as long as the file has its directory. A full
+    /// export from etcd has no hidden keys, and they are copied separately.
+    fn stays_with_directory(&self, name: &str) -> bool {
+        is_settings_record(name) || is_hidden(name) && self.rules.ttls.is_some() && !self.rules.prunes_hidden
+    }
+
+    /// Marks the list at `key` as whole if settings could mistake it for edits of single items of the list in their
+    /// file, or if it has been such edits. `Transaction::write` does the same.
+    fn mark_whole_list(
+        &mut self,
+        key: &str,
+        items: &Children,
+        binding: Option<&StoredNode>,
+        is_changed: bool,
+    ) {
+        let is_one_value = |item: &Document| item.leaf_count() == 1;
+        let may_look_like_edits = !items.is_empty()
+            && items.values().all(|item| {
+                is_one_value(item) && (items.len() == 1 || matches!(item, Document::Directory(_)))
+            });
+        let is_setting =
+            Key::parse(key).is_ok_and(|key| self.rules.settings.iter().any(|dir| key.is_within(dir)));
+
+        // An unchanged list keeps its meaning without a mark, and an import of it must find no difference.
+        if binding.is_some() || (is_changed && is_setting && may_look_like_edits) {
+            self.compare_value(&below(key, BINDING_NAME), binding, WHOLE_LIST.as_bytes());
+        }
     }
 
     /// Plans a write of `value` to `key`, unless the stored value and TTL match the file already.
@@ -318,7 +369,7 @@ impl ImportPlan {
         if !self.rules.prunes(&node.key) {
             let advice = if self.may_be_entry(node) {
                 "the value is JSON, as in a table: use --entries to store each top-level item of the file as one JSON \
-                 value, or --prune to replace the value by a directory"
+                 value, or --prune --no-entries to replace the value by a directory"
             } else {
                 "use --prune to replace it"
             };
@@ -326,7 +377,7 @@ impl ImportPlan {
         }
         if !self.remove_or_keep(node) {
             return Err(format!(
-                "{key} is a {stored}, but a {wanted} in the file; --prune keeps its keys that have a TTL or are not UTF-8; use \
+                "{key} is a {stored}, but a {wanted} in the file; --prune keeps its keys that have a TTL, are hidden or are not UTF-8; use \
                  `spinney rm --recursive {key}` to remove it"
             ));
         }
@@ -341,6 +392,10 @@ impl ImportPlan {
             self.kept.push(node.key.clone());
             return false;
         }
+        if is_hidden(name(&node.key)) && !self.rules.prunes_hidden {
+            self.kept_hidden.push(node.key.clone());
+            return false;
+        }
         if self.is_leased(node) {
             self.leased.push(node.key.clone());
             return false;
@@ -351,21 +406,28 @@ impl ImportPlan {
         }
 
         let StoredContent::Directory(nodes) = &node.content else {
-            let before = Some(node.value().to_vec());
-            self.add_step(&node.key, false, before, node.ttl, None, Precondition::Index(node.modified));
+            self.remove_value(node);
             return true;
         };
 
+        let (records, children): (Vec<_>, Vec<_>) =
+            nodes.iter().partition(|child| !child.is_dir() && is_settings_record(name(&child.key)));
         let mut becomes_empty = true;
-        for child in nodes {
+        for child in children {
             if !self.remove_or_keep(child) {
                 becomes_empty = false;
             }
         }
         if becomes_empty {
+            records.into_iter().for_each(|record| self.remove_value(record));
             self.add_step(&node.key, true, None, node.ttl, None, Precondition::Empty);
         }
         becomes_empty
+    }
+
+    fn remove_value(&mut self, node: &StoredNode) {
+        let before = Some(node.value().to_vec());
+        self.add_step(&node.key, false, before, node.ttl, None, Precondition::Index(node.modified));
     }
 
     /// Returns whether a stored key looks like an entry of a table of JSON values. Numbers and bools do not count,
@@ -458,17 +520,32 @@ impl ImportPlan {
         Ok(())
     }
 
-    /// Warns if the import would write entries that a table cannot read.
-    pub(crate) fn show_not_json(&self, out: &mut impl Write) -> io::Result<()> {
+    /// Fails if the import would write entries that a table cannot read.
+    pub(crate) fn check_entries(&self) -> Result<(), String> {
         if self.not_json.is_empty() {
             return Ok(());
         }
         let number = count(self.not_json.len(), "key", "keys");
         let keys = list(&self.not_json);
-        writeln!(
-            out,
-            "{number} will not be JSON, unlike the stored values ({keys}): for a table of JSON values, use --entries"
-        )
+        Err(format!(
+            "{number} would not be JSON, unlike the stored values ({keys}): for a table of JSON values, use --entries, \
+             and otherwise --no-entries"
+        ))
+    }
+
+    /// Describes the changes that the file asks for, but that the plan leaves out.
+    pub(crate) fn losses(&self) -> Vec<String> {
+        let mut losses = Vec::new();
+        if !self.unwritten.is_empty() {
+            let number = count(self.unwritten.len(), "key", "keys");
+            losses.push(format!("{number} of locks and leases ({})", list(&self.unwritten)));
+        }
+        if !self.kept_hidden.is_empty() {
+            let number = count(self.kept_hidden.len(), "hidden key", "hidden keys");
+            losses
+                .push(format!("the removal of {number} ({}), which needs --hidden", list(&self.kept_hidden)));
+        }
+        losses
     }
 
     /// Prints the keys that the import leaves alone although they differ from the file, and the reasons. Also
@@ -502,7 +579,7 @@ impl ImportPlan {
             let keys = list(&hidden);
             writeln!(
                 out,
-                "{number} hidden ({keys}): `ls` and `tree` omit names that begin with _, and `export` needs --all; \
+                "{number} hidden ({keys}): `ls` and `tree` omit names that begin with _; \
              settings ignore them, so write %5F for the _ of a setting"
             )?;
         }

@@ -7,6 +7,10 @@ use crate::cli::client::{ClientError, ErrorBody, whole_directory};
 use crate::cli::terminal::{self, name, shell_word};
 use crate::settings::Verdict;
 
+/// The last line of a command whose edit stays, although replicas refuse it or have not checked it.
+pub(super) const NOT_ACCEPTED: &str =
+    "Error:  the edit is stored, but has failed verification; use --no-verify if that is intended";
+
 /// Returns the success message if all replicas have applied the edit, and `None` otherwise.
 pub(super) fn success(verdict: &Verdict) -> Option<String> {
     if verdict.applied == 0 || verdict.applied < total(verdict) {
@@ -100,8 +104,11 @@ pub(super) fn suggests_undo(verdict: &Verdict) -> bool {
 
 /// Returns the line with the command that undoes the edit. `flags` make that command reach the same cluster.
 pub(super) fn how_to_undo(verdict: &Verdict, flags: &[String]) -> String {
-    let scope = if verdict.is_superseded { "the edit and all later ones" } else { "the edit" };
-    format!("to undo {scope}: {} --to {}", command("revert", verdict, flags), verdict.previous)
+    format!("to undo the edit: {} undo {}", program(flags), verdict.index)
+}
+
+pub(super) fn how_to_see_edits(verdict: &Verdict, flags: &[String]) -> String {
+    format!("to see the edits: {}", command("history", verdict, flags))
 }
 
 /// If the settings were already refused before this edit, undoing it is not enough. In that case, returns a
@@ -114,8 +121,11 @@ pub(super) fn how_to_restore(verdict: &Verdict, flags: &[String]) -> Option<Stri
 /// Returns the command line `spinney FLAGS VERB DIRECTORY` for the edited directory, quoted so that it can be
 /// pasted into a shell.
 fn command(verb: &str, verdict: &Verdict, flags: &[String]) -> String {
-    let flags: String = flags.iter().map(|flag| format!(" {flag}")).collect();
-    format!("spinney{flags} {verb} {}", shell_word(&whole_directory(&verdict.directory)))
+    format!("{} {verb} {}", program(flags), shell_word(&whole_directory(&verdict.directory)))
+}
+
+fn program(flags: &[String]) -> String {
+    flags.iter().fold("spinney".to_owned(), |words, flag| format!("{words} {flag}"))
 }
 
 /// Converts the replicas' refusal to the error that a server sends when its own validation (a guard) rejects
@@ -131,13 +141,14 @@ pub(super) fn guard_error(verdict: &Verdict) -> ClientError {
 }
 
 pub(super) fn taken_back(verdict: &Verdict) -> String {
-    format!("the edit was taken back, because {} refused it", out_of_total(verdict.refusing, verdict))
+    let replicas = out_of_total(verdict.refusing, verdict);
+    format!("the edit was taken back, because {replicas} refused it; use --no-verify to keep it")
 }
 
-/// Explains what is in the store after the revert of a refused edit has failed with `error`.
+/// Explains what is in the store after the undo of a refused edit has failed with `error`.
 pub(super) fn not_taken_back(verdict: &Verdict, error: &ClientError, flags: &[String]) -> String {
     let reason = one_line(&error.to_string());
-    let see_history = format!("to see the edits: {}", command("history", verdict, flags));
+    let see_history = how_to_see_edits(verdict, flags);
     if error.is_unconfirmed() {
         format!("the edit may or may not have been taken back: {reason}\n{see_history}")
     } else if error.code() == Some(101) {
@@ -153,7 +164,7 @@ pub(super) fn not_verified(reason: &str) -> String {
 
 pub(super) fn no_verdict(error: &ClientError) -> String {
     format!(
-        "the edit is stored, but it is unknown whether the replicas have applied it: {}\n\
+        "warning: the edit is stored, but it is unknown whether the replicas have applied it: {}\n\
          `spinney settings DIR` shows their state",
         one_line(&error.to_string())
     )

@@ -3,11 +3,11 @@
 //! A *replica* is a running instance of an application that reads its settings from a directory of the store.
 //! A replica that is connected as a mirror can validate an edit only after the edit has been stored. So a
 //! command that has changed settings requests the *verdict* from the server: how many replicas have applied
-//! the edit, and why the others refuse it. Refusals are printed as warnings on stderr. With `--verify`, the
-//! command also reverts the edit (its messages say "taken back"), and fails as if the server had rejected the
-//! write.
+//! the edit, and why the others refuse it. If any replica refuses the edit, or nothing could check it, the command fails.
+//! Where it can, the command first undoes the edit (its messages say "taken back"), so that it looks as if the server
+//! had rejected the write. With `--no-verify`, the edit stays, and the command only warns.
 //!
-//! The server decides whether an edit should be reverted. This module sends the requests, and [`messages`]
+//! The server decides whether an edit should be taken back. This module sends the requests, and [`messages`]
 //! turns the verdicts into text. Start reading at [`finish`].
 
 mod messages;
@@ -26,11 +26,11 @@ const SERVER_WAIT: Duration = Duration::from_secs(2);
 /// The ways in which a command's edit can be undone.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Undo {
-    /// With `--verify`, the edit may be reverted automatically if the replicas refuse it.
+    /// The edit may be taken back if the replicas refuse it.
     Automatic,
-    /// Only the user can decide to revert, because the command has failed halfway.
+    /// Only the user can decide to undo it, because the command has failed halfway.
     Manual,
-    /// The edit cannot be reverted, because the command made the store's index jump ahead, which clears the
+    /// The edit cannot be undone, because the command made the store's index jump ahead, which clears the
     /// history.
     Impossible,
 }
@@ -60,93 +60,103 @@ pub(crate) fn finish(
     undo: Undo,
     print_result: impl FnOnce() -> Result<(), CommandFailure>,
 ) -> Result<(), VerdictFailure> {
-    // With `--verify`, a refused edit must look like a rejected write, which prints no result. So the result
-    // has to wait for the verdict. Without the flag, the edit stays in any case, and the user sees the result
-    // at once.
-    let lines;
+    // A refused edit that is taken back must look like a rejected write, which prints no result. So the result has
+    // to wait for the verdict. With `--no-verify`, the edit stays in any case, and the user sees the result at once.
+    let report;
     let printed;
-    if context.global.verify {
-        lines = check_edit(context, cluster, key, undo)?;
+    if context.global.verifies() {
+        report = check_edit(context, cluster, key, undo)?;
         printed = print_result();
     } else {
         printed = print_result();
-        lines = check_edit(context, cluster, key, undo)?;
+        report = check_edit(context, cluster, key, undo)?;
     }
-    for line in lines {
-        print_to_stderr(&line);
+    for line in report.lines {
+        // The edit is already stored, so a closed stderr must not turn the command into a failure.
+        let _ = writeln!(io::stderr(), "{line}");
     }
-    printed.map_err(VerdictFailure::Other)
+    printed.map_err(VerdictFailure::Other)?;
+
+    if context.global.verifies() && !report.is_accepted {
+        return Err(VerdictFailure::Other(CommandFailure::with_code(
+            messages::NOT_ACCEPTED,
+            exit::SERVER_ERROR,
+        )));
+    }
+    Ok(())
 }
 
-/// Tells a user who has set `--verify` that it has no effect on a write to a data directory.
-pub(crate) fn warn_without_server(context: &CommandContext) {
-    if context.global.verify {
-        print_to_stderr(&messages::not_verified(
-            "replicas cannot check an edit that is written directly to a data directory",
-        ));
-    }
+/// What has become of an edit that stays in the store.
+struct EditReport {
+    /// The lines to print on stderr.
+    lines: Vec<String>,
+    /// False if a replica refuses the edit, or if it is unknown whether one does.
+    is_accepted: bool,
 }
 
-fn print_to_stderr(line: &str) {
-    // The edit is already stored, so a closed stderr must not turn the command into a failure.
-    let _ = writeln!(io::stderr(), "{line}");
-}
-
-/// Checks whether the replicas have applied the command's writes, and reverts a refused edit if `--verify` is
-/// set. Returns the lines to print on stderr.
+/// Checks whether the replicas have applied the command's writes. Fails if it has tried to take them back.
 fn check_edit(
     context: &CommandContext,
     cluster: &ClusterClient,
     key: &[u8],
     undo: Undo,
-) -> Result<Vec<String>, VerdictFailure> {
-    let verify = context.global.verify;
+) -> Result<EditReport, VerdictFailure> {
     let writes = cluster.take_writes();
-    let mut lines = Vec::new();
-    if verify && writes.lacks_hint {
-        lines.push(messages::not_verified("the server is etcd or an earlier version of Spinney"));
-    }
-    let Some(changes) = writes.settings_changes else { return Ok(lines) };
+    let mut report = EditReport { lines: Vec::new(), is_accepted: true };
+    let Some(changes) = writes.settings_changes else { return Ok(report) };
 
     let response = match wait_for_verdicts(context, cluster, key, changes) {
         Ok(response) => response,
-        Err(error) if verify && undo != Undo::Manual => {
-            let text = format!("Error:  {}", messages::no_verdict(&error));
-            return Err(VerdictFailure::Other(CommandFailure::with_code(text, exit::SERVER_ERROR)));
+        Err(error) => {
+            return Ok(EditReport { lines: vec![messages::no_verdict(&error)], is_accepted: false });
         }
-        Err(error) => return Ok(vec![format!("warning: {}", messages::no_verdict(&error))]),
     };
-    if verify && response.is_incomplete {
-        lines.push(messages::not_verified("this user may not read the whole directory of the settings"));
-    }
-    if undo == Undo::Impossible && response.verdicts.is_empty() && !response.is_incomplete {
-        // The server uses its history to find out which directories an edit has changed. This command has
-        // cleared the history, so the lack of verdicts proves nothing.
-        lines.push(messages::not_verified(
-            "this command has cleared the history; use `spinney settings DIR` to see the replicas",
-        ));
+
+    // The server cannot know that several writes belong together, and undoing one of them would leave half an import.
+    let is_one_edit = writes.count == 1;
+    if context.global.verifies()
+        && undo == Undo::Automatic
+        && is_one_edit
+        && let Some(refused) = response.verdicts.iter().find(|verdict| verdict.take_back)
+    {
+        return Err(take_back(context, cluster, refused));
     }
 
-    // Revert automatically only if the command made a single write. The server cannot know that several
-    // writes belong together, and reverting one of them would leave half an import.
-    let may_revert = verify && undo == Undo::Automatic && writes.count == 1;
-    if may_revert && let Some(refused) = response.verdicts.iter().find(|verdict| verdict.take_back) {
-        return Err(revert_refused_edit(context, cluster, refused));
+    if response.is_incomplete {
+        report.is_accepted = false;
+        if context.global.verifies() {
+            let reason = "this user may not read the whole directory of the settings; grant that with `spinney role grant`";
+            report.lines.push(messages::not_verified(reason));
+        }
+    } else if undo == Undo::Impossible && response.verdicts.is_empty() {
+        // The server uses its history to find out which directories an edit has changed. This command has
+        // cleared the history, so the lack of verdicts proves nothing.
+        report.is_accepted = false;
+        let reason = "this command has cleared the history; use `spinney settings DIR` to see the replicas";
+        report.lines.push(messages::not_verified(reason));
     }
 
     // Report success only on a terminal, because scripts expect no more output than etcdctl prints.
     let is_interactive = io::stdout().is_terminal() && io::stderr().is_terminal();
+    let flags = &context.connection_flags();
     for verdict in &response.verdicts {
-        if is_interactive {
-            lines.extend(messages::success(verdict));
+        // One replica that is down must not fail every edit, as long as another one has checked it.
+        let is_unchecked = verdict.silent > 0 && verdict.applied == 0;
+        if verdict.refusing > 0 || is_unchecked {
+            report.is_accepted = false;
         }
-        lines.extend(messages::warnings(verdict));
+
+        if is_interactive {
+            report.lines.extend(messages::success(verdict));
+        }
+        report.lines.extend(messages::warnings(verdict));
         if undo != Undo::Impossible && messages::suggests_undo(verdict) {
-            lines.push(messages::how_to_undo(verdict, &context.connection_flags()));
-            lines.extend(messages::how_to_restore(verdict, &context.connection_flags()));
+            let advice = if is_one_edit { messages::how_to_undo } else { messages::how_to_see_edits };
+            report.lines.push(advice(verdict, flags));
+            report.lines.extend(messages::how_to_restore(verdict, flags));
         }
     }
-    Ok(lines)
+    Ok(report)
 }
 
 /// Fetches how the replicas have reacted to `changes`. With the default `--timeout`, this sends one request.
@@ -171,22 +181,18 @@ fn wait_for_verdicts(
     }
 }
 
-/// Reverts a refused edit, and returns the failure with which the command exits.
-fn revert_refused_edit(
-    context: &CommandContext,
-    cluster: &ClusterClient,
-    verdict: &Verdict,
-) -> VerdictFailure {
+/// Undoes a refused edit, and returns the failure with which the command exits.
+fn take_back(context: &CommandContext, cluster: &ClusterClient, verdict: &Verdict) -> VerdictFailure {
     let failure = |outcome: &str| {
         let refusal = CommandFailure::server(&messages::guard_error(verdict));
         CommandFailure::with_code(format_args!("{}{outcome}", refusal.text()), refusal.code())
     };
-    match cluster.revert_refused_edit(verdict, context.import_deadline()) {
+    match cluster.take_back(verdict, context.import_deadline()) {
         Ok(reverted) if reverted.changes.is_empty() => VerdictFailure::Other(failure(
-            "the edit was not taken back: a revert leaves keys with a renewed TTL alone; correct the key with `spinney set`",
+            "the edit was not taken back: an undo leaves keys with a renewed TTL alone; correct the key with `spinney set`",
         )),
         Ok(_) => {
-            // Wait until the replicas have applied the revert. An edit is only reverted automatically if the
+            // Wait until the replicas have applied the undo. An edit is only taken back if the
             // replicas use the state just before it, so a second bad edit that follows at once could
             // otherwise stay in the store. The result of the wait does not matter.
             if let Some(changes) = cluster.take_writes().settings_changes {

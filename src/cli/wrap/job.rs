@@ -10,7 +10,6 @@ use std::process::Command;
 use std::{env, thread};
 
 use rustix::io::{FdFlags, fcntl_setfd};
-use rustix::process::{Pid, WaitOptions, waitpid};
 use serde::Deserialize as _;
 use signal_hook::consts::SIGCONT;
 
@@ -91,23 +90,6 @@ impl Job {
         // The supervisor died without sending a result, so this process has to kill the command.
         self.kill_orphans();
         Err(CommandFailure::plain("the supervisor of the command was killed, so the command was killed, too"))
-    }
-
-    /// Names the daemons that the command has left running, if there are any. Call this after the command has
-    /// exited.
-    pub(crate) fn daemons(self) -> Option<String> {
-        let supervisor = self.supervisor?;
-        let mut tree = self.process_tree()?;
-
-        // Reap the supervisor first, so that the daemons are not reparented during the scan.
-        drop(self);
-        if SystemProcesses.exists(supervisor) {
-            let _ = waitpid(Pid::from_raw(supervisor.id), WaitOptions::empty());
-        }
-
-        tree.scan();
-        let daemons = tree.running();
-        if daemons.is_empty() { None } else { Some(process_tree::describe(&daemons)) }
     }
 
     /// Kills the processes that this process has adopted from the supervisor, and waits until they are gone.

@@ -44,6 +44,7 @@ use super::context::CommandContext;
 use super::failure::{CommandFailure, exit};
 use super::signals::{self, Signal};
 use crate::base::os::calls::unix::suspend;
+use crate::base::os::links;
 use crate::base::problem::ProblemKind;
 use crate::engine::mirror::client::Cache;
 use crate::store::Store;
@@ -107,8 +108,8 @@ impl<'a> Wrapper<'a> {
         command.envs(variables);
         variables::adapt_for_etcdctl(&mut command, &self.flags.command);
 
-        let limits =
-            TimeLimits { grace: self.flags.kill_after, wait_for_all: self.flags.wait_for_all, ..limits };
+        let wait_for_all = self.flags.wait_for_all.or(limits.wait_for_all);
+        let limits = TimeLimits { grace: self.flags.kill_after, wait_for_all, ..limits };
         let setup = SupervisorSetup {
             stop_signal: self.flags.stop_signal.unwrap_or(SIGTERM),
             wrapper_keeps_terminal: self.keeps_terminal,
@@ -156,7 +157,7 @@ impl<'a> Wrapper<'a> {
         if let Some(path) = cache
             && Cache::is_valid_file(path)
         {
-            let _ = std::fs::remove_file(path);
+            let _ = links::resolve(path).and_then(std::fs::remove_file);
         }
         let Ok(new) = connect(self.context, &[key], cache) else { return false };
         *store = new;

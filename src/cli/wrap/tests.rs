@@ -150,7 +150,7 @@ fn supervise(seed: u64) -> (CommandExit, Option<i32>) {
                 assert!(!is_alive, "seed {seed}: a process is left");
                 let has_lost_work = has_finished_by_itself && signal.is_some();
                 assert_eq!(reports, u32::from(has_lost_work), "seed {seed}: lost work is reported once");
-                if has_lost_work && wait_for_all.is_some() && expected == Some(CommandExit::Code(0)) {
+                if has_lost_work && expected == Some(CommandExit::Code(0)) {
                     expected = Some(CommandExit::Code(125));
                 }
                 assert_eq!(Some(exit_status), expected, "seed {seed}");
@@ -211,6 +211,7 @@ fn a_supervisor_signals_neither_early_nor_late_and_finishes_last() {
             assert!(results.contains(&(exit_status, signal)), "no seed has {exit_status:?} after {signal:?}");
         }
     }
+    assert!(results.contains(&(CommandExit::Code(125), Some(SIGTERM))), "no seed has lost work");
 }
 
 #[test]

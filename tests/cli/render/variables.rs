@@ -65,7 +65,7 @@ fn variables_have_the_types_of_the_imported_file() {
     }
 
     store.delete("/site/ports/0").unwrap();
-    assert_eq!(text("{{ ports[0] }} {{ ports | length }} {{ get('/site/cores') * 2 }}"), "80 10 44");
+    assert_eq!(text("{{ ports[0] }} {{ ports | length }} {{ get('/site/cores') | int * 2 }}"), "80 10 8");
 }
 
 #[test]
@@ -100,32 +100,28 @@ fn a_later_directory_extends_maps_and_replaces_everything_else() {
 }
 
 #[test]
-fn trimming_that_joins_lines_is_reported_unless_it_was_asked_for() {
+fn trimming_that_joins_lines_is_refused_unless_it_was_asked_for() {
     let (_store, _server, site) = start("a\n# b\n{%- if true %}\nc\n{%- endif %}\n");
-    for (flags, text, warns) in [
-        (&["--vars=/app"][..], "a\n# bc", true),
-        (&["--vars=/app", "--trim-blocks=on"], "a\n# bc", false),
-        (&["--vars=/app", "--trim-blocks=off"], "a\n# b\nc\n", false),
-        (&["--trim-blocks=on"], "a\n# bc", false),
-        (&[], "a\n# b\nc\n", false),
+    site.refuses(&["--vars=/app"], 1, "line 2 of the output; pass `--trim-blocks off`");
+    for (flags, text) in [
+        (&["--vars=/app", "--trim-blocks=on"][..], "a\n# bc"),
+        (&["--vars=/app", "--trim-blocks=off"], "a\n# b\nc\n"),
+        (&["--trim-blocks=on"], "a\n# bc"),
+        (&[], "a\n# b\nc\n"),
     ] {
         let (code, _, err) = site.render(flags);
-        let has_warned = err.contains("line 2 of the output; pass `--trim-blocks off`");
-        assert_eq!((code, site.read("out").as_str(), has_warned), (0, text, warns), "{flags:?}: {err}");
+        assert_eq!((code, site.read("out").as_str()), (0, text), "{flags:?}: {err}");
     }
 }
 
 #[test]
-fn a_used_value_with_template_code_is_named_once() {
+fn a_used_value_with_template_code_is_refused() {
     let (store, _server, site) = start("{{ port }} {{ paths.spool }}");
     store.set("/app/paths/spool", "/secret-{{ port }}").unwrap();
     store.set("/app/unused", "{{ port }}").unwrap();
-    let _watching = site.watch(&["--vars", "/app", "--quiet-for", "0s"]);
-    site.wait_for("out", "80 /secret-{{ port }}");
-    store.set("/app/port", 81).unwrap();
-    site.wait_for("out", "81");
+    let (code, _, err) = site.render(&["--vars", "/app"]);
+    assert!(code == 1 && err.contains("/app/paths/spool") && !err.contains("secret"), "{err}");
 
-    let log = site.read("log");
-    assert_eq!(log.matches("warning").count(), 1, "{log}");
-    assert!(log.contains("/app/paths/spool") && !log.contains("secret"), "{log}");
+    store.set("/app/paths/spool", "/spool").unwrap();
+    assert_eq!((site.render(&["--vars", "/app"]).0, site.read("out").as_str()), (0, "80 /spool"));
 }

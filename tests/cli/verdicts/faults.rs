@@ -51,14 +51,12 @@ fn read_request(client: &TcpStream) -> Option<(String, Vec<u8>)> {
 }
 
 #[test]
-fn a_server_without_verdicts_is_mentioned_only_with_verify() {
+fn a_server_without_verdicts_is_not_mentioned() {
     let fleet = Fleet::new();
     let _replica = fleet.guarded::<App>();
     // etcd and earlier versions ignore the header.
     let ignore_header = |head: String| Some(head.replace("X-Spinney-Verdict", "X-Ignored"));
-    assert_eq!(set_through_relay(&fleet, "--verify=false", ignore_header), (0, String::new()));
-    let (code, err) = set_through_relay(&fleet, "--verify", ignore_header);
-    assert!(code == 0 && err.contains("could not be verified: the server is etcd or"), "{err}");
+    assert_eq!(set_through_relay(&fleet, "--verify", ignore_header), (0, String::new()));
 }
 
 #[test]
@@ -76,27 +74,37 @@ fn a_lost_verdict_is_a_warning_or_with_verify_an_error() {
 fn a_revert_without_a_response_is_not_called_a_success() {
     let fleet = Fleet::new();
     let _replica = fleet.guarded::<App>();
-    let lose_revert = |head: String| if head.contains("/v1/revert") { None } else { Some(head) };
+    let lose_revert = |head: String| if head.contains("/v1/undo") { None } else { Some(head) };
     let (code, err) = set_through_relay(&fleet, "--verify", lose_revert);
     assert!(code == 4 && err.contains("may or may not have been taken back"), "{err}");
 }
 
 #[test]
 fn the_edit_of_another_writer_is_never_removed() {
-    for (before_request, expected_code, message) in [
-        ("/v1/verdict", 0, "to undo the edit and all later ones: "),
-        ("/v1/revert", 4, "not taken back, because another edit has followed it"),
+    for (before_request, key, message) in [
+        ("/v1/verdict", "/app/greeting", "to undo the edit: "),
+        ("/v1/undo", "/app/greeting", "the edit was taken back"),
+        ("/v1/undo", "/app/pool", "not taken back, because another edit has followed it"),
     ] {
         let fleet = Fleet::new();
         let _replica = fleet.guarded::<App>();
         let store = &fleet.store;
         let (code, err) = set_through_relay(&fleet, "--verify", |head| {
             if head.contains(before_request) {
-                store.set("/app/greeting", "theirs").unwrap();
+                store.set(key, "7").unwrap();
             }
             Some(head)
         });
-        assert!(code == expected_code && err.contains(message), "{err}");
-        assert_eq!(fleet.value("/app/greeting"), "theirs");
+        assert!(code == 4 && err.contains(message), "{err}");
+        assert_eq!(fleet.value(key), "7");
     }
+}
+
+#[test]
+fn an_edit_is_taken_back_at_a_member_that_has_no_undo() {
+    let fleet = Fleet::new();
+    let _replica = fleet.guarded::<App>();
+    let (code, err) =
+        set_through_relay(&fleet, "--verify", |head| Some(head.replace("/v1/undo", "/v1/none")));
+    assert!(code == 4 && fleet.value("/app/pool") == "20", "{err}");
 }

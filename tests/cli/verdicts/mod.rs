@@ -1,4 +1,4 @@
-//! Commands report whether replicas have applied an edit of their settings, and `--verify` reverts a refused edit.
+//! Commands report whether replicas have applied an edit of their settings, and take a refused edit back.
 
 mod faults;
 mod reverting;

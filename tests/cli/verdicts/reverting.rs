@@ -1,4 +1,4 @@
-//! The edits that `--verify` reverts, and those that it leaves in the store.
+//! The edits that a command takes back, and those that it leaves in the store.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -32,7 +32,7 @@ fn each_command_takes_its_refused_edit_back() {
         &["revert", "/app", "--to", &bad],
         &["rm", "--recursive", "/app"],
     ] {
-        let (code, out, err) = fleet.run(&[&["--verify"], words].concat());
+        let (code, out, err) = fleet.run(words);
         assert!(code == 4 && out.is_empty() && err.contains(REVERTED), "{words:?}: {out}{err}");
         assert_eq!(fleet.value("/app/pool"), "20", "{words:?}");
         assert_eq!(fleet.store.get("/app").unwrap().children().count(), 1, "{words:?}");
@@ -53,17 +53,26 @@ fn the_error_is_that_of_a_guard_on_the_server() {
 }
 
 #[test]
-fn the_variable_enables_verifying_unless_the_flag_disables_it() {
+fn a_flag_overrides_the_variable_and_an_earlier_flag() {
     let fleet = Fleet::new();
     let _replica = fleet.guarded::<App>();
-    let exit_code = |words: &[&str]| {
+    for (variable, flags, expected) in [
+        ("", &[][..], 4),
+        ("", &["--no-verify"], 0),
+        ("", &["--verify", "--no-verify"], 0),
+        ("", &["--no-verify", "--verify"], 4),
+        ("true", &[], 4),
+        ("true", &["--no-verify"], 0),
+        ("true", &["--verify=false"], 0),
+        ("false", &[], 0),
+        ("false", &["--verify"], 4),
+    ] {
         let mut program = fleet.program();
-        program.env("SPINNEY_VERIFY", "true");
-        run(program, &with_long_timeouts(words), "").0
-    };
-    assert_eq!(exit_code(&["set", "/app/pool", "30"]), 0);
-    assert_eq!(exit_code(&["set", "/app/pool", "2O"]), 4);
-    assert_eq!(exit_code(&["--verify=false", "set", "/app/pool", "2O"]), 0);
+        program.env("SPINNEY_VERIFY", variable);
+        let words = [flags, &["set", "/app/pool", "2O"]].concat();
+        assert_eq!(run(program, &with_long_timeouts(&words), "").0, expected, "{variable} {flags:?}");
+        assert_eq!(fleet.run(&["set", "/app/pool", "30"]).0, 0);
+    }
 }
 
 #[test]
@@ -72,7 +81,7 @@ fn an_edit_that_another_guard_applies_stays() {
     let _old = fleet.guarded::<App>();
     let _new = fleet.guarded::<BTreeMap<String, String>>();
     let (code, _, err) = fleet.run(&["--verify", "set", "/app/pool", "auto"]);
-    assert!(code == 0 && err.contains("refused by 1 of 2 replicas; applied by 1"), "{err}");
+    assert!(code == 4 && err.contains("refused by 1 of 2 replicas; applied by 1"), "{err}");
     assert_eq!(fleet.value("/app/pool"), "auto");
 }
 
@@ -81,7 +90,7 @@ fn an_edit_that_only_replicas_without_a_guard_refuse_stays() {
     let fleet = Fleet::new();
     let _replica = fleet.replica::<App>(|mirror| mirror.settings("/app"));
     let (code, _, err) = fleet.run(&["--verify", "set", "/app/pool", "2O"]);
-    assert!(code == 0 && err.contains("stored, but refused"), "{err}");
+    assert!(code == 4 && err.contains("stored, but refused") && err.contains("--no-verify"), "{err}");
 }
 
 #[test]
@@ -99,29 +108,32 @@ fn an_import_is_reverted_only_if_it_is_one_transaction_in_one_directory() {
         ("/", with_other_key, &["--verify"]),
         ("/", with_other_key, &["--verify", "--one-by-one"]),
     ] {
+        let before = fleet.store.index().to_string();
         let (code, _, err) = fleet.import(key, json, flags);
-        assert!(code == 0 && err.contains("stored, but refused"), "{json} {flags:?}: {err}");
+        assert!(code == 4 && err.contains("stored, but refused"), "{json} {flags:?}: {err}");
         assert_eq!(fleet.value("/app/pool"), "2O");
 
-        // The suggested index is before the first of the import's writes in the directory.
-        let (_, index) = err.trim_end().rsplit_once("--to ").unwrap();
-        assert_eq!(fleet.run(&["revert", "/", "--to", index]).0, 0);
+        // Several writes are several edits, of which `undo` would take back only one.
+        let advice =
+            if flags.contains(&"--one-by-one") { "to see the edits: " } else { "to undo the edit: " };
+        assert!(err.contains(advice), "{err}");
+        assert_eq!(fleet.run(&["revert", "/", "--to", &before]).0, 0);
         assert!(fleet.store.get("/app/greeting").is_err());
     }
 }
 
 #[test]
-fn an_import_that_ends_the_history_warns_without_an_undo_command() {
+fn an_import_that_ends_the_history_fails_without_an_undo_command() {
     let fleet = Fleet::new();
     let _replica = fleet.guarded::<App>();
     let (_, export, _) = fleet.run(&["export", "--all", "/app"]);
     let (code, _, err) = fleet.import("/app", &export.replace("\"20\"", "\"2O\""), &["--verify"]);
-    assert!(code == 0 && err.contains("/app/pool: ") && !err.contains("to undo"), "{err}");
+    assert!(code == 4 && err.contains("/app/pool: ") && !err.contains("to undo"), "{err}");
 
     // Above the directory, the server may no longer know what the import has changed. That must not pass silently.
     let (_, export, _) = fleet.run(&["export", "--all", "/"]);
     let (code, _, err) = fleet.import("/", &export.replace("2O", "3O"), &[]);
-    assert!(code == 0 && err.starts_with("warning: ") && !err.contains("to undo"), "{err}");
+    assert!(code == 4 && err.starts_with("warning: ") && !err.contains("to undo"), "{err}");
 }
 
 #[test]
@@ -174,6 +186,7 @@ fn with_user(read: &str, write: &str) -> Fleet {
     let role = serde_json::json!({"role": "ann", "permissions": {"kv": {"read": [read], "write": [write]}}});
     for (path, body) in [
         ("users/root", r#"{"user": "root", "password": "root"}"#),
+        ("roles/guest", r#"{"role": "guest", "permissions": {"kv": {"read": ["/*"], "write": ["/*"]}}}"#),
         ("roles/ann", &role.to_string()),
         ("users/ann", r#"{"user": "ann", "password": "secret", "roles": ["ann"]}"#),
         // The replica connects as a guest.
@@ -188,11 +201,11 @@ fn with_user(read: &str, write: &str) -> Fleet {
 }
 
 #[test]
-fn verifying_requires_permissions_for_the_whole_directory() {
+fn verifying_requires_the_permission_to_read_the_whole_directory() {
     for (read, write, flag, expected_code, message) in [
         ("/app/*", "/app/*", "--verify", 4, REVERTED),
-        ("/app/*", "/app/pool", "--verify", 4, "the edit was not taken back: 110: "),
-        ("/app/pool", "/app/*", "--verify", 0, "could not be verified: this user may not read"),
+        ("/app/*", "/app/pool", "--verify", 4, REVERTED),
+        ("/app/pool", "/app/*", "--verify", 4, "could not be verified: this user may not read"),
         ("/app/pool", "/app/*", "--verify=false", 0, ""),
     ] {
         let fleet = with_user(read, write);

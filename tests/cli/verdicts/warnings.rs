@@ -1,4 +1,4 @@
-//! Without `--verify`, an edit stays, and only stderr tells its verdict.
+//! The warnings about an edit that stays in the store.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -17,8 +17,8 @@ fn the_transcripts_of_the_manual_are_correct() {
     let fleet = Fleet::new();
     let _replicas = [fleet.guarded::<App>(), fleet.guarded::<App>()];
     // Reports are writes, too, so the index in the undo command differs between runs.
-    let without_index = |text: &str| text.split(" --to ").next().unwrap().to_owned();
-    for title in ["Read the verdict", "Revert a refused edit"] {
+    let without_index = |text: &str| text.split("spinney undo ").next().unwrap().to_owned();
+    for title in ["Read the verdict", "Keep a refused edit"] {
         for (command, printed) in transcript("docs/operations/editing-settings.md", title) {
             let words: Vec<_> = command.split(' ').skip(1).collect();
             let Some((shown, _)) = on_terminal(&fleet.program(), &with_long_timeouts(&words), ("", ""))
@@ -36,7 +36,7 @@ fn a_script_gets_the_output_and_exit_code_of_etcdctl() {
     let _replica = fleet.guarded::<App>();
     assert_eq!(fleet.run(&["set", "/app/pool", "30"]), (0, "30\n".to_owned(), String::new()));
 
-    let (code, out, err) = fleet.run(&["set", "/app/pool", "2O"]);
+    let (code, out, err) = fleet.run(&["--no-verify", "set", "/app/pool", "2O"]);
     assert_eq!((code, out.as_str()), (0, "2O\n"));
     assert!(err.contains("refused by 1 of 1 replica\n  /app/pool: "), "{err}");
     assert_eq!(fleet.value("/app/pool"), "2O");
@@ -58,12 +58,12 @@ fn the_undo_command_can_be_pasted_into_a_shell() {
         let key = format!("{directory}/pool");
         fleet.store.set(&key, 20).unwrap();
         let _replica = fleet.replica::<App>(|mirror| mirror.settings(directory));
-        let words = with_long_timeouts(&["--endpoints", &fleet.url, "set", &key, "2O"]);
+        let words = with_long_timeouts(&["--endpoints", &fleet.url, "--no-verify", "set", &key, "2O"]);
         let (_, _, err) = run(crate::servers::spinney(), &words, "");
         assert!(!err.contains('\u{1b}'), "{err:?}");
 
         let (_, arguments) = err.split_once("\nto undo the edit: spinney ").expect(&err);
-        assert!(arguments.starts_with(&format!("--endpoints {} revert ", fleet.url)), "{err}");
+        assert!(arguments.starts_with(&format!("--endpoints {} undo ", fleet.url)), "{err}");
         let script = format!("\"$0\" {} {arguments}", with_long_timeouts(&[]).join(" "));
         let mut shell = Command::new(&bash);
         clear_variables(&mut shell);
@@ -82,8 +82,8 @@ fn no_message_shows_a_secret_or_a_password() {
 
     let url = fleet.url.replace("://", "://ann:hunter2@");
     for flags in [["--username", "ann:hunter2"], ["--endpoints", &url]] {
-        let (_, _, err) = fleet.run(&[&flags[..], &["set", "/app/pin", "hunter2"]].concat());
-        assert!(err.contains("--username ann revert") && !err.contains("hunter2"), "{err}");
+        let (_, _, err) = fleet.run(&[&flags[..], &["--no-verify", "set", "/app/pin", "hunter2"]].concat());
+        assert!(err.contains("--username ann undo") && !err.contains("hunter2"), "{err}");
         fleet.run(&["rm", "/app/pin"]);
     }
 }
@@ -118,7 +118,7 @@ fn a_replica_that_hangs_is_called_silent() {
     let _closed = gate.lock().unwrap();
     // With 0, responses have no timeout, and the verdict is requested once.
     let (code, _, err) = fleet.run(&["--timeout", "0s", "--verify", "set", "/app/pool", "30"]);
-    assert!(code == 0 && err.contains("no answer from 1 of 1 replica\nto undo the edit: "), "{err}");
+    assert!(code == 4 && err.contains("no answer from 1 of 1 replica\nto undo the edit: "), "{err}");
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn an_import_has_a_verdict_for_each_directory() {
     let _limits = fleet.replica::<BTreeMap<String, u32>>(|mirror| mirror.settings("/limits").guard());
     let (code, _, err) =
         fleet.import("/", r#"{"app": {"pool": "x"}, "limits": {"free": "x"}}"#, &["--verify"]);
-    assert!(code == 0 && err.contains("warning: /app: ") && err.contains("warning: /limits: "), "{err}");
+    assert!(code == 4 && err.contains("warning: /app: ") && err.contains("warning: /limits: "), "{err}");
 }
 
 #[cfg(feature = "settings-file")]
@@ -191,9 +191,26 @@ fn a_repair_that_fails_a_check_is_not_blamed_on_the_typo() {
 fn after_a_second_typo_a_command_leads_back_to_the_last_good_values() {
     let fleet = Fleet::new();
     let _replica = fleet.guarded::<App>();
-    assert!(!fleet.run(&["set", "/app/pool", "2O"]).2.contains("all edits"));
-    let (_, _, err) = fleet.run(&["set", "/app/pool", "3O"]);
+    assert!(!fleet.run(&["--no-verify", "set", "/app/pool", "2O"]).2.contains("all edits"));
+    let (_, _, err) = fleet.run(&["--no-verify", "set", "/app/pool", "3O"]);
     let (_, command) = err.split_once("to undo all edits that are not active: spinney ").expect(&err);
     assert_eq!(fleet.run(&Vec::from_iter(command.split_whitespace())).2, "");
     assert_eq!(fleet.value("/app/pool"), "20");
+}
+
+#[test]
+fn the_suggested_undo_leaves_later_edits_alone() {
+    let fleet = Fleet::new();
+    let _replica = fleet.guarded::<App>();
+    let (_, _, err) = fleet.import("/app", r#"{"pool": "2O", "pin": "4711"}"#, &["--no-verify"]);
+    let (_, command) = err.split_once("to undo the edit: spinney ").expect(&err);
+    let undo = Vec::from_iter(command.split_whitespace());
+    fleet.store.set("/app/greeting", "theirs").unwrap();
+
+    let (code, out, err) = fleet.run(&undo);
+    assert!(code == 0 && out.contains("2 changes made") && !out.contains("4711"), "{out}{err}");
+    assert_eq!([fleet.value("/app/pool"), fleet.value("/app/greeting")], ["20", "theirs"]);
+
+    let (code, _, err) = fleet.run(&undo);
+    assert!(code == 4 && err.contains("101"), "{err}");
 }

@@ -27,23 +27,36 @@ fn take_the_lock(site: &Site) {
 #[test]
 fn what_the_command_leaves_behind_ends_before_the_release() {
     let site = Site::new();
-    let (mut job, processes) = start_stubborn(&site, "spinney lock /job --ttl 600 --kill-after 200ms --");
+    let (mut job, processes) =
+        start_stubborn(&site, "spinney lock /job --ttl 600 --leave-daemons --kill-after 200ms --");
     site.touch("done");
     take_the_lock(&site);
     assert_eq!(processes.map(is_alive), [false; 3]);
-    assert_eq!(job.code(), Some(0));
+    assert_eq!(job.code(), Some(125));
 }
 
 #[test]
-fn a_daemon_stays() {
+fn a_daemon_stays_on_request() {
     let site = Site::new();
     site.script("daemon", "echo $$ > pid; await done");
     site.script("job", "setsid sh daemon & await pid");
-    assert_eq!(site.start("spinney lock /job --ttl 600 -- sh job").code(), Some(0));
+    assert_eq!(site.start("spinney lock /job --ttl 600 --leave-daemons -- sh job").code(), Some(0));
     let daemon = site.pid("pid");
     assert!(is_alive(daemon));
     kill_process(daemon, Signal::KILL).unwrap();
-    site.wait_for("stderr", "these daemons keep running without the lock: sh (");
+}
+
+#[test]
+fn the_lock_is_kept_for_a_daemon_until_the_wrapper_is_stopped() {
+    let site = Site::new();
+    site.script("daemon", "echo $$ > pid; idle");
+    site.script("job", "setsid sh daemon & await pid");
+    let mut job = site.start("spinney lock /job --ttl 600 -- sh job");
+    site.wait_for("stderr", "use --leave-daemons");
+    assert_eq!(site.contenders(), 1);
+
+    job.signal(Signal::TERM);
+    assert_eq!((job.code(), is_alive(site.pid("pid"))), (Some(125), false));
 }
 
 #[test]
@@ -120,20 +133,24 @@ fn stopping_leftover_work_is_reported_without_its_arguments() {
     let site = Site::new();
     site.script("worker", "touch $1; idle");
     site.script("job", "sh worker hunter2 & await hunter2");
-    for (flags, expected) in [("", 0), ("--wait-for-all 10ms", 125)] {
-        let (code, said) = site.run(&format!("spinney lock /job --ttl 600 {flags} -- sh job"));
-        assert_eq!(code, expected, "{said}");
+    for wrapper in
+        ["lock /job --ttl 600 --leave-daemons", "lock /job --ttl 600 --wait-for-all 10ms", "register /key 1"]
+    {
+        let (code, said) = site.run(&format!("spinney {wrapper} -- sh job"));
+        assert_eq!(code, 125, "{said}");
         assert!(said.contains("the command has left behind: sh (") && !said.contains("hunter2"), "{said}");
     }
 }
 
 #[test]
-fn wait_for_all_lets_background_work_and_daemons_finish() {
-    let site = Site::new();
-    site.script("worker", "sleep $1; echo done >> log");
-    site.script("job", "sh worker 0.3 & setsid sh worker 0.5 &");
-    let mut job = site.start("spinney lock /job --ttl 600 --wait-for-all 10m -- sh job");
-    assert_eq!((job.code(), site.read("log").as_str()), (Some(0), "done\ndone\n"));
+fn background_work_and_daemons_may_finish() {
+    for wrapper in ["lock /job --ttl 600", "register /key 1 --wait-for-all 10m"] {
+        let site = Site::new();
+        site.script("worker", "sleep $1; echo done >> log");
+        site.script("job", "sh worker 0.3 & setsid sh worker 0.5 &");
+        let mut job = site.start(&format!("spinney {wrapper} -- sh job"));
+        assert_eq!((job.code(), site.read("log").as_str()), (Some(0), "done\ndone\n"), "{wrapper}");
+    }
 }
 
 /// Only root can start a process of another user. The simulated machine of the unit tests needs no privileges.

@@ -51,7 +51,7 @@ fn a_command_that_is_stopped_does_not_complete_its_period_by_exiting_with_0() {
     site.wait_for("log", "up");
 
     stopped.signal(Signal::TERM);
-    assert_eq!(stopped.code(), Some(0));
+    assert_eq!(stopped.code(), Some(143));
     site.wait_for("stderr", "does not count as done");
     assert_eq!(site.run(&format!("{LINE} echo again")), (0, "again\n".to_owned()));
 }

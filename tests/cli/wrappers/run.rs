@@ -215,3 +215,13 @@ fn different_prefixes_are_refused_with_several_directories() {
     let overridden = site.run("spinney run --env /app --prefix A --prefix B -- printenv B__PORT");
     assert_eq!(overridden, (0, "80\n".to_owned()));
 }
+
+#[test]
+fn names_with_an_underscore_are_passed_except_for_the_records_of_the_library() {
+    let site = Site::new();
+    for key in ["_TOKEN", "_db/url", "hosts/_binding", "_first_values", "job/_done"] {
+        site.store.set(format!("/app/{key}"), 1).unwrap();
+    }
+    let printed = site.run("spinney run --env /app -- env | grep ^APP_ | sort").1;
+    assert_eq!(printed, "APP___DB__URL=1\nAPP___TOKEN=1\n");
+}

@@ -60,6 +60,17 @@ pub(crate) struct Diff {
 
 #[derive(Args, Debug)]
 #[command(
+    after_help = "The command fails if one of the edit's keys has been edited since. An undo can be undone, too.\
+        \n\nExamples:\n  spinney history /app\n  spinney undo 1234"
+)]
+pub(crate) struct Undo {
+    /// Index of a change of the edit: see `spinney history`
+    #[arg(value_parser = number::<u64>)]
+    pub(crate) index: u64,
+}
+
+#[derive(Args, Debug)]
+#[command(
     after_help = "All changes are made in one transaction, unless they are too large for one. A revert can be reverted, too.\n\nExamples:\n  spinney \
         history /app\n  spinney tree --at 1234 /app\n  spinney revert /app --to 1234"
 )]
@@ -124,8 +135,9 @@ fn document_number(text: &str) -> Result<NonZeroUsize, &'static str> {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "A directory becomes an object, and a value becomes a string. Keys with a TTL and hidden keys are omitted \
-        without --all. A value that is not UTF-8 needs --format yaml. The omitted keys are reported on stderr.\n\nExamples:\n  \
+    after_help = "A directory becomes an object, and a value becomes a string. The command fails if the file cannot hold \
+        a key: a key with a TTL needs --all, and a value that is not UTF-8 needs --data-dir and --format yaml. The keys \
+        of locks, leases and registrations are omitted, and reported on stderr.\n\nExamples:\n  \
         spinney export /app > app.json\n  spinney export --format toml /app > app.toml\n  spinney export --all / > \
         all.json\n  spinney export --data-dir ./data /"
 )]
@@ -139,22 +151,34 @@ pub(crate) struct Export {
     /// directories]
     #[arg(long, value_name = "PREFIX", value_parser = env_prefix)]
     pub(crate) env_prefix: Option<String>,
-    /// Write a directory with the keys 0, 1, 2 and so on as a list
+    /// Write a directory with the keys 0, 1, 2 and so on as a list; this is the default
+    #[arg(long, default_value = "true")]
+    lists: bool,
+    /// Write such a directory as a map. An import of a map removes no item, unless it has --prune
     #[arg(long)]
-    pub(crate) lists: bool,
+    no_lists: bool,
     /// For a table of JSON values: write each value as the data that it holds, under its decoded name
-    #[arg(long, conflicts_with_all = ["all", "lists", "env_prefix"])]
+    #[arg(long, conflicts_with_all = ["all", "lists", "no_lists", "env_prefix"])]
     pub(crate) entries: bool,
-    /// Include keys with a TTL, hidden keys, the remaining TTLs and the index, so that `import` can continue
+    /// Include keys with a TTL, the remaining TTLs and the index, so that `import` can continue
     /// from there
     #[arg(long)]
     pub(crate) all: bool,
+    /// Omit the keys that the file cannot hold, instead of failing
+    #[arg(long)]
+    pub(crate) partial: bool,
     /// Export the directory as it was after the change with this index; `spinney history` shows the indexes
     #[arg(long, value_name = "INDEX")]
     pub(crate) at: Option<u64>,
     /// Read this data directory instead of a server; no server may have it open
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
+}
+
+impl Export {
+    pub(crate) fn writes_lists(&self) -> bool {
+        self.lists && !self.no_lists && !matches!(self.format, TextFormat::Env | TextFormat::Properties)
+    }
 }
 
 #[derive(Args, Debug)]
@@ -186,6 +210,9 @@ pub(crate) struct Import {
     /// For a table of JSON values: store each top-level item of the file as one JSON value, under its encoded name
     #[arg(long, conflicts_with = "env_prefix")]
     pub(crate) entries: bool,
+    /// Store ordinary keys, even in a directory whose values look like a table of JSON values
+    #[arg(long)]
+    pub(crate) no_entries: bool,
     #[command(flatten)]
     pub(crate) mode: ImportMode,
     /// Write to this data directory instead of a server; created if missing; no server may have it open
@@ -205,12 +232,15 @@ pub(crate) struct ImportMode {
     /// Show the changes, and apply none; exit code 1 if there are any, or if keys of the source are left behind
     #[arg(long, conflicts_with = "yes")]
     pub(crate) dry_run: bool,
-    /// With --prune, and in lists: also remove directories that contain hidden keys, whose names begin with _
+    /// With --prune, and in lists: also remove hidden keys, whose names begin with _
     #[arg(long)]
     pub(crate) hidden: bool,
     /// Accept a file that may be incomplete: it is empty, its last line has no line break, or it is a partial dump
     #[arg(long)]
     pub(crate) complete: bool,
+    /// Omit what cannot be imported, such as a value for the key of a lock, instead of failing
+    #[arg(long)]
+    pub(crate) partial: bool,
     /// Apply the changes separately, for servers without transactions. Each is applied only if no other
     /// client has changed its key
     #[arg(long, conflicts_with = "data_dir")]

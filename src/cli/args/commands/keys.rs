@@ -204,8 +204,9 @@ pub(crate) struct Watch {
 #[derive(Args, Debug)]
 #[command(
     override_usage = "spinney exec-watch [OPTIONS] <KEY> [--] <PROGRAM> [ARGUMENTS]...",
-    after_help = "The environment of the program describes the change: ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE, \
-        ETCD_WATCH_MODIFIED_INDEX.\n\nExamples:\n  spinney exec-watch --recursive /config -- sh -c \
+    after_help = "The program runs for one change at a time, in their order. Its environment describes the change: \
+        ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE, ETCD_WATCH_MODIFIED_INDEX. ETCD_WATCH_VALUE is unset if \
+        the value is binary, or too large for a variable.\n\nExamples:\n  spinney exec-watch --recursive /config -- sh -c \
         'echo $ETCD_WATCH_KEY'"
 )]
 pub(crate) struct ExecWatch {

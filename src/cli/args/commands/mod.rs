@@ -18,7 +18,7 @@ pub(crate) use access::{AuthCommand, GrantRole, RoleCommand, UserCommand};
 pub(crate) use backups::{Backup, Recover, SnapshotCommand, SnapshotRestore};
 pub(crate) use cluster::{ClusterHealth, MemberCommand, Proxy};
 pub(crate) use extra::{
-    Completions, Diff, Edit, Export, History, Import, ImportMode, Revert, Settings, TextFormat, Tree,
+    Completions, Diff, Edit, Export, History, Import, ImportMode, Revert, Settings, TextFormat, Tree, Undo,
     env_prefix,
 };
 pub(crate) use keys::{Directory, ExecWatch, Get, Ls, Mk, Rm, Rmdir, Set, Update, Watch};
@@ -77,6 +77,8 @@ pub(crate) enum Command {
     History(History),
     /// Compare two states of a key or directory
     Diff(Diff),
+    /// Undo one edit, and leave all other keys alone
+    Undo(Undo),
     /// Restore a key or directory as it was after a change
     Revert(Revert),
     /// Show which edit of the settings is active on each member

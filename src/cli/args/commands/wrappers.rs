@@ -80,6 +80,10 @@ pub(crate) struct Lock {
     /// Seconds after which a holder that has crashed no longer blocks the others
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = seconds)]
     pub(crate) ttl: Duration,
+    /// Release the lock when the command exits, and let its daemons keep running [default: keep the lock until all
+    /// processes that the command has started have exited]
+    #[arg(long, conflicts_with = "wait_for_all")]
+    pub(crate) leave_daemons: bool,
     #[command(flatten)]
     pub(crate) supervision: Supervision,
 }
@@ -127,7 +131,7 @@ pub(crate) struct Supervision {
     #[arg(long, value_name = "SIGNAL", value_parser = stop_signal)]
     pub(crate) stop_signal: Option<i32>,
     /// After the command has exited, wait this long for all processes that it started, even daemons; then
-    /// stop them, and fail
+    /// stop them, and fail [default: no limit for lock; otherwise 200ms, and daemons keep running]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) wait_for_all: Option<Duration>,
     /// Give the store's user and password to the command, in ETCDCTL_USER and ETCDCTL_PASSWORD

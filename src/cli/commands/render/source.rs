@@ -4,7 +4,6 @@
 //! that are not mirrored yet, the mirror is replaced with one that also covers them, and the templates run
 //! again. As a result, the user needs no permission for other keys, and changes to them cause no traffic.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +16,6 @@ use crate::base::model::lineage::Lineage;
 use crate::base::node::Node;
 use crate::base::problem::ProblemKind;
 use crate::cli::failure::{CommandFailure, exit};
-use crate::cli::wrap::note;
 use crate::engine::mirror::protocol::PREFIXES_MAX;
 use crate::error::{Error, ErrorKind};
 use crate::state::watch::Watch;
@@ -45,8 +43,6 @@ pub(super) struct RenderSource {
     /// Identifies the cluster data from which the templates were last rendered, if the server reports its
     /// lineage.
     lineage: Option<Lineage>,
-    /// The warnings of the last rendering.
-    warnings: BTreeSet<String>,
 }
 
 impl RenderSource {
@@ -57,7 +53,6 @@ impl RenderSource {
             prefixes: Vec::new(),
             mirror: None,
             lineage: None,
-            warnings: BTreeSet::new(),
         }
     }
 
@@ -74,9 +69,8 @@ impl RenderSource {
             let (store, view) = self.latest_view()?;
             self.lineage = lineage_of(&store);
             let keys = Arc::new(KeyReader::new(store.clone(), view.clone()));
-            let mut warnings = BTreeSet::new();
             let mut texts: Result<Vec<_>, _> =
-                self.templates.iter().map(|template| template.render(&keys, &mut warnings)).collect();
+                self.templates.iter().map(|template| template.render(&keys)).collect();
 
             // The first key is always added, even if a prefix seems to cover it. In that case it is a reserved
             // key, and connecting fails with the explanation.
@@ -90,12 +84,6 @@ impl RenderSource {
                 self.connect(prefixes)?;
                 continue;
             }
-
-            // `--watch` renders after each change, and must not repeat the same warnings each time.
-            for warning in warnings.difference(&self.warnings) {
-                note(format_args!("warning: {warning}"));
-            }
-            self.warnings = warnings;
 
             if texts.is_ok() && is_empty(&store, &view)? {
                 self.disconnect();

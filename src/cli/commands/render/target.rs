@@ -7,11 +7,12 @@
 use std::fs::{self, Metadata};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, fchown};
-use std::path::{self, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
 
 use super::state::{self, RenderState, StateDirectory};
+use crate::base::os::links::resolve;
 use crate::cli::args::Render;
 use crate::cli::failure::CommandFailure;
 use crate::cli::wrap::note;
@@ -203,22 +204,6 @@ fn write_temporary(directory: &Path, content: &[u8], model: Option<&Metadata>) -
     }
     new.as_file().sync_all()?;
     Ok(new)
-}
-
-/// Follows all symbolic links in the path of an output file. The file need not exist, but its directory must.
-fn resolve(name: &Path) -> io::Result<PathBuf> {
-    // `try_exists` fails for a cycle of symbolic links, so the loop below terminates.
-    if name.try_exists()? && !name.is_file() {
-        return Err(io::Error::other("exists, and is not a file"));
-    }
-    let mut path = path::absolute(name)?;
-    while let Ok(link) = fs::read_link(&path) {
-        if path.starts_with("/proc") || path.starts_with("/dev/fd") {
-            return Err(io::Error::other("names an open descriptor; give a file, or - for stdout"));
-        }
-        path.set_file_name(link);
-    }
-    Ok(path.with_file_name("").canonicalize()?.join(path.file_name().unwrap_or_default()))
 }
 
 fn write_failure(file: &Path, error: &io::Error) -> CommandFailure {

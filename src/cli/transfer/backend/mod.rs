@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use super::plan::{ImportStep, Precondition};
 use super::stored::StoredNode;
+use crate::base::model::key::Key;
 use crate::cli::args::Import;
 use crate::cli::client::{ClientError, ClusterClient};
 use crate::cli::context::CommandContext;
@@ -21,6 +22,7 @@ use crate::cli::terminal;
 use crate::cli::transfer::reject_etcd_directory;
 use crate::consensus::wal::WalError;
 use crate::error::Error;
+use crate::settings::Outline;
 use crate::store::Store;
 pub(crate) use directory::not_a_data_directory;
 use server::Server;
@@ -117,12 +119,24 @@ impl<'a> Backend<'a> {
     }
 
     /// Returns a mask that redacts the secret values at and below `key` when they are printed.
-    pub(crate) fn mask(&self, context: &CommandContext, key: &str) -> Result<SecretMask, CommandFailure> {
+    pub(crate) fn mask(&self, context: &CommandContext, key: &str) -> SecretMask {
         match self {
             Self::Server(server) => SecretMask::new(context, &server.cluster, key.as_bytes()),
-            Self::Directory(store) => Ok(SecretMask::of_store(context, store, key)),
-            Self::Missing(_) => Ok(SecretMask::default()),
+            Self::Directory(store) => SecretMask::of_store(context, store, key),
+            Self::Missing(_) => SecretMask::default(),
         }
+    }
+
+    /// Returns the directories at, above and below `key` from which applications read their settings.
+    pub(crate) fn settings_directories(&self, key: &str) -> Result<Vec<Key>, CommandFailure> {
+        let outline = match self {
+            Self::Server(Server { context, cluster }) => cluster
+                .outline(key.as_bytes(), context.deadline())
+                .map_err(|error| CommandFailure::server(&error))?,
+            Self::Directory(store) => Outline::read(&store.view(), key),
+            Self::Missing(_) => Outline::default(),
+        };
+        Ok(outline.directories)
     }
 
     /// Creates the data directory if it is missing.

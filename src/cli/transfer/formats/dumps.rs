@@ -82,21 +82,22 @@ fn consul(pairs: Vec<ConsulPair>) -> Result<FileContent, FormatError> {
         });
     }
 
-    let mut notes = vec![format!("read as a dump of Consul with {}", count(pairs.len(), "key", "keys"))];
+    let notes = vec![format!("read as a dump of Consul with {}", count(pairs.len(), "key", "keys"))];
     let flagged: Vec<_> = pairs.iter().filter(|pair| pair.flags != 0).map(|pair| pair.key.clone()).collect();
-    if !flagged.is_empty() {
-        notes.push(format!(
-            "omitted the flags of {} ({})",
-            count(flagged.len(), "key", "keys"),
-            list(&flagged)
-        ));
-    }
 
     let mut keys = FlatKeys::default();
     for ConsulPair { key, value, .. } in pairs {
         keys.add(key, value.as_deref())?;
     }
-    Ok(keys.content(notes))
+    let mut content = keys.content(notes);
+    if !flagged.is_empty() {
+        content.losses.push(format!(
+            "the flags of {} ({})",
+            count(flagged.len(), "key", "keys"),
+            list(&flagged)
+        ));
+    }
+    Ok(content)
 }
 
 /// The header fields that every response of etcd's v3 API contains. They are parsed only to recognise a dump.
@@ -211,16 +212,22 @@ impl FlatKeys {
         add(&mut self.children, directory.to_owned(), Document::Directory(Children::new()))
     }
 
-    fn content(self, mut notes: Vec<String>) -> FileContent {
+    fn content(self, notes: Vec<String>) -> FileContent {
         let keys = self.directories_with_values;
+        let mut losses = Vec::new();
         if !keys.is_empty() {
-            notes.push(format!(
-                "omitted the value of {} ({}): a directory cannot have one; use `spinney set` to store it in another key",
+            losses.push(format!(
+                "the value of {} ({}): a directory cannot have one; use `spinney set` to store it in another key",
                 count(keys.len(), "directory", "directories"),
                 list(&keys)
             ));
         }
-        FileContent { document: Some(Document::Directory(self.children)), notes, ..FileContent::default() }
+        FileContent {
+            document: Some(Document::Directory(self.children)),
+            notes,
+            losses,
+            ..FileContent::default()
+        }
     }
 }
 
@@ -239,24 +246,26 @@ fn etcd2(root: ResponseNode, key: &str) -> Result<FileContent, FormatError> {
     let mut dump = Etcd2Dump { directory, ..Etcd2Dump::default() };
 
     let read = dump.document(&root, 0).map_err(|error| error.below(root_key.trim_matches('/')))?;
-    let mut children = match read {
-        Some(Document::Directory(children)) => children,
-        Some(value) => [(name(&root_key).to_owned(), value)].into(),
-        None => Children::new(),
-    };
-
-    let has_keys = !children.is_empty();
-    if key == "/" {
-        // Wrap the keys in the directories that were above them in etcd, from the inside out.
-        for name in dumped_dir.rsplit('/').filter(|name| !name.is_empty()) {
-            children = [(name.to_owned(), Document::Directory(children))].into();
-        }
+    let mut children = Children::new();
+    match read {
+        Some(Document::Directory(read)) => children = read,
+        Some(value) => add(&mut children, name(&root_key).to_owned(), value)?,
+        None => {}
     }
 
-    let mut notes = vec![format!("read as a dump of etcd from {}", terminal::name(&root_key))];
-    notes.extend(dump.lossy.iter().map(|key| {
-        format!("omitted {}: it was not UTF-8, and the dump lacks the original bytes", terminal::name(key))
-    }));
+    let has_keys = !children.is_empty();
+    let path = dumped_dir.trim_matches('/');
+    if key == "/" && !path.is_empty() {
+        // Wrap the keys in the directories that were above them in etcd.
+        let dumped = Document::Directory(std::mem::take(&mut children));
+        add(&mut children, path.to_owned(), dumped)?;
+    }
+
+    let notes = vec![format!("read as a dump of etcd from {}", terminal::name(&root_key))];
+    let lossy = |key: &String| {
+        format!("{}: it was not UTF-8, and the dump lacks the original bytes", terminal::name(key))
+    };
+    let losses = dump.lossy.iter().map(lossy).collect();
 
     let is_shallow = dump.directories > 0 && dump.directories == dump.empty;
     let incompleteness = if !has_keys {
@@ -282,6 +291,7 @@ fn etcd2(root: ResponseNode, key: &str) -> Result<FileContent, FormatError> {
         document: Some(Document::Directory(children)),
         metadata,
         notes,
+        losses,
         incompleteness,
         scope,
         ..FileContent::default()
@@ -369,8 +379,7 @@ mod tests {
             "modifiedIndex":4,"createdIndex":4}}"#;
         let content = dump(text, "/copy");
         assert_eq!(content.document, plain(r#"{"port": "80", "lease": "me", "db": {"host": "h"}}"#));
-        assert_eq!(content.notes.len(), 2, "{:?}", content.notes);
-        assert!(content.notes[1].starts_with("omitted /app/odd"), "{:?}", content.notes);
+        assert!(matches!(&content.losses[..], [odd] if odd.starts_with("/app/odd")), "{:?}", content.losses);
         let metadata = |above: &str| Metadata {
             index: Some(6),
             ttl: [(format!("{above}lease"), 9)].into(),
@@ -446,13 +455,26 @@ mod tests {
         let consul = r#"[{"key":"a/","flags":0,"value":"b24="},{"key":"a/b","flags":7,"value":"MQ=="}]"#;
         let etcd3 = r#"{"header":{},"kvs":[{"key":"Lw=="},{"key":"L2Ev","value":"b24="},{"key":"L2EvYg==","value":"MQ=="}]}"#;
         for (text, note) in [
-            (consul, "omitted the value of 1 directory (a/)"),
-            (consul, "omitted the flags of 1 key (a/b)"),
-            (etcd3, "omitted the value of 1 directory (/a/)"),
+            (consul, "the value of 1 directory (a/)"),
+            (consul, "the flags of 1 key (a/b)"),
+            (etcd3, "the value of 1 directory (/a/)"),
         ] {
-            let FileContent { document, notes, .. } = dump(text, "/");
+            let FileContent { document, losses, .. } = dump(text, "/");
             assert_eq!(document, plain(r#"{"a": {"b": 1}}"#));
-            assert!(notes.iter().any(|line| line.starts_with(note)), "{notes:?}");
+            assert!(losses.iter().any(|line| line.starts_with(note)), "{losses:?}");
+        }
+    }
+
+    #[test]
+    fn the_keys_of_a_dump_are_checked_as_any_other() {
+        for node in [
+            r#""key":"/.","dir":true"#,
+            r#""key":"/a/../b","dir":true"#,
+            r#""key":"/a/..","modifiedIndex":1"#,
+        ] {
+            let text = format!(r#"{{"action":"get","node":{{{node}}}}}"#);
+            let error = recognise(&text, "/").unwrap().unwrap_err().at("/");
+            assert!(error.contains("is not allowed as a name"), "{node}: {error}");
         }
     }
 

@@ -44,12 +44,37 @@ pub(super) fn read(
         return Err(FormatError::new("with --entries, the file must be a map from names to values"));
     };
 
+    check_not_encoded(&entries)?;
+
     let mut children = Children::new();
     for (name, value) in entries {
         let text = serde_json::to_string(&value).expect("JSON can be written as JSON");
         children.insert(names::encode(&name).into_owned(), Document::text(text));
     }
     Ok(Some(Document::Directory(children)))
+}
+
+/// Fails if the values are JSON already, as in a table that was exported without `--entries`. They would be encoded twice.
+fn check_not_encoded(entries: &[(String, JsonValue)]) -> Result<(), FormatError> {
+    let mut encoded = Vec::new();
+    for (name, value) in entries {
+        if let JsonValue::Text(text) = value
+            && let Ok(json) = serde_json::from_str::<&RawValue>(text)
+        {
+            encoded.push((name, json.get()));
+        }
+    }
+
+    // A text such as `7` is ordinary among other values, but an export without `--entries` has nothing else.
+    let are_all_encoded = encoded.len() == entries.len();
+    match encoded.iter().find(|(_, json)| are_all_encoded || json.starts_with(['{', '['])) {
+        Some((name, _)) => Err(FormatError::new(
+            "is a text that holds JSON, which would be encoded twice; use --entries with both export and import, or \
+             with neither",
+        )
+        .below(&names::encode(name))),
+        None => Ok(()),
+    }
 }
 
 /// Formats the `children` of a table's directory. Fails for a child that is no entry in JSON, because
@@ -158,11 +183,13 @@ fn respelled_number(typed: &str) -> Option<String> {
             return Some(u128::from_str_radix(digits, radix).ok()?.to_string());
         }
     }
-    let (whole, fraction) = typed.split_once('.')?;
-    if whole.is_empty() || !fraction.starts_with(|first: char| first.is_ascii_digit()) {
-        return Some(format!("{:?}", typed.parse::<f64>().ok()?));
-    }
-    None
+
+    // Add the missing zeros to the text, because a conversion to a float would lose digits.
+    typed.parse::<f64>().ok()?;
+    let (whole, rest) = typed.split_once('.')?;
+    let whole = if whole.is_empty() { "0" } else { whole };
+    let zero = if rest.starts_with(|first: char| first.is_ascii_digit()) { "" } else { "0" };
+    Some(format!("{whole}.{zero}{rest}"))
 }
 
 impl Serialize for JsonValue {
@@ -205,6 +232,11 @@ mod tests {
                 r#"["yes","1.2.3","01234","1_000","2027-01-04",".","inf","-x"]"#,
             ),
             (
+                Yaml,
+                "a: [.12345678901234567891, 12345678901234567891.e3]",
+                "[0.12345678901234567891,12345678901234567891.0e3]",
+            ),
+            (
                 Toml,
                 "a = [1_000, 0o17, +1.5, 1e03, false, 2027-01-04]",
                 r#"[1000,15,1.5,1e03,false,"2027-01-04"]"#,
@@ -222,6 +254,8 @@ mod tests {
             (Toml, "a = [-inf]", "/t/a/0: JSON has only finite numbers"),
             (Yaml, "a: {b: .nan}", "/t/a/b: JSON has only finite numbers"),
             (Yaml, "a: !!binary /w==", "/t/a: JSON has no binary values"),
+            (Json, r#"{"a": 1, "b": "{\"on\": true}"}"#, "/t/b: is a text that holds JSON"),
+            (Json, r#"{"a": "7", "b": "\"x\""}"#, "/t/a: is a text that holds JSON"),
             (Env, "a=1", "--entries needs a format"),
         ] {
             let error = stored(text, format).unwrap_err();
@@ -236,6 +270,8 @@ mod tests {
             (Json, "a", Document::list([Document::text("1")]), "/t/a: is not one JSON value"),
             (Json, "a%20b", Document::text("1"), "/t/a%20b: a table stores this name as `a b`"),
             (Toml, "a", Document::text(r#"{"b": null}"#), "/t/a/b: TOML has no null"),
+            (Toml, "a", Document::text("1234567890.123456789012"), "/t/a: TOML has no number with so many"),
+            (Toml, "a", Document::text("1e-400"), "/t/a: TOML has no"),
             (Toml, "a", Document::text("18446744073709551615"), "/t/a: TOML has no such number"),
         ] {
             let error = write(&Children::from([(name.to_owned(), child)]), format).unwrap_err().at("/t");

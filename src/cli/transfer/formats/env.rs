@@ -5,33 +5,22 @@
 
 use std::collections::HashMap;
 
-use super::{FileContent, text_of, variables};
-use crate::cli::output::count;
-use crate::cli::terminal::{self, list};
+use super::{FileContent, has_windows_path, text_of, variables};
+use crate::cli::terminal;
 use crate::cli::transfer::document::{Children, Document, FormatError, add};
 
-/// One `NAME=value` of a `.env` file. It may span several lines if the value is quoted.
-struct Assignment {
-    name: String,
-    value: String,
-    /// Whether the value contains something that a shell, Docker Compose or a dotenv library would expand,
-    /// such as `${NAME}`.
-    has_reference: bool,
-}
+const REFERENCE_ERROR: &str = "the value has a reference such as ${NAME}, which is not replaced; write the value itself, \
+    or use single quotes if you mean the literal text";
 
 /// Parses a `.env` file. If a prefix is given, either as `prefix` or in a comment that `export` wrote,
 /// `PREFIX__DB__URL` becomes the key `db/url`. Otherwise, each variable becomes a key of the same name.
 pub(super) fn read(text: &str, prefix: Option<&str>) -> Result<FileContent, FormatError> {
-    let assignments = assignments(text)?;
-    let references = references_note(&assignments);
-    let pairs: Vec<_> = assignments.into_iter().map(|Assignment { name, value, .. }| (name, value)).collect();
-
+    let pairs = assignments(text)?;
     let prefix = prefix.or_else(|| variables::from_comments(text));
-    let (children, mut notes) = match prefix {
+    let (children, notes) = match prefix {
         Some(prefix) => variables::keys(pairs, prefix)?,
         None => flat_keys(pairs)?,
     };
-    notes.extend(references);
     let document = if children.is_empty() { None } else { Some(Document::Directory(children)) };
     Ok(FileContent { document, notes, has_variable_names: prefix.is_some(), ..FileContent::default() })
 }
@@ -51,24 +40,10 @@ fn flat_keys(pairs: Vec<(String, String)>) -> Result<(Children, Vec<String>), Fo
     Ok((children, note.into_iter().collect()))
 }
 
-/// Returns a warning that references such as `${NAME}` are not expanded, or `None` if no value contains one.
-fn references_note(assignments: &[Assignment]) -> Option<String> {
-    let names = assignments.iter().filter(|assignment| assignment.has_reference);
-    let names: Vec<_> = names.map(|assignment| assignment.name.clone()).collect();
-    if names.is_empty() {
-        return None;
-    }
-    Some(format!(
-        "{} a reference such as ${{NAME}} ({}), which is stored as text and not replaced; write the value itself, or \
-             use single quotes if you mean the literal text",
-        count(names.len(), "value has", "values have"),
-        list(&names)
-    ))
-}
-
-fn assignments(text: &str) -> Result<Vec<Assignment>, FormatError> {
+/// Returns the name and the value of each `NAME=value`. A quoted value may span several lines.
+fn assignments(text: &str) -> Result<Vec<(String, String)>, FormatError> {
     let line_at = |offset: usize| text[..offset].matches('\n').count() + 1;
-    let mut assignments: Vec<Assignment> = Vec::new();
+    let mut assignments: Vec<(String, String)> = Vec::new();
     // For each name, its offset in `text` and its position in `assignments`.
     let mut first_lines = HashMap::new();
     let mut rest = text;
@@ -95,14 +70,14 @@ fn assignments(text: &str) -> Result<Vec<Assignment>, FormatError> {
             return Err(failed("a name has a space, a # or a quote; write NAME=value"));
         }
 
-        let ParsedValue { value, has_reference, after } = parse_value(value).map_err(failed)?;
+        let ParsedValue { value, after } = parse_value(value).map_err(failed)?;
         rest = after;
         match first_lines.get(name) {
             None => {
                 first_lines.insert(name, (at, assignments.len()));
-                assignments.push(Assignment { name: name.to_owned(), value, has_reference });
+                assignments.push((name.to_owned(), value));
             }
-            Some(&(_, position)) if assignments[position].value == value => {}
+            Some(&(_, position)) if assignments[position].1 == value => {}
             Some(&(first, _)) => {
                 let name = terminal::name(name);
                 return Err(failed(&format!(
@@ -123,8 +98,6 @@ pub(super) fn is_valid_name(name: &str) -> bool {
 /// The right-hand side of an assignment in a `.env` file.
 struct ParsedValue<'a> {
     value: String,
-    /// Whether the value contains something that a shell would expand, such as `${NAME}`.
-    has_reference: bool,
     /// The rest of the file, starting at the end of the value's last line.
     after: &'a str,
 }
@@ -139,14 +112,15 @@ fn parse_value(text: &str) -> Result<ParsedValue<'_>, &'static str> {
             return Err("the value continues on the next line; write it on one line, or in quotes");
         }
         let value = line[..comment_start(line)].trim();
-        let has_reference = value.char_indices().any(|(at, _)| starts_with_reference(&value[at..]));
-        return Ok(ParsedValue { value: value.to_owned(), has_reference, after: &text[line.len()..] });
+        if value.char_indices().any(|(at, _)| starts_with_reference(&value[at..])) {
+            return Err(REFERENCE_ERROR);
+        }
+        return Ok(ParsedValue { value: value.to_owned(), after: &text[line.len()..] });
     };
 
     // A quoted value extends to the closing quote, which may be on a later line.
     let text = text.trim_start();
     let mut value = String::new();
-    let mut has_reference = false;
     let mut characters = text[1..].char_indices();
     while let Some((at, character)) = characters.next() {
         match character {
@@ -156,7 +130,13 @@ fn parse_value(text: &str) -> Result<ParsedValue<'_>, &'static str> {
                 if !line.trim().is_empty() && !line.trim_start().starts_with('#') {
                     return Err("there is text after the closing quote");
                 }
-                return Ok(ParsedValue { value, has_reference, after: &after[line.len()..] });
+                if quote == '"' && is_garbled_path(&text[1..=at]) {
+                    return Err(
+                        "the value has a Windows path, but in double quotes a backslash begins an escape; use \
+                                single quotes",
+                    );
+                }
+                return Ok(ParsedValue { value, after: &after[line.len()..] });
             }
             '\\' if quote == '"' => match characters.next() {
                 Some((_, 'n')) => value.push('\n'),
@@ -166,13 +146,27 @@ fn parse_value(text: &str) -> Result<ParsedValue<'_>, &'static str> {
                 Some((_, other)) => value.extend(['\\', other]),
                 None => break,
             },
-            _ => {
-                has_reference |= quote != '\'' && starts_with_reference(&text[1 + at..]);
-                value.push(character);
-            }
+            _ if quote != '\'' && starts_with_reference(&text[1 + at..]) => return Err(REFERENCE_ERROR),
+            _ => value.push(character),
         }
     }
     Err("the closing quote is missing; was the file cut off?")
+}
+
+/// Returns whether `typed`, the text between double quotes, has a Windows path that its escapes would change.
+fn is_garbled_path(typed: &str) -> bool {
+    if !has_windows_path(typed) {
+        return false;
+    }
+    let mut escaped = Vec::new();
+    let mut characters = typed.chars();
+    while characters.any(|character| character == '\\') {
+        escaped.extend(characters.next());
+    }
+
+    // Backslashes are right if all of them escape a character, as in `C:\\new`, or if none does, as in `C:\data`.
+    let escapes = escaped.iter().filter(|character| "\"\\$`".contains(**character)).count();
+    escaped.iter().any(|character| "nrt".contains(*character)) || (escapes > 0 && escapes < escaped.len())
 }
 
 /// Returns whether `text` starts with `$NAME`, `${NAME}`, `$(command)` or `$$`. Docker Compose reads `$$` as
@@ -225,6 +219,10 @@ pub(super) fn write(children: &Children) -> Result<String, FormatError> {
                     '\\' | '"' | '$' | '`' => quoted.extend(['\\', character]),
                     _ => quoted.push(character),
                 }
+            }
+            if is_garbled_path(&quoted) {
+                let reason = "has both a Windows path and a carriage return; use --format yaml";
+                return Err(FormatError::new(reason).below(name));
             }
             format!("\"{quoted}\"")
         } else {
@@ -308,10 +306,27 @@ mod tests {
     }
 
     #[test]
-    fn references_are_reported() {
-        let text = "A=\"${X} y\"\nB=$X\nC=a$(date)\nD=a$$b\nE='${X}'\nF=\"\\${X}\"\nG=5$ # $X\n";
-        let notes = super::read(text, None).unwrap().notes;
-        assert_eq!(notes.len(), 1);
-        assert!(notes[0].starts_with("4 values have a reference such as ${NAME} (A, B, C, D)"), "{notes:?}");
+    fn a_reference_is_refused_unless_it_is_marked_as_text() {
+        for value in [r#""${X} y""#, "$X", "a$(date)", "a$$b"] {
+            let error = read(&format!("A={value}\n")).unwrap_err().at("/");
+            assert!(error.starts_with("line 1: the value has a reference"), "{value}: {error}");
+        }
+        assert!(read("E='${X}'\nF=\"\\${X}\"\nG=5$ # $X\n").is_ok());
+    }
+
+    #[test]
+    fn a_windows_path_is_kept_or_refused() {
+        for path in
+            [r"C:\new", r"-Dlog=d:\logs\today", r"C:\\a\table", r"\\host\share", r".\temp", r"%HOME%\run"]
+        {
+            let error = read(&format!("A=\"{path}\"\n")).unwrap_err().at("/");
+            assert!(error.contains("use single quotes"), "{path}: {error}");
+        }
+        for (typed, value) in
+            [(r"C:\\new", r"C:\new"), (r"C:\data", r"C:\data"), (r"Note:\none", "Note:\none")]
+        {
+            let expected = Document::Directory([("A".to_owned(), Document::text(value))].into());
+            assert_eq!(read(&format!("A=\"{typed}\"\n")), Ok(Some(expected)));
+        }
     }
 }

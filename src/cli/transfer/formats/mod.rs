@@ -53,6 +53,8 @@ pub(crate) struct FileContent {
     pub(crate) metadata: Option<Metadata>,
     /// Messages for the user, for example that the file was read as a dump, or that keys were omitted.
     pub(crate) notes: Vec<String>,
+    /// What the file contains, but the store cannot hold. An import needs `--partial` to leave it out.
+    pub(crate) losses: Vec<String>,
     /// The keys that the file names with `null` or no value. They are not in `document`.
     pub(crate) without_value: Vec<String>,
     /// The keys that the file writes as lists. In `document`, they look like maps with numbers as names.
@@ -256,6 +258,17 @@ pub(crate) fn from_file_name(path: &Path) -> Result<TextFormat, String> {
 /// Converts a value to a string for a format that supports only text. Fails if the value is not UTF-8.
 fn text_of(value: &[u8]) -> Result<&str, FormatError> {
     str::from_utf8(value).map_err(|_| FormatError::new("the value is not UTF-8; use --format yaml"))
+}
+
+/// Returns whether `text` contains a path such as `C:\new`, or begins with one such as `\\host`, `.\new` or `%HOME%\new`.
+fn has_windows_path(text: &str) -> bool {
+    let ends_with_drive = |before: &str| {
+        let word = before.rsplit(|character: char| !character.is_alphanumeric() && character != '\\').next();
+        word.is_some_and(|word| matches!(word.as_bytes(), [letter] if letter.is_ascii_alphabetic()))
+    };
+    text.match_indices(":\\").any(|(at, _)| ends_with_drive(&text[..at]))
+        || ["\\\\", ".\\", "..\\"].iter().any(|start| text.starts_with(start))
+        || (text.starts_with('%') && text.contains("%\\"))
 }
 
 /// One of the documents in a YAML or .properties file, such as one profile of a Spring application. Documents

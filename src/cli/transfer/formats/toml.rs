@@ -17,8 +17,12 @@ pub(super) fn read(text: &str, converter: &mut Converter) -> Result<Option<Docum
 /// Returns `None` if the file contains only comments.
 pub(super) fn parse_file(text: &str) -> Result<Option<ParsedNode>, FormatError> {
     check_nesting(text)?;
-    let table = DeTable::parse(text)
-        .map_err(|error| FormatError::new(format_args!("not TOML: {}", error.to_string().trim_end())))?;
+    let table = DeTable::parse(text).map_err(|error| {
+        // The error's own text quotes the line, which may contain a secret.
+        let start = error.span().map_or(0, |span| span.start);
+        let line = text.bytes().take(start).filter(|byte| *byte == b'\n').count() + 1;
+        FormatError::new(format_args!("not TOML: line {line}: {}", error.message().trim_end()))
+    })?;
     let table = table.into_inner();
     if table.is_empty() {
         return Ok(None);
@@ -89,7 +93,12 @@ fn from_json(value: &JsonValue) -> Result<toml::Value, FormatError> {
         JsonValue::Text(text) => Ok(text.clone().into()),
         JsonValue::Literal(literal) => match literal.get() {
             "null" => Err(lacks("null")),
-            typed => typed.parse().map_err(|_| lacks("such number")),
+            typed => match typed.parse() {
+                Ok(toml::Value::Float(float)) if digits(&format!("{float:e}")) != digits(typed) => {
+                    Err(lacks("number with so many digits"))
+                }
+                parsed => parsed.map_err(|_| lacks("such number")),
+            },
         },
         JsonValue::List(items) => {
             let item = |(number, item): (usize, _)| {
@@ -105,6 +114,12 @@ fn from_json(value: &JsonValue) -> Result<toml::Value, FormatError> {
             Ok(table.into())
         }
     }
+}
+
+/// Returns the significant digits of a decimal number, such as `15` for `-0.0150e3`.
+fn digits(number: &str) -> String {
+    let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
+    mantissa.replace(['-', '.'], "").trim_matches('0').to_owned()
 }
 
 #[cfg(test)]
@@ -143,6 +158,12 @@ mod tests {
             let error = read(text).unwrap_err().at("/");
             assert!(error.contains(reason), "{text}: {error}");
         }
+    }
+
+    #[test]
+    fn a_syntax_error_quotes_no_value() {
+        let error = read("a = 1\npassword = \"hunter2\n").unwrap_err().at("/");
+        assert!(error.contains("line 2") && !error.contains("hunter2"), "{error}");
     }
 
     #[test]

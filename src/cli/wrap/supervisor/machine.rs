@@ -10,6 +10,7 @@
 //! - They receive SIGKILL at the deadline, or `grace` after the stop signal if that is earlier.
 //! - The supervisor finishes only when all of these processes are gone. Daemons are exempt if the main
 //!   process has finished by itself, and `wait_for_all` is not set.
+//! - A command does not count as successful if it has left processes behind that had to be stopped.
 
 use std::time::Duration;
 
@@ -32,8 +33,7 @@ pub(crate) struct TimeLimits {
     pub(crate) deadline: Option<Duration>,
     /// How long before the deadline the command receives the stop signal.
     pub(crate) margin: Duration,
-    /// How long all other processes, including daemons, may continue after the main process has finished. If
-    /// they take longer, the command counts as failed.
+    /// How long all other processes, including daemons, may continue after the main process has finished.
     pub(crate) wait_for_all: Option<Duration>,
 }
 
@@ -198,6 +198,12 @@ impl SupervisorMachine {
         self.has_finished_by_itself && self.limits.wait_for_all.is_none()
     }
 
+    /// Returns true if the main process has finished, and only a signal or the deadline limits the wait for the
+    /// other processes.
+    pub(crate) fn waits_without_limit(&self) -> bool {
+        self.terminate_at == Some(Duration::MAX)
+    }
+
     /// Returns true if the main process has died of SIGINT, which Ctrl-C sends to its whole process group.
     pub(crate) fn has_died_of_sigint(&self) -> bool {
         self.exit_status == Some(CommandExit::Signal(SIGINT))
@@ -239,8 +245,7 @@ impl SupervisorMachine {
         if let Some(exit_status) = self.exit_status
             && (self.all_gone || !self.has_started)
         {
-            let is_incomplete = self.has_stopped_leftovers && self.limits.wait_for_all.is_some();
-            if is_incomplete && exit_status == CommandExit::Code(0) {
+            if self.has_stopped_leftovers && exit_status == CommandExit::Code(0) {
                 return SupervisorStep::Finish(CommandExit::Code(exit::WRAPPER_FAILED));
             }
             return SupervisorStep::Finish(exit_status);

@@ -49,6 +49,9 @@ pub(super) const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 /// the command runs, so that it still knows them after their parents have exited.
 const TRACKING_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A longer wait for the processes that a command has left behind is reported, because it could look like a hang.
+const SILENT_WAIT_MAX: Duration = Duration::from_secs(2);
+
 /// The first message from a wrapper to its supervisor.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct SupervisorSetup {
@@ -117,6 +120,7 @@ pub(crate) fn run(words: &[OsString]) -> io::Result<()> {
         child: None,
         terminal: None,
         has_killed: false,
+        report_wait_at: None,
         printers: Vec::new(),
     };
     let exit_status = supervisor.run(command);
@@ -140,7 +144,10 @@ struct Supervisor {
     terminal: Option<Terminal>,
     /// True once SIGKILL was sent. It is repeated until all processes are gone, but reported only once.
     has_killed: bool,
-    /// The threads that print messages. There are at most two.
+    /// When to report that the supervisor is still waiting. `None` before the main process has exited, and after
+    /// the report.
+    report_wait_at: Option<Duration>,
+    /// The threads that print messages. There are at most three.
     printers: Vec<JoinHandle<()>>,
 }
 
@@ -215,14 +222,15 @@ impl Supervisor {
     /// Signals the processes that the latest scan has found, as `phase` requires.
     fn stop_remaining(&mut self, phase: ShutdownPhase) {
         if phase == ShutdownPhase::Linger {
-            return;
+            return self.report_long_wait();
         }
 
         if !self.tree.has_only_zombies() && self.machine.record_stopping() {
             let names = process_tree::describe(&self.tree.running());
             let advice = match self.setup.limits.wait_for_all {
+                Some(Duration::MAX) => "the wait for them was cut short",
                 Some(_) => "they have not finished within --wait-for-all, or the wait was cut short",
-                None => "to let them finish, make the command wait for them",
+                None => "to let them finish, use --wait-for-all",
             };
             self.print(format!("stopping the processes that the command has left behind: {names}; {advice}"));
         }
@@ -231,6 +239,16 @@ impl Supervisor {
             self.tree.terminate(self.setup.stop_signal, self.machine.has_died_of_sigint());
         } else {
             self.kill_remaining();
+        }
+    }
+
+    fn report_long_wait(&mut self) {
+        if self.machine.waits_without_limit() && self.report_wait_at.take_if(|at| *at <= now()).is_some() {
+            let names = process_tree::describe(&self.tree.running());
+            self.print(format!(
+                "waiting for the processes that the command has left behind: {names}; if it starts a daemon on purpose, \
+                 use --leave-daemons"
+            ));
         }
     }
 
@@ -278,6 +296,7 @@ impl Supervisor {
                 None => CommandExit::Code(status.exit_status().unwrap_or_default() as u8),
             };
             self.machine.record_exit(now(), exit_status);
+            self.report_wait_at = Some(now() + SILENT_WAIT_MAX);
             self.child = None;
             self.tree.mark_main_reaped();
             if self.machine.spares_daemons() {

@@ -27,7 +27,7 @@ use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::base::model::settings_fallback::SettingsProgress;
 use crate::base::options::{TREE_BYTES, hint};
-use crate::base::os::calls;
+use crate::base::os::{calls, links};
 use crate::engine::mirror::protocol::{
     self, FRAME_BYTES_MAX, Image, ImageLoader, Position, Prefixes, SentNode,
 };
@@ -131,11 +131,12 @@ impl Cache {
         }
 
         // Write a temporary file and rename it, so that a crash cannot leave half a cache.
-        let mut temporary = PathBuf::from(path);
-        temporary.as_mut_os_string().push(".tmp");
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent)?;
         }
+        let path = &links::resolve(path)?;
+        let mut temporary = PathBuf::from(path);
+        temporary.as_mut_os_string().push(".tmp");
         let _ = fs::remove_file(&temporary);
         let mut options = File::options();
         #[cfg(unix)]

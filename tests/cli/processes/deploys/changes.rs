@@ -11,7 +11,7 @@ use super::replica::Release::Current;
 use super::service::Schema::{
     DurationTimeout, EitherTimeout, NoTimeout, OptionalRetries, Original, RenamedTimeout, RequiredRetries,
 };
-use super::writer::TYPO_REASON;
+use super::writer::{TYPO_REASON, assert_contains};
 use super::{
     assert_deploy_stops, assert_failed, assert_started, assert_typo_is_reverted, deploy, move_database,
     service,
@@ -151,7 +151,9 @@ fn old_replicas_restart_in_the_middle_of_a_deploy(deployment: &mut Deployment) {
     // From now on, edits reach only the new version.
     let newest = deployment.new_database();
     let expected = ["not active on 2 of 3 replicas; applied by 1", "/app/timeout"];
-    writer.edit_with_warning(&["set", "--verify", "/app/database", &newest], &expected);
+    let (code, _, warnings) = writer.run(&["set", "/app/database", &newest]);
+    assert_eq!(code, 4, "{warnings}");
+    assert_contains(&warnings, &expected);
 
     // An old replica joins the other old one, after a clean shutdown as well as after a crash.
     deployment.stop(1);

@@ -23,10 +23,10 @@ impl Writer {
         outcome
     }
 
-    /// Makes an edit that must be stored, and returns the command's warnings.
+    /// Makes an edit that must be stored even if replicas refuse it, and returns the command's warnings.
     #[track_caller]
     pub(super) fn edit(&self, words: &[&str]) -> String {
-        let (code, _, warnings) = self.run(words);
+        let (code, _, warnings) = self.run(&[&["--no-verify"], words].concat());
         assert_eq!(code, 0, "{words:?}: {warnings}");
         warnings
     }

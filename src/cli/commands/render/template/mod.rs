@@ -7,24 +7,25 @@
 //!
 //! Stored values are text. [`operands`] compares text with a number and keeps text out of calculations.
 //! [`switches`] makes text such as `off` false. [`operators`] rewrites a template to call both modules.
+//! [`ordering`] makes filters such as `sort` put `9` before `10`.
 
 mod filters;
 mod functions;
 mod operands;
 mod operators;
+mod ordering;
 mod strict;
 mod switches;
 #[cfg(test)]
 mod tests;
 mod variables;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{Environment, ErrorKind, UndefinedBehavior, Value};
-use parking_lot::Mutex;
 
 use super::source::KeyReader;
 use crate::cli::failure::CommandFailure;
@@ -44,26 +45,6 @@ pub(super) struct Template {
     untrimmed: Option<Environment<'static>>,
     /// The directories of `--vars`.
     variables: Vec<String>,
-    warnings: TemplateWarnings,
-}
-
-/// Collects the warnings of a running template, each with its line if that is known. A warning never contains a
-/// value, because the value may be a secret.
-#[derive(Clone, Default)]
-struct TemplateWarnings(Arc<Mutex<BTreeSet<TemplateWarning>>>);
-
-type TemplateWarning = (Option<usize>, String);
-
-impl TemplateWarnings {
-    fn add(&self, line: Option<usize>, what: impl Into<String>) {
-        self.0.lock().insert((line, what.into()));
-    }
-
-    /// Removes all warnings, and returns them as messages about the template `name`.
-    fn take(&self, name: &str) -> impl Iterator<Item = String> {
-        let warnings = std::mem::take(&mut *self.0.lock());
-        warnings.into_iter().map(move |(line, what)| message(name, line, &what))
-    }
 }
 
 /// Whether `name` is followed by an opening parenthesis anywhere in `source`.
@@ -89,56 +70,44 @@ impl Template {
         variables: &[String],
         trim_blocks: Option<bool>,
     ) -> Result<Self, CommandFailure> {
-        let has_variables = !variables.is_empty();
-        let build = |trim_blocks, warnings: &TemplateWarnings| {
-            let mut environment = new_environment(trim_blocks, warnings);
-            if has_variables {
-                switches::install(&mut environment, warnings);
-            }
+        if source.starts_with("#jinja2:") {
+            let what = "a #jinja2: line sets no options; remove it, and use --trim-blocks";
+            return Err(CommandFailure::plain(message(name, Some(1), what)));
+        }
+        let build = |trim_blocks| {
+            let mut environment = new_environment(trim_blocks);
 
             // Report syntax errors in the text that the user has written, before it is changed.
             environment.template_from_named_str(name, source).map_err(|error| failure(name, &error))?;
-            let source = operators::rewrite(source, has_variables);
+            let source = operators::rewrite(source);
             environment.add_template_owned(name.to_owned(), source).map_err(|error| failure(name, &error))?;
             Ok::<_, CommandFailure>(environment)
         };
 
         // Templates with variables are usually written for Ansible, where a block swallows its line break.
-        let warnings = TemplateWarnings::default();
-        let environment = build(trim_blocks.unwrap_or(has_variables), &warnings)?;
+        let has_variables = !variables.is_empty();
+        let environment = build(trim_blocks.unwrap_or(has_variables))?;
         let mut untrimmed = None;
         if has_variables && trim_blocks.is_none() {
-            untrimmed = Some(build(false, &TemplateWarnings::default())?);
+            untrimmed = Some(build(false)?);
         }
-        Ok(Self { environment, untrimmed, variables: variables.to_vec(), warnings })
+        Ok(Self { environment, untrimmed, variables: variables.to_vec() })
     }
 
-    /// Returns the output, and adds to `warnings` where the output may not be what the template's author meant.
-    pub(super) fn render(
-        &self,
-        keys: &Arc<KeyReader>,
-        warnings: &mut BTreeSet<String>,
-    ) -> Result<String, CommandFailure> {
-        let (name, template) = self.environment.templates().next().expect("`compile` has added one");
-        if template.source().starts_with("#jinja2:") {
-            self.warnings
-                .add(Some(1), "a #jinja2: line sets no options, and is written to the file; remove it");
-        }
-
-        let output = self.run(&self.environment, keys);
-        if let Ok(output) = &output
-            && let Some(untrimmed) = &self.untrimmed
+    /// Returns the output. Fails where it may not be what the template's author meant.
+    pub(super) fn render(&self, keys: &Arc<KeyReader>) -> Result<String, CommandFailure> {
+        let (name, _) = self.environment.templates().next().expect("`compile` has added one");
+        let output = self.run(&self.environment, keys).map_err(|error| failure(name, &error))?;
+        if let Some(untrimmed) = &self.untrimmed
             && let Ok(untrimmed) = self.run(untrimmed, &Arc::new(keys.detached()))
-            && let Some(line) = first_joined_line(output, &untrimmed)
+            && let Some(line) = first_joined_line(&output, &untrimmed)
         {
             let remedy =
                 "pass `--trim-blocks off` to keep them apart, or `--trim-blocks on` if that is intended";
-            self.warnings
-                .add(None, format!("block trimming joins lines in line {line} of the output; {remedy}"));
+            let what = format!("block trimming joins lines in line {line} of the output; {remedy}");
+            return Err(CommandFailure::plain(message(name, None, &what)));
         }
-
-        warnings.extend(self.warnings.take(name));
-        output.map_err(|error| failure(name, &error))
+        Ok(output)
     }
 
     fn run(&self, environment: &Environment<'static>, keys: &Arc<KeyReader>) -> Result<String> {
@@ -148,13 +117,13 @@ impl Template {
             // Names such as `env` and `hostname` are common for variables, which may also be missing.
             context.retain(|name, _| is_called(&name.to_string(), template.source()));
             let used = template.undeclared_variables(false);
-            context.extend(variables::read(keys, &self.variables, &used, &self.warnings)?);
+            context.extend(variables::read(keys, &self.variables, &used)?);
         }
         template.render(Value::from_pairs(context))
     }
 }
 
-fn new_environment(trim_blocks: bool, warnings: &TemplateWarnings) -> Environment<'static> {
+fn new_environment(trim_blocks: bool) -> Environment<'static> {
     let mut environment = Environment::empty();
     let syntax = SyntaxConfig::builder().keep_trailing_newline(true).trim_blocks(trim_blocks).build();
     environment.set_syntax(syntax.expect("the delimiters are the default ones"));
@@ -165,7 +134,8 @@ fn new_environment(trim_blocks: bool, warnings: &TemplateWarnings) -> Environmen
 
     strict::install(&mut environment);
     filters::install(&mut environment);
-    operands::install(&mut environment, warnings);
+    operands::install(&mut environment);
+    switches::install(&mut environment);
     environment.set_unknown_method_callback(strict::call_method);
     environment
 }

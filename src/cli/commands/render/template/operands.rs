@@ -4,14 +4,14 @@
 //! number. Here, text that is compared with a number or a boolean is first converted to that type.
 //!
 //! `*` and `+` also repeat and concatenate text, so without a check, four times a stored `0.5` would be
-//! `0.50.50.50.5`.
+//! `0.50.50.50.5`, and 9 plus 10 would be `910`.
 
 use minijinja::value::{Rest, Value, ValueKind};
 use minijinja::{Environment, ErrorKind, State};
 
 use super::strict::{call_builtin, check_complete, check_defined};
 use super::variables::as_map;
-use super::{Result, TemplateWarnings, invalid};
+use super::{Result, invalid};
 use crate::typed::convert::scalar::{float as parse_float, parse_bool};
 
 /// The template function that replaces the operators: `a < b <= c` becomes `_compare(a, '<', b, '<=', c)`.
@@ -20,12 +20,12 @@ pub(super) const COMPARE: &str = "_compare";
 /// The names of the tests that compare two values.
 const TESTS: &str = "== != eq equalto ne in < <= > >= lt le gt ge lessthan greaterthan";
 
-/// The template function `_factor(value, line)`, which checks and returns an operand of `*`.
+/// The template function `_factor(value)`, which checks and returns an operand of `*`.
 pub(super) const FACTOR: &str = "_factor";
-/// The template function `_summand(left, right)`, which checks the operands of `+`, and returns `[left]`.
+/// The template function `_summand(value)`, which checks an operand of `+`, and returns `[value]`.
 pub(super) const SUMMAND: &str = "_summand";
 
-pub(super) fn install(environment: &mut Environment<'static>, warnings: &TemplateWarnings) {
+pub(super) fn install(environment: &mut Environment<'static>) {
     environment.add_function(COMPARE, compare_chain);
     for name in TESTS.split(' ') {
         environment.add_test(name, move |state: &State, left: &Value, right: &Value| {
@@ -33,8 +33,7 @@ pub(super) fn install(environment: &mut Environment<'static>, warnings: &Templat
         });
     }
 
-    let warnings = warnings.clone();
-    environment.add_function(FACTOR, move |value: &Value, line: usize| factor(value, line, &warnings));
+    environment.add_function(FACTOR, factor);
     environment.add_function(SUMMAND, summand);
 }
 
@@ -136,7 +135,7 @@ fn converted(left: &Value, right: &Value) -> [Value; 2] {
 }
 
 /// Reads `text` as the filters `int` and `float` do.
-fn number(text: &str) -> Option<Value> {
+pub(super) fn number(text: &str) -> Option<Value> {
     match text.trim().parse::<i128>() {
         Ok(whole) => Some(whole.into()),
         Err(_) => parse_float::<f64>(text.trim()).filter(|float| !float.is_nan()).map(Value::from),
@@ -154,34 +153,21 @@ fn builtin(state: &State, test: &str, operands: &[Value; 2]) -> Result<bool> {
     call_builtin(state, |builtins| builtins.perform_test(test, operands))
 }
 
-fn factor(value: &Value, line: usize, warnings: &TemplateWarnings) -> Result<Value> {
-    if let Some(number) = value.as_str().and_then(number) {
-        if !number.is_integer() {
-            return Err(invalid("`*` got a number that is stored as text; convert it with `| float`"));
-        }
-        // Repeating digits can be intended, as for padding.
-        warnings.add(
-            Some(line),
-            "`*` repeats a number that is stored as text; to multiply, convert it with `| int`",
-        );
+fn factor(value: &Value) -> Result<Value> {
+    if value.as_str().and_then(number).is_some() {
+        return Err(invalid("`*` got a number that is stored as text; convert it with `| int` or `| float`"));
     }
     Ok(value.clone())
 }
 
-fn summand(state: &State, left: &Value, right: &Value) -> Result<Vec<Value>> {
-    check_defined(state, left)?;
-    if is_decimal_text(left) && is_decimal_text(right) {
+fn summand(state: &State, value: &Value) -> Result<Vec<Value>> {
+    check_defined(state, value)?;
+    // Text such as `10.` or `.5` is rather a part of an address or a version.
+    let is_part = |text: &str| text.starts_with('.') || text.ends_with('.');
+    if value.as_str().is_some_and(|text| number(text).is_some() && !is_part(text)) {
         return Err(invalid(
-            "`+` got numbers that are stored as text; convert them with `| float`, or concatenate with `~`",
+            "`+` got a number that is stored as text; convert it with `| int` or `| float`, or concatenate with `~`",
         ));
     }
-    Ok(vec![left.clone()])
-}
-
-/// Returns true for text such as `0.5`, but not for `10.` or `.5`, which may be parts of an address or a version.
-fn is_decimal_text(value: &Value) -> bool {
-    let Some((whole, fraction)) = value.as_str().and_then(|text| text.trim().split_once('.')) else {
-        return false;
-    };
-    whole.parse::<i128>().is_ok() && fraction.parse::<u128>().is_ok()
+    Ok(vec![value.clone()])
 }

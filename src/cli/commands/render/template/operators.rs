@@ -2,7 +2,7 @@
 //! operator or a condition does.
 //!
 //! ```text
-//!   {% if a and n * 2 > 10 %}   becomes   {% if _condition(a) and _compare(_factor(n, 1) * 2, '>', 10) %}
+//!   {% if a and n * 2 > 10 %}   becomes   {% if _condition(a) and _compare(_factor(n) * 2, '>', 10) %}
 //! ```
 //!
 //! Each method of [`TagWriter`] splits its tokens at the operators of one precedence, and passes the parts on to
@@ -19,13 +19,12 @@ const CALCULATIONS: [&str; 8] = ["+", "-", "~", "*", "/", "//", "%", "**"];
 /// The words that are keywords after an operand. Elsewhere they are names, as in `route.if`.
 const INFIX_WORDS: [&str; 8] = ["and", "else", "if", "in", "is", "not", "or", "recursive"];
 
-/// Returns the new source. Conditions are changed only if `has_switches` is true.
-pub(super) fn rewrite(source: &str, has_switches: bool) -> String {
+pub(super) fn rewrite(source: &str) -> String {
     let (tags, end) = tags(source);
     let mut output = String::new();
     for (position, tag) in tags.iter().enumerate() {
         output += tag.before;
-        let mut writer = TagWriter { output: &mut output, line: tag.line, has_switches };
+        let mut writer = TagWriter { output: &mut output };
         match tag.keyword {
             "if" | "elif" => {
                 let printed = printed_in_branch(&tags[position + 1..]);
@@ -74,8 +73,6 @@ enum Usage<'a> {
 /// Writes the new code of one tag.
 struct TagWriter<'a> {
     output: &'a mut String,
-    line: usize,
-    has_switches: bool,
 }
 
 impl TagWriter<'_> {
@@ -132,18 +129,17 @@ impl TagWriter<'_> {
         {
             return self.token(group, usage);
         }
-        if !self.has_switches || !is_computed(tokens) {
+        if !is_computed(tokens) {
             return self.calculation(tokens);
         }
 
-        let line = self.line.to_string();
         match usage {
             Usage::Value => self.calculation(tokens),
-            Usage::FirstChoice => self.call_boxed(switches::FIRST_CHOICE, tokens, &line),
+            Usage::FirstChoice => self.call_boxed(switches::FIRST_CHOICE, tokens),
             Usage::Condition { printed } if printed.iter().any(|expression| prints(expression, tokens)) => {
-                self.call(switches::PRINTED_CONDITION, tokens, &line);
+                self.call(switches::PRINTED_CONDITION, tokens);
             }
-            Usage::Condition { .. } => self.call(switches::CONDITION, tokens, ""),
+            Usage::Condition { .. } => self.call(switches::CONDITION, tokens),
         }
     }
 
@@ -165,17 +161,19 @@ impl TagWriter<'_> {
 
     /// Writes `a + b * c`.
     fn calculation(&mut self, tokens: &[Token<'_>]) {
-        let mut parts = split(tokens, |token| token.is_infix(&CALCULATIONS)).peekable();
+        let parts = || split(tokens, |token| token.is_infix(&CALCULATIONS));
+        // With a text such as `":"` among the operands, the author means to concatenate.
+        let concatenates = parts().any(|(part, _)| is_text(part));
+
         let mut previous_operator = "";
-        while let Some((part, operator)) = parts.next() {
+        for (part, operator) in parts() {
+            let operators = [previous_operator, text_of(operator)];
             if !is_computed(part) {
                 self.copy(part);
-            } else if previous_operator == "*" || text_of(operator) == "*" {
-                self.call(operands::FACTOR, part, &self.line.to_string());
-            } else if text_of(operator) == "+"
-                && let Some(right) = parts.peek().and_then(|(next, _)| variable_path(next))
-            {
-                self.call_boxed(operands::SUMMAND, part, &right);
+            } else if operators.contains(&"*") {
+                self.call(operands::FACTOR, part);
+            } else if operators.contains(&"+") && !concatenates {
+                self.call_boxed(operands::SUMMAND, part);
             } else {
                 self.copy(part);
             }
@@ -184,17 +182,16 @@ impl TagWriter<'_> {
         }
     }
 
-    /// Writes a call of `function` with the arguments `first` and, unless it is empty, `second`.
-    fn call(&mut self, function: &str, first: &[Token<'_>], second: &str) {
+    fn call(&mut self, function: &str, argument: &[Token<'_>]) {
         self.output.extend([" ", function, "("]);
-        self.calculation(first);
-        self.output.extend([",", second, ")"]);
+        self.calculation(argument);
+        self.output.push(')');
     }
 
     /// Like [`Self::call`], for a function that returns its result as the only item of a list. minijinja charges
     /// for each item of a result, so returning a long list directly would exhaust the fuel of a loop.
-    fn call_boxed(&mut self, function: &str, first: &[Token<'_>], second: &str) {
-        self.call(function, first, second);
+    fn call_boxed(&mut self, function: &str, argument: &[Token<'_>]) {
+        self.call(function, argument);
         self.output.push_str("[0]");
     }
 
@@ -238,11 +235,13 @@ fn prints(expression: &[Token<'_>], condition: &[Token<'_>]) -> bool {
     expression.split(|token| token.is_infix(&["|", "~", "+"])).any(|part| Some(part) == tested)
 }
 
-/// Returns the code of `operand` if it is a path such as `db.ratio`, which is safe to evaluate twice.
-fn variable_path(operand: &[Token<'_>]) -> Option<String> {
-    let mut names = operand.split(|token| token.text == ".");
-    let is_path = names.all(|name| matches!(name, [word] if word.close.is_empty() && !word.is_literal()));
-    if is_path { Some(operand.iter().map(|token| token.text).collect()) } else { None }
+/// Returns true if `operand` is a string literal, or ends with the filter `string`.
+fn is_text(operand: &[Token<'_>]) -> bool {
+    match operand {
+        [only] => only.text.starts_with(['"', '\'']),
+        [.., bar, filter] => bar.text == "|" && filter.text == "string",
+        [] => false,
+    }
 }
 
 /// A `{{ … }}` or a `{% … %}`.
@@ -251,7 +250,6 @@ struct Tag<'a> {
     before: &'a str,
     /// The first word of a statement, such as `if`. It is the end of `before`, and is empty for `{{ … }}`.
     keyword: &'a str,
-    line: usize,
     tokens: Vec<Token<'a>>,
 }
 
@@ -289,7 +287,6 @@ impl PartialEq for Token<'_> {
 /// Returns the tags of `source`, and the source after the tokens of the last tag.
 fn tags(source: &str) -> (Vec<Tag<'_>>, &str) {
     let mut tags = Vec::new();
-    let mut line = 1;
     let mut after_last_tag = source;
     let mut rest = source;
     while let Some(start) = rest.find('{') {
@@ -303,11 +300,10 @@ fn tags(source: &str) -> (Vec<Tag<'_>>, &str) {
         rest = without_space_control(&rest[2..]);
         let keyword = if is_statement { take_token(&mut rest).trim_ascii_start() } else { "" };
         let before = take_until(&mut after_last_tag, rest);
-        line += before.matches('\n').count();
 
         let tokens = take_tokens(&mut rest, if is_statement { "%}" } else { "}}" });
-        tags.push(Tag { before, keyword, line, tokens });
-        line += take_until(&mut after_last_tag, rest).matches('\n').count();
+        tags.push(Tag { before, keyword, tokens });
+        take_until(&mut after_last_tag, rest);
     }
     (tags, after_last_tag)
 }

@@ -13,7 +13,7 @@ use minijinja::value::{Kwargs, Rest, Value, ValueKind, ValueOrKwargs};
 use minijinja::{AutoEscape, Environment, ErrorKind, State, escape_formatter, filters, tests};
 
 use super::variables::as_map;
-use super::{FUEL_MAX, Result, invalid};
+use super::{FUEL_MAX, Result, invalid, ordering};
 
 /// The maximum nesting depth of a value that is passed to a template filter. It equals minijinja's own
 /// recursion limit for loops and macros, and fits on the stack.
@@ -95,7 +95,7 @@ fn install_filters(environment: &mut Environment<'static>) {
     for (input, names) in FILTERS {
         for name in names.split(' ') {
             let filter = Value::from_function(move |state: &State, arguments: Rest<ValueOrKwargs>| {
-                call_builtin(state, |builtins| builtins.apply_filter(name, &arguments.into_values()))
+                ordering::apply(state, name, &arguments.into_values())
             });
             add_filter(environment, name, input, filter);
         }
@@ -285,7 +285,7 @@ fn check_items(state: &State, arguments: &[Value]) -> Result<()> {
 }
 
 /// Follows a `path` such as `address.ports.0` from `item`, and fails if the result is undefined.
-fn attribute(item: &Value, path: &str) -> Result<Value> {
+pub(super) fn attribute(item: &Value, path: &str) -> Result<Value> {
     let mut value = item.clone();
     for part in path.split('.') {
         value = match part.parse() {

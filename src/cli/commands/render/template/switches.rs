@@ -1,30 +1,30 @@
-//! With `--vars`, a *switch* such as `off`, `no` or `False` is false in a condition, and is text everywhere else.
+//! A *switch* such as `off`, `no` or `False` is false in a condition, and is text everywhere else.
 //!
 //! The store does not record whether a file had the boolean `no` or the text `"no"`. Where a template could
-//! mean either, it gets a warning.
+//! mean either, it fails.
 
 use minijinja::value::{Rest, Value, ValueKind};
 use minijinja::{Environment, State, filters};
 
-use super::TemplateWarnings;
 use super::strict::{FilterInput, add_filter, attribute_filter, call_builtin, check_defined};
+use super::{Result, invalid};
 use crate::typed::convert::scalar::parse_bool;
 
 /// The template function `_condition(value)`, and the test of the same name.
 pub(super) const CONDITION: &str = "_condition";
-/// The template function `_printed_condition(value, line)`, for a condition that decides whether its own value is
+/// The template function `_printed_condition(value)`, for a condition that decides whether its own value is
 /// printed, as in `{% if a %}{{ a }}{% endif %}`.
 pub(super) const PRINTED_CONDITION: &str = "_printed_condition";
-/// The template function `_first_choice(value, line)`, for the left side of an `or` that selects a value. It returns
+/// The template function `_first_choice(value)`, for the left side of an `or` that selects a value. It returns
 /// `[value]`, because `{{ root_login or "yes" }}` must not turn a stored `no` into `yes`.
 pub(super) const FIRST_CHOICE: &str = "_first_choice";
 
 const REMEDY: &str = "write `| bool` for a switch, or test `!= \"\"` for text";
 
 /// Call this after `strict::install`, because it replaces some of those filters and tests.
-pub(super) fn install(environment: &mut Environment<'static>, warnings: &TemplateWarnings) {
+pub(super) fn install(environment: &mut Environment<'static>) {
     environment.add_function(CONDITION, condition);
-    install_warnings(environment, warnings);
+    install_refusals(environment);
     install_selections(environment);
 
     for name in ["true", "false", "sameas"] {
@@ -41,37 +41,31 @@ pub(super) fn install(environment: &mut Environment<'static>, warnings: &Templat
     }
 }
 
-fn install_warnings(environment: &mut Environment<'static>, warnings: &TemplateWarnings) {
-    let warning = |what: &'static str| {
-        let warnings = warnings.clone();
-        move |value: &Value, line| {
-            if is_off(value) {
-                warnings.add(line, format!("text such as `no` or `off` {what}; {REMEDY}"));
-            }
-        }
-    };
-
-    let warn_if_off = warning("is false in this condition, so it is not printed");
-    environment.add_function(PRINTED_CONDITION, move |value: &Value, line: usize| {
-        warn_if_off(value, Some(line));
-        condition(value)
+fn install_refusals(environment: &mut Environment<'static>) {
+    environment.add_function(PRINTED_CONDITION, |value: &Value| {
+        refuse_if_off(value, "is false in this condition, so it is not printed").map(|()| condition(value))
     });
 
-    let warn_if_off = warning("is not replaced by an `or` outside of a condition");
-    environment.add_function(FIRST_CHOICE, move |state: &State, value: &Value, line: usize| {
-        warn_if_off(value, Some(line));
+    environment.add_function(FIRST_CHOICE, |state: &State, value: &Value| {
+        refuse_if_off(value, "is not replaced by an `or` outside of a condition")?;
         check_defined(state, value).map(|()| vec![value.clone()])
     });
 
     for name in ["default", "d"] {
-        let warn_if_off = warning("is not replaced by `default(…, true)`");
-        environment.add_filter(name, move |state: &State, value: &Value, arguments: Rest<Value>| {
+        environment.add_filter(name, |state: &State, value: &Value, arguments: Rest<Value>| {
             if arguments.get(1).is_some_and(Value::is_true) {
-                warn_if_off(value, None);
+                refuse_if_off(value, "is not replaced by `default(…, true)`")?;
             }
             filters::default(state, value, arguments)
         });
     }
+}
+
+fn refuse_if_off(value: &Value, problem: &str) -> Result<()> {
+    if is_off(value) {
+        return Err(invalid(format!("text such as `false`, `no` or `0` {problem}; {REMEDY}")));
+    }
+    Ok(())
 }
 
 /// Makes `select` and its relatives treat each item as a condition if the template names no test.

@@ -70,7 +70,7 @@ impl Sample {
 
     fn render(&self, text: &str) -> Result<String, String> {
         let template = Template::compile("in", &format!("{PRELUDE}{text}"), &[], None).expect(text);
-        template.render(&self.0, &mut BTreeSet::new()).map_err(|failure| failure.text().to_owned())
+        template.render(&self.0).map_err(|failure| failure.text().to_owned())
     }
 
     #[track_caller]
@@ -433,22 +433,20 @@ fn comparisons_are_found_wherever_the_syntax_allows_them() {
             let text = place.replace('X', expression);
             let expected = Environment::new().render_str(&text.replace('N', "5"), ()).expect(&text);
             assert_eq!(sample.render(&text.replace('N', "'5'")), Ok(expected.to_lowercase()), "{text}");
-            assert_eq!(render_with_x("5", &text.replace('N', "x")).0, Ok(expected.to_lowercase()), "{text}");
+            assert_eq!(render_with_x("5", &text.replace('N', "x")), Ok(expected.to_lowercase()), "{text}");
         }
     }
     assert!(sample.render("{{ 1\nnot\nin\n[] }}{{ missing }}").unwrap_err().starts_with("in:5: "));
 }
 
-/// Renders `text` with `--vars`, where the variable `x` is stored as `value`. Also returns the warnings.
-fn render_with_x(value: &str, text: &str) -> (Result<String, String>, String) {
+/// Renders `text` with `--vars`, where the variable `x` is stored as `value`.
+fn render_with_x(value: &str, text: &str) -> Result<String, String> {
     let store = Store::in_memory();
     store.set("/vars/x", value).unwrap();
     let keys = Arc::new(KeyReader::new(store.clone(), store.view()));
 
-    let mut warnings = BTreeSet::new();
-    let template = Template::compile("in", text, &["/vars".to_owned()], None).expect(text);
-    let output = template.render(&keys, &mut warnings).map_err(|failure| failure.text().to_owned());
-    (output, warnings.into_iter().collect())
+    let template = Template::compile("in", text, &["/vars".to_owned()], None);
+    template.and_then(|template| template.render(&keys)).map_err(|failure| failure.text().to_owned())
 }
 
 /// The oracle is the unchanged minijinja, which gets a real boolean.
@@ -474,15 +472,16 @@ fn a_switch_is_a_boolean_in_every_kind_of_condition() {
         for text in templates {
             let expected =
                 Environment::new().render_str(text, minijinja::context!(x => boolean)).expect(text);
-            assert_eq!(render_with_x(word, text), (Ok(expected), String::new()), "{word}: {text}");
+            assert_eq!(render_with_x(word, text), Ok(expected.clone()), "{word}: {text}");
+            let with_get = format!("{{% set x = get('/unset', {word:?}) %}}{text}");
+            assert_eq!(Sample::new().render(&with_get), Ok(expected), "{word}: {text}");
         }
     }
 
     for text in ["{% if x or typo %}{% endif %}", "{{ typo or x }}", "{{ typo + x }}", "{{ x + typo }}"] {
-        let error = render_with_x("off", text).0.unwrap_err();
+        let error = render_with_x("off", text).unwrap_err();
         assert!(error.contains("`typo` is undefined"), "{text}: {error}");
     }
-    Sample::new().gives("'true without --vars' if get('/unset', 'off')", "true without --vars");
 }
 
 #[test]
@@ -490,44 +489,73 @@ fn a_switch_is_text_outside_of_conditions() {
     let text =
         "{{ x }} {{ x ~ 1 }} {{ x + x }} {{ x == 'Off' }} {{ x in ['Off'] }} {{ x.upper() }} {{ x | json }}";
     let expected = r#"Off Off1 OffOff true true OFF "Off""#;
-    assert_eq!(render_with_x("Off", text), (Ok(expected.to_owned()), String::new()));
+    assert_eq!(render_with_x("Off", text), Ok(expected.to_owned()));
 }
 
 #[test]
-fn an_ambiguous_use_of_a_value_gets_a_warning() {
-    for (value, text, expected, warning) in [
-        ("no", "\n{{ x or 'yes' }}", "\nno", "in:2: text such as `no` or `off` is not replaced"),
-        ("no", "{{ x | default('yes', true) }}", "no", "is not replaced"),
-        ("no", "{% if x is defined and x %}login {{ x | lower }}{% endif %}", "", "is not printed"),
-        ("no", "{{ 'login ' ~ x if x }}", "", "is not printed"),
-        ("04", "{{ x * 2 }}", "0404", "`| int`"),
-        ("{% if a %}b{% endif %}", "{{ 'a' if x }}", "a", "/vars/x is not evaluated"),
+fn an_ambiguous_use_of_a_value_is_refused() {
+    for (value, text, reason) in [
+        ("no", "\n{{ x or 'yes' }}", "in:2: text such as `false`, `no` or `0` is not replaced"),
+        ("no", "{{ x | default('yes', true) }}", "is not replaced"),
+        ("no", "{% if x is defined and x %}login {{ x | lower }}{% endif %}", "is not printed"),
+        ("no", "{{ 'login ' ~ x if x }}", "is not printed"),
+        ("04", "{{ x * 2 }}", "`| int`"),
+        ("{% if a %}b{% endif %}", "{{ 'a' if x }}", "/vars/x is not evaluated"),
     ] {
-        let (output, warnings) = render_with_x(value, text);
-        assert!(
-            output.as_deref() == Ok(expected) && warnings.contains(warning),
-            "{text}: {output:?} {warnings}"
-        );
-        assert_eq!(render_with_x("other", text).1, "", "{text}");
+        let error = render_with_x(value, text).expect_err(text);
+        assert!(error.contains(reason), "{text}: {error}");
+        render_with_x("other", text).expect(text);
     }
-    assert!(render_with_x("", "#jinja2: lstrip_blocks: True\n").1.contains("sets no options"));
-    assert_eq!(render_with_x("no", "a\n  {% if x %}\nb\n  {% else %}\n{{ x }}\n{% endif %}\nc\n").1, "");
+    assert!(render_with_x("", "#jinja2: lstrip_blocks: True\n").unwrap_err().contains("sets no options"));
+    render_with_x("no", "a\n  {% if x %}\nb\n  {% else %}\n{{ x }}\n{% endif %}\nc\n").unwrap();
+}
+
+#[test]
+fn numbers_that_are_text_are_ordered_by_their_value() {
+    let sample = Sample::new();
+    for (expression, expected) in [
+        ("['9', '10'] | max", "10"),
+        ("['10', '09', 9.5] | min", "09"),
+        ("['10.5', '9', '0644'] | sort(reverse=true) | join(' ')", "0644 10.5 9"),
+        ("([{'a': '9'}, {'a': '10'}] | max(attribute='a')).a", "10"),
+        (
+            "[['B', '1'], ['a', '10'], ['A', '9']] | sort(attribute='0, 1') | map('join') | join(' ')",
+            "A9 a10 B1",
+        ),
+        ("['9', '10', 'x'] | sort | join(' ')", "10 9 x"),
+    ] {
+        sample.gives(expression, expected);
+    }
+    sample.refuses("{'a': '9', 'b': '10'} | dictsort(by='value')");
+}
+
+#[test]
+fn numbers_that_are_text_are_joined_only_on_purpose() {
+    let sample = Sample::new();
+    for calculation in ["N + N", "(N) + tree('/app').pin", "secret + N", "N * 2", "[N, N] | sum"] {
+        sample.refuses(&calculation.replace('N', "get('/app/pin')"));
+    }
+    for (joining, expected) in
+        [("N ~ N", "47114711"), ("N + ':' + N", "4711:4711"), ("secret + N | string", "hunter24711")]
+    {
+        sample.gives(&joining.replace('N', "get('/app/pin')"), expected);
+    }
 }
 
 #[test]
 fn a_fraction_that_is_text_is_neither_repeated_nor_concatenated() {
     for expression in ["x * 4", "1 + 4*x", "(x | default(1) * 4) | int", "get('/vars/x') * 4 > 1", "x + x"] {
-        let error = render_with_x("0.5", &format!("{{{{ {expression} }}}}")).0.expect_err(expression);
+        let error = render_with_x("0.5", &format!("{{{{ {expression} }}}}")).expect_err(expression);
         assert!(error.contains("`| float`") && !error.contains("0.5"), "{expression}: {error}");
     }
 
     let text = "{% set n = 3 %}{{ x | float * 4 }} {{ '0' * n }} {{ x + '.1' }} {{ -n * n ** 2 // 2 + n }} {{ 1e+1 * n }}";
-    assert_eq!(render_with_x("0.5", text), (Ok("2.0 000 0.5.1 -11 30.0".to_owned()), String::new()));
+    assert_eq!(render_with_x("0.5", text), Ok("2.0 000 0.5.1 -11 30.0".to_owned()));
 }
 
 #[test]
 fn testing_a_long_list_takes_few_steps() {
     let text =
         "{% set all = range(3000) | list %}{% for n in all if all and (all or [])[0] == 1 %}{% endfor %}";
-    assert_eq!(render_with_x("", text).0.as_deref(), Ok(""));
+    assert_eq!(render_with_x("", text).as_deref(), Ok(""));
 }

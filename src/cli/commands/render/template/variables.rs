@@ -9,19 +9,18 @@ use std::sync::Arc;
 use minijinja::value::{Enumerator, Object, ObjectRepr, Value};
 
 use super::functions::{DirectoryMap, children, text};
-use super::{Result, TemplateWarnings, invalid};
+use super::{Result, invalid};
 use crate::base::node::Node;
 use crate::base::node::list::item_rank;
 use crate::cli::commands::render::source::KeyReader;
 use crate::cli::terminal;
 use crate::typed::convert::names::decode as decode_name;
 
-/// Returns the name and the value of each variable. Warns about template code in the variables that are `used`.
+/// Returns the name and the value of each variable. Fails if a variable that is `used` contains template code.
 pub(super) fn read(
     keys: &KeyReader,
     directories: &[String],
     used: &HashSet<String>,
-    warnings: &TemplateWarnings,
 ) -> Result<Vec<(Value, Value)>> {
     let roots = directories.iter().map(|directory| root(keys, directory)).collect::<Result<Vec<_>>>()?;
 
@@ -32,7 +31,7 @@ pub(super) fn read(
         if used.contains(&name) && !unfilled.is_empty() {
             let keys = terminal::list(&unfilled);
             let remedy = "store the final text, or read the key with `get` if the braces are intended";
-            warnings.add(None, format!("template code in the value of {keys} is not evaluated; {remedy}"));
+            return Err(invalid(format!("template code in the value of {keys} is not evaluated; {remedy}")));
         }
         variables.push((name.into(), value));
     }
