@@ -214,7 +214,8 @@ fn member_with_tls(plain_url: &str, response: String) -> (String, String) {
     let certificate =
         rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap().self_signed(&key).unwrap();
     let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    let config = ServerConfig::builder().with_no_client_auth();
+    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let config = Arc::new(config.with_single_cert(vec![certificate.der().clone()], key).unwrap());
 
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -244,7 +245,7 @@ fn a_command_for_https_never_moves_to_http() {
     let directory = crate::support::directory();
     let ca = directory.path().join("ca.pem");
 
-    for (status, reason) in [("500 X", "Internal Server Error"), ("307 X", "which has no TLS")] {
+    for (status, reason) in [("500 X", "has no leader"), ("307 X", "which has no TLS")] {
         let response = format!("HTTP/1.1 {status}\r\nLocation: {plain_url}/\r\nContent-Length: 0\r\n\r\n");
         let (url, certificate) = member_with_tls(&plain_url, response);
         std::fs::write(&ca, certificate).unwrap();

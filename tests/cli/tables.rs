@@ -113,7 +113,16 @@ fn an_import_over_json_values_points_to_entries() {
 fn an_imported_entry_keeps_its_ttl() {
     let server = Server::spinney(&[]);
     good(&server, &["set", "--ttl", "3600", "/logins/a", "1"]);
+    let deadline = || {
+        let shown = good(&server, &["-o", "json", "get", "/logins/a"]);
+        serde_json::from_str::<serde_json::Value>(&shown).unwrap()["node"]["expiration"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
+    let before = deadline();
     assert_eq!(import(&server, &["--entries", "/logins"], r#"{"a": 2, "b": 3}"#).0, 0);
+    assert_eq!(deadline(), before);
     assert_eq!(good(&server, &["get", "/logins/a"]), "2\n");
     assert_eq!(on(&server, &["export", "--entries", "/logins"]).0, 1);
     let (_, out, err) = on(&server, &["export", "--entries", "--partial", "/logins"]);

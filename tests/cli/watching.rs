@@ -100,7 +100,7 @@ fn exec_watch_runs_the_program_for_each_change() {
 fn exec_watch_runs_one_program_at_a_time_and_outlasts_awkward_values() {
     let server = Server::spinney(&[]);
     let index = server.index().to_string();
-    for value in ["0.3", "a%00b", "%FF", &"x".repeat(1_100_000), "0"] {
+    for value in ["0.3", "a%00b", "%FF", &"x".repeat(1 << 20), "0"] {
         server.request("PUT", "/v2/keys/x?noValueOnSuccess=true", &format!("value={value}"));
     }
     let script = "sleep ${ETCD_WATCH_VALUE-0}; echo ${ETCD_WATCH_VALUE-unset}";

@@ -116,6 +116,8 @@ pub(crate) struct ImportStep {
     ttl_before: Option<u64>,
     /// New TTL in seconds.
     pub(crate) ttl: Option<u64>,
+    /// Whether `ttl` is only what is left of the stored deadline, which stays exactly as it is.
+    pub(crate) keeps_deadline: bool,
     pub(crate) precondition: Precondition,
 }
 
@@ -143,6 +145,7 @@ impl ImportStep {
             after: Some(value.to_vec()),
             ttl_before: node.ttl,
             ttl: node.ttl,
+            keeps_deadline: false,
             precondition: Precondition::Index(node.modified),
         }
     }
@@ -486,6 +489,7 @@ impl ImportPlan {
             after,
             ttl_before,
             ttl,
+            keeps_deadline: !is_dir && ttl.is_some() && self.ttl(key).is_none(),
             precondition,
         });
     }
@@ -496,7 +500,7 @@ impl ImportPlan {
         let green = AnsiColor::Green.on_default();
         let seconds = |ttl: &Option<u64>| ttl.map_or_else(String::new, |ttl| format!(" ({ttl} s left)"));
 
-        for ImportStep { key, is_dir, before, after, ttl_before, ttl, precondition } in &self.steps {
+        for ImportStep { key, is_dir, before, after, ttl_before, ttl, precondition, .. } in &self.steps {
             let excerpt = |value| mask.excerpt(key, value);
             let key = terminal::name(key);
             let left_before = seconds(ttl_before);

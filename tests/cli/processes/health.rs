@@ -136,7 +136,8 @@ fn cluster_health_tells_clusters_apart() {
     // With its former name, it would know that it has lost its disk.
     let own = cluster.initial_cluster().split(',').nth(apart).unwrap().to_owned();
     let alone = format!("other={}", own.split_once('=').unwrap().1);
-    cluster.start_with(apart, "new", &["--name", "other", "--initial-cluster", &alone]);
+    cluster.members[apart].name = "other".into();
+    cluster.start_with(apart, "new", &["--initial-cluster", &alone]);
     wait_until("it serves a cluster of its own", || cluster.set(apart, "/b", "1"));
 
     for members in [vec![0, 1, 2], rest, vec![apart, (apart + 1) % 3]] {

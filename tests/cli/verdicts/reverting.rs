@@ -189,8 +189,6 @@ fn with_user(read: &str, write: &str) -> Fleet {
         ("roles/guest", r#"{"role": "guest", "permissions": {"kv": {"read": ["/*"], "write": ["/*"]}}}"#),
         ("roles/ann", &role.to_string()),
         ("users/ann", r#"{"user": "ann", "password": "secret", "roles": ["ann"]}"#),
-        // The replica connects as a guest.
-        ("roles/guest", r#"{"role": "guest", "permissions": {"kv": {"read": ["/*"], "write": ["/*"]}}}"#),
         ("enable", ""),
     ] {
         let mut client = Client::new(fleet.address).unwrap();

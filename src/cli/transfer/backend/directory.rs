@@ -145,9 +145,10 @@ fn transaction<'a>(store: &'a Store, steps: &[ImportStep], with_hidden: bool) ->
         };
     }
 
-    for ImportStep { key, is_dir, after, ttl, precondition, .. } in steps {
+    for ImportStep { key, is_dir, after, ttl, keeps_deadline, precondition, .. } in steps {
         let key = tree(key);
         let expiring = |put: PutBuilder<'a>| match ttl {
+            Some(_) if *keeps_deadline => put.keep_deadline(),
             Some(ttl) => put.ttl(Duration::from_secs(*ttl)),
             None => put,
         };

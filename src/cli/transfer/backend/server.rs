@@ -186,6 +186,8 @@ enum TransactionOperation<'a> {
         value: &'a str,
         #[serde(skip_serializing_if = "Option::is_none")]
         ttl: Option<u64>,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        keep_ttl: bool,
     },
     Mkdir {
         mkdir: &'a str,
@@ -213,12 +215,13 @@ fn transaction_request(
             .collect(),
         operations: steps
             .iter()
-            .map(|&ImportStep { ref key, is_dir, ref after, ttl, .. }| match after {
+            .map(|&ImportStep { ref key, is_dir, ref after, ttl, keeps_deadline, .. }| match after {
                 Some(_) if is_dir => TransactionOperation::Mkdir { mkdir: key, ttl },
                 Some(value) => TransactionOperation::Set {
                     set: key,
                     value: str::from_utf8(value).unwrap_or_default(),
-                    ttl,
+                    ttl: ttl.filter(|_| !keeps_deadline),
+                    keep_ttl: keeps_deadline,
                 },
                 None => TransactionOperation::Remove {
                     remove: key,

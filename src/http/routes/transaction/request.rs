@@ -36,6 +36,7 @@ pub(super) enum TxnAction {
     Set {
         value: Vec<u8>,
         ttl: Option<u64>,
+        keeps_ttl: bool,
     },
     Mkdir {
         ttl: Option<u64>,
@@ -223,9 +224,10 @@ fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<TxnItem, A::Error> {
     let mut value = None;
     let mut base64 = None;
     let mut ttl = None;
+    let mut keep_ttl = None;
     let mut dir = None;
     let mut recursive = None;
-    let names = &["set", "mkdir", "remove", "value", "base64", "ttl", "dir", "recursive"];
+    let names = &["set", "mkdir", "remove", "value", "base64", "ttl", "keep_ttl", "dir", "recursive"];
 
     each_field(object, names, |name, object| {
         match name {
@@ -235,6 +237,7 @@ fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<TxnItem, A::Error> {
             "value" => value = text(object)?.map(String::into_bytes),
             "base64" => base64 = bytes(object)?,
             "ttl" => ttl = number(object)?,
+            "keep_ttl" => keep_ttl = flag(object)?,
             "dir" => dir = flag(object)?,
             _ => recursive = flag(object)?,
         }
@@ -247,7 +250,11 @@ fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<TxnItem, A::Error> {
         (Some(key), None, None) => {
             let value =
                 value.take().or_else(|| base64.take()).ok_or_else(|| de::Error::missing_field("value"))?;
-            ("set", key, TxnAction::Set { value, ttl: ttl.take() })
+            let keeps_ttl = keep_ttl.take().unwrap_or(false);
+            if keeps_ttl && ttl.is_some() {
+                return Err(de::Error::custom("expected only one of the fields `ttl` and `keep_ttl`"));
+            }
+            ("set", key, TxnAction::Set { value, ttl: ttl.take(), keeps_ttl })
         }
         (None, Some(key), None) => ("mkdir", key, TxnAction::Mkdir { ttl: ttl.take() }),
         (None, None, Some(key)) => {
@@ -262,6 +269,7 @@ fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<TxnItem, A::Error> {
         ("value", value.is_some()),
         ("base64", base64.is_some()),
         ("ttl", ttl.is_some()),
+        ("keep_ttl", keep_ttl.is_some()),
         ("dir", dir.is_some()),
         ("recursive", recursive.is_some()),
     ];
@@ -385,7 +393,7 @@ mod tests {
         let options = parse(body.as_bytes(), |TxnItem { key, action }| items.push((key, action)));
         assert_eq!(options, Ok(TxnOptions { index: Some(7), dry_run: false, note: None }));
         let expected = [
-            ("/a", TxnAction::Set { value: b"A".to_vec(), ttl: None }),
+            ("/a", TxnAction::Set { value: b"A".to_vec(), ttl: None, keeps_ttl: false }),
             ("/b", TxnAction::Mkdir { ttl: Some(3) }),
             ("/c", TxnAction::Remove { dir: true, recursive: false }),
             ("/d", TxnAction::Check { index: None, value: None, absent: Some(false) }),

@@ -40,7 +40,7 @@ const FILTER_CALLS: &[(&str, &[&str])] = &[
 
 /// A correct call of each test that must refuse a missing key, in the same form.
 const TEST_CALLS: &[(&str, &[&str])] = &[
-    ("escaped false filter iterable lower none safe sequence test true upper", &["'text'"]),
+    ("_condition escaped false filter iterable lower none safe sequence test true upper", &["'text'"]),
     ("even odd", &["1"]),
     ("!= < <= == > >= divisibleby eq equalto ge greaterthan gt le lessthan lt ne sameas", &["1", "2"]),
     ("endingwith in startingwith", &["'text'", "'t'"]),
