@@ -119,7 +119,7 @@ step_upgrades() {
 step_examples() {
     step_build_long_tests
     local example
-    for example in cluster quickstart watch register lock election crash grow http_server settings testing; do
+    for example in cluster quickstart watch register lock election farm crash grow http_server settings testing; do
         echo "-- $example"
         timeout 120 "$built/examples/$example"
     done

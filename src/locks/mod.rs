@@ -3,10 +3,12 @@
 //! | to | call | and hold a |
 //! | --- | --- | --- |
 //! | run a job once per period, on one replica of a service | [`Store::job`] | [`Job`] |
+//! | share tasks among workers, and finish each once | [`Store::queue`] | [`Claim`] |
 //! | run a task in one process at a time | [`Store::lock`] | [`Lock`] |
 //! | run a task in at most `n` processes | [`Store::semaphore`] | [`Lock`] |
 //! | choose a leader that others can find | [`Store::election`] | [`Lock`] |
 //! | publish an address while the process runs | [`Store::announce`] | [`Registration`] |
+//! | publish a typed entry while the process runs | [`Table::announce`](crate::Table::announce) | [`Announced`] |
 //! | keep several keys alive together | [`Store::lease`] | [`Lease`] |
 //!
 //! All of these are built on keys with a TTL. One background thread per store renews the keys, and dropping a
@@ -21,6 +23,7 @@
 //!
 //! The process can also be paused right after such a check, so only the protected resource can reliably
 //! reject a former holder. For writes to this store, use
+//! [`TableTransaction::check_held`](crate::TableTransaction::check_held) or
 //! [`Transaction::check_held`](crate::Transaction::check_held). For other resources, use the [fencing
 //! token](Lock::token).
 //!
@@ -40,49 +43,10 @@
 //! ```
 //!
 //! Contenders get a lock in the order in which they requested it. They wait on watches, so nothing polls.
-//!
-//! # A task queue
-//!
-//! To share tasks among workers, store each task as a key, and let a worker lock the task that it runs. If
-//! the worker crashes, its lock expires, and another worker runs the task again:
-//!
-//! ```
-//! use spinney::{Error, Store};
-//!
-//! /// Runs the oldest task that no other worker has. Returns whether there was one.
-//! fn run_next(store: &Store, run: impl Fn(&str)) -> Result<bool, Error> {
-//!     let tasks = match store.list("/tasks/queue") {
-//!         Err(Error::KeyNotFound { .. }) => return Ok(false), // no task was queued yet
-//!         tasks => tasks?,
-//!     };
-//!     for task in tasks {
-//!         let lock = store.lock(format!("/tasks/running/{}", task.name())).try_acquire().wait()?;
-//!         if let Some(lock) = lock
-//!             // Skip the task if another worker has finished it in the meantime.
-//!             && let Some(text) = store.get_as::<String>(task.key())?
-//!         {
-//!             run(&text);
-//!             store.txn().check_held(&lock).delete(task.key()).commit()?;
-//!             return Ok(true);
-//!         }
-//!     }
-//!     Ok(false)
-//! }
-//!
-//! fn main() -> Result<(), Error> {
-//!     let store = Store::in_memory();
-//!     let watch = store.watch("/tasks").recursive().start()?; // new tasks, and locks that end
-//!     store.create_in_order("/tasks/queue", "send the invoices")?;
-//!     while run_next(&store, |task| println!("{task}"))? {}
-//!     let _event = watch.recv()?; // then check the queue again
-//!     assert!(store.list("/tasks/queue")?.is_empty());
-//!     Ok(())
-//! }
-//! ```
 
 // How the files work together (start reading at `lock.rs`, and follow the picture down):
 //
-//   Lock ── Election, Job   Registration
+//   Lock ── Election, Job, Queue (`tasks`)   Registration ── Announced
 //     │        contenders: one queue of keys, /jobs/reindex/00000000000000000017, … (`queue`)
 //     └──────────┬───────────────┘
 //              Lease           keys that this process keeps alive
@@ -97,6 +61,7 @@
 //   count as a contender.
 // - A revert, import or restore never writes or deletes the keys of leases (see `is_leased`).
 
+mod announced;
 mod election;
 pub(crate) mod job;
 mod lease;
@@ -109,19 +74,23 @@ mod registration;
 mod renewer;
 mod service;
 mod sync_primitives;
+pub(crate) mod tasks;
 
+use std::pin::pin;
 use std::time::Duration;
 
+pub use announced::Announced;
 pub use election::{Election, Leader, Leaders};
 pub use job::{Job, JobRun, Schedule};
 pub use lease::Lease;
 pub use lock::{Lock, LockBuilder};
 pub use registration::Registration;
+pub use tasks::{Claim, Queue};
 
 use crate::error::Error;
 #[doc(inline)]
 pub use crate::error::Loss;
-use crate::store::{IntoValue, Store, Waiter, parse};
+use crate::store::{IntoValue, Store, Waiter, block_on, parse};
 
 /// TTL of locks and elections, unless the caller sets one.
 const TTL_DEFAULT: Duration = Duration::from_secs(10);
@@ -165,7 +134,8 @@ impl Store {
     /// a registration whose [`problem`](Registration::problem) says so, because a service must be able to start then. The
     /// key appears when the store returns.
     ///
-    /// If this process crashes, the key expires after `ttl`. The minimum is the same as for [`Store::lease`].
+    /// If this process crashes, the key expires after `ttl`. The minimum is the same as for [`Store::lease`]. To publish a
+    /// struct, or from async code, use [`Table::announce`](crate::Table::announce).
     ///
     /// ```
     /// use std::time::Duration;
@@ -190,7 +160,9 @@ impl Store {
         value: impl IntoValue,
         ttl: Duration,
     ) -> Result<Registration, Error> {
-        Registration::announce(self, key.as_ref(), value.into_value(), ttl)
+        let mut announcing =
+            pin!(Registration::announce(self, parse(key.as_ref())?, value.into_value(), ttl));
+        block_on(|context| announcing.as_mut().poll(context))
     }
 
     /// Returns the election at `key`: a lock whose holder is visible to others. See [`Election`].

@@ -68,12 +68,16 @@ impl Registration {
         })
     }
 
-    pub(super) fn announce(store: &Store, key: &str, value: Vec<u8>, ttl: Duration) -> Result<Self, Error> {
-        let key = super::parse(key)?;
+    pub(super) async fn announce(
+        store: &Store,
+        key: Key,
+        value: Vec<u8>,
+        ttl: Duration,
+    ) -> Result<Self, Error> {
         let lease = Lease::start(store, ttl, LeaseKind::Registration, Some(&key))?;
         // A guard's check must not wait for a write.
         if store.engine().has_leader() && !store.engine().is_inside_guarded_write() {
-            match lease.put(&key, value.clone()).wait() {
+            match lease.put(&key, value.clone()).await {
                 Ok(_) => return Ok(Self { lease, key }),
                 Err(error)
                     if matches!(
@@ -105,6 +109,10 @@ impl Registration {
     /// ends the registration.
     pub(crate) fn check(&self) -> bool {
         self.lease.status().loss != Some(Loss::Closed)
+    }
+
+    pub(super) fn lease(&self) -> &Lease {
+        &self.lease
     }
 
     /// Key that is registered.

@@ -42,6 +42,7 @@ pub mod guides {
     page!(subscriptions, "guides/subscriptions.md", feature = "cluster");
     page!(cluster, "guides/cluster.md", feature = "cluster");
     page!(locks, "guides/locks.md", feature = "http");
+    page!(queues, "guides/queues.md");
     page!(mirrors, "guides/mirrors.md", feature = "connect-tls", feature = "http");
     page!(programs, "guides/programs.md");
     page!(coming_from_etcd, "guides/coming-from-etcd.md");

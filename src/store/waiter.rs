@@ -10,6 +10,7 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use crate::base::os::threads::spawn;
+use crate::base::os::waiting::BlockedScope;
 use crate::engine::{Clock, Oneshot};
 use crate::error::Error;
 
@@ -134,7 +135,11 @@ pub(crate) fn block_for<T>(limit: Duration, poll: impl FnMut(&mut Context<'_>) -
 
 /// Polls on this thread until there is a result. Returns `None` at the deadline.
 fn block_until<T>(deadline: Option<Instant>, mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Option<T> {
-    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    thread_local! {
+        static WAKER: Waker = unpark_current();
+    }
+    let _scope = BlockedScope::enter(deadline.is_none());
+    let waker = WAKER.try_with(Waker::clone).unwrap_or_else(|_| unpark_current());
     let mut context = Context::from_waker(&waker);
     loop {
         if let Poll::Ready(result) = poll(&mut context) {
@@ -146,6 +151,10 @@ fn block_until<T>(deadline: Option<Instant>, mut poll: impl FnMut(&mut Context<'
             Some(left) => thread::park_timeout(left),
         }
     }
+}
+
+fn unpark_current() -> Waker {
+    Waker::from(Arc::new(Unpark(thread::current())))
 }
 
 /// Waker that unparks a thread.

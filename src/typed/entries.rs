@@ -12,6 +12,7 @@ use std::time::Duration;
 use crossbeam_channel::{RecvTimeoutError, TryRecvError};
 use serde::de::DeserializeOwned;
 
+use super::convert::de::read_entry;
 use super::convert::names;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -25,7 +26,7 @@ use crate::store::{Store, block_for, block_on};
 ///
 /// The first batch is the current content, even if that is empty. Each later batch has the entries that differ
 /// from what you have received, sorted by key. A batch never contains half a transaction. A slow subscriber
-/// skips intermediate values, so use a [`Watch`] if you need each change. Neither a TTL renewal nor a write
+/// skips intermediate values, so use [`Table::changes`](crate::Table::changes) or a [`Watch`] if you need each change. Neither a TTL renewal nor a write
 /// of the same bytes is a change.
 ///
 /// The subscription does not keep the store open. If the store closes, or its member stops, you receive the
@@ -62,7 +63,7 @@ pub(super) enum EntryScope {
 
 impl EntryScope {
     /// Whether a visible node with this `name` can be an entry.
-    fn includes(self, name: &str) -> bool {
+    pub(super) fn includes(self, name: &str) -> bool {
         match self {
             Self::Children | Self::Key => true,
             Self::Table => names::normalize(name) == name,
@@ -107,7 +108,7 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn watch_entries<T: DeserializeOwned>(&self, dir: impl AsRef<str>) -> Result<Entries<T>, Error> {
-        Entries::start(self, dir.as_ref(), EntryScope::Children, Arc::new(|node| node.deserialize()))
+        Entries::start(self, dir.as_ref(), EntryScope::Children, Arc::new(|node| read_entry(node)))
     }
 
     /// Subscribes to the file or directory at `key` as one value. Each batch has exactly one entry, so the first
@@ -127,7 +128,7 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn watch_entry<T: DeserializeOwned>(&self, key: impl AsRef<str>) -> Result<Entries<T>, Error> {
-        Entries::start(self, key.as_ref(), EntryScope::Key, Arc::new(|node| node.deserialize()))
+        Entries::start(self, key.as_ref(), EntryScope::Key, Arc::new(|node| read_entry(node)))
     }
 
     /// Like [`Store::watch_entries`], but reads each entry with `read`, on the thread that receives the batch.
@@ -287,7 +288,7 @@ impl<T> Entries<T> {
 }
 
 /// Returns the key and the new node of each visible child whose content differs.
-fn changed_children<'a>(
+pub(super) fn changed_children<'a>(
     before: &'a Children<Node>,
     after: &'a Children<Node>,
 ) -> impl Iterator<Item = (&'a Key, Option<&'a Node>)> {

@@ -10,6 +10,7 @@
 //!   cargo run --release -- settings             a config file, compared with figment: see [`settings`]
 //!   cargo run --release -- table                a typed table, compared with redb and sled: see [`table`]
 //!   cargo run --release -- transact             transactions on such tables: see [`transact`]
+//!   cargo run --release -- queue                a queue with 64 workers, compared with SQLite: see [`queue`]
 //! ```
 //!
 //! Keys are `/svc/NNNN/MMMM`, and values have 64 bytes. Each write is a transaction of its own, on a random
@@ -35,6 +36,7 @@ mod contestants;
 #[allow(dead_code, reason = "shared with benches/cluster")]
 #[path = "../../cluster/members.rs"]
 mod members;
+mod queue;
 mod report;
 mod settings;
 #[allow(dead_code, reason = "each benchmark takes what it needs")]
@@ -79,6 +81,7 @@ fn main() -> ExitCode {
         Some(child::FLAG) => child::run(&arguments[1..]),
         Some(watch::NAME) => watch::compare(),
         Some(settings::NAME) => settings::compare(),
+        Some(queue::NAME) => queue::compare(),
         Some(table::NAME) => table::compare(),
         Some(transact::NAME) => transact::compare(),
         _ => Options::parse(&arguments).and_then(|options| compare(&options)),

@@ -55,8 +55,7 @@ pub fn compare() -> Result<()> {
             [
                 Box::new(|| time_peer(load_with_figment, path, expected)),
                 Box::new(|| time_peer(load_with_config, path, expected)),
-                Box::new(|| time_spinney( path, expected)),
-                
+                Box::new(|| time_spinney(path, expected)),
             ],
         )?;
 
@@ -99,11 +98,11 @@ fn time_peer(load: fn(&Path) -> Result<App>, path: &Path, expected: &App) -> Res
 }
 
 /// Returns the seconds of a start, of a stored edit until it is active, and of an update of one field.
-fn time_spinney( path: &Path, expected: &App) -> Result<[f64; 3]> {
+fn time_spinney(path: &Path, expected: &App) -> Result<[f64; 3]> {
     let began = Instant::now();
     let store = Store::in_memory();
     let settings = store.settings::<App>("/app").defaults(App::default());
-    
+
     let live = settings.file(path, str::parse::<toml::Table>).environment("APP_").start().wait()?;
     let start = began.elapsed();
     assert!(*live.load() == *expected);

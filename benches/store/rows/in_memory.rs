@@ -88,7 +88,7 @@ fn longest_insert(mut insert: impl FnMut(String) -> Result<()>) -> Result<[f64; 
     Ok([longest.as_secs_f64() * 1e3])
 }
 
-/// Measures a writer beside threads that read without a pause. Each write first lets in the readers that wait.
+/// Measures a writer beside threads that read without a pause.
 pub(super) fn sets_beside_readers(bench: &Bench<'_>, table: &mut Table) -> Result<()> {
     let keys = keys::shuffled(1_000);
     let store = Store::in_memory();

@@ -1,6 +1,7 @@
 //! [`Change`], which a write returns, and [`Event`], which a watcher receives.
 
 use std::fmt;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use serde::ser::SerializeStruct;
@@ -76,7 +77,7 @@ impl fmt::Display for Action {
 /// assert_eq!(change.prev_node.as_ref().and_then(|node| node.text()), Some("1"));
 /// # Ok::<(), spinney::Error>(())
 /// ```
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Eq)]
 #[non_exhaustive]
 pub struct Change {
     /// Type of the change.
@@ -90,11 +91,27 @@ pub struct Change {
     pub time: Timestamp,
     /// Whether the change only renewed a TTL. Watchers do not get such changes.
     pub refresh: bool,
+    /// The change's place in its command, from 1. Only the member that has run the command knows it.
+    pub(crate) place: Option<NonZeroU32>,
+}
+
+impl PartialEq for Change {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { action, node, prev_node, time, refresh, place: _ } = self;
+        (*action, node, prev_node, *time, *refresh)
+            == (other.action, &other.node, &other.prev_node, other.time, other.refresh)
+    }
 }
 
 impl Change {
     pub(crate) fn new(action: Action, node: Node, prev_node: Option<Node>, time: Timestamp) -> Self {
-        Self { action, node, prev_node, time, refresh: false }
+        Self { action, node, prev_node, time, refresh: false, place: None }
+    }
+
+    /// Whether this change is known to come from a later command than the change `earlier`.
+    #[cfg(feature = "http")]
+    pub(crate) fn is_of_later_command(&self, earlier: &Self) -> bool {
+        self.place.is_some_and(|place| earlier.index().get() + u64::from(place.get()) <= self.index().get())
     }
 
     /// If this is the last reference to the change, prefetches its nodes into the CPU cache, so that dropping

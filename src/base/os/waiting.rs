@@ -8,6 +8,7 @@
 //! wait for those yields, use the functions of this module instead.
 #![allow(clippy::disallowed_methods, reason = "the scheduler runs in real time, and no result depends on it")]
 
+use std::cell::Cell;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::thread;
@@ -33,6 +34,10 @@ const BACKOFF_MICROS_MAX: u64 = 1_000_000;
 /// The sleep that replaces a yield in a polling loop, and the longest spin. It is a fraction of a quick fsync.
 const POLL_INTERVAL: Duration = Duration::from_micros(50);
 
+/// A reader spins for about as long as a batch of writes holds the tree's lock.
+const RETRY_SPIN_TIME: Duration = Duration::from_micros(20);
+const RETRY_TIME_MAX: Duration = Duration::from_millis(1);
+
 /// With sleeps in between, this many attempts to lock outlast a quick fsync.
 const LOCK_POLLS: usize = 16;
 
@@ -46,6 +51,33 @@ const BACKLOG_MIN: usize = 8;
 
 /// A write passes several threads. They share one backoff, so that they do not lose a time slice one after another.
 static SHARED: YieldBackoff = YieldBackoff::new();
+
+thread_local! {
+    static IS_BLOCKED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether this thread polls a call for which it waits without a time limit. The call may then do slow work itself,
+/// instead of handing it to another thread and parking.
+pub(crate) fn is_blocked() -> bool {
+    IS_BLOCKED.get()
+}
+
+/// Sets the result of [`is_blocked`] until it is dropped.
+pub(crate) struct BlockedScope {
+    outer: bool,
+}
+
+impl BlockedScope {
+    pub(crate) fn enter(is_blocked: bool) -> Self {
+        Self { outer: IS_BLOCKED.replace(is_blocked) }
+    }
+}
+
+impl Drop for BlockedScope {
+    fn drop(&mut self) {
+        IS_BLOCKED.set(self.outer);
+    }
+}
 
 /// Yields the CPU, unless yields have recently been slow. Returns whether it has yielded.
 pub(crate) fn yield_if_cheap() -> bool {
@@ -65,6 +97,26 @@ pub(crate) fn poll_until(mut is_done: impl FnMut() -> bool) {
             std::hint::spin_loop();
         } else {
             thread::sleep(POLL_INTERVAL);
+        }
+    }
+}
+
+/// Repeats `attempt` for up to [`RETRY_TIME_MAX`]: at first without a pause, and then between short sleeps.
+pub(crate) fn retry_briefly<T>(attempt: impl Fn() -> Option<T>) -> Option<T> {
+    let began = Instant::now();
+    let spinner = Backoff::new();
+    loop {
+        let waited = began.elapsed();
+        if waited >= RETRY_TIME_MAX {
+            return None;
+        }
+        if waited < RETRY_SPIN_TIME {
+            spinner.spin()
+        } else {
+            thread::sleep(POLL_INTERVAL)
+        }
+        if let Some(result) = attempt() {
+            return Some(result);
         }
     }
 }

@@ -24,8 +24,8 @@ use crate::base::model::ids::{Index, Timestamp, millis};
 use crate::base::model::lineage::Lineage;
 use crate::base::os::waiting;
 use crate::engine::mirror::protocol::{
-    Changes, HEARTBEAT_BUSY, HEARTBEAT_IDLE, Hello, Image, MemberResponse, Position, Request, SentError,
-    ToMember, ToMirror,
+    ChangeId, Changes, HEARTBEAT_BUSY, HEARTBEAT_IDLE, Hello, Image, MemberResponse, Position, Request,
+    SentError, ToMember, ToMirror,
 };
 use crate::error::Error;
 use crate::http::context::ApiContext;
@@ -154,6 +154,7 @@ struct MirrorSession<'a, 'b> {
     heartbeat: Pin<Box<Sleep>>,
     /// Whether the last `Changes` frame told the mirror that this member has a leader.
     has_leader: bool,
+    has_sent_position: bool,
     stop: StopSignal,
     phase: SessionPhase,
 }
@@ -185,6 +186,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
             deadlines: ConnectionClock::default(),
             heartbeat: Box::pin(sleep(HEARTBEAT_IDLE)),
             has_leader: false,
+            has_sent_position: false,
             stop,
             phase: SessionPhase::Serving,
         }
@@ -335,7 +337,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         }
 
         // Changes go before responses, so that the mirror has applied a write by the time it sees the result.
-        self.send_changes(redaction::changes(self.login.permissions(), changes), position).await?;
+        self.send_commands(&redaction::changes(self.login.permissions(), changes), position).await?;
         for finished in self.requests.take_finished(self.login.permissions()) {
             self.send_response(finished).await?;
         }
@@ -460,11 +462,25 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         sending.await
     }
 
+    /// Sends `changes` with a position after each command, so that the mirror's subscribers see each transaction. The
+    /// first changes of a connection stay together, because the mirror counts as up to date after its first position.
+    async fn send_commands(&mut self, mut changes: &[Arc<Change>], position: Position) -> io::Result<()> {
+        if std::mem::replace(&mut self.has_sent_position, true) {
+            while let Some(last) = changes.windows(2).position(|pair| pair[1].is_of_later_command(&pair[0])) {
+                let newest = ChangeId::from(&*changes[last]);
+                let between = Position { index: newest.index, newest: Some(newest), ..position };
+                self.send_changes(&changes[..=last], between).await?;
+                changes = &changes[last + 1..];
+            }
+        }
+        self.send_changes(changes, position).await
+    }
+
     /// Sends `changes`, split into frames of limited size. Only the last frame carries `position`.
-    async fn send_changes(&mut self, changes: Vec<Arc<Change>>, position: Position) -> io::Result<()> {
+    async fn send_changes(&mut self, changes: &[Arc<Change>], position: Position) -> io::Result<()> {
         let mut batch = Vec::new();
         let mut batch_bytes = 0;
-        for change in changes {
+        for change in changes.iter().cloned() {
             let bytes = change.bytes();
             batch_bytes += bytes;
             if batch_bytes > SMALL_BYTES_MAX && !batch.is_empty() {

@@ -3,6 +3,7 @@
 //! Commands run in small batches. After each batch the tree is unlocked and the changes are published, so
 //! that a long run of writes delays neither readers nor watchers.
 
+use std::num::NonZeroU32;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -161,6 +162,7 @@ impl AppliedState {
     ) {
         state.set_tree_bytes(tree.bytes());
         let replaced = std::mem::replace(&mut *state.tree.write(), tree);
+        state.versions.note_gap();
         let _edits = std::mem::replace(&mut *state.edits(), edits);
         let _ = state.hub.replace_history(history);
         *self = with;
@@ -255,7 +257,7 @@ impl Applier {
 
     /// Runs all commands in `batch`, and notifies the watchers and the callers.
     fn run(&mut self, state: &StateMachine, batch: &mut Vec<DecodedCommand>, outputs: &mut dyn Outputs) {
-        let mut tree = state.tree.write_after_readers();
+        let mut tree = state.tree.write();
 
         // A command spends most of its time on cache misses, so load the nodes of all commands together.
         if batch.len() > 1 {
@@ -265,7 +267,7 @@ impl Applier {
         for DecodedCommand { time, command, caller, attribution } in batch.drain(..) {
             // First expire the keys that were due before this command. There may be many, so let readers in
             // between.
-            while tree.expire_due(time, STEPS_PER_LOCK, &mut self.effects) {
+            while self.expire_due(state, &mut tree, time) {
                 tree = self.end_batch(state, tree, outputs);
             }
 
@@ -279,13 +281,14 @@ impl Applier {
                 }
             };
             let has_advanced = may_advance && matches!(result, CommandResult::Changes(Ok(_)));
+            self.end_command(state, &tree, own);
             self.attributions.push((own..self.effects.len(), attribution));
 
             // Update the tree's indexes and timers. That takes long after a large directory was deleted, so
             // let readers in between.
             while tree.update_derived(STEPS_PER_LOCK) == 0 {
                 drop(tree);
-                tree = state.tree.write_after_readers();
+                tree = state.tree.write();
             }
 
             if let Some(caller) = caller {
@@ -299,6 +302,24 @@ impl Applier {
         self.publish(state, tree, outputs);
     }
 
+    /// Takes one step of [`Tree::expire_due`].
+    fn expire_due(&mut self, state: &StateMachine, tree: &mut Tree, time: Timestamp) -> bool {
+        let start = self.effects.len();
+        let has_more = tree.expire_due(time, STEPS_PER_LOCK, &mut self.effects);
+        self.end_command(state, tree, start);
+        has_more
+    }
+
+    /// Records that the effects from `start` on belong together.
+    fn end_command(&mut self, state: &StateMachine, tree: &Tree, start: usize) {
+        for (effect, place) in self.effects[start..].iter_mut().zip(1..) {
+            if let Some(change) = Arc::get_mut(&mut effect.change) {
+                change.place = NonZeroU32::new(place);
+            }
+        }
+        state.versions.record(tree, &self.effects[start..]);
+    }
+
     /// Unlocks the tree, notifies watchers and callers, and locks the tree again after waiting readers have
     /// run.
     fn end_batch<'a>(
@@ -308,7 +329,7 @@ impl Applier {
         outputs: &mut dyn Outputs,
     ) -> ShardedLockWriteGuard<'a, Tree> {
         self.publish(state, tree, outputs);
-        state.tree.write_after_readers()
+        state.tree.write()
     }
 
     /// Unlocks the tree, and passes the collected effects to the edit log, the v3 history, the watchers and

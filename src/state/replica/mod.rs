@@ -86,6 +86,7 @@ mod stalls;
 mod state_machine;
 mod step;
 pub(crate) mod tree_lock;
+pub(crate) mod versions;
 mod waiting_callers;
 pub mod wire;
 

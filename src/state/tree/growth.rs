@@ -333,7 +333,7 @@ mod tests {
         let bytes_of = |edit| match edit {
             NodeChange::Inserted(new) => new.bytes(),
             NodeChange::Replaced { old, new } => new.bytes().saturating_sub(replaced_bytes(&old)),
-            NodeChange::Removed { .. } | NodeChange::DeadlineChanged(..) | NodeChange::Protected(..) => 0,
+            NodeChange::Removed { .. } | NodeChange::DirectoryChanged { .. } | NodeChange::Protected(..) => 0,
         };
         edits.map(bytes_of).sum()
     }

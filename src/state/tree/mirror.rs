@@ -44,7 +44,6 @@ impl Tree {
         index: Index,
         time: Timestamp,
     ) -> Option<Vec<Effect>> {
-        let old_root = self.root().clone();
         let old_index = self.index;
         let mut effects = Vec::with_capacity(changes.len());
         let fits =
@@ -53,7 +52,7 @@ impl Tree {
         // A huge index must be bad input, because no tree can have counted that far. It would soon overflow.
         let is_index_valid = self.index <= index && index.get() <= u64::MAX / 2;
         if !fits || !is_index_valid {
-            self.nodes.roll_back(old_root);
+            self.nodes.roll_back();
             self.index = old_index;
             return None;
         }

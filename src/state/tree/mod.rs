@@ -39,11 +39,11 @@ mod error;
 mod grace;
 mod growth;
 mod image;
+mod key_index;
 #[cfg(any(feature = "connect", feature = "http"))]
 mod mirror;
 mod nodes;
 mod operations;
-mod path_index;
 mod pruning;
 mod shared_files;
 #[cfg(test)]
@@ -62,8 +62,8 @@ use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::base::node::Node;
 use grace::ProtectedFiles;
+use key_index::KeyIndex;
 use nodes::{LookupError, NodeChange, Nodes};
-use path_index::PathIndex;
 use timers::Timers;
 
 pub use crate::base::model::edit::Attribution;
@@ -98,14 +98,16 @@ pub struct Tree {
     // directory by directory rather than in hash order, which is three times as fast for a million keys.
     //
     // It is `None` while the tree is being loaded: see `Tree::without_path_index`.
-    path_index: Option<PathIndex>,
+    path_index: Option<KeyIndex<Node>>,
     nodes: Nodes,
     timers: Timers,
     protected: ProtectedFiles,
     attachments: v3::Attachments,
-    /// While a transaction with several operations runs, the root from before it began. It is used to roll
-    /// back, to keep deadlines, and to work out which v3 keys the transaction has changed.
+    /// While a transaction with several operations runs, the root from before it began, if that is needed to keep
+    /// deadlines, or to work out which v3 keys the transaction has changed.
     root_before: Option<Node>,
+    /// Whether a transaction with several operations runs.
+    is_in_transaction: bool,
     /// Nodes whose timers have fired, but which have not been removed yet. They are all removed before the
     /// next command runs.
     due: BinaryHeap<Reverse<DueNode>>,
@@ -136,7 +138,7 @@ impl Default for Tree {
 impl Tree {
     /// Creates an empty tree at index 0.
     pub fn new() -> Self {
-        Self { path_index: Some(PathIndex::default()), ..Self::without_path_index() }
+        Self { path_index: Some(KeyIndex::default()), ..Self::without_path_index() }
     }
 
     /// Creates an empty tree into which many keys will be loaded before anyone reads it. It gives the same
@@ -154,7 +156,7 @@ impl Tree {
         if self.path_index.is_none() {
             self.update_derived(usize::MAX);
             let files = self.root().descendants_with_hidden().filter(|node| !node.is_dir());
-            self.path_index = Some(PathIndex::of(files.cloned().collect()));
+            self.path_index = Some(KeyIndex::of(files.cloned().collect()));
         }
     }
 
@@ -168,6 +170,7 @@ impl Tree {
             protected: ProtectedFiles::default(),
             attachments: v3::Attachments::default(),
             root_before: None,
+            is_in_transaction: false,
             due: BinaryHeap::new(),
             index,
             time,
@@ -456,7 +459,7 @@ impl Tree {
                         index.insert(new);
                     }
                 }
-                NodeChange::DeadlineChanged(key, deadline) => self.timers.set(&key, deadline),
+                NodeChange::DirectoryChanged { old, deadline } => self.timers.set(old.key(), deadline),
                 NodeChange::Protected(file, grace) => self.track_grace(&file, grace),
             }
             budget -= steps;

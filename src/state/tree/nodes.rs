@@ -7,13 +7,13 @@ use super::grace::GraceState;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::{self, Key};
 use crate::base::model::v3_metadata::V3Metadata;
-use crate::base::node::{Children, Content, Node};
+use crate::base::node::{Children, Content, Node, NodeData};
 
 /// The root of the tree, with a queue of the changes that are not yet reflected in the path index and the
 /// timers.
 ///
 /// The tree updates its path index and timers from the changes after a command has succeeded. A transaction
-/// that fails restores the old root and discards its changes.
+/// that fails undoes its changes instead.
 pub(super) struct Nodes {
     root: Node,
     changes: VecDeque<NodeChange>,
@@ -29,8 +29,8 @@ pub(super) enum NodeChange {
     Removed { node: Node, children_done: usize },
     /// The file `old` was replaced by the file `new`.
     Replaced { old: Node, new: Node },
-    /// The deadline of a directory changed. Its children are unchanged.
-    DeadlineChanged(Key, Option<Timestamp>),
+    /// The metadata of the directory `old`, which is given without its children, changed. It now has this `deadline`.
+    DirectoryChanged { old: Node, deadline: Option<Timestamp> },
     /// The file, which was just written, is to get a grace period after an outage.
     Protected(Node, GraceState),
 }
@@ -53,10 +53,21 @@ impl Nodes {
         &self.root
     }
 
-    /// Restores an earlier root and discards all changes since then.
-    pub(super) fn roll_back(&mut self, root: Node) {
-        self.root = root;
-        self.discard_changes();
+    /// Undoes all queued changes. Restoring an earlier root would be simpler, but while that is held, each write has
+    /// to copy the directories on its path.
+    pub(super) fn roll_back(&mut self) {
+        for change in std::mem::take(&mut self.changes).into_iter().rev() {
+            match change {
+                NodeChange::Inserted(node) => self.remove(node.key()),
+                NodeChange::Removed { node, .. } => self.insert(node, Index::default()),
+                NodeChange::Replaced { old, .. } => self.replace(old),
+                NodeChange::DirectoryChanged { mut old, .. } => {
+                    self.existing_mut(old.key()).make_mut().metadata = old.make_mut().metadata.clone();
+                }
+                NodeChange::Protected(..) => {}
+            }
+            self.discard_changes();
+        }
     }
 
     /// Whether the queue of changes is empty, which means that the tree's path index and timers are up to date.
@@ -145,17 +156,20 @@ impl Nodes {
 
     /// Sets the deadline of the directory at `path`. The directory must exist.
     pub(super) fn set_deadline(&mut self, path: &str, deadline: Option<Timestamp>) {
-        let directory = self.existing_mut(path).make_mut();
-        directory.metadata.set_deadline(deadline);
-        // Read the deadline back, because a node stores the maximum timestamp as "no deadline".
-        let deadline = directory.metadata.deadline();
-        let key = directory.key.clone();
-        self.changes.push_back(NodeChange::DeadlineChanged(key, deadline));
+        self.change_directory(path, |directory| directory.metadata.set_deadline(deadline));
     }
 
     /// Marks the directory at `path`, which must exist, as implicit.
     pub(super) fn make_implicit(&mut self, path: &str) {
-        self.existing_mut(path).make_mut().metadata.set_v3(V3Metadata::MISSING);
+        self.change_directory(path, |directory| directory.metadata.set_v3(V3Metadata::MISSING));
+    }
+
+    fn change_directory(&mut self, path: &str, change: impl FnOnce(&mut NodeData)) {
+        let directory = self.existing_mut(path);
+        let old = directory.without_children();
+        change(directory.make_mut());
+        let deadline = directory.deadline();
+        self.changes.push_back(NodeChange::DirectoryChanged { old, deadline });
     }
 
     /// Records that `file` is to get a grace period after an outage. This is queued like any other change, so

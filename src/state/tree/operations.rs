@@ -130,8 +130,7 @@ impl Tree {
     fn update_file(&mut self, put: PutCommand, existing: &Node, action: Action) -> Effect {
         let is_registration = put.renews_registration();
         // A lease renews its key in the transaction that writes it.
-        if put.refresh && existing.created() == self.index && self.root_before.is_some() && self.is_pruning()
-        {
+        if put.refresh && existing.created() == self.index && self.is_in_transaction && self.is_pruning() {
             self.mark_created_dirs(existing);
         }
         let value = if put.refresh { Box::from(existing.value()) } else { put.value.0 };

@@ -1,8 +1,6 @@
 //! Tracks the deadlines of nodes in a timer wheel, and finds a node's timer by its key.
 
-use std::collections::HashMap;
-
-use foldhash::fast::RandomState;
+use super::key_index::KeyIndex;
 
 use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
@@ -12,27 +10,26 @@ use crate::state::wheel::{TimerId, Wheel};
 /// is loaded.
 pub(super) struct Timers {
     wheel: Wheel<Key>,
-    /// The timer of each key. Nothing may depend on the order of the map, which differs between members.
-    ids: HashMap<Key, TimerId, RandomState>,
+    ids: KeyIndex<(Key, TimerId)>,
 }
 
 impl Timers {
     pub(super) fn new() -> Self {
-        Self { wheel: Wheel::new(Timestamp::default()), ids: HashMap::default() }
+        Self { wheel: Wheel::new(Timestamp::default()), ids: KeyIndex::default() }
     }
 
     /// Creates a placeholder that allocates nothing, for a temporary tree. No timer may be set on it.
     pub(super) fn unused() -> Self {
-        Self { wheel: Wheel::unused(Timestamp::default()), ids: HashMap::default() }
+        Self { wheel: Wheel::unused(Timestamp::default()), ids: KeyIndex::default() }
     }
 
     /// Sets, replaces or removes the timer of the node at `key`.
     pub(super) fn set(&mut self, key: &Key, deadline: Option<Timestamp>) {
         match (deadline, self.ids.get(key)) {
-            (Some(deadline), Some(&id)) => self.wheel.reschedule(id, deadline),
+            (Some(deadline), Some(&(_, id))) => self.wheel.reschedule(id, deadline),
             (Some(deadline), None) => {
                 let id = self.wheel.insert(deadline, key.clone());
-                self.ids.insert(key.clone(), id);
+                self.ids.insert((key.clone(), id));
             }
             (None, Some(_)) => self.cancel(key),
             (None, None) => {}
@@ -41,7 +38,7 @@ impl Timers {
 
     /// Removes the timer of the node at `key`, if it has one.
     pub(super) fn cancel(&mut self, key: &str) {
-        if let Some(id) = self.ids.remove(key) {
+        if let Some((_, id)) = self.ids.remove(key) {
             self.wheel.cancel(id);
         }
     }
@@ -76,7 +73,7 @@ impl Timers {
 
     /// Whether any timer fires at or before `time`. This is exact, but may have to look at every timer.
     pub(super) fn any_fires_by(&self, time: Timestamp) -> bool {
-        self.ids.values().any(|&id| self.wheel.deadline(id) <= time)
+        self.ids.iter().any(|&(_, id)| self.wheel.deadline(id) <= time)
     }
 
     pub(super) fn len(&self) -> usize {

@@ -1,7 +1,7 @@
 //! Transactions: several operations that are applied atomically. [`preview`] computes what a transaction
 //! would do, without changing the store.
 
-use super::{Check, Effect, Expect, Mismatch, Operation, Transaction, Tree, TreeError, Value};
+use super::{Check, Effect, Expect, Mismatch, Operation, PutMode, Transaction, Tree, TreeError, Value};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::node::Node;
 
@@ -18,28 +18,29 @@ impl Tree {
             self.check(check)?;
         }
 
-        // Keep the old root for a rollback. A single operation does not need it, because a failed operation
-        // changes nothing. That saves time: while the old root is held, a write must copy the directories on
-        // its path.
-        self.root_before =
-            if transaction.operations.len() > 1 { Some(self.nodes.root().clone()) } else { None };
+        self.is_in_transaction = transaction.operations.len() > 1;
+        let keeps_deadline = |operation: &Operation| matches!(operation, Operation::Put(put) if put.mode == PutMode::KeepDeadline);
+        if self.is_in_transaction
+            && (self.revision() != 0 || transaction.operations.iter().any(keeps_deadline))
+        {
+            self.root_before = Some(self.root().clone());
+        }
+
+        debug_assert!(self.nodes.has_no_changes(), "a rollback would undo an earlier command");
         let index = self.index;
         let effects_before = effects.len();
+        let mut operations = transaction.operations.into_iter();
+        let outcome = operations
+            .try_for_each(|operation| self.run_operation(operation).map(|effect| effects.push(effect)));
+        self.is_in_transaction = false;
 
-        for operation in transaction.operations {
-            match self.run_operation(operation) {
-                Ok(effect) => effects.push(effect),
-                Err(refused) => {
-                    effects.truncate(effects_before);
-                    if let Some(root) = self.root_before.take() {
-                        self.nodes.roll_back(root);
-                    }
-                    self.index = index;
-                    return Err(refused.with_index(index));
-                }
-            }
-        }
-        Ok(())
+        outcome.map_err(|refused| {
+            effects.truncate(effects_before);
+            self.nodes.roll_back();
+            self.root_before = None;
+            self.index = index;
+            refused.with_index(index)
+        })
     }
 
     fn run_operation(&mut self, operation: Operation) -> Result<Effect, TreeError> {
@@ -132,6 +133,7 @@ pub(crate) fn preview(
 ) -> Result<Node, TreeError> {
     let mut scratch = Tree::scratch(root.clone(), index, time);
     scratch.root_before = Some(root);
+    scratch.is_in_transaction = true;
     for check in &transaction.checks {
         scratch.check(check)?;
     }

@@ -17,7 +17,6 @@ use serde::de::{
 
 use super::forward::{forward_scalars, forward_similar_types};
 use super::hints::{Choice, Experiment, Hints, POISON, content, identity};
-use super::names;
 use super::probe::{self, Probe};
 use super::read_error::{MISSING, Name, Names, ReadError, Result};
 use super::rejection::{EXPECTED_ENUM, ExpectedKind};
@@ -26,6 +25,7 @@ use super::shape::{identifier_id, may_be_tagged};
 use super::source::{Layer, Layers, Source};
 use super::trial::Marker;
 use super::value_types::ValueType;
+use super::{json, names};
 use crate::base::collections::sort;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
@@ -36,6 +36,8 @@ use crate::typed::secret;
 
 /// Maximum depth of directories, so that no content of the store can overflow the stack.
 pub(crate) const DEPTH_MAX: usize = 100;
+
+const PREFETCHED_FIELDS: usize = 16;
 
 impl Node {
     /// Deserializes this node as `T`. A directory becomes a struct, map or list, and a value is parsed as the
@@ -148,10 +150,24 @@ impl View {
 
 fn deserialize_if_found<T: DeserializeOwned>(found: Result<Node, Error>) -> Result<Option<T>, Error> {
     match found {
-        Ok(node) => node.deserialize().map(Some),
+        Ok(node) => read_entry(&node).map(Some),
         Err(Error::KeyNotFound { .. }) => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// Like [`read`], but also reads the file of [`Table::announce`](crate::Table::announce), which expires and holds a
+/// directory as JSON.
+pub(crate) fn read_entry<T: DeserializeOwned>(node: &Node) -> Result<T, Error> {
+    // Most of the time goes to cache misses. Here they overlap.
+    node.entries()
+        .into_iter()
+        .flat_map(|fields| fields.iter().take(PREFETCHED_FIELDS))
+        .for_each(Node::prefetch);
+    read(node).or_else(|error| match node.deadline().and(node.text()).and_then(json::object_in) {
+        Some(content) => read(&content.to_node(node.key())),
+        None => Err(error),
+    })
 }
 
 pub(crate) fn read<'de, T: Deserialize<'de>>(node: &'de Node) -> Result<T, Error> {

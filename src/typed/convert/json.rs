@@ -1,4 +1,4 @@
-//! Parses a list that is stored as JSON in a single value, such as `["a", "b"]`.
+//! JSON in a single value: a list such as `["a", "b"]`, or an announced entry of a table.
 //!
 //! The parser keeps each number as text, so that the target type decides how to read it, as with any other
 //! value. We do not use `serde_json`, because it would reject stored lists such as `[007]`, and would add
@@ -51,19 +51,44 @@ pub(crate) fn list_in(content: &Content) -> Option<Content> {
     parse(text).ok()?.into_content()
 }
 
+/// Returns the directory that `text` describes, if it is a JSON object.
+pub(crate) fn object_in(text: &str) -> Option<Content> {
+    if text.starts_with('{') { parse(text).ok()?.into_content() } else { None }
+}
+
 /// Formats `items` as a JSON list of strings.
 pub(crate) fn list_of<'a>(items: impl Iterator<Item = &'a str>) -> String {
-    let quote = |item: &str| {
-        let mut text = String::from('"');
-        for character in item.chars() {
-            match character {
-                '"' | '\\' | ..' ' => text += &format!("\\u{:04x}", u32::from(character)),
-                _ => text.push(character),
-            }
-        }
-        text + "\""
-    };
     format!("[{}]", Vec::from_iter(items.map(quote)).join(","))
+}
+
+/// Formats `content` as JSON. Bytes that are not UTF-8 are replaced.
+pub(crate) fn format(content: &Content) -> String {
+    match content {
+        Content::Value(leaf) => {
+            let text = String::from_utf8_lossy(&leaf.bytes);
+            let is_word =
+                !leaf.may_be_text() && matches!(parse(&text), Ok(Json::Scalar(word)) if word.is_typed);
+            if is_word { text.into_owned() } else { quote(&text) }
+        }
+        Content::Directory(children) => {
+            let member =
+                |(name, child): (&String, _)| format!("{}:{}", quote(&names::decode(name)), format(child));
+            format!("{{{}}}", Vec::from_iter(children.iter().map(member)).join(","))
+        }
+        Content::List(items) => format!("[{}]", Vec::from_iter(items.iter().map(format)).join(",")),
+        Content::Missing(_) | Content::Null | Content::TooDeep => "null".to_owned(),
+    }
+}
+
+fn quote(item: &str) -> String {
+    let mut text = String::from('"');
+    for character in item.chars() {
+        match character {
+            '"' | '\\' | ..' ' => text += &format!("\\u{:04x}", u32::from(character)),
+            _ => text.push(character),
+        }
+    }
+    text + "\""
 }
 
 /// Recursive parser. Each method returns `None` for invalid JSON.

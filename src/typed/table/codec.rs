@@ -12,7 +12,7 @@ use crate::base::node::Node;
 use crate::error::Error;
 use crate::store::IntoValue;
 use crate::typed::convert::content::{self, Content};
-use crate::typed::convert::ser;
+use crate::typed::convert::{de, ser};
 use crate::typed::entries::ReadEntry;
 use crate::typed::secret;
 
@@ -33,7 +33,7 @@ impl<T> EntryCodec<T> {
         T: Serialize + DeserializeOwned,
     {
         Self {
-            read: Arc::new(|node| node.deserialize()),
+            read: Arc::new(|node| de::read_entry(node)),
             write: Box::new(|key, value| {
                 ser::content_with_marked_secrets(value).map_err(|error| error.refusal(key))
             }),
@@ -98,10 +98,16 @@ impl<T: PartialEq> EntryCodec<T> {
 
     /// Fails unless `content`, which is the encoding of `value`, reads back as an equal value.
     pub(super) fn verify(&self, key: &Key, value: &T, content: &Content) -> Result<(), Error> {
+        self.verify_node(value, content, &content.to_node(key))
+    }
+
+    /// Like [`EntryCodec::verify`], if `content` is stored as `node`.
+    pub(super) fn verify_node(&self, value: &T, content: &Content, node: &Node) -> Result<(), Error> {
+        let key = node.key();
         if content.existing().is_none() {
             return Err(refused(key, "an entry cannot be `None`: use `Table::remove`"));
         }
-        let read = (self.read)(&content.to_node(key)).map_err(|error| self.with_advice(error))?;
+        let read = (self.read)(node).map_err(|error| self.with_advice(error))?;
         if read == *value {
             return Ok(());
         }

@@ -67,7 +67,7 @@ pub(super) fn join(store: &Store, key: impl FnOnce() -> Result<Key, Error>) -> R
 
 pub(super) fn refuse_write(store: &Store) -> Result<(), Error> {
     let reason = "a closure of `transact` or `update` can run several times, so it cannot start another write: \
-                  use `txn.insert`, `txn.update` or `txn.remove` in one `transact`";
+                  use `txn.insert`, `txn.update`, `txn.remove` or `txn.push` in one `transact`";
     with_run(store, |_| Err(Error::InvalidRequest { reason })).unwrap_or(Ok(()))
 }
 

@@ -21,34 +21,45 @@ use crate::typed::entries::ReadEntry;
 #[must_use = "an iterator reads nothing until it is consumed"]
 pub struct TableIter<T> {
     nodes: NodesInOrder,
-    read: Arc<ReadEntry<T>>,
-    /// An iterator does not keep the store open.
-    store: WeakStore,
+    reader: EntryReader<T>,
+}
+
+/// What it takes to read a table's entries, without keeping the store open.
+pub(super) struct EntryReader<T> {
+    pub(super) read: Arc<ReadEntry<T>>,
+    pub(super) store: WeakStore,
     has_ttl: bool,
+}
+
+impl<T> EntryReader<T> {
+    pub(super) fn of(table: &Table<T>) -> Self {
+        Self { read: table.codec.reader(), store: table.store.downgrade(), has_ttl: table.ttl.is_some() }
+    }
+}
+
+impl<T> Clone for EntryReader<T> {
+    fn clone(&self) -> Self {
+        Self { read: Arc::clone(&self.read), store: self.store.clone(), has_ttl: self.has_ttl }
+    }
 }
 
 impl<T> TableIter<T> {
     /// `dir` is the node at the table's key, as it was at `index`.
     pub(super) fn new<'a>(
-        table: &Table<T>,
+        reader: EntryReader<T>,
         dir: Option<Node>,
         index: Index,
         range: &impl RangeBounds<&'a str>,
     ) -> Result<Self, Error> {
         let nodes = NodesInOrder::new(dir, index, range.start_bound().cloned(), range.end_bound().cloned())?;
-        Ok(Self {
-            nodes,
-            read: table.codec.reader(),
-            store: table.store.downgrade(),
-            has_ttl: table.ttl.is_some(),
-        })
+        Ok(Self { nodes, reader })
     }
 
     fn decode(&self, node: &Node) -> Result<(String, T), Error> {
-        if let Some(store) = node.deadline().and_then(|_| self.store.upgrade_in_background()) {
-            super::overdue::check(&store, self.has_ttl, node)?;
+        if let Some(store) = node.deadline().and_then(|_| self.reader.store.upgrade_in_background()) {
+            super::overdue::check(&store, self.reader.has_ttl, node)?;
         }
-        Ok((entry_name(node)?, (self.read)(node)?))
+        Ok((entry_name(node)?, (self.reader.read)(node)?))
     }
 }
 

@@ -13,6 +13,8 @@
 //! | [`overwrite`], [`in_flight`] | send inserts and removals, and keep their order |
 //! | [`replacement`] | builds the operations that replace an entry |
 //! | [`iter`], [`order`] | iterate in the order of the names |
+//! | [`changes`] | follows each change |
+//! | [`single_value`] | encodes an announced entry as one file |
 //! | [`codec`], [`unknown`] | convert values, and keep the fields that a type does not know |
 //! | [`current_run`] | handles the calls that bypass `txn` inside a closure |
 //! | [`overdue`] | refuses expired entries while the store is cut off |
@@ -26,6 +28,7 @@
 //! - A write is retried only after an error which proves that the write has changed nothing.
 //! - Only the top node of an entry gets a deadline, so the entry expires as a whole.
 
+mod changes;
 mod codec;
 mod current_run;
 mod edit_result;
@@ -36,6 +39,7 @@ mod overdue;
 mod overwrite;
 mod replacement;
 pub(crate) mod secret_marks;
+pub(crate) mod single_value;
 mod transact;
 mod transaction;
 mod turns;
@@ -57,9 +61,11 @@ use crate::error::Error;
 use crate::store::{IntoValue, Store, Waiter, parse};
 use crate::typed::convert::content::Content;
 use codec::EntryCodec;
+use iter::EntryReader;
 use overwrite::Overwrites;
 use replacement::Expiry;
 
+pub use changes::{Changes, TableEvent};
 pub use edit_result::EditResult;
 pub use iter::TableIter;
 pub use transact::Transact;
@@ -191,6 +197,15 @@ impl<T> Table<T> {
         Self { ttl: Some(ttl), ..self.clone() }
     }
 
+    pub(crate) fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Decodes the stored `entry`.
+    pub(crate) fn decode(&self, entry: &Node) -> Result<T, Error> {
+        (self.codec.reader())(entry)
+    }
+
     /// The expiry of an entry that this handle inserts.
     fn expiry(&self) -> Expiry {
         self.ttl.map_or(Expiry::Never, Expiry::After)
@@ -249,10 +264,11 @@ impl<T> Table<T> {
     pub fn range<'a>(&self, range: impl RangeBounds<&'a str>) -> Result<TableIter<T>, Error> {
         let view =
             current_run::join(&self.store, || Ok(self.dir.clone()))?.unwrap_or_else(|| self.store.view());
-        TableIter::new(self, if_found(view.get(&self.dir))?, view.index(), &range)
+        TableIter::new(EntryReader::of(self), if_found(view.get(&self.dir))?, view.index(), &range)
     }
 
     /// Subscribes to the entries, as [`Store::watch_entries`] does. Keys that [`Table::get`] cannot find are left out.
+    /// For each change with its old value, use [`Table::changes`].
     ///
     /// # Errors
     ///
@@ -261,7 +277,7 @@ impl<T> Table<T> {
         Entries::start(&self.store, &self.dir, EntryScope::Table, self.codec.reader())
     }
 
-    /// Returns the key of the entry `name`, for [`Store::announce`], or as the directory of another table. The name is
+    /// Returns the key of the entry `name`, for example as the directory of another table. The name is
     /// percent-encoded like a map key in [`Node::deserialize`].
     ///
     /// # Errors

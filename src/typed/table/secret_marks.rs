@@ -38,7 +38,7 @@ pub(super) fn missing(dir: &Key, content: &Content, find: impl FnOnce(&Key) -> O
     names.into_iter().filter_map(|name| marks_dir.join(name).ok()).collect()
 }
 
-fn has_secret(content: &Content) -> bool {
+pub(super) fn has_secret(content: &Content) -> bool {
     match content {
         Content::Value(leaf) => leaf.is_secret,
         Content::Directory(children) => children.values().any(has_secret),

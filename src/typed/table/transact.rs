@@ -183,7 +183,10 @@ impl Attempt {
                 self.turn.as_ref().is_some_and(|turn| needs_turn(&command, turn.key(), self.conflicts));
             let written = (self.conflicts >= TURNS_BEFORE_BACKOFF)
                 .then(|| Vec::from_iter(command.operations().map(|operation| operation.key().clone())));
-            let pending = self.store.engine().submit_with::<()>(command, self.deadline, SubmitMode::Awaited);
+            // A turn that is passed on must not last for an fsync, so the write is then only queued.
+            let mode =
+                if self.turn.is_some() && !keeps_turn { SubmitMode::Delayed } else { SubmitMode::Awaited };
+            let pending = self.store.engine().submit_with::<()>(command, self.deadline, mode);
             if !keeps_turn {
                 self.turn = None;
             }

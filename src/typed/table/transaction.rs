@@ -10,6 +10,7 @@ use std::{fmt, iter, ptr};
 
 use super::EditResult;
 use super::current_run::{self, CurrentRun};
+use super::iter::EntryReader;
 use super::replacement::{Expiry, add_marks, add_replacement};
 use super::unknown::{EntryUpdate, with_descendants};
 use super::{Table, TableIter, if_found, refused};
@@ -17,7 +18,7 @@ use crate::base::model::codec;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::error::Error;
-use crate::state::tree::{self, AttributedTransaction, Command, Operation};
+use crate::state::tree::{self, AttributedTransaction, Check, Command, Operation};
 use crate::store::{Store, Transaction, View};
 use crate::typed::convert::content::Content;
 
@@ -30,6 +31,8 @@ pub struct TableTransaction {
     view: View,
     /// The keys that must still be as in `view`, with everything below them.
     keys: BTreeMap<Key, KeyUse>,
+    /// Further conditions.
+    checks: Vec<Check>,
     operations: Vec<Operation>,
     /// The encoded size of `operations`.
     bytes: usize,
@@ -67,12 +70,24 @@ impl TableTransaction {
             store: store.clone(),
             view,
             keys: BTreeMap::new(),
+            checks: Vec::new(),
             operations: Vec::new(),
             bytes: 0,
             root,
             applied: 0,
             unapplied: BTreeMap::new(),
         }
+    }
+
+    /// Runs `writes` once on the local tree, and returns their command.
+    pub(crate) fn blind(
+        store: &Store,
+        writes: impl FnOnce(&mut Self) -> Result<(), Error>,
+    ) -> Result<Command, Error> {
+        current_run::refuse_write(store)?;
+        let mut transaction = Self::new(store);
+        writes(&mut transaction)?;
+        Ok(transaction.into_command()?.expect("the caller writes"))
     }
 
     /// Runs `body`, and adds the reads that have bypassed its argument.
@@ -110,7 +125,7 @@ impl TableTransaction {
         range: impl RangeBounds<&'a str>,
     ) -> Result<TableIter<T>, Error> {
         let dir = self.read(&table.store, &table.dir)?;
-        TableIter::new(table, dir, self.view.index(), &range)
+        TableIter::new(EntryReader::of(table), dir, self.view.index(), &range)
     }
 
     /// Like [`TableTransaction::range`], but the transaction does not depend on the result, and so does not conflict
@@ -125,7 +140,12 @@ impl TableTransaction {
         range: impl RangeBounds<&'a str>,
     ) -> Result<TableIter<T>, Error> {
         self.check_store(&table.store)?;
-        TableIter::new(table, if_found(self.view.get(&table.dir))?, self.view.index(), &range)
+        TableIter::new(
+            EntryReader::of(table),
+            if_found(self.view.get(&table.dir))?,
+            self.view.index(),
+            &range,
+        )
     }
 
     /// Like [`Table::insert`], but does not make an entry permanent by accident.
@@ -218,12 +238,46 @@ impl TableTransaction {
     ///
     /// The errors of [`Table::key`], and [`Error::TooLarge`] if all writes together exceed a limit of the store.
     pub fn remove<T>(&mut self, table: &Table<T>, name: &str) -> Result<bool, Error> {
-        let key = table.key(name)?;
-        let exists = self.read(&table.store, &key)?.is_some();
-        if exists {
-            self.delete(&key)?;
+        Ok(self.take(&table.store, &table.key(name)?)?.is_some())
+    }
+
+    /// The store at the start of this run.
+    pub(crate) fn view(&self) -> &View {
+        &self.view
+    }
+
+    /// Adds a condition that holds in [`TableTransaction::view`].
+    pub(crate) fn require(&mut self, check: Check) {
+        self.checks.push(check);
+    }
+
+    /// Runs `writes`, and takes back what they have added if they fail.
+    pub(crate) fn all_or_nothing(
+        &mut self,
+        writes: impl FnOnce(&mut Self) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let (count, bytes) = (self.operations.len(), self.bytes);
+        writes(self).inspect_err(|_| {
+            self.operations.truncate(count);
+            self.bytes = bytes;
+            self.root = self.view.root().clone();
+            self.applied = 0;
+            self.unapplied.insert(Key::root(), ());
+        })
+    }
+
+    /// Adds `writes`, without making the transaction depend on their keys.
+    pub(crate) fn add_unchecked(&mut self, writes: Transaction<'_>) -> Result<(), Error> {
+        self.add_operations(writes.into_operations()?)
+    }
+
+    /// Removes the node at `key`, and returns it.
+    pub(crate) fn take(&mut self, store: &Store, key: &Key) -> Result<Option<Node>, Error> {
+        let node = self.read(store, key)?;
+        if node.is_some() {
+            self.delete(key)?;
         }
-        Ok(exists)
+        Ok(node)
     }
 
     fn check_store(&self, table_store: &Store) -> Result<(), Error> {
@@ -293,15 +347,19 @@ impl TableTransaction {
     }
 
     fn add(&mut self, key: &Key, key_use: KeyUse, operations: Vec<Operation>) -> Result<(), Error> {
-        // The commit checks the size, too. But a closure that writes in a loop would use unlimited memory until then.
-        let bytes = self.bytes + operations.iter().map(codec::encoded_len).sum::<usize>();
-        self.store.limits().transaction_bytes(bytes)?;
-
-        self.bytes = bytes;
-        self.operations.extend(operations);
+        self.add_operations(operations)?;
         self.keys.insert(key.clone(), key_use);
         self.unapplied.insert(key.clone(), ());
         current_run::note_write(&self.store, key);
+        Ok(())
+    }
+
+    fn add_operations(&mut self, operations: Vec<Operation>) -> Result<(), Error> {
+        // The commit checks the size, too. But a closure that writes in a loop would use unlimited memory until then.
+        let bytes = self.bytes + operations.iter().map(codec::encoded_len).sum::<usize>();
+        self.store.limits().transaction_bytes(bytes)?;
+        self.bytes = bytes;
+        self.operations.extend(operations);
         Ok(())
     }
 
@@ -311,7 +369,7 @@ impl TableTransaction {
             return Ok(None);
         }
 
-        let writes = tree::Transaction { checks: Vec::new(), operations: self.operations };
+        let writes = tree::Transaction { checks: self.checks, operations: self.operations };
         let writes = AttributedTransaction { transaction: writes, ..AttributedTransaction::default() };
         let mut transaction = Transaction::resume(&self.store, writes);
         for key in self.keys.keys() {

@@ -1,6 +1,8 @@
 //! A table behaves as a `BTreeMap<String, T>`, or refuses and changes nothing.
 
+mod announced;
 mod calls;
+mod changes;
 mod expiry;
 #[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
 mod members;

@@ -1,0 +1,162 @@
+//! [`Dispatcher`]: wakes the workers of this store when the [`Matcher`] has a task for them.
+//!
+//! One watch serves all workers of a queue. Its callback does not depend on any of them being polled, and the callbacks
+//! of a store share their threads.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, OnceLock, Weak};
+use std::task::Waker;
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+
+use super::layout::{FreeTask, Layout};
+use super::matcher::Matcher;
+use crate::base::model::ids::Index;
+use crate::base::model::key::Key;
+use crate::base::problem::{ProblemKind, ProblemSlot, notices};
+use crate::engine::TimerHandle;
+use crate::error::Error;
+use crate::state::watch::Subscription;
+use crate::store::{Service, Store};
+
+/// The interval between calls of [`Matcher::tick`], while a worker sleeps and another has a task.
+const TICK: Duration = Duration::from_millis(500);
+
+/// The dispatchers of a store, by the directory and the type of the tasks.
+#[derive(Default)]
+struct Dispatchers(Mutex<HashMap<(Key, &'static str), Weak<Dispatcher>>>);
+
+impl Service for Dispatchers {
+    fn close(&self) {}
+}
+
+pub(super) struct Dispatcher {
+    /// A handle that does not keep the store open.
+    store: Store,
+    layout: Layout,
+    state: Mutex<DispatcherState>,
+    subscription: OnceLock<Subscription>,
+}
+
+#[derive(Default)]
+struct DispatcherState {
+    matcher: Matcher,
+    sleeping: BTreeMap<Index, Waker>,
+    /// It is left to run out, because the timer thread would otherwise start for each task.
+    next_tick: Option<TimerHandle>,
+    unreadable_warning: Option<ProblemSlot>,
+}
+
+impl Dispatcher {
+    /// Returns the dispatcher of a queue. It is started if no handle of that queue has one.
+    pub(super) fn of(store: &Store, layout: &Layout, task_type: &'static str) -> Result<Arc<Self>, Error> {
+        store.engine().check_process()?;
+        let service = store.service(|| Ok(Dispatchers::default()))?;
+        let mut all = service.0.lock();
+        let id = (layout.dir.clone(), task_type);
+        if let Some(running) = all.get(&id).and_then(Weak::upgrade) {
+            return Ok(running);
+        }
+
+        let watch = store.watch(&layout.dir).recursive().signal().start()?;
+        let store = store.downgrade().upgrade_in_background().ok_or(Error::Closed)?;
+        let dispatcher = Arc::new(Self {
+            store,
+            layout: layout.clone(),
+            state: Mutex::default(),
+            subscription: OnceLock::new(),
+        });
+        let weak = Arc::downgrade(&dispatcher);
+        let on_change = move |_| {
+            weak.upgrade().iter().for_each(|dispatcher| dispatcher.dispatch(dispatcher.state.lock()))
+        };
+        let subscription = watch.on_event(on_change).map_err(|source| Error::NoThread { source })?;
+        dispatcher.subscription.get_or_init(|| subscription);
+
+        all.retain(|_, other| other.strong_count() > 0);
+        all.insert(id, Arc::downgrade(&dispatcher));
+        Ok(dispatcher)
+    }
+
+    /// Returns the task that the worker with `token` should try. Otherwise `waker` is woken when it should ask again.
+    pub(super) fn task_for(self: &Arc<Self>, token: Index, waker: &Waker) -> Option<FreeTask> {
+        // The view is taken under the lock, so the callback of any later change finds the waker.
+        let mut state = self.state.lock();
+        let view = self.store.view();
+        let queue = self.layout.view(view.root());
+        let task = state.matcher.task_for(&queue, token);
+        let replaced = match task {
+            Some(_) => state.sleeping.remove(&token),
+            None => state.sleeping.insert(token, waker.clone()),
+        };
+        if task.is_none() && state.next_tick.is_none() && state.matcher.pairs(&queue).next().is_some() {
+            self.schedule_tick(&mut state);
+        }
+        drop(state);
+        drop(replaced);
+        task
+    }
+
+    /// Forgets a worker that no longer waits.
+    pub(super) fn leave(&self, token: Index) {
+        // A forked child may find the mutex locked forever.
+        if self.store.engine().check_process().is_ok() {
+            let _waker = self.state.lock().sleeping.remove(&token);
+        }
+    }
+
+    /// Skips `task`, and reports that.
+    pub(super) fn skip(self: &Arc<Self>, task: &FreeTask, error: &Error) {
+        let mut state = self.state.lock();
+        state.matcher.note_unreadable(task);
+        if state.unreadable_warning.is_none() {
+            let text = format!(
+                "the queue {} skips the tasks that this program cannot read: {error}",
+                self.layout.dir
+            );
+            notices::print(text.clone());
+            state
+                .unreadable_warning
+                .insert(self.store.engine().problem_slot(ProblemKind::TasksUnreadable))
+                .post(text);
+        }
+    }
+
+    /// Wakes the sleeping workers that have a task.
+    fn dispatch(self: &Arc<Self>, mut state: MutexGuard<'_, DispatcherState>) {
+        if state.sleeping.is_empty() && state.unreadable_warning.is_none() {
+            return;
+        }
+        let view = self.store.view();
+        let queue = self.layout.view(view.root());
+        let DispatcherState { matcher, sleeping, unreadable_warning, .. } = &mut *state;
+        if matcher.count_unreadable(&queue) == 0 {
+            *unreadable_warning = None;
+        }
+
+        let paired = Vec::from_iter(matcher.pairs(&queue).map(|(token, _)| token));
+        let woken = Vec::from_iter(paired.iter().filter_map(|token| sleeping.remove(token)));
+        if !paired.is_empty() && !sleeping.is_empty() && state.next_tick.is_none() {
+            self.schedule_tick(&mut state);
+        }
+
+        // A waker runs the application's code.
+        drop(state);
+        woken.into_iter().for_each(Waker::wake);
+    }
+
+    /// If the timer thread cannot start, the next change tries again.
+    fn schedule_tick(self: &Arc<Self>, state: &mut DispatcherState) {
+        let weak = Arc::downgrade(self);
+        state.next_tick =
+            self.store.engine().timers().after(TICK, move || weak.upgrade().iter().for_each(Self::tick)).ok();
+    }
+
+    fn tick(self: &Arc<Self>) {
+        let mut state = self.state.lock();
+        state.next_tick = None;
+        state.matcher.tick(&self.layout.view(self.store.view().root()));
+        self.dispatch(state);
+    }
+}

@@ -1,0 +1,235 @@
+//! A queue through its public calls. `src/locks/tasks/tests.rs` has the model with faults.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Wake, Waker};
+use std::thread;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use spinney::locks::{Claim, Queue};
+use spinney::{Error, Store, Waiter};
+
+use super::TIMEOUT;
+use crate::any_store;
+use crate::support::{directory, wait_until};
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Frame {
+    number: u32,
+}
+
+fn claim<T: Send + 'static>(queue: &Queue<T>) -> Claim<T> {
+    queue.claim().wait_timeout(TIMEOUT).unwrap().expect("a task is free")
+}
+
+fn finish<T>(store: &Store, claim: &Claim<T>) -> Result<(), Error> {
+    store.transact(|txn| txn.finish(claim)).wait()
+}
+
+#[derive(Default)]
+struct WakeCount(AtomicUsize);
+
+impl Wake for WakeCount {
+    fn wake(self: Arc<Self>) {
+        self.0.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+/// Starts a claim on the empty queue `/q`, and polls it until it has its place.
+fn start_waiting(store: &Store, queue: &Queue<u32>) -> (Waiter<Claim<u32>>, Arc<WakeCount>) {
+    let workers = || store.list("/q/workers").map_or(0, |workers| workers.len());
+    let before = workers();
+    let mut call = queue.claim();
+    let mut poll = |count: &Arc<WakeCount>| {
+        assert!(
+            Pin::new(&mut call).poll(&mut Context::from_waker(&Waker::from(Arc::clone(count)))).is_pending()
+        );
+    };
+    let joining = Arc::default();
+    poll(&joining);
+    // A write that completes within the first poll wakes nobody.
+    let is_sleeping = || Arc::strong_count(&joining) > 2;
+    wait_until("the worker has its place", || {
+        workers() > before && (joining.0.load(Ordering::SeqCst) > 0 || is_sleeping())
+    });
+    let sleeping = Arc::default();
+    poll(&sleeping);
+    (call, sleeping)
+}
+
+#[test]
+fn tasks_go_out_in_order_and_a_dropped_claim_returns_to_its_place() {
+    let store = any_store();
+    let queue = store.queue::<Frame>("/q").unwrap();
+    (1..=3).for_each(|number| queue.push(&Frame { number }).wait().unwrap());
+
+    let [first, second] = [claim(&queue), claim(&queue)];
+    assert_eq!([first.task().number, second.task().number, first.attempts()], [1, 2, 1]);
+    drop(first);
+    let again = claim(&queue);
+    assert_eq!((again.task().number, again.attempts(), queue.len()), (1, 2, 3));
+
+    for claim in [again, second, claim(&queue)] {
+        finish(&store, &claim).unwrap();
+        assert!(matches!(finish(&store, &claim), Err(Error::LeaseLost { .. })) && !claim.lock().is_held());
+    }
+    assert!(queue.is_empty() && store.get("/q").unwrap().descendants().all(|node| node.is_dir()));
+}
+
+#[test]
+fn a_push_and_a_finish_commit_only_with_their_transaction() {
+    let store = any_store();
+    let queue = store.queue::<u32>("/q").unwrap();
+    let cancelled = store.transact(|txn| txn.push(&queue, &1).and(Err::<(), _>(Error::Busy))).wait();
+    assert!(cancelled.is_err() && queue.is_empty());
+
+    store.transact(|txn| [2, 3].iter().try_for_each(|task| txn.push(&queue, task))).wait().unwrap();
+    let held = claim(&queue);
+    assert!(store.transact(|txn| txn.finish(&held).and(Err::<(), _>(Error::Busy))).wait().is_err());
+    assert!(held.lock().is_held() && queue.len() == 2);
+
+    store.transact(|txn| txn.finish(&held).and_then(|()| txn.push(&queue, held.task()))).wait().unwrap();
+    assert_eq!([claim(&queue), claim(&queue)].map(|claim| *claim.task()), [3, 2]);
+    assert!(matches!(store.transact(|_| queue.push(&4).wait()).wait(), Err(Error::InvalidRequest { .. })));
+}
+
+#[test]
+fn a_worker_that_loses_its_claim_or_lock_during_the_transaction_commits_nothing() {
+    let store = any_store();
+    let queue = store.queue::<u32>("/q").unwrap();
+    let results = store.table::<u32>("/results").unwrap();
+    queue.push(&1).wait().unwrap();
+    let held = claim(&queue);
+    let lock = store.lock("/leader").acquire().wait().unwrap();
+
+    for lost in [held.lock(), &lock] {
+        let late = store.transact(|txn| {
+            if lost.key() == lock.key() {
+                txn.check_held(&lock)?
+            } else {
+                txn.finish(&held)?
+            }
+            store.delete(lost.key())?;
+            txn.insert(&results, "late", &1)
+        });
+        assert!(matches!(late.wait(), Err(Error::LeaseLost { .. })));
+    }
+    assert_eq!((results.get("late").unwrap(), claim(&queue).attempts()), (None, 2));
+}
+
+#[test]
+fn a_push_wakes_only_the_worker_that_has_waited_longest() {
+    let store = Store::in_memory();
+    let queue = store.queue::<u32>("/q").unwrap();
+    let mut waiting = Vec::from_iter((0..50).map(|_| start_waiting(&store, &store.queue("/q").unwrap())));
+
+    queue.push(&1).wait().unwrap();
+    let (first, wakes) = waiting.remove(0);
+    wait_until("the first worker is woken", || wakes.0.load(Ordering::SeqCst) > 0);
+    assert_eq!(*first.wait_timeout(TIMEOUT).unwrap().unwrap().task(), 1);
+    // The dropped claim wakes the second worker, and a pause of the machine the next few.
+    assert!(waiting[10..].iter().all(|(_, wakes)| wakes.0.load(Ordering::SeqCst) == 0));
+}
+
+#[test]
+fn a_worker_that_is_no_longer_polled_strands_no_task() {
+    let store = Store::in_memory();
+    let queue = store.queue::<u32>("/q").unwrap();
+    let _stalled = start_waiting(&store, &queue);
+    for task in 0..3 {
+        queue.push(&task).wait().unwrap();
+        finish(&store, &claim(&queue)).unwrap();
+    }
+}
+
+#[test]
+fn an_unreadable_task_blocks_no_other_and_stays_for_a_worker_that_can_read_it() {
+    let store = any_store();
+    let texts = store.queue::<String>("/q").unwrap();
+    let numbers = store.queue::<u32>("/q").unwrap();
+    ["many", "2"].into_iter().for_each(|task| texts.push(&task.to_owned()).wait().unwrap());
+
+    let second = claim(&numbers);
+    assert_eq!(*second.task(), 2);
+    let is_reported = || store.status().warnings.iter().any(|warning| warning.contains("the queue /q skips"));
+    assert!(is_reported());
+
+    let first = claim(&texts);
+    assert_eq!((first.task().as_str(), first.attempts()), ("many", 1));
+    finish(&store, &first).unwrap();
+    wait_until("the warning ends", || !is_reported());
+}
+
+#[test]
+fn an_oversized_task_or_a_full_store_is_refused_and_the_queue_can_be_drained() {
+    let store = Store::builder().tree_bytes(256 << 10).open().unwrap();
+    let queue = store.queue::<String>("/q").unwrap();
+    assert!(matches!(queue.push(&"x".repeat(2 << 20)).wait(), Err(Error::TooLarge { .. })));
+
+    let task = "x".repeat(1_000);
+    let refusal = (0..1_000).find_map(|_| queue.push(&task).wait().err()).unwrap();
+    assert!(matches!(refusal, Error::NoSpace { .. }) && queue.len() > 100, "{refusal}");
+    (0..queue.len()).for_each(|_| finish(&store, &claim(&queue)).unwrap());
+    queue.push(&task).wait().unwrap();
+}
+
+#[test]
+fn closing_the_store_ends_a_waiting_claim_and_keeps_a_claimed_task() {
+    let dir = directory();
+    let store = Store::open(dir.path()).unwrap();
+    let queue = store.queue::<u32>("/q").unwrap();
+    queue.push(&1).wait().unwrap();
+    let _held = claim(&queue);
+    thread::scope(|scope| {
+        let waiting = scope.spawn(|| queue.claim().wait());
+        wait_until("the worker waits", || store.list("/q/workers").unwrap().len() == 2);
+        store.clone().shutdown().wait().unwrap();
+        assert_eq!(waiting.join().unwrap().unwrap_err().kind(), spinney::error::ErrorKind::Stopped);
+    });
+
+    let store = crate::support::retry_while_locked(|| Store::open(dir.path())).unwrap();
+    assert_eq!(claim(&store.queue::<u32>("/q").unwrap()).attempts(), 2);
+}
+
+#[test]
+fn a_claim_that_is_too_short_is_refused() {
+    let queue = any_store().queue::<u32>("/q").unwrap().with_claim_ttl(Duration::from_millis(1));
+    assert!(matches!(queue.claim().wait(), Err(Error::InvalidLock { .. })));
+}
+
+#[cfg(all(feature = "connect", feature = "http", feature = "testing"))]
+#[test]
+fn workers_on_members_and_a_mirror_share_the_tasks() {
+    const TASKS: u32 = 40;
+
+    let cluster = crate::support::cluster::start_cluster(3, |builder| builder.request_timeout(TIMEOUT));
+    let mut mirror = None;
+    wait_until("the mirror connects", || {
+        mirror = cluster.mirror_with(|connector| connector.request_timeout(TIMEOUT)).ok();
+        mirror.is_some()
+    });
+    let stores = [cluster.store(0), cluster.store(1), cluster.store(2), mirror.as_ref().unwrap().store()];
+    let queue = stores[0].queue::<u32>("/q").unwrap();
+
+    // Each task is pushed while all workers wait, so the shares do not depend on who is faster.
+    let work = |store: &Store| {
+        let queue = store.queue::<u32>("/q").unwrap();
+        let tasks = std::iter::repeat_with(|| claim(&queue)).inspect(|claim| finish(store, claim).unwrap());
+        tasks.take_while(|claim| *claim.task() < TASKS).count()
+    };
+    thread::scope(|scope| {
+        let workers = stores.each_ref().map(|store| scope.spawn(|| work(store)));
+        for task in 0..TASKS + 4 {
+            let waiting = || stores[0].list("/q/workers").map_or(0, |workers| workers.len());
+            wait_until("all workers wait", || task > TASKS || (queue.is_empty() && waiting() == 4));
+            queue.push(&task).wait().unwrap();
+        }
+        let shares = workers.map(|worker| worker.join().unwrap() as u32);
+        assert!(
+            shares.iter().sum::<u32>() == TASKS && shares.iter().all(|share| *share >= TASKS / 8),
+            "{shares:?}"
+        );
+    });
+}
