@@ -11,27 +11,12 @@ macro_rules! page {
     };
 }
 
-/// Keeps the names of pages that were merged into others, so that links in other crates still resolve.
-macro_rules! former_pages {
-    ($($name:ident),*) => {
-        $(
-            #[doc(hidden)]
-            pub mod $name {}
-        )*
-    };
-}
-
 // The tutorial's examples are parts of one application, which `tests/cli` builds and runs.
 page!(tutorial, "tutorial.md", any());
+page!(design, "design.md");
 page!(glossary, "glossary.md");
 page!(changelog, "../CHANGELOG.md");
 page!(security, "../SECURITY.md");
-
-#[doc = include_str!("../../docs/design.md")]
-#[doc = concat!("<script data-page='design.md'>\n", include_str!("links.js"), "</script>")]
-pub mod design {
-    former_pages!(availability, bootstrap, expiry, layers, lineage, log_format, mirrors, reads, settings);
-}
 
 /// How to use each feature.
 pub mod guides {
@@ -46,7 +31,6 @@ pub mod guides {
     page!(mirrors, "guides/mirrors.md", feature = "connect-tls", feature = "http");
     page!(programs, "guides/programs.md");
     page!(coming_from_etcd, "guides/coming-from-etcd.md");
-    former_pages!(history, web_page);
 }
 
 /// How to deploy, monitor and repair a store.
@@ -57,7 +41,6 @@ pub mod operations {
     page!(security, "operations/security.md");
     page!(troubleshooting, "operations/troubleshooting.md");
     page!(upgrading, "operations/upgrading.md");
-    former_pages!(maintenance, monitoring, proxy);
 }
 
 /// Options, commands, routes, guarantees and figures.
@@ -69,5 +52,4 @@ pub mod reference {
     page!(options, "reference/options.md");
     page!(performance, "reference/performance.md");
     page!(templates, "reference/templates.md");
-    former_pages!(export_import, layers, wrappers);
 }

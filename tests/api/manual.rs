@@ -15,8 +15,11 @@ fn pages() -> Vec<PathBuf> {
         "CHANGELOG.md",
         "CONTRIBUTING.md",
         "SECURITY.md",
+        ".ci/README.md",
+        "benches/README.md",
         "src/http/ui/README.md",
         "tests/README.md",
+        "tests/releases/README.md",
     ]
     .map(|page| root().join(page))
     .to_vec();
