@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::{QUEUED_WRITE_BYTES, StoreConfig};
 use crate::base::model::codec;
+use crate::base::model::key::{self, TICKETS_NAME};
 use crate::base::node::Node;
 use crate::base::options::{TREE_BYTES, hint};
 use crate::error::Error;
@@ -40,6 +41,9 @@ const EXCESS_BYTES_MAX: usize = 1 << 20;
 /// bound can be computed without reading the tree, and overestimating does little harm while so much space is
 /// free.
 const BOUNDS_DIVISOR: usize = 16;
+
+/// Pushes leave `tree_bytes / DRAIN_DIVISOR` free, because workers need space to drain a queue.
+const DRAIN_DIVISOR: usize = 16;
 
 /// Queued TTL renewals may always use this many bytes, so that several leases can be renewed at once even if
 /// `queue_bytes` is small.
@@ -105,6 +109,12 @@ impl Admission {
         self.tree_bytes_max.load(Ordering::Relaxed)
     }
 
+    /// Returns the size that the tree can reach with the write that fills it.
+    #[cfg(feature = "cli")]
+    pub(super) fn tree_bytes_reachable(&self) -> usize {
+        self.tree_bytes_max().saturating_add(self.excess_bytes())
+    }
+
     #[cfg(feature = "cli")]
     pub(super) fn set_tree_bytes_max(&self, bytes: usize) {
         self.tree_bytes_max.store(bytes, Ordering::Relaxed);
@@ -137,12 +147,12 @@ impl Admission {
             return Ok(Reservation::default());
         }
 
+        let kept_free = if lengthens_queue(command) { self.tree_bytes_max() / DRAIN_DIVISOR } else { 0 };
+        let free = || self.tree_bytes_max().saturating_sub(kept_free + self.state.tree_bytes());
+
         // `bound` is a cheap overestimate of what the write adds to the tree. While there is plenty of space,
         // reserve the bound, because computing the exact size requires reading the tree.
-        let is_ample = |reserved: usize| {
-            let free = self.tree_bytes_max().saturating_sub(self.state.tree_bytes());
-            reserved.saturating_add(bound) <= free / BOUNDS_DIVISOR
-        };
+        let is_ample = |reserved: usize| reserved.saturating_add(bound) <= free() / BOUNDS_DIVISOR;
         if let Ok(reservation) = self.growth.reserve(bound, is_ample) {
             return Ok(reservation);
         }
@@ -153,6 +163,11 @@ impl Admission {
             Some(action) => self.needed_by_v3(&root, action)?,
             None => self.needed_bytes(&root, command.operations())?,
         };
+        if kept_free > 0 {
+            let fits = |reserved: usize| reserved.saturating_add(bytes) <= free();
+            let what = || format!("{}: finish tasks before you push more", self.usage());
+            return self.growth.reserve(bytes, fits).map_err(|_| Error::NoSpace { what: what() });
+        }
         let fits = |reserved: usize| reserved.saturating_add(bytes) <= self.available_bytes();
         self.growth.reserve(bytes, fits).map_err(|reserved| self.no_space(bytes, reserved))
     }
@@ -246,6 +261,18 @@ impl Admission {
             hint(&[TREE_BYTES])
         )
     }
+}
+
+/// Whether `command` pushes more tasks than it finishes. The keys tell that, because a mirror sends only the command.
+fn lengthens_queue(command: &Command) -> bool {
+    let Command::Transaction(transaction) = command else { return false };
+    let is_tickets = |dir: &str| key::name(dir) == TICKETS_NAME;
+    let is_push = |operation: &OperationRef<'_>| matches!(operation, OperationRef::CreateInOrder(create) if is_tickets(&create.directory));
+    let is_finish = |operation: &OperationRef<'_>| {
+        operation.is_delete() && key::parent(operation.key()).is_some_and(is_tickets)
+    };
+    let pushes = transaction.iter().filter(is_push).count();
+    pushes > 0 && pushes > transaction.iter().filter(is_finish).count()
 }
 
 /// The total number of bytes that are currently reserved for one purpose.

@@ -35,7 +35,6 @@ mod ids;
 #[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) mod mirror;
 mod offline;
-
 mod result;
 mod shared;
 mod standalone;

@@ -170,6 +170,7 @@ impl Store {
     /// Implements [`Store::shutdown`]. Blocks for at most [`SHUTDOWN_TIMEOUT`].
     pub(super) fn run_shutdown(self) -> Result<(), Error> {
         self.engine().check_process()?;
+        self.engine().begin_closing();
         let outcome = run_with_timeout(SHUTDOWN_TIMEOUT, move || {
             let mut result = Ok(());
             self.0.shutdown.once.get_or_init(|| result = self.run_shutdown_steps());

@@ -158,6 +158,16 @@ impl Store {
         self.earlier_node(key, index).ok()?.node
     }
 
+    /// Whether a directory above `key` had a TTL at `index`, and is gone now. Writing `key` would create it without a TTL.
+    fn has_lost_expiring_parent(&self, key: &Key, index: Index) -> Result<bool, Error> {
+        for dir in std::iter::successors(key.parent(), Key::parent).take_while(|dir| self.get(dir).is_err()) {
+            if self.earlier_node(&dir, index)?.node.is_some_and(|dir| dir.deadline().is_some()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Rebuilds the node at `key` as it was after the change `index`, by undoing all later changes on a copy
     /// of the tree. Uses only local data.
     fn earlier_node(&self, key: &Key, index: Index) -> Result<EarlierNode, Error> {
@@ -223,8 +233,7 @@ impl Store {
     /// the changes that this made, which are empty if nothing differs.
     ///
     /// A key that had a TTL is restored with its original deadline, or deleted if that deadline has passed.
-    /// But if `dir` itself is a directory that has expired with permanent files in it, it returns without a
-    /// TTL. Its files then stay permanently, even if the client that renewed the directory is gone.
+    /// Nothing comes back that has expired, nor a key whose directory has expired.
     ///
     /// A revert that exceeds [`Builder::transaction_bytes`](crate::Builder::transaction_bytes) takes several
     /// transactions, and readers can see the states between them. Dropping the waiter can leave it
@@ -274,9 +283,8 @@ impl Store {
         note: &str,
     ) -> Waiter<Vec<Arc<Change>>> {
         let engine = self.engine().clone();
-        self.revert_with(parse(dir.as_ref()), index.into(), note.to_owned(), move |command| {
-            engine.submit(command)
-        })
+        let dir = self.limits().last_name(dir.as_ref()).and_then(|()| parse(dir.as_ref()));
+        self.revert_with(dir, index.into(), note.to_owned(), move |command| engine.submit(command))
     }
 
     /// Like [`Store::revert`], but the caller decides how to submit: each transaction is passed to
@@ -318,7 +326,10 @@ impl Store {
             if let Some(read) = store.engine().start_linearizable_read::<()>() {
                 read.await?;
             }
-            let wanted = store.earlier_node(&dir, index)?;
+            let mut wanted = store.earlier_node(&dir, index)?;
+            if wanted.node.is_some() && store.has_lost_expiring_parent(&dir, index)? {
+                wanted.node = None;
+            }
 
             let mut changes = Vec::new();
 

@@ -43,7 +43,13 @@ pub(crate) fn split(view: &View, operations: Vec<Operation>, note: &str, bytes_m
                 put.mode = PutMode::Create;
                 Vec::new()
             }
-            Operation::Put(put) => vec![same_node(view, &put.key)],
+            Operation::Put(put) => {
+                // The put would otherwise bring an expired directory back, without its TTL.
+                let above = with_ancestors(&put.key).skip(1).filter_map(|path| view.root().descendant(path));
+                let expiring =
+                    above.filter(|dir| dir.deadline().is_some()).map(|dir| same_node(view, dir.key()));
+                expiring.chain([same_node(view, &put.key)]).collect()
+            }
             Operation::Delete(delete) => {
                 deleted.insert(delete.key.clone());
                 match view.root().descendant(&delete.key) {

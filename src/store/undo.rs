@@ -11,7 +11,7 @@ use super::{Store, View, Waiter, parse, parts};
 use crate::base::model::edit::Edit;
 use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::{Index, Timestamp};
-use crate::base::model::key::{self, Key};
+use crate::base::model::key::{self, BINDING_NAME, Key, SECRET_MARKS_NAME};
 use crate::base::node::Node;
 use crate::base::node::leased::is_leased;
 use crate::error::Error;
@@ -150,6 +150,11 @@ impl Store {
 
         let whole = self.whole_edit(edit.index)?;
         let log = self.engine().state().edits();
+        let oldest =
+            whole.changes.iter().map(|change| log.oldest_for(change.key())).max().unwrap_or_default();
+        if oldest > edit.index {
+            return Err(Error::HistoryGone { oldest });
+        }
         let later = log.edits(Index::new(u64::MAX), |_| true).take_while(|other| other.index > edit.index);
         Ok((whole, later.collect()))
     }
@@ -201,7 +206,11 @@ struct TouchedKey {
 impl<'a> Undo<'a> {
     fn of(edit: &'a Edit, view: &'a View, now: Timestamp) -> Result<Self, Error> {
         let mut keys: BTreeMap<Key, TouchedKey> = BTreeMap::new();
-        for change in &edit.changes {
+        // Later entries of a table rely on the marks that its first secret has written.
+        let is_new_mark = |change: &Change| {
+            change.prev_node.is_none() && key::parent(change.key()).map(key::name) == Some(SECRET_MARKS_NAME)
+        };
+        for change in edit.changes.iter().filter(|change| !is_new_mark(change)) {
             let before = change.prev_node.clone().filter(|node| may_return(node, now));
             let keeps_directory =
                 change.prev_node.as_ref().is_some_and(Node::is_dir) && !removes_directory(change);
@@ -318,7 +327,13 @@ impl<'a> Undo<'a> {
             if before.as_ref().is_some_and(|before| before.is_dir() == current.is_dir()) {
                 continue;
             }
-            if children(current).all(|child| deleted.contains(child.key())) {
+            // A binding describes the other keys, so it goes with them.
+            let mut rest = children(current).filter(|child| !deleted.contains(child.key())).peekable();
+            let binding = rest.next_if(|child| child.name() == BINDING_NAME && !child.is_dir());
+            if rest.peek().is_none() {
+                if let Some(binding) = binding {
+                    transaction = transaction.delete(binding.key());
+                }
                 transaction =
                     transaction.remove(key, |delete| if current.is_dir() { delete.dir() } else { delete });
                 deleted.insert(key);

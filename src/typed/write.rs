@@ -1,5 +1,6 @@
 //! Implements [`Transaction::write`], and computes the operations that give a directory a desired content.
 
+pub(crate) use crate::base::model::key::BINDING_NAME;
 use crate::typed::convert::names;
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -10,19 +11,14 @@ use serde::de::DeserializeOwned;
 use super::convert::content::{self, Content};
 use super::convert::{de, ser};
 use super::secret::{REDACTED, REDACTED_ERROR};
-
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::node::leased::is_leased;
 use crate::error::Error;
-
 use crate::store::{Store, Transaction, View, parse};
 
 /// The error message for a value that would deserialize to something other than what was written.
 pub(crate) const ROUND_TRIP_ERROR: &str = "this value would be read back differently from how it was written";
-
-/// The hidden key in which settings record how a stored directory relates to their lower layers.
-pub(crate) const BINDING_NAME: &str = "_binding";
 
 /// The value of [`BINDING_NAME`] in a list that replaces the list of the lower layers.
 pub(crate) const WHOLE_LIST: &str = "1 whole";

@@ -311,7 +311,8 @@ fn a_key_to_delete_must_fit_a_record() {
 
 #[test]
 fn writes_beyond_the_queue_limit_are_refused() {
-    let store = Store::builder().queue_bytes(1000).open().unwrap();
+    let directory = crate::support::directory();
+    let store = Store::builder().dir(directory.path()).queue_bytes(1000).open().unwrap();
     let writes: Vec<_> = (0..20_000).map(|n| store.put("/n").value(n).submit()).collect();
     let outcomes: Vec<_> = writes.into_iter().map(Pending::wait).collect();
     let done = outcomes.iter().filter(|outcome| outcome.is_ok()).count();

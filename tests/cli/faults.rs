@@ -131,7 +131,7 @@ fn a_revert_waits_for_its_response_beyond_the_header_timeout() {
     });
 
     // Only a client that has waited for the response can complain about its body.
-    let words = ["--no-sync", "--timeout", "1ms", "--no-verify", "revert", "/app", "--to", "4"];
+    let words = ["--no-sync", "--timeout", "1ms", "--no-verify", "--reveal", "revert", "/app", "--to", "4"];
     let (_, _, err) = outcome(spinney(), &url, &words);
     assert!(err.contains("response is invalid json"), "{err}");
 }

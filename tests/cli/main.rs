@@ -29,6 +29,7 @@ mod processes;
 mod rare_options;
 #[cfg(all(target_os = "linux", feature = "settings-file"))]
 mod readme;
+mod refusals;
 mod render;
 #[cfg(target_os = "linux")]
 mod resources;

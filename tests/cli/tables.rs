@@ -134,3 +134,15 @@ fn import(server: &Server, words: &[&str], text: &str) -> Outcome {
     command.args(LONG_TIMEOUTS).args(["--endpoints", &server.url, "import", "--yes"]);
     run(command, &[words, &["-"]].concat(), text)
 }
+
+#[test]
+fn the_marks_of_secrets_mask_writes_and_are_no_entry() {
+    let server = Server::spinney(&[]);
+    good(&server, &["set", "/t/_secrets/*", ""]);
+    assert_eq!(good(&server, &["set", "/t/a", r#"{"word":"hunter2"}"#]), "[secret]\n");
+
+    let exported = good(&server, &["export", "--entries", "/t"]);
+    assert!(exported.contains("hunter2") && !exported.contains("_secrets"), "{exported}");
+    assert_eq!(import(&server, &["--entries", "--prune", "--hidden", "/t"], r#"{"b": {"word": "x"}}"#).0, 0);
+    assert_eq!(good(&server, &["rm", "/t/b"]), "PrevNode.Value: [secret]\n");
+}

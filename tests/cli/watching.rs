@@ -100,7 +100,7 @@ fn exec_watch_runs_the_program_for_each_change() {
 fn exec_watch_runs_one_program_at_a_time_and_outlasts_awkward_values() {
     let server = Server::spinney(&[]);
     let index = server.index().to_string();
-    for value in ["0.3", "a%00b", "%FF", &"x".repeat(1 << 20), "0"] {
+    for value in ["0.3", "a%00b", "%FF", &"x".repeat(140_000), "0"] {
         server.request("PUT", "/v2/keys/x?noValueOnSuccess=true", &format!("value={value}"));
     }
     let script = "sleep ${ETCD_WATCH_VALUE-0}; echo ${ETCD_WATCH_VALUE-unset}";
@@ -161,4 +161,15 @@ fn watch_ends_when_its_stdout_is_closed() {
         std::thread::sleep(std::time::Duration::from_millis(5));
     };
     assert_eq!(code, Some(1));
+}
+
+#[test]
+fn exec_watch_runs_its_program_when_the_key_goes_with_its_directory() {
+    let server = Server::spinney(&[]);
+    server.request("PUT", "/v2/keys/dir/x", "value=1");
+    let index = server.index().to_string();
+    server.request("DELETE", "/v2/keys/dir?recursive=true", "");
+    let words =
+        ["exec-watch", "-r", "--after-index", &index, "/dir", "--", "sh", "-c", "echo $ETCD_WATCH_ACTION"];
+    assert_eq!(Watching::start(spinney(), &server, &words).line(), "delete\n");
 }

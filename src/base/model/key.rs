@@ -55,6 +55,15 @@ pub(crate) const SHARED_BYTES_MIN: usize = 128;
 /// Key of the flag that enables authentication for clients. Its value is `true` or `false`.
 pub(crate) const AUTH_ENABLED: &str = "/_spinney/auth/enabled";
 
+/// The hidden directory in which a table records which of its fields are secret.
+pub(crate) const SECRET_MARKS_NAME: &str = "_secrets";
+
+/// The directory of a queue that has an in-order key for each task.
+pub(crate) const TICKETS_NAME: &str = "order";
+
+/// The hidden file in which settings record what the stored keys of its directory refer to.
+pub(crate) const BINDING_NAME: &str = "_binding";
+
 /// Reason why a text is not a valid key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]

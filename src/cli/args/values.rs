@@ -33,6 +33,11 @@ impl fmt::Display for ValueError {
 
 impl std::error::Error for ValueError {}
 
+/// Parses a TTL in seconds. etcdctl takes a negative one for none, which would make a late key permanent.
+pub(crate) fn ttl(text: &str) -> Result<i64, ValueError> {
+    integer(text).and_then(|seconds| if seconds < 0 { Err(ValueError::Range) } else { Ok(seconds) })
+}
+
 /// Parses an integer as Go does. It is decimal unless it starts with `0x`, `0o`, `0b` or `0` (octal), and may
 /// contain `_` between digits.
 pub(crate) fn integer(text: &str) -> Result<i64, ValueError> {

@@ -59,6 +59,12 @@ fn user_name(names: &[String]) -> Result<&str, CommandFailure> {
 fn add_user(context: &CommandContext, argument: &str) -> Result<(), CommandFailure> {
     let cluster = context.cluster_for_auth()?;
     let (user, password) = context::user_and_password(argument, "New password: ").map_err(password_error)?;
+    // The v2 API would replace the password, and so hand the user's roles to someone else.
+    if cluster.user(&user, context.deadline()).is_ok_and(|(name, _)| name == user) {
+        return Err(CommandFailure::plain(format_args!(
+            "User {user} already exists; to change the password, use `spinney user passwd`"
+        )));
+    }
     cluster.add_user(&user, &password, context.deadline()).map_err(CommandFailure::plain)?;
     writeln!(io::stdout(), "User {user} created")?;
     Ok(())

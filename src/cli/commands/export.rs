@@ -2,6 +2,7 @@
 
 use std::io::{self, Write as _};
 
+use crate::base::model::key::SECRET_MARKS_NAME;
 use crate::base::node::list::item_rank;
 use crate::cli::args::{Export, TextFormat};
 use crate::cli::bookkeeping::{FIELD_RECORD_NAME, is_hidden, is_settings_record};
@@ -255,7 +256,9 @@ impl Exporter<'_> {
                 let mut children = Children::new();
                 for node in nodes {
                     let name = name(&node.key).to_owned();
-                    if node.has_lease {
+                    if self.has_entries && name == SECRET_MARKS_NAME {
+                        // The marks are no entry. The table writes them again with its next secret.
+                    } else if node.has_lease {
                         self.omitted.leased += 1;
                     } else if self.omits_hidden && is_hidden(&name) && !is_settings_record(&name) {
                         self.omitted.hidden.push(node.key);

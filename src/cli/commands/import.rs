@@ -213,10 +213,7 @@ pub(super) fn import_source(
                 writeln!(out, "{} {state}", terminal::name(scope.as_deref().unwrap_or(key)))?;
             }
             None if source_index.is_some() => {
-                writeln!(
-                    out,
-                    "the file has an index, so the history ends: `revert` cannot undo these changes"
-                )?;
+                writeln!(out, "the file has an index, so watches cannot resume from before these changes")?;
             }
             None => {}
         }
@@ -312,6 +309,7 @@ fn check_incomplete_file(
             (format!("{} would become empty", count(plan.replacements(), "value", "values")), why)
         }
         Incompleteness::MissingValues(why) => ("the new keys would be empty".to_owned(), why),
+        Incompleteness::Truncated(why) => ("keys would be missing".to_owned(), why),
         Incompleteness::MissingKeys(_) => return Ok(()),
     };
     Err(CommandFailure::plain(format_args!(

@@ -27,6 +27,12 @@ pub(crate) fn get(context: &CommandContext, get: &Get) -> Result<(), CommandFail
     if response.node.dir {
         return Err(CommandFailure::plain(format_args!("{}: is a directory", response.node.key)));
     }
+    if response.node.is_value_lossy {
+        return Err(CommandFailure::plain(format_args!(
+            "{}: the value is not UTF-8, which the v2 API cannot send; use etcdctl's v3 API, or `spinney export --data-dir DIR --format yaml`",
+            response.node.key
+        )));
+    }
     Ok(output::show(&mut io::stdout().lock(), &response, &context.format)?)
 }
 

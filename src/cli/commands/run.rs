@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
+use crate::base::model::key::SECRET_MARKS_NAME;
 use crate::base::node::Node;
 use crate::base::node::leased::{is_contender, is_leased};
 use crate::base::problem::ProblemKind;
@@ -358,6 +359,7 @@ fn is_bookkeeping(file: &Node) -> bool {
     is_contender(name, file.value())
         || is_settings_record(name)
         || name == JOB_RECORD_NAME
+        || file.key().parts().any(|part| part == SECRET_MARKS_NAME)
         || name.starts_with(ESCAPE)
         || is_reserved_key(file.key())
 }

@@ -28,6 +28,9 @@ const KILL_AFTER: Duration = Duration::from_secs(5);
 /// server's history.
 const WAITING_CHANGES_MAX: usize = 1000;
 
+/// No variable of Linux can be larger, so such a value is not kept.
+const VALUE_BYTES_MAX: usize = 128 << 10;
+
 pub(crate) fn watch(context: &CommandContext, watch: &Watch) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = context::key(watch.key.as_ref())?;
@@ -72,18 +75,33 @@ pub(crate) fn exec_watch(context: &CommandContext, watch: &ExecWatch) -> Result<
     // The watch continues while the program runs, because the server's history may not outlast a slow program.
     let (queue, changes) = mpsc::sync_channel(WAITING_CHANGES_MAX);
     let running = Arc::clone(&handler);
-    spawn("spinney-exec", move || changes.iter().for_each(|change| running.run(&change)))
-        .map_err(CommandFailure::plain)?;
+    let runner = spawn("spinney-exec", move || {
+        changes.iter().for_each(|(change, is_too_large)| running.run(&change, is_too_large))
+    })
+    .map_err(CommandFailure::plain)?;
 
     let mut watcher = Watcher::new(&cluster, key, watch.recursive, index(watch.after_index));
     let failure = loop {
         match watcher.next() {
-            Ok(change) if change.node.dir => eprintln!("Ignored dir {} change", change.node.key),
-            Ok(change) => queue.send(change).expect("the thread runs until the process exits"),
+            // The removal of a directory also removes the keys in it.
+            Ok(change) if change.node.dir && !matches!(change.action.as_str(), "delete" | "expire") => {
+                eprintln!("Ignored dir {} change", change.node.key);
+            }
+            Ok(mut change) => {
+                change.prev_node = None;
+                let is_too_large = change.node.value.len() > VALUE_BYTES_MAX;
+                if is_too_large {
+                    change.node.value = String::new();
+                }
+                queue.send((change, is_too_large)).expect("the thread runs until the queue is dropped");
+            }
             Err(error) => break CommandFailure::server(&error),
         }
     };
-    handler.terminate();
+
+    // The changes that have arrived are still handled.
+    drop(queue);
+    let _ = runner.join();
     Err(failure)
 }
 
@@ -108,12 +126,12 @@ impl ChangeHandler {
     }
 
     /// Runs the program for `change`, and waits for it. Exits the process if the program cannot be started.
-    fn run(&self, change: &KeysResponse) {
+    fn run(&self, change: &KeysResponse, is_too_large: bool) {
         let mut state = self.state.lock();
         if state.is_terminated {
             return;
         }
-        let mut child = self.start(change).unwrap_or_else(|error| {
+        let mut child = self.start(change, is_too_large).unwrap_or_else(|error| {
             let why = match error.kind() {
                 io::ErrorKind::NotFound => "no such file or directory".to_owned(),
                 io::ErrorKind::PermissionDenied => "permission denied".to_owned(),
@@ -132,7 +150,7 @@ impl ChangeHandler {
     }
 
     /// Starts the program with `change` in its environment. Leaves out a value that a variable cannot hold.
-    fn start(&self, change: &KeysResponse) -> io::Result<Child> {
+    fn start(&self, change: &KeysResponse, is_too_large: bool) -> io::Result<Child> {
         let node = &change.node;
         let command = || {
             let mut command = Command::new(&self.program[0]);
@@ -148,6 +166,8 @@ impl ChangeHandler {
 
         let problem = if node.is_value_lossy || node.value.contains('\0') {
             "is binary"
+        } else if is_too_large {
+            "is too large"
         } else {
             // The limit depends on the system, and on the other variables.
             match command().env("ETCD_WATCH_VALUE", &node.value).spawn() {

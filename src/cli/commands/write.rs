@@ -79,7 +79,7 @@ fn put_value(
 }
 
 /// Redacts the result of a write to `key` if that key is secret. Most writes need no further request for this,
-/// because only settings have secrets.
+/// because the server says whether it has touched settings or the secrets of a table.
 fn redact_secrets(
     context: &CommandContext,
     cluster: &ClusterClient,

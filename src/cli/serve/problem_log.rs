@@ -7,7 +7,6 @@ use super::log;
 use crate::base::model::ids::Timestamp;
 use crate::base::problem::ProblemKind;
 use crate::base::problem::tracker::{ProblemEvent, ProblemTracker};
-
 use crate::store::Store;
 
 /// For this long after a member of a cluster starts, only urgent problems are logged, because the other

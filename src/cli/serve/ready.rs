@@ -12,7 +12,6 @@ use crate::cli::failure::explain;
 use crate::engine::Clock;
 use crate::http::NotReadyReason;
 use crate::lineage::WaitReason;
-
 use crate::state::tree::v3::Action;
 use crate::store::{Cluster, Store};
 

@@ -223,7 +223,8 @@ impl ChosenLimits<'_> {
         let used = store.engine().state().tree_bytes() as u64;
         let raised =
             (used + used / HEADROOM_DIVISOR).min(TREE_BYTES.default_number()).next_multiple_of(1 << 10);
-        if !self.lowered.contains(&TREE_BYTES) || raised <= self.get(TREE_BYTES) {
+        // A store that has only filled this limit gets no more, or else it would grow with each restart.
+        if !self.lowered.contains(&TREE_BYTES) || used <= store.engine().tree_bytes_reachable() as u64 {
             return None;
         }
 

@@ -8,7 +8,7 @@ use anstyle::AnsiColor;
 
 use super::document::{self, Children, Document, below, name};
 use super::stored::{StoredContent, StoredNode};
-use crate::base::model::key::Key;
+use crate::base::model::key::{Key, SECRET_MARKS_NAME};
 use crate::base::node::leased::is_contender;
 use crate::base::node::list::item_rank;
 use crate::cli::bookkeeping::{is_hidden, is_settings_record};
@@ -309,7 +309,9 @@ impl ImportPlan {
     /// Returns whether the absence of `name` from the file means nothing, as long as the file has its directory. A full
     /// export from etcd has no hidden keys, and they are copied separately.
     fn stays_with_directory(&self, name: &str) -> bool {
-        is_settings_record(name) || is_hidden(name) && self.rules.ttls.is_some() && !self.rules.prunes_hidden
+        is_settings_record(name)
+            || name == SECRET_MARKS_NAME
+            || is_hidden(name) && self.rules.ttls.is_some() && !self.rules.prunes_hidden
     }
 
     /// Marks the list at `key` as whole if settings could mistake it for edits of single items of the list in their

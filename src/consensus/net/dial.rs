@@ -236,7 +236,7 @@ fn dial_address(
     let mut stream = DeadlineStream::new(&connection, config.handshake_timeout, config.clock)?;
     let target = DialTarget::Member { local: shared.local(), to: peer.member, purpose: kind.purpose() };
     let handshake = handshake_io::dial(&mut stream, secret, target, shared.next_number())?;
-
+    shared.check_version(handshake.version).map_err(HandshakeError::RefusedLocally)?;
     Ok(DialledConnection { handshake, connection, registered })
 }
 

@@ -226,6 +226,12 @@ impl Endpoint {
         self.shared.has_later_boot.load(Ordering::Relaxed)
     }
 
+    /// From now on, refuses connections with peers whose protocol is older than `version`. Join requests are
+    /// still delivered, so that the response can explain why the server cannot join.
+    pub fn require_version(&self, version: u16) {
+        self.shared.version_min.store(version, Ordering::Relaxed);
+    }
+
     /// Returns the statistics of the endpoint and its peers.
     #[must_use]
     pub fn stats(&self) -> Stats {
@@ -485,7 +491,7 @@ fn admit(
         Purpose::Bulk => ConnectionKind::BulkIn,
         Purpose::Join => return Ok(None),
     };
-
+    shared.check_version(handshake.version)?;
     let peer = peer_or_unlisted_member(shared, handshake.member)?;
     Credential::of(connection, handshake).check_claim_to_be(&peer)?;
     peer.admit(kind, handshake.boot, handshake.order)?;

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, select};
@@ -10,6 +10,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::config::{LocalIdentity, NetConfig};
 use super::connection::Connection;
+use super::error::Refusal;
 use super::event::Event;
 use super::memory_budget::MemoryBudget;
 use super::peer::Peer;
@@ -41,6 +42,8 @@ pub(super) struct EndpointState {
     pub(super) handshakes: AtomicUsize,
     /// Set when a peer refuses this process because it has seen a newer process of the same member.
     pub(super) has_later_boot: AtomicBool,
+    /// Oldest version of the protocol that a peer may use.
+    pub(super) version_min: AtomicU16,
     events: Sender<Event>,
     /// The callback that was passed to `Endpoint::start`. It is called when new events are in the channel.
     on_events: Box<dyn Fn() + Send + Sync>,
@@ -68,7 +71,7 @@ impl EndpointState {
             threads: Arc::default(),
             handshakes: AtomicUsize::new(0),
             has_later_boot: AtomicBool::new(false),
-
+            version_min: AtomicU16::new(0),
             events,
             on_events: Box::new(on_events),
             last_number: AtomicU64::new(0),
@@ -90,6 +93,11 @@ impl EndpointState {
         for connection in self.sockets.state.lock().open.values() {
             connection.close();
         }
+    }
+
+    /// Refuses a new connection if its protocol `version` is older than the required minimum.
+    pub(super) fn check_version(&self, version: u16) -> Result<(), Refusal> {
+        if version < self.version_min.load(Ordering::Relaxed) { Err(Refusal::Version) } else { Ok(()) }
     }
 
     /// Returns a number for a new session, greater than all before.

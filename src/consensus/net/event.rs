@@ -6,7 +6,7 @@ use crossbeam_channel::Sender;
 
 use super::credential::Credential;
 use super::frame::Span;
-
+use super::handshake::VERSION_MAX;
 use super::memory_budget::MemoryPermit;
 use super::queue::Priority;
 use crate::base::model::ids::{BootId, MemberId};
@@ -108,27 +108,33 @@ impl fmt::Debug for Frames {
 /// request closes the connection without a response.
 pub struct JoinRequest {
     pub(super) bytes: Vec<u8>,
-
+    pub(super) version: u16,
     pub(super) credential: Credential,
     pub(super) response: Sender<Vec<u8>>,
     pub(super) is_abandoned: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl JoinRequest {
-    /// Wraps a request of a simulated network, from a server without a secret.
+    /// Wraps a request of a simulated network, from a server of this version without a secret.
     pub fn simulated(
         bytes: Vec<u8>,
         response: Sender<Vec<u8>>,
         is_abandoned: impl Fn() -> bool + Send + Sync + 'static,
     ) -> Self {
         let is_abandoned = Box::new(is_abandoned);
-        Self { bytes, credential: Credential::None, response, is_abandoned }
+        Self { bytes, version: VERSION_MAX, credential: Credential::None, response, is_abandoned }
     }
 
     /// Content of the request.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes
+    }
+
+    /// Newest version of the protocol between members that both sides know.
+    #[must_use]
+    pub fn version(&self) -> u16 {
+        self.version
     }
 
     /// Returns how the requester authenticated itself in the handshake.

@@ -188,7 +188,8 @@ pub(super) fn serve(
     let socket = connection.socket().try_clone()?;
     let is_abandoned = Box::new(move || has_hung_up(&socket));
 
-    if !shared.emit(Event::Join(JoinRequest { bytes, credential, response, is_abandoned })) {
+    let version = handshake.version;
+    if !shared.emit(Event::Join(JoinRequest { bytes, version, credential, response, is_abandoned })) {
         return Ok(());
     }
     shared.notify_owner();

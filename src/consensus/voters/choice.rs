@@ -27,6 +27,10 @@ use crate::consensus::raft::{Change, Request};
 /// maximum number of members within a day.
 pub const ABSENT_STANDBYS_MAX: usize = 16;
 
+/// A silent voter that is still connected to all may hang, or may be cut off from the leader alone. After this many times
+/// [`VotersConfig::replace_ticks`], a cut would have ended the leader's connection.
+const HUNG_VOTER_FACTOR: u64 = 3;
+
 /// What the leader knows about one member when it chooses the voters.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MemberStatus {
@@ -34,6 +38,8 @@ pub(super) struct MemberStatus {
     pub(super) is_voter: bool,
     pub(super) intent: Intent,
     pub(super) is_connected: bool,
+    /// Whether another voter that responds is connected to the member.
+    pub(super) is_reached_by_voter: bool,
     /// For how many ticks the member has been disconnected or unresponsive. Always 0 for the leader itself.
     pub(super) absent_ticks: u64,
     /// True if the member has caught up with the leader's log and has space for more entries.
@@ -174,7 +180,12 @@ impl VoterChoice<'_> {
 
     /// Returns true if `member` has been absent long enough for a standby to replace it.
     fn is_absent(&self, member: &MemberStatus) -> bool {
-        member.absent_ticks >= self.config.replace_ticks
+        let factor = match (member.is_voter && member.is_reached_by_voter, member.is_connected) {
+            (false, _) => 1,
+            (true, true) => HUNG_VOTER_FACTOR,
+            (true, false) => return false,
+        };
+        member.absent_ticks >= self.config.replace_ticks.saturating_mul(factor)
     }
 }
 
@@ -211,6 +222,7 @@ mod tests {
                 is_voter: role == "V",
                 intent,
                 is_connected,
+                is_reached_by_voter: false,
                 absent_ticks,
                 is_ready,
             }

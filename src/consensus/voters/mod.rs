@@ -18,6 +18,7 @@
 //!   So the counts survive a change of leader, and even the replacement of all servers one by one.
 //! - A member counts absence only while it knows a leader. So an outage of the whole cluster, or the time
 //!   that this member spent partitioned from it, does not cause others to be forgotten.
+//! - A voter that only the leader cannot reach keeps its vote, because it may belong to the only healthy quorum.
 //! - A learner is promoted only after it has reported that it wants a vote, and never if it was added to
 //!   stay a learner.
 //! - Members remember who was removed on request, and tell those members. A running member that was forgotten
@@ -77,7 +78,8 @@ pub struct Report {
     pub count: Option<usize>,
     /// Whether the sender wants to be a voter.
     pub intent: Intent,
-    /// For how many ticks each absent member has been absent, as counted by the sender.
+    /// For how many ticks each absent member has been absent, as counted by the sender. 0 means that the sender is
+    /// connected to the member.
     pub absent: SmallMap<MemberId, u64>,
     /// The members that were removed on request rather than for being absent, with the log index of each
     /// removal.
@@ -129,7 +131,7 @@ impl Voters {
         }
     }
 
-    /// Records that the connection to `peer` has closed.
+    /// Records that the connection to `peer` has closed. The caller must then send the leader a [`report`](Self::report).
     pub fn disconnected(&mut self, peer: MemberId) {
         if let Some(Some(report)) = self.peers.remove(&peer) {
             self.absences.get_or_default(peer).has_closed = report.intent != Intent::Vote;
@@ -183,7 +185,10 @@ impl Voters {
     #[must_use]
     pub fn report(&self) -> Report {
         let absent = self.absences.iter().map(|(member, absence)| (*member, absence.ticks));
-        let absent = absent.filter(|(_, ticks)| *ticks > 0).collect();
+        let mut absent: SmallMap<_, _> = absent.filter(|(_, ticks)| *ticks > 0).collect();
+        for peer in self.peers.keys() {
+            absent.insert(*peer, 0);
+        }
         let removed = self.removals.requested.clone();
         Report { count: Some(self.config.count), intent: self.intent, absent, removed }
     }
@@ -276,6 +281,11 @@ impl Voters {
             is_voter,
             intent,
             is_connected: self.peers.contains_key(&id),
+            is_reached_by_voter: self.reports().any(|(peer, report)| {
+                raft.membership().is_voter(peer)
+                    && raft.is_peer_active(peer)
+                    && report.absent.get(&id) == Some(&0)
+            }),
             absent_ticks: absence.ticks,
             is_ready: raft.has_caught_up(id) && raft.space_of(id) != LogSpace::Full,
         }

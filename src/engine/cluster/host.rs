@@ -83,6 +83,9 @@ pub trait Network: Send + Sync {
     /// Dials one of the learners that have been unreachable for a while.
     fn redial_learner(&self);
 
+    /// Refuses peers with an older protocol from now on.
+    fn require_version(&self, version: u16);
+
     /// Records that a peer has violated the protocol.
     fn count_bad_message(&self, from: MemberId, what: &str);
 

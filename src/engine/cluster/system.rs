@@ -138,6 +138,10 @@ impl Network for Endpoint {
         self.redial_learner();
     }
 
+    fn require_version(&self, version: u16) {
+        self.require_version(version);
+    }
+
     fn count_bad_message(&self, from: MemberId, what: &str) {
         self.count_bad_message(from, what);
     }

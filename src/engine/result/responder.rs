@@ -37,7 +37,14 @@ impl ResultIfDropped for WriteResponse {
     }
 
     fn is_lost_write(&self) -> bool {
-        matches!(self, Err(Error::Unavailable { .. } | Error::Closed | Error::Stopped { .. }))
+        matches!(
+            self,
+            Err(Error::Unavailable { .. }
+                | Error::NoSpace { .. }
+                | Error::Busy
+                | Error::Closed
+                | Error::Stopped { .. })
+        )
     }
 }
 

@@ -329,7 +329,11 @@ impl Members {
             let cluster_id = response.headers().get(X_ETCD_CLUSTER_ID).cloned();
             let body = Limited::new(response.into_body(), LIST_BYTES_MAX).collect().await;
             let Ok(body) = body else { continue };
-            let urls = client_urls(&body.to_bytes(), self.tls.is_some());
+            let mut urls = client_urls(&body.to_bytes(), self.tls.is_some());
+            // Requests carry passwords, so they leave TLS only for a URL that the operator has named.
+            if self.endpoints.iter().any(|endpoint| endpoint.starts_with("https:")) {
+                urls.retain(|url| url.starts_with("https:") || self.endpoints.contains(url));
+            }
             if !urls.is_empty() {
                 *self.cluster_id.lock() = cluster_id;
                 return Some(urls);

@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
-use crate::base::model::key::Key;
+use crate::base::model::key::{self, Key, SECRET_MARKS_NAME};
 use crate::compat::form::Parameters;
 use crate::http::auth::{Access, EffectivePermissions, Requester};
 use crate::http::context::ApiContext;
@@ -53,7 +53,7 @@ pub(crate) fn add_hint(store: &Store, request: &Parts, changes: &[Arc<Change>], 
         return;
     }
     let hint = match (changes.first(), changes.last()) {
-        (Some(first), Some(last)) if touch_settings(store, changes) => {
+        (Some(first), Some(last)) if touch_settings(store, changes) || touch_secrets(store, changes) => {
             let previous = first.index().get().saturating_sub(1);
             let query = format!("previous={previous}&index={}", last.index());
             HeaderValue::try_from(query).expect("letters and digits are valid in a header")
@@ -67,6 +67,16 @@ pub(crate) fn add_hint(store: &Store, request: &Parts, changes: &[Arc<Change>], 
 fn touch_settings(store: &Store, changes: &[Arc<Change>]) -> bool {
     let directories = settings::overlapping_directories(store, &Key::root());
     changes.iter().any(|change| directories.iter().any(|directory| directory.is_nested_with(change.key())))
+}
+
+/// Whether any of the changes is in a table with secrets, which the client has to mask.
+fn touch_secrets(store: &Store, changes: &[Arc<Change>]) -> bool {
+    let view = store.view();
+    let mut dirs = changes
+        .iter()
+        .flat_map(|change| key::prefixes(change.key()))
+        .filter_map(|(path, _)| view.root().descendant(path));
+    view.root().child(SECRET_MARKS_NAME).is_some() || dirs.any(|dir| dir.child(SECRET_MARKS_NAME).is_some())
 }
 
 /// The changes that a request asks about.

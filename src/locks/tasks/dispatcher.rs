@@ -4,6 +4,7 @@
 //! of a store share their threads.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::Waker;
 use std::time::Duration;
@@ -23,9 +24,24 @@ use crate::store::{Service, Store};
 /// The interval between calls of [`Matcher::tick`], while a worker sleeps and another has a task.
 const TICK: Duration = Duration::from_millis(500);
 
-/// The dispatchers of a store, by the directory and the type of the tasks.
+/// How a handle reads its tasks. Only handles with the same decoder agree on which tasks are unreadable.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Decoder {
+    Type(&'static str),
+    Custom(u64),
+}
+
+impl Decoder {
+    /// Returns a decoder that equals no other.
+    pub(super) fn custom() -> Self {
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        Self::Custom(COUNT.fetch_add(1, Ordering::Relaxed))
+    }
+}
+
+/// The dispatchers of a store, by the directory and the decoder of the tasks.
 #[derive(Default)]
-struct Dispatchers(Mutex<HashMap<(Key, &'static str), Weak<Dispatcher>>>);
+struct Dispatchers(Mutex<HashMap<(Key, Decoder), Weak<Dispatcher>>>);
 
 impl Service for Dispatchers {
     fn close(&self) {}
@@ -50,11 +66,11 @@ struct DispatcherState {
 
 impl Dispatcher {
     /// Returns the dispatcher of a queue. It is started if no handle of that queue has one.
-    pub(super) fn of(store: &Store, layout: &Layout, task_type: &'static str) -> Result<Arc<Self>, Error> {
+    pub(super) fn of(store: &Store, layout: &Layout, decoder: Decoder) -> Result<Arc<Self>, Error> {
         store.engine().check_process()?;
         let service = store.service(|| Ok(Dispatchers::default()))?;
         let mut all = service.0.lock();
-        let id = (layout.dir.clone(), task_type);
+        let id = (layout.dir.clone(), decoder);
         if let Some(running) = all.get(&id).and_then(Weak::upgrade) {
             return Ok(running);
         }
@@ -123,7 +139,7 @@ impl Dispatcher {
         }
     }
 
-    /// Wakes the sleeping workers that have a task.
+    /// Wakes the sleeping workers that have a task, or have to show that they are not stalled.
     fn dispatch(self: &Arc<Self>, mut state: MutexGuard<'_, DispatcherState>) {
         if state.sleeping.is_empty() && state.unreadable_warning.is_none() {
             return;
@@ -136,7 +152,8 @@ impl Dispatcher {
         }
 
         let paired = Vec::from_iter(matcher.pairs(&queue).map(|(token, _)| token));
-        let woken = Vec::from_iter(paired.iter().filter_map(|token| sleeping.remove(token)));
+        let called = paired.iter().chain(matcher.stalled());
+        let woken = Vec::from_iter(called.filter_map(|token| sleeping.remove(token)));
         if !paired.is_empty() && !sleeping.is_empty() && state.next_tick.is_none() {
             self.schedule_tick(&mut state);
         }

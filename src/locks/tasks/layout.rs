@@ -10,7 +10,7 @@
 //! without any further write.
 
 use crate::base::model::ids::Index;
-use crate::base::model::key::Key;
+use crate::base::model::key::{Key, TICKETS_NAME};
 use crate::base::node::Node;
 use crate::error::Error;
 use crate::locks::queue::Contender;
@@ -54,7 +54,7 @@ pub(super) struct FreeTask {
 impl Layout {
     pub(super) fn new(dir: Key) -> Result<Self, Error> {
         let [tasks, order, claims, workers] =
-            ["tasks", "order", "claims", "workers"].map(|name| below(&dir, name));
+            ["tasks", TICKETS_NAME, "claims", "workers"].map(|name| below(&dir, name));
         Ok(Self { dir, tasks: tasks?, order: order?, claims: claims?, workers: workers? })
     }
 

@@ -19,6 +19,8 @@ pub(super) struct Matcher {
     paired_at_tick: BTreeSet<Index>,
     /// The workers that have left their task for a whole tick, because they are dead, frozen or no longer polled.
     stalled: BTreeSet<Index>,
+    /// Whether the last tick has found such a worker.
+    has_just_stalled: bool,
 }
 
 impl Matcher {
@@ -76,11 +78,20 @@ impl Matcher {
         self.unreadable.len()
     }
 
-    /// Passes over the workers that have not claimed their task since the last tick.
+    /// The workers that are passed over until they call [`Matcher::task_for`].
+    pub(super) fn stalled(&self) -> &BTreeSet<Index> {
+        &self.stalled
+    }
+
+    /// Passes over the workers that have not claimed their task since the last tick. If their successors stall too, a whole
+    /// process has probably died. All workers are then passed over, instead of one for each tick.
     pub(super) fn tick(&mut self, queue: &QueueView<'_>) {
         let paired = |matcher: &Self| BTreeSet::from_iter(matcher.pairs(queue).map(|(worker, _)| worker));
-        self.stalled.extend(&paired(self) & &self.paired_at_tick);
-        self.stalled = queue.workers().filter(|token| self.stalled.contains(token)).collect();
+        let late = &paired(self) & &self.paired_at_tick;
+        let suspects_all = self.has_just_stalled && !late.is_empty();
+        self.has_just_stalled = !late.is_empty();
+        let is_stalled = |token: &Index| suspects_all || late.contains(token) || self.stalled.contains(token);
+        self.stalled = queue.workers().filter(is_stalled).collect();
         self.paired_at_tick = paired(self);
     }
 }

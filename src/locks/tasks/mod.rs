@@ -23,6 +23,7 @@ use std::collections::hash_map::RandomState;
 use std::fmt;
 use std::future::{self, poll_fn};
 use std::hash::BuildHasher;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
@@ -33,18 +34,14 @@ use serde::de::DeserializeOwned;
 use super::{Lock, Loss, TTL_DEFAULT};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::base::options::{TREE_BYTES, hint};
 use crate::engine::SubmitMode;
 use crate::error::{Error, ErrorKind};
 use crate::state::tree::Command;
 use crate::store::{IntoValue, Store, Waiter, parse};
 use crate::typed::convert::content::below;
 use crate::typed::table::{Table, TableTransaction};
-use dispatcher::Dispatcher;
+use dispatcher::{Decoder, Dispatcher};
 use layout::{ClaimRecord, FreeTask, Layout};
-
-/// Pushes leave this fraction of `tree_bytes` free, because workers need space to drain the queue.
-const RESERVE_DIVISOR: usize = 16;
 
 /// A worker that has lost this many races waits anew, because the other stores may be passing it over.
 const LOST_RACES_MAX: usize = 2;
@@ -84,6 +81,7 @@ pub struct Queue<T> {
 struct SharedQueue {
     store: Store,
     layout: Layout,
+    decoder: Decoder,
     /// Started by the first claim.
     dispatcher: OnceLock<Arc<Dispatcher>>,
 }
@@ -108,7 +106,7 @@ impl Store {
     ///
     /// The errors of [`Store::table`].
     pub fn queue<T: Serialize + DeserializeOwned>(&self, dir: impl AsRef<str>) -> Result<Queue<T>, Error> {
-        Queue::new(self, dir.as_ref(), |tasks| self.table(tasks))
+        Queue::new(self, dir.as_ref(), Decoder::Type(type_name::<T>()), |tasks| self.table(tasks))
     }
 
     /// Like [`Store::queue`], but stores the tasks as in [`Store::table_with`].
@@ -122,7 +120,7 @@ impl Store {
         read: impl Fn(&Node) -> Result<T, R> + Send + Sync + 'static,
         write: impl Fn(&T) -> Result<V, W> + Send + Sync + 'static,
     ) -> Result<Queue<T>, Error> {
-        Queue::new(self, dir.as_ref(), |tasks| self.table_with(tasks, read, write))
+        Queue::new(self, dir.as_ref(), Decoder::custom(), |tasks| self.table_with(tasks, read, write))
     }
 }
 
@@ -130,12 +128,14 @@ impl<T> Queue<T> {
     fn new(
         store: &Store,
         dir: &str,
+        decoder: Decoder,
         open: impl FnOnce(&Key) -> Result<Table<T>, Error>,
     ) -> Result<Self, Error> {
         let layout = Layout::new(parse(dir)?)?;
         store.engine().check_mirrored(&layout.dir)?;
         let tasks = open(&layout.tasks)?;
-        let shared = Arc::new(SharedQueue { store: store.clone(), layout, dispatcher: OnceLock::new() });
+        let shared =
+            Arc::new(SharedQueue { store: store.clone(), layout, decoder, dispatcher: OnceLock::new() });
         Ok(Self { tasks, shared, claim_ttl: TTL_DEFAULT })
     }
 
@@ -164,7 +164,7 @@ impl<T> Queue<T> {
     /// # Errors
     ///
     /// - The errors of [`Table::insert`].
-    /// - [`Error::NoSpace`] once 15/16 of the store's `tree_bytes` are in use, so that workers can still drain the queue.
+    /// - [`Error::NoSpace`] if the task would exceed 15/16 of the store's `tree_bytes`, so that workers can still drain the queue.
     #[doc(alias = "enqueue", alias = "send", alias = "submit")]
     pub fn push(&self, task: &T) -> Waiter<()>
     where
@@ -212,9 +212,9 @@ impl<T> Queue<T> {
     /// Takes a place among the waiting workers, and claims a task. Returns `None` if the caller needs a new place.
     /// Giving up the place also ends a claim whose outcome is unknown.
     async fn wait_in_line(&self) -> Result<Option<Claim<T>>, Error> {
-        let SharedQueue { store, layout, dispatcher } = &*self.shared;
+        let SharedQueue { store, layout, decoder, dispatcher } = &*self.shared;
         let started =
-            dispatcher.get().cloned().map_or_else(|| Dispatcher::of(store, layout, type_name::<T>()), Ok)?;
+            dispatcher.get().cloned().map_or_else(|| Dispatcher::of(store, layout, *decoder), Ok)?;
         let dispatcher = dispatcher.get_or_init(|| started);
         let lock = store.lock(&layout.workers).ttl(self.claim_ttl).join_shared().await?;
 
@@ -252,20 +252,22 @@ impl<T> Queue<T> {
     ) -> Result<(FreeTask, Key, T), Error> {
         loop {
             let free = next_task(dispatcher, lock).await?;
-            let missing = || Error::Unreadable {
-                key: free.ticket.key().clone(),
-                reason: "its task was removed".to_owned(),
-            };
-            match free
-                .entry
-                .as_ref()
-                .ok_or_else(missing)
-                .and_then(|entry| Ok((entry.key().clone(), self.tasks.decode(entry)?)))
-            {
+            match self.decode(&free) {
                 Ok((entry, task)) => return Ok((free, entry, task)),
                 Err(error) => dispatcher.skip(&free, &error),
             }
         }
+    }
+
+    fn decode(&self, free: &FreeTask) -> Result<(Key, T), Error> {
+        let unreadable =
+            |key: &Key, reason: &str| Error::Unreadable { key: key.clone(), reason: reason.to_owned() };
+        let entry =
+            free.entry.as_ref().ok_or_else(|| unreadable(free.ticket.key(), "its task was removed"))?;
+        // No claim counts this attempt, so a panic would end one worker after the other.
+        let task = catch_unwind(AssertUnwindSafe(|| self.tasks.decode(entry)))
+            .map_err(|_| unreadable(entry.key(), "its decoder has panicked"))??;
+        Ok((entry.key().clone(), task))
     }
 }
 
@@ -296,7 +298,8 @@ impl<T> Claim<T> {
     }
 
     /// How often the task has been claimed, including this time. To set a task aside that keeps failing, finish it, and
-    /// insert it into a table in the same transaction.
+    /// insert it into a table in the same transaction. A call of [`Queue::claim`] that is dropped just as it gets the task
+    /// counts, too.
     #[must_use]
     #[doc(alias = "tries", alias = "retries", alias = "deliveries")]
     pub fn attempts(&self) -> u32 {
@@ -316,17 +319,11 @@ impl TableTransaction {
     ///
     /// # Errors
     ///
-    /// The errors of [`TableTransaction::insert`], and [`Error::NoSpace`] as for [`Queue::push`].
+    /// The errors of [`TableTransaction::insert`]. A transaction that pushes more tasks than it finishes can fail with
+    /// [`Error::NoSpace`], as [`Queue::push`] does.
     #[doc(alias = "enqueue")]
     pub fn push<T: PartialEq>(&mut self, queue: &Queue<T>, task: &T) -> Result<(), Error> {
         let SharedQueue { store, layout, .. } = &*queue.shared;
-        let engine = store.engine();
-        let limit = engine.tree_bytes_max();
-        if !engine.is_mirror() && engine.state().tree_bytes() > limit - limit / RESERVE_DIVISOR {
-            let what =
-                format!("the tree is nearly full{}: finish tasks before you push more", hint(&[TREE_BYTES]));
-            return Err(Error::NoSpace { what });
-        }
 
         // The time keeps neighbours in the queue together in the tree.
         let id = format!("{:011x}{:016x}", store.now().get(), RandomState::new().hash_one(0));

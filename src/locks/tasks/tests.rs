@@ -13,6 +13,9 @@ use crate::test_sizes::quick_and_long;
 const PROCESSES: usize = 3;
 const WORKERS_MAX: usize = 8;
 
+/// Three ticks pass over any number of stalled workers. A claim and a finish follow.
+const STEPS_PER_TASK_MAX: usize = 5;
+
 /// The process that cannot read the tasks whose numbers are multiples of [`NEW_KIND`].
 const OLD_PROCESS: usize = 0;
 const NEW_KIND: u64 = 7;
@@ -223,7 +226,7 @@ impl Model {
         while (1..=self.pushed).filter(is_readable).any(|task| !self.finished.contains(&task)) {
             let finished = self.finished.len();
             let token = self.add_worker(process);
-            for _ in 0..WORKERS_MAX + 4 {
+            for _ in 0..STEPS_PER_TASK_MAX {
                 self.run_worker(token);
                 if self.in_flight.is_empty() { self.tick(process) } else { self.apply(0) }
             }

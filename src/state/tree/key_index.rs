@@ -12,8 +12,11 @@ use foldhash::fast::RandomState;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 
-/// While the table is resized, each change moves this many entries, in about 0.1 ms.
-const MOVES_PER_CHANGE: usize = 2_048;
+/// One step of a resize moves this many entries, in about 0.1 ms. Each step has to skip the places that are already empty.
+const MOVES_PER_STEP: usize = 2_048;
+
+/// A transaction makes up to 256 changes while it holds the tree's lock, and so takes steps of about 3 ms.
+const CHANGES_PER_STEP: usize = 8;
 
 /// A table shrinks once less than this fraction of it is in use.
 const SHRINK_DIVISOR: usize = 32;
@@ -44,13 +47,14 @@ pub(super) struct KeyIndex<T> {
     current: HashSet<ByKey<T>, RandomState>,
     /// The entries that have yet to move to `current`. No key is in both tables.
     previous: HashSet<ByKey<T>, RandomState>,
+    changes_until_step: usize,
 }
 
 struct ByKey<T>(T);
 
 impl<T> Default for KeyIndex<T> {
     fn default() -> Self {
-        Self { current: HashSet::default(), previous: HashSet::default() }
+        Self { current: HashSet::default(), previous: HashSet::default(), changes_until_step: 0 }
     }
 }
 
@@ -58,7 +62,11 @@ impl<T: Keyed> KeyIndex<T> {
     /// In a large table, each insertion misses the CPU cache. These misses overlap only if no atomic operation
     /// comes between them, which is why the caller clones all entries first.
     pub(super) fn of(entries: Vec<T>) -> Self {
-        Self { current: entries.into_iter().map(ByKey).collect(), previous: HashSet::default() }
+        Self {
+            current: entries.into_iter().map(ByKey).collect(),
+            previous: HashSet::default(),
+            changes_until_step: 0,
+        }
     }
 
     #[inline]
@@ -109,11 +117,15 @@ impl<T: Keyed> KeyIndex<T> {
         let resized =
             HashSet::with_capacity_and_hasher(2 * self.current.len(), self.current.hasher().clone());
         self.previous = mem::replace(&mut self.current, resized);
+        self.changes_until_step = 0;
     }
 
     fn continue_resize(&mut self) {
-        if self.previous.capacity() > 0 {
-            self.current.extend(self.previous.extract_if(|_| true).take(MOVES_PER_CHANGE));
+        if self.changes_until_step > 0 && !self.previous.is_empty() {
+            self.changes_until_step -= 1;
+        } else if self.previous.capacity() > 0 {
+            self.changes_until_step = CHANGES_PER_STEP - 1;
+            self.current.extend(self.previous.extract_if(|_| true).take(MOVES_PER_STEP));
             if self.previous.is_empty() {
                 self.previous = HashSet::default();
             }
@@ -171,7 +183,7 @@ mod tests {
                 assert_eq!(index.remove(&key(step)).map(|(_, value)| value), model.remove(&key(step)));
             }
             assert_eq!(index.len(), model.len());
-            assert!(index.current.len() <= placed + 2 * (MOVES_PER_CHANGE + 1));
+            assert!(index.current.len() <= placed + 2 * (MOVES_PER_STEP + 1));
             steps_while_resizing += usize::from(!index.previous.is_empty());
         }
 

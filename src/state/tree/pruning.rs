@@ -14,6 +14,16 @@ use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 
 impl Tree {
+    /// Returns the oldest version of the protocol whose members apply commands to this tree correctly.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn required_version(&self) -> u16 {
+        if self.is_pruning() {
+            super::command::VERSION_WITH_PRUNING
+        } else {
+            super::VERSION_WITH_BASIC_COMMANDS
+        }
+    }
+
     /// Marks the directories that were created for the leased `file` as implicit.
     pub(super) fn mark_created_dirs(&mut self, file: &Node) {
         for path in prunable_ancestors(file.key()) {
@@ -42,7 +52,8 @@ impl Tree {
     }
 
     /// Removes the directories that a v3 call has emptied by deleting `file`. If the call has named a `range`, the
-    /// directories that it covers go even if empty directories are left in them.
+    /// directories that it covers go even if empty directories are left in them. Without a range, a lease has ended, and
+    /// the directories that the user has created stay.
     pub(super) fn prune_after_v3(
         &mut self,
         file: &Key,
@@ -53,7 +64,10 @@ impl Tree {
             range.is_some_and(|range| range.covers(&KeyRange::prefix(format!("{}/", dir.key()))))
                 && dir.descendants_with_hidden().all(Node::is_dir)
         };
-        self.prune_above(file, action, |dir, is_emptied| is_emptied || is_covered(dir))
+        self.prune_above(file, action, |dir, is_emptied| match range {
+            Some(_) => is_emptied || is_covered(dir),
+            None => is_emptied && dir.is_implicit_dir() && dir.deadline().is_none(),
+        })
     }
 
     /// Removes the topmost of the directories above `removed` that `may_go`. It is told whether nothing else is left in one.

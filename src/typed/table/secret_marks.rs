@@ -3,11 +3,10 @@
 //! The first write of such a field also writes the empty file `_secrets/FIELD` in the table's directory. The name `*`
 //! stands for whole entries.
 
-use crate::base::model::key::Key;
+use crate::base::model::key::{Key, SECRET_MARKS_NAME};
 use crate::base::node::Node;
 use crate::typed::convert::content::Content;
 
-const DIRECTORY_NAME: &str = "_secrets";
 const WHOLE_ENTRY: &str = "*";
 
 /// An entry that is a map can have any number of names. Beyond this many marks, whole entries are masked.
@@ -18,7 +17,7 @@ pub(super) fn missing(dir: &Key, content: &Content, find: impl FnOnce(&Key) -> O
     if !has_secret(content) {
         return Vec::new();
     }
-    let Ok(marks_dir) = dir.join(DIRECTORY_NAME) else { return Vec::new() };
+    let Ok(marks_dir) = dir.join(SECRET_MARKS_NAME) else { return Vec::new() };
     let stored = find(&marks_dir);
     let is_marked = |name: &str| stored.as_ref().is_some_and(|marks| marks.child(name).is_some());
     if is_marked(WHOLE_ENTRY) {
@@ -49,7 +48,7 @@ pub(super) fn has_secret(content: &Content) -> bool {
 
 /// Returns the patterns of the secret keys of the table `dir`, in which `*` matches any name.
 pub(crate) fn patterns(dir: &Node) -> impl Iterator<Item = Key> {
-    let marks = dir.child(DIRECTORY_NAME).into_iter().flat_map(Node::children);
+    let marks = dir.child(SECRET_MARKS_NAME).into_iter().flat_map(Node::children);
     marks.filter_map(|mark| {
         let entries = dir.key().join("*").ok()?;
         if mark.name() == WHOLE_ENTRY { Some(entries) } else { entries.join(mark.name()).ok() }

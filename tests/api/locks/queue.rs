@@ -145,6 +145,30 @@ fn a_worker_that_is_no_longer_polled_strands_no_task() {
 }
 
 #[test]
+fn many_stalled_workers_delay_a_task_no_longer_than_two() {
+    let store = Store::in_memory();
+    let queue = store.queue::<u32>("/q").unwrap();
+    // One after the other, they would take longer than the timeout of `claim`.
+    let _stalled = Vec::from_iter((0..4 * TIMEOUT.as_secs()).map(|_| start_waiting(&store, &queue)));
+    queue.push(&1).wait().unwrap();
+    assert_eq!(*claim(&queue).task(), 1);
+}
+
+#[test]
+fn a_decoder_that_panics_hides_its_task_from_no_other_decoder() {
+    let store = any_store();
+    let open = |limit: u32| {
+        let read = move |node: &spinney::Node| {
+            node.parse().inspect(|task| assert!(*task <= limit, "on purpose")).ok_or("no number")
+        };
+        store.queue_with("/q", read, |task: &u32| Ok::<_, &str>(task.to_string())).unwrap()
+    };
+    let (old, new) = (open(1), open(2));
+    [2, 1].iter().for_each(|task| new.push(task).wait().unwrap());
+    assert_eq!([claim(&old), claim(&new)].map(|claim| *claim.task()), [1, 2]);
+}
+
+#[test]
 fn an_unreadable_task_blocks_no_other_and_stays_for_a_worker_that_can_read_it() {
     let store = any_store();
     let texts = store.queue::<String>("/q").unwrap();
@@ -173,6 +197,38 @@ fn an_oversized_task_or_a_full_store_is_refused_and_the_queue_can_be_drained() {
     assert!(matches!(refusal, Error::NoSpace { .. }) && queue.len() > 100, "{refusal}");
     (0..queue.len()).for_each(|_| finish(&store, &claim(&queue)).unwrap());
     queue.push(&task).wait().unwrap();
+}
+
+#[test]
+fn neither_large_nor_collected_pushes_take_the_space_of_the_workers() {
+    let store = Store::builder().tree_bytes(256 << 10).open().unwrap();
+    let queue = store.queue::<String>("/q").unwrap();
+    let pushes =
+        Vec::from_iter([30_000; 20].iter().chain(&[10; 200]).map(|size| queue.push(&"x".repeat(*size))));
+    let refusals = Vec::from_iter(pushes.into_iter().filter_map(|push| push.wait().err()));
+    assert!(refusals.len() > 20 && refusals.iter().all(|error| matches!(error, Error::NoSpace { .. })));
+
+    // A worker can still pass a task on to another queue.
+    let next = store.queue::<String>("/next").unwrap();
+    while !queue.is_empty() {
+        let held = claim(&queue);
+        store
+            .transact(|txn| txn.finish(&held).and_then(|()| txn.push(&next, &String::new())))
+            .wait()
+            .unwrap();
+    }
+    assert_eq!(next.len(), 220 - refusals.len());
+}
+
+#[test]
+fn a_loop_of_awaited_pushes_lets_other_tasks_run() {
+    let queue = Store::in_memory().queue::<u32>("/q").unwrap();
+    let pushes = std::pin::pin!(async {
+        for task in 0..1_000 {
+            queue.push(&task).await.unwrap();
+        }
+    });
+    assert!(pushes.poll(&mut Context::from_waker(Waker::noop())).is_pending());
 }
 
 #[test]

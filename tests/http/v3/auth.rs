@@ -171,13 +171,14 @@ fn no_stream_delivers_a_change_after_its_permission_was_withdrawn() {
         watches.send(json!({"create_request": merged(key(name), json!({"watch_id": id}))}));
         assert_eq!(watches.next().unwrap().unwrap()["created"], true);
     }
-    let [mut v2, mut page] =
-        ["/v2/keys/app/secret?wait=true&stream=true", "/spinney/v1/changes"].map(|target| {
-            let mut client = crate::support::http_client::Client::new(server.address).unwrap();
-            client.send("GET", target, &[("Authorization", &basic("amy:amy"))], None).unwrap();
-            assert_eq!(client.head().unwrap().status, 200);
-            std::iter::from_fn(move || client.chunk().unwrap()).map(|chunk| String::from_utf8(chunk).unwrap())
-        });
+    let stream = |target: &str| {
+        let mut client = crate::support::http_client::Client::new(server.address).unwrap();
+        client.send("GET", target, &[("Authorization", &basic("amy:amy"))], None).unwrap();
+        assert_eq!(client.head().unwrap().status, 200);
+        std::iter::from_fn(move || client.chunk().unwrap()).map(|chunk| String::from_utf8(chunk).unwrap())
+    };
+    let changes = format!("/spinney/v1/changes?after={}", server.store.index());
+    let [mut v2, page] = ["/v2/keys/app/secret?wait=true&stream=true", &changes].map(stream);
 
     manage(server.address, "roles/app", json!({"role": "app", "revoke": {"kv": {"read": ["/app/*"]}}}));
     server.root.put_key("/app/secret", "1");
@@ -187,10 +188,11 @@ fn no_stream_delivers_a_change_after_its_permission_was_withdrawn() {
     assert!(v2.next().unwrap().contains(r#""errorCode":110"#));
     assert_eq!(v2.next(), None);
 
-    // The streams continue with the keys that the user may still read.
+    // The streams continue with the keys that the user may still read. The page's stream ends first, and is opened again.
     server.root.put_key("/kept", "1");
     assert_eq!(watches.next().unwrap().unwrap()["events"][0]["kv"]["key"], b64("/kept"));
-    let line = page.find(|line| line.contains("/kept") || line.contains("secret")).unwrap();
+    let line =
+        page.chain(stream(&changes)).find(|line| line.contains("/kept") || line.contains("secret")).unwrap();
     assert!(!line.contains("secret"), "{line}");
 }
 

@@ -207,6 +207,9 @@ impl Network for Sockets {
     /// Learners are dialled like voters here.
     fn redial_learner(&self) {}
 
+    /// All members run this version.
+    fn require_version(&self, _version: u16) {}
+
     fn count_bad_message(&self, from: MemberId, what: &str) {
         self.0.lock().bad_message.get_or_insert(format!("{from}: {what}"));
     }

@@ -71,7 +71,7 @@ pub(crate) struct Undo {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "All changes are made in one transaction, unless they are too large for one. A revert can be reverted, too.\n\nExamples:\n  spinney \
+    after_help = "All changes are made in one transaction, unless they are too large for one. A revert can be reverted, too. It also changes keys with a TTL, which `diff` and `history` omit, unless a running process keeps them alive.\n\nExamples:\n  spinney \
         history /app\n  spinney tree --at 1234 /app\n  spinney revert /app --to 1234"
 )]
 pub(crate) struct Revert {

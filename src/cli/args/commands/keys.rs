@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::cli::args::values::{integer, number};
+use crate::cli::args::values::{integer, number, ttl};
 
 #[derive(Args, Debug)]
 #[command(
@@ -17,8 +17,6 @@ use crate::cli::args::values::{integer, number};
 pub(crate) struct Get {
     /// Key to read
     pub(crate) key: Option<OsString>,
-    #[arg(hide = true)]
-    rest: Vec<OsString>,
     /// Sort the response
     #[arg(long)]
     pub(crate) sort: bool,
@@ -41,8 +39,6 @@ pub(crate) struct Get {
 pub(crate) struct Ls {
     /// Directory to list [default: /]
     pub(crate) key: Option<OsString>,
-    #[arg(hide = true)]
-    rest: Vec<OsString>,
     /// Sort the keys
     #[arg(long)]
     pub(crate) sort: bool,
@@ -72,10 +68,8 @@ pub(crate) struct Set {
     pub(crate) key: Option<OsString>,
     /// Value; read from stdin if missing
     pub(crate) value: Option<OsString>,
-    #[arg(hide = true)]
-    rest: Vec<OsString>,
     /// Time to live, in seconds
-    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = integer, hide_default_value = true)]
+    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = ttl, hide_default_value = true)]
     pub(crate) ttl: i64,
     /// Compare-and-swap: set the key only if this is its value
     #[arg(long, value_name = "VALUE")]
@@ -98,13 +92,11 @@ pub(crate) struct Mk {
     pub(crate) key: Option<OsString>,
     /// Value; read from stdin if missing
     pub(crate) value: Option<OsString>,
-    #[arg(hide = true)]
-    rest: Vec<OsString>,
     /// Create the key in the directory KEY, with a name that sorts after all earlier ones
     #[arg(long)]
     pub(crate) in_order: bool,
     /// Time to live, in seconds
-    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = integer, hide_default_value = true)]
+    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = ttl, hide_default_value = true)]
     pub(crate) ttl: i64,
 }
 
@@ -118,10 +110,8 @@ pub(crate) struct Update {
     pub(crate) key: Option<OsString>,
     /// Value; read from stdin if missing
     pub(crate) value: Option<OsString>,
-    #[arg(hide = true)]
-    rest: Vec<OsString>,
     /// Time to live, in seconds
-    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = integer, hide_default_value = true)]
+    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = ttl, hide_default_value = true)]
     pub(crate) ttl: i64,
 }
 
@@ -134,8 +124,6 @@ pub(crate) struct Update {
 pub(crate) struct Rm {
     /// Key to remove
     pub(crate) key: Option<OsString>,
-    #[arg(hide = true)]
-    rest: Vec<OsString>,
     /// Allow removing an empty directory
     #[arg(long)]
     pub(crate) dir: bool,
@@ -158,8 +146,6 @@ pub(crate) struct Rm {
 pub(crate) struct Rmdir {
     /// Empty directory or key to remove
     pub(crate) key: Option<OsString>,
-    #[arg(hide = true)]
-    rest: Vec<OsString>,
 }
 
 #[derive(Args, Debug)]
@@ -172,10 +158,8 @@ pub(crate) struct Rmdir {
 pub(crate) struct Directory {
     /// Path of the directory
     pub(crate) key: Option<OsString>,
-    #[arg(hide = true)]
-    rest: Vec<OsString>,
     /// Time to live, in seconds
-    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = integer, hide_default_value = true)]
+    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = ttl, hide_default_value = true)]
     pub(crate) ttl: i64,
 }
 
@@ -188,8 +172,6 @@ pub(crate) struct Directory {
 pub(crate) struct Watch {
     /// Key to watch; may be missing
     pub(crate) key: Option<OsString>,
-    #[arg(hide = true)]
-    rest: Vec<OsString>,
     /// Continue after the first change, until interrupted
     #[arg(long, short)]
     pub(crate) forever: bool,

@@ -160,7 +160,7 @@ fn etcd3(dump: Etcd3Dump) -> Result<FileContent, FormatError> {
         notes.push("all values are empty, as in a dump with --keys-only".to_owned());
         Some(Incompleteness::MissingValues("it has no values, as a dump with --keys-only"))
     } else if is_partial {
-        Some(Incompleteness::MissingKeys("it says that etcd has more keys"))
+        Some(Incompleteness::Truncated("it says that etcd has more keys"))
     } else {
         None
     };
@@ -426,7 +426,7 @@ mod tests {
         assert_eq!(etcd3(&format!(r#"{kvs},"count":1"#)).incompleteness, None);
         for rest in [r#","more":true"#, r#","count":2"#, r#","count":"2""#] {
             assert!(
-                matches!(etcd3(&format!("{kvs}{rest}")).incompleteness, Some(Incompleteness::MissingKeys(_))),
+                matches!(etcd3(&format!("{kvs}{rest}")).incompleteness, Some(Incompleteness::Truncated(_))),
                 "{rest}"
             );
         }

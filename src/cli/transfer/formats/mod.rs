@@ -77,6 +77,8 @@ pub(crate) enum Incompleteness {
     MissingKeys(&'static str),
     /// The values may have been left out of the file, and some keys may be missing as well.
     MissingValues(&'static str),
+    /// The file itself says that it lacks keys.
+    Truncated(&'static str),
 }
 
 impl Incompleteness {

@@ -186,6 +186,14 @@ impl JoinState {
             return self.retries.push(PendingJoin { addresses, connection, deadline });
         }
 
+        if connection.version() < local.replica.state().tree().required_version() {
+            return refuse(
+                connection,
+                "all members run 0.11 or later, and the new member cannot apply their log: upgrade it"
+                    .to_owned(),
+            );
+        }
+
         let raft = local.replica.raft();
         let place = JoinPlace::find(raft.membership(), &addresses, |member| self.is_taken(local, member));
         if let Err(why) = authorization::check(local, &addresses, place, &connection) {

@@ -1,7 +1,7 @@
 //! Connects [`Voters`], the policy that chooses voters automatically, to the clock and the network.
 //!
 //! A member with the option `voters` sends a [`Report`] on each new connection, when its intent changes, and
-//! before it announces a removal. A member without the option only responds to reports, so that both sides
+//! before it announces a removal. The leader also gets one when the member's other connections change. A member without the option only responds to reports, so that both sides
 //! can warn that their options differ.
 
 use std::collections::BTreeSet;
@@ -33,6 +33,8 @@ pub(crate) struct Votes {
     /// The monotonic time at which we last updated how long each other member has been unreachable. Counting
     /// ticks alone would be too slow on a busy machine, where ticks come late.
     counted_until: Duration,
+    /// The leader that knows to which peers this member is connected.
+    informed_leader: Option<MemberId>,
     status: VoteStatus,
 }
 
@@ -44,6 +46,7 @@ impl Votes {
             usual_intent: intent,
             report_recipients: BTreeSet::new(),
             counted_until: Duration::ZERO,
+            informed_leader: None,
             status: VoteStatus { count: cluster.voters, intent, ..VoteStatus::default() },
         }
     }
@@ -86,6 +89,7 @@ impl Votes {
     }
 
     pub(crate) fn disconnected(&mut self, peer: MemberId) {
+        self.informed_leader = None;
         self.report_recipients.remove(&peer);
         self.status.disagreeing.remove(&peer);
         if let Some(voters) = &mut self.voters {
@@ -157,6 +161,9 @@ impl Votes {
     /// should change, returns the request to pass to Raft.
     pub(crate) fn tick(&mut self, endpoint: &dyn Network, raft: &Raft, clock: &Clock) -> Option<Request> {
         self.report_intent(endpoint, raft);
+        if std::mem::replace(&mut self.informed_leader, raft.leader()) != raft.leader() {
+            self.report(endpoint, raft.leader().and_then(|leader| self.report_recipients.get(&leader)));
+        }
         let voters = self.voters.as_mut()?;
         let now = clock.read().running;
 

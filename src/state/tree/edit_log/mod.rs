@@ -212,6 +212,11 @@ impl EditLog {
         self.oldest
     }
 
+    /// Returns the index after which no edit at, above or below `key` is missing.
+    pub(crate) fn oldest_for(&self, key: &Key) -> Index {
+        self.spared.oldest_for(key)
+    }
+
     /// Iterates over the edits up to and including the index `until`, newest first. Each edit lists only the
     /// changes that `wanted` accepts, and an edit without such changes is skipped.
     pub fn edits(&self, until: Index, wanted: impl Fn(&Change) -> bool) -> impl Iterator<Item = Edit> {

@@ -69,7 +69,7 @@ impl Tree {
 
     /// Whether [`Command::EnablePruning`](crate::state::tree::Command::EnablePruning) has run.
     pub(crate) fn is_pruning(&self) -> bool {
-        self.root().v3_metadata().version == PRUNING
+        has_pruning_flag(self.root())
     }
 
     pub(in crate::state::tree) fn enable_pruning(&mut self) {
@@ -170,6 +170,11 @@ impl Tree {
 
         self.end_leases(effects, command_start);
     }
+}
+
+/// See [`Tree::is_pruning`].
+pub(crate) fn has_pruning_flag(root: &Node) -> bool {
+    root.v3_metadata().version == PRUNING
 }
 
 /// Whether the effect puts a v3 key at `revision`, or deletes one. Only files for which `counts` returns true

@@ -163,7 +163,11 @@ impl TagWriter<'_> {
     fn calculation(&mut self, tokens: &[Token<'_>]) {
         let parts = || split(tokens, |token| token.is_infix(&CALCULATIONS));
         // With a text such as `":"` among the operands, the author means to concatenate.
-        let concatenates = parts().any(|(part, _)| is_text(part));
+        let mut operator_before = "";
+        let concatenates = parts().any(|(part, operator)| {
+            let operators = [std::mem::replace(&mut operator_before, text_of(operator)), text_of(operator)];
+            is_text(part) && operators.contains(&"+")
+        });
 
         let mut previous_operator = "";
         for (part, operator) in parts() {

@@ -147,6 +147,8 @@ fn every_test_refuses_a_missing_key_unless_it_asks_for_presence_or_type() {
             "defined" | "boolean" | "float" | "int" | "integer" | "mapping" | "number" | "string" => {
                 sample.gives(&format!("missing is {name}"), "false");
             }
+            // `select` without a test, which accepts a missing key on purpose.
+            super::switches::CONDITION => {}
             // Only `select` can call a test with a name such as `==`.
             _ => sample.needs_each_argument(arguments_of(TEST_CALLS, &name), |all| {
                 format!("[{}] | select('{name}', {}) | length", all[0], all[1..].join(", "))
