@@ -59,7 +59,7 @@ apply_upgrade_steps() {
     sed -i -E 's/\.update_checked\(/.update(/; s/(T|C): Clone \+ Serialize/\1: Clone + PartialEq + Serialize/' "$tests"/api/settings/{list_items,layers/model}.rs
     sed -i -E '/PartialEq/!s/(#\[derive\(.*)(Serialize, Deserialize|Deserialize, Serialize)/\1PartialEq, \2/' \
         "$tests"/api/settings/{environment_defaults,files,invariants/lists,layers/model,list_items,live/edits,live/read_back,sets}.rs
-    sed -i -E '/check::<BinaryHeap/d; s/^(trait Collection: )/\1PartialEq + /; /^impl.* Collection for BinaryHeap/,/^}/d' "$tests/api/settings/invariants/lists.rs"
+    sed -i -E '/check::<BinaryHeap/d; s/^(trait Collection: )/\1PartialEq + /; /^impl.* Collection for BinaryHeap/d' "$tests/api/settings/invariants/lists.rs"
 
     # The tests reach the library through `upgraded`, which has the removed names.
     find "$tests" -name '*.rs' | while read -r file; do

@@ -35,7 +35,7 @@ impl Store {
     ///
     /// - [`Error::CompareFailed`] if one of the keys has changed since the edit. Nothing is written then.
     /// - [`Error::HistoryGone`] if the store no longer remembers the edit.
-    /// - [`Error::InvalidRequest`] if the edit is an expiry, or if a mirror cannot see all its changes.
+    /// - [`Error::InvalidRequest`] if the edit is an expiry, if all that it has removed has expired, or if a mirror cannot see all its changes.
     /// - The errors of [`Transaction::commit`](crate::Transaction::commit).
     ///
     /// ```
@@ -123,7 +123,15 @@ impl Store {
                 return Err(undo.conflict(&dir));
             }
         }
-        undo.operations(self)
+        let operations = undo.operations(self)?;
+        let has_expired =
+            |change: &Arc<Change>| change.prev_node.as_ref().is_some_and(|node| !may_return(node, undo.now));
+        if operations.is_empty() && edit.changes.iter().any(has_expired) {
+            return Err(Error::InvalidRequest {
+                reason: "what this edit has removed would have expired by now",
+            });
+        }
+        Ok(operations)
     }
 
     /// Returns the edit that contains the change `index` with all its changes, from this member's edit log.

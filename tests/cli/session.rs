@@ -81,10 +81,12 @@ fn show(played: &mut String, marker: char, text: &str) {
 }
 
 /// Removes the errors of `stty`, which etcdctl runs to hide passwords, and which needs a terminal. Also removes
-/// the advice for guests, which etcd lacks.
+/// the advice for guests, which etcd lacks, and the request that asks whether a compared value is secret.
 fn comparable_errors(text: &str) -> String {
     let text = text.replace(": log in, or grant the key to the role guest", "");
-    text.split_inclusive('\n').filter(|line| !line.starts_with("stty:")).collect()
+    text.split_inclusive('\n')
+        .filter(|line| !line.starts_with("stty:") && !line.ends_with("?outline=true\n"))
+        .collect()
 }
 
 /// Splits a command into words as a shell does, with single and double quotes, and inserts indexes.

@@ -231,7 +231,7 @@ fn initial_members_with_different_secrets_report_the_reason() {
 #[test]
 #[ignore = "long"]
 fn bootstrap_waits_a_while_for_a_member_that_was_running() {
-    let members = prepare(3);
+    let members = prepare_for_quorum(3);
     let third = members.builder(2).secret("another one, by mistake").open().unwrap();
     let first = members.open(0);
     let waits_for = || first.cluster().unwrap().bootstrap_waiting_for();

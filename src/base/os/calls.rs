@@ -493,8 +493,8 @@ mod linux {
         const F_SETSIG: c_int = 10;
 
         let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
-        // SAFETY: The descriptor is open, and these commands take a number.
         let control = |command, argument: c_int| {
+            // SAFETY: The descriptor is open, and these commands take a number.
             retry_on_eintr(|| unsafe { libc::fcntl(file.as_raw_fd(), command, argument) })
         };
         // A writer that comes during the lease raises a signal. The default, SIGIO, would end the process.

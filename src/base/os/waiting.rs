@@ -54,13 +54,6 @@ static SHARED: YieldBackoff = YieldBackoff::new();
 
 thread_local! {
     static IS_BLOCKED: Cell<bool> = const { Cell::new(false) };
-    static POLLS: Cell<u8> = const { Cell::new(0) };
-}
-
-/// Counts a poll, and returns true for every 256th, at which a task should yield. A store in memory completes a write at
-/// once, so a loop of writes would otherwise keep all other tasks of its thread from running.
-pub(crate) fn is_turn_over() -> bool {
-    !is_blocked() && POLLS.replace(POLLS.get().wrapping_add(1)) == u8::MAX
 }
 
 /// Whether this thread polls a call for which it waits without a time limit. The call may then do slow work itself,

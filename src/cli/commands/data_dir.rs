@@ -172,6 +172,7 @@ fn response_node(node: &Node, now: Timestamp) -> ResponseNode {
         key: if node.key().is_root() { String::new() } else { text(&to_wire(node.key())) },
         dir: node.is_dir(),
         value: text(node.value()),
+        is_value_lossy: str::from_utf8(node.value()).is_err(),
         created_index: node.created().get(),
         modified_index: node.modified().get(),
         expiration: node.deadline().map(|deadline| deadline.to_string()),

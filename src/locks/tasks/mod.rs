@@ -342,14 +342,19 @@ impl TableTransaction {
     pub fn finish<T>(&mut self, claim: &Claim<T>) -> Result<(), Error> {
         let SharedQueue { store, layout, .. } = &*claim.queue;
         let key = claim.lock.key();
+        let lost = |txn: &Self, deleted| Error::LeaseLost {
+            key: key.clone(),
+            loss: Loss::Deleted { key: deleted, index: txn.view().index() },
+        };
         self.check_held(&claim.lock)?;
         self.all_or_nothing(|txn| {
             let record_key = below(&layout.claims, claim.ticket.name())?;
             if txn.take(store, &record_key)?.as_ref().and_then(ClaimRecord::read) != Some(claim.record) {
-                let loss = Loss::Deleted { key: record_key, index: txn.view().index() };
-                return Err(Error::LeaseLost { key: key.clone(), loss });
+                return Err(lost(txn, record_key));
             }
-            txn.take(store, &claim.ticket)?;
+            if txn.take(store, &claim.ticket)?.is_none() {
+                return Err(lost(txn, claim.ticket.clone()));
+            }
             txn.take(store, &claim.entry)?;
             txn.add_unchecked(store.txn().delete(key))
         })

@@ -3,7 +3,7 @@
 
 use super::{Check, Effect, Expect, Mismatch, Operation, PutMode, Transaction, Tree, TreeError, Value};
 use crate::base::model::ids::{Index, Timestamp};
-use crate::base::node::Node;
+use crate::base::node::{Children, Node};
 
 impl Tree {
     /// Runs the operations in order if all checks hold. Each operation gets its own index. If one fails, the
@@ -97,22 +97,8 @@ impl Tree {
 
 /// Returns the greatest `modified` index at and below `node`, and the number of nodes there.
 pub fn newest_and_count(node: &Node) -> (Index, u64) {
-    let mut newest = node.modified();
-    let mut count = 1;
-
-    // The directories whose children have not been counted yet.
-    let mut directories = Vec::new();
-    let mut next = node.entries();
-    while let Some(children) = next {
-        // On this iterator, `for_each` is faster than a `for` loop.
-        children.iter().for_each(|child| {
-            newest = newest.max(child.modified());
-            count += 1;
-            directories.extend(child.entries());
-        });
-        next = directories.pop();
-    }
-    (newest, count)
+    let below = node.entries().map(Children::summary).unwrap_or_default();
+    (below.newest.max(node.modified()), below.nodes + 1)
 }
 
 /// Runs `transaction` on a copy of the tree with the given `root`, `index` and `time`, and returns the

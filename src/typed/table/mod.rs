@@ -237,6 +237,7 @@ impl<T> Table<T> {
     /// # Errors
     ///
     /// [`Error::NotADirectory`] if a file is in the place of the table's directory.
+    #[doc(alias = "len", alias = "count")]
     pub fn iter(&self) -> Result<TableIter<T>, Error> {
         self.range(..)
     }

@@ -134,6 +134,33 @@ fn nothing_returns_that_has_expired() {
 }
 
 #[test]
+fn an_undo_that_can_restore_nothing_fails() {
+    let store = Store::in_memory();
+    let logins = store.table::<(u8, u8)>("/logins").unwrap().with_ttl(Duration::from_secs(2));
+    for name in ["ann", "bob"] {
+        logins.insert(name, &(1, 2)).wait().unwrap();
+    }
+    logins.remove("ann").wait().unwrap();
+    let removal = last_edit(&store, "/logins/ann");
+    wait_until("the expiry", || logins.get("bob").unwrap().is_none());
+    assert!(matches!(store.undo(&removal).wait(), Err(Error::InvalidRequest { .. })));
+}
+
+#[test]
+fn the_marks_of_secrets_outlast_the_edit_that_wrote_them() {
+    let store = any_store();
+    let tokens = store.table::<spinney::settings::Secret<String>>("/tokens").unwrap();
+    for name in ["first", "second"] {
+        tokens.insert(name, &name.to_owned().into()).wait().unwrap();
+    }
+    store.undo(&last_edit(&store, "/tokens/first")).wait().unwrap();
+    assert_eq!(
+        content(&store),
+        ["/tokens/", "/tokens/_secrets/", "/tokens/_secrets/*=", "/tokens/second=second"]
+    );
+}
+
+#[test]
 fn a_ttl_is_taken_back() {
     let store = Store::in_memory();
     store.set("/app/port", 80).unwrap();

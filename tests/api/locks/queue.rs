@@ -120,6 +120,16 @@ fn a_worker_that_loses_its_claim_or_lock_during_the_transaction_commits_nothing(
 }
 
 #[test]
+fn a_task_that_was_removed_by_hand_cannot_be_finished() {
+    let store = any_store();
+    let queue = store.queue::<u32>("/q").unwrap();
+    queue.push(&1).wait().unwrap();
+    let held = claim(&queue);
+    store.remove("/q/order").recursive().send().unwrap();
+    assert!(matches!(finish(&store, &held), Err(Error::LeaseLost { .. })));
+}
+
+#[test]
 fn a_push_wakes_only_the_worker_that_has_waited_longest() {
     let store = Store::in_memory();
     let queue = store.queue::<u32>("/q").unwrap();

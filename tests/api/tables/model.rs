@@ -2,7 +2,8 @@
 //!
 //! A step is one call, a transaction, or a burst of inserts and removals. The model checks five laws:
 //! 1. A transaction behaves as its closure on a plain map. `members.rs` adds concurrent transactions.
-//! 2. An error writes nothing, and an unknown outcome writes everything or nothing.
+//! 2. An error writes nothing, also that of a closure or of a write that bypasses its transaction. An unknown outcome
+//!    writes everything or nothing.
 //! 3. Inserts and removals take effect in the order in which they start.
 //! 4. A range equals that of the map, from both ends.
 //! 5. An entry expires as a whole, as the table in the documentation of `Table::with_ttl` says.
@@ -61,6 +62,8 @@ struct Call {
 enum Action {
     Insert(Route),
     Update(Option<Route>),
+    /// An update whose closure makes this change, and then returns an error.
+    Cancel(Option<Route>),
     Remove,
     Get,
     /// Reads the entries from this name on.
@@ -102,7 +105,7 @@ impl Call {
             }
             Action::Update(None) => Returned::Old(map.remove(&self.name).map(|(route, _)| route)),
             Action::Remove => Returned::Existed(map.remove(&self.name).is_some()),
-            Action::Get => Returned::Old(old_route),
+            Action::Get | Action::Cancel(_) => Returned::Old(old_route),
             Action::Range => {
                 let entries = map.range(self.name.clone()..);
                 Returned::Entries(entries.map(|(name, (route, _))| (name.clone(), route.clone())).collect())
@@ -115,6 +118,7 @@ impl Call {
         or_refused(match &self.action {
             Action::Insert(route) => txn.insert(table, name, route).map(|()| Returned::Nothing),
             Action::Update(new) => txn.update(table, name, |entry| replace(entry, new)).map(Returned::Old),
+            Action::Cancel(new) => txn.update(table, name, |entry| cancel(entry, new)).map(cancelled),
             Action::Remove => txn.remove(table, name).map(Returned::Existed),
             Action::Get => txn.get(table, name).map(Returned::Old),
             Action::Range => txn.range(table, name..)?.collect::<Result<_, _>>().map(Returned::Entries),
@@ -133,6 +137,10 @@ impl Call {
                 let update = Started::new(table.update(&self.name, move |entry| replace(entry, &new)));
                 Box::new(|| or_refused(update.wait().map(Returned::Old)))
             }
+            Action::Cancel(new) => {
+                let update = Started::new(table.update(&self.name, move |entry| cancel(entry, &new)));
+                Box::new(|| update.wait().map(cancelled))
+            }
             Action::Remove => {
                 let removal = Started::new(table.remove(&self.name));
                 Box::new(|| removal.wait().map(Returned::Existed))
@@ -149,6 +157,14 @@ impl Call {
 /// Leaves an equal value alone, because an equal set can have another order, which would be a change.
 fn replace(entry: &mut Option<Route>, new: &Option<Route>) -> Option<Route> {
     if entry == new { new.clone() } else { std::mem::replace(entry, new.clone()) }
+}
+
+fn cancel(entry: &mut Option<Route>, new: &Option<Route>) -> Result<(), Option<Route>> {
+    Err(replace(entry, new))
+}
+
+fn cancelled(result: Result<(), Option<Route>>) -> Returned {
+    Returned::Old(result.unwrap_err())
 }
 
 fn or_refused(result: Result<Returned, Error>) -> Result<Returned, Error> {
@@ -239,6 +255,8 @@ impl TableModel {
         let mut after = self.map.clone();
         let expected = Vec::from_iter(calls.iter().map(|call| call.on_map(&mut after, true)));
         let transaction = client.store.transact(|txn| {
+            let bypass = client.table.remove(&self.name).wait();
+            assert!(matches!(bypass, Err(Error::InvalidRequest { .. })), "{context}: {bypass:?}");
             let returned =
                 calls.iter().map(|call| call.in_transaction(txn, &client.table)).collect::<Result<_, _>>()?;
             if declines { Err(Abort::Declined(returned)) } else { Ok(returned) }
@@ -421,6 +439,7 @@ impl TableModel {
         let action = match self.random.below(kinds + 1) {
             0 | 1 => Action::Insert(self.route()),
             2 => Action::Remove,
+            3 if self.random.one_in(4) => Action::Cancel(self.random.one_in(2).then(|| self.route())),
             3 => Action::Update(if self.random.one_in(4) { None } else { Some(self.route()) }),
             4 => Action::Get,
             _ => Action::Range,

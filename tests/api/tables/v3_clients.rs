@@ -1,5 +1,7 @@
 //! A table beside clients of etcd's v3 API.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 use spinney::http::Server;
 use spinney::{Error, Store};
@@ -66,4 +68,22 @@ fn insert_detaches_a_lease_and_update_refuses_to() {
     table.insert("a/b", &counter(2)).wait().unwrap();
     v3::run(&store, v3::revoke(1));
     assert_eq!(table.get("a/b").unwrap(), Some(counter(2)));
+}
+
+#[test]
+fn a_delete_or_a_revocation_leaves_no_entry_with_default_values() {
+    let store = v3::open(Store::builder());
+    let table = store.table::<BTreeMap<String, u32>>(DIR).unwrap();
+    let names = || Vec::from_iter(table.iter().unwrap().map(|entry| entry.unwrap().0));
+    table.insert("deleted", &[("count".to_owned(), 1)].into()).wait().unwrap();
+    table.insert("inserted", &BTreeMap::new()).wait().unwrap();
+    v3::run(&store, v3::grant(1));
+    for name in ["inserted", "leased"] {
+        v3::write(&store, v3::put_with_lease(format!("{DIR}/{name}/count"), "1", 1));
+    }
+
+    v3::write(&store, v3::delete("/routes/deleted/count"));
+    assert_eq!(names(), ["inserted", "leased"]);
+    v3::run(&store, v3::revoke(1));
+    assert_eq!(names(), ["inserted"]);
 }

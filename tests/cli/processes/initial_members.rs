@@ -3,7 +3,6 @@
 use std::fs;
 
 use super::cluster::Cluster;
-use super::rejected_connections::rejected_connections;
 use crate::support::wait_until;
 
 #[test]
@@ -94,7 +93,7 @@ fn a_waiting_initial_member_can_join_only_with_an_empty_directory() {
 
 #[test]
 #[ignore = "long"]
-fn a_single_initial_member_that_lost_its_disk_forms_another_cluster() {
+fn a_single_initial_member_that_lost_its_disk_forms_no_other_cluster() {
     let mut cluster = Cluster::prepared(1, &[]);
     cluster.start(0, "new");
     cluster.wait_until_healthy();
@@ -108,17 +107,10 @@ fn a_single_initial_member_that_lost_its_disk_forms_another_cluster() {
     // Restart with the flags of the first start.
     let other = cluster.members.pop().unwrap();
     cluster.start(0, "new");
-    cluster.wait_until_healthy();
     cluster.members.push(other);
-    assert_eq!(cluster.value(0, "/a?quorum=true"), None, "the new cluster is empty");
-    assert_ne!(cluster_id(&cluster, 0), cluster_id(&cluster, 1));
-    // The other member is not part of the new cluster, and has no quorum alone.
-    wait_until("its connections are rejected", || rejected_connections(&cluster, 0) > 0);
+    wait_until("the refusal", || cluster.said(0).contains("the cluster already exists"));
+
+    // The other member has no quorum alone.
     assert!(!cluster.set(1, "/a", "2"));
     assert_eq!(cluster.value(1, "/a").as_deref(), Some("1"));
-}
-
-fn cluster_id(cluster: &Cluster, member: usize) -> String {
-    let response = cluster.request(member, "GET", "/v2/keys/", None).unwrap();
-    response.head.headers.iter().find(|(name, _)| name == "X-Etcd-Cluster-Id").unwrap().1.clone()
 }

@@ -1,7 +1,7 @@
 //! All servers get the same option `join`, and one of them is also the `founder`, as in the manifest for
 //! Kubernetes. They start in any order, and the founder later loses its disk.
 //!
-//! There is only ever one cluster, unless the founder loses its disk while the cluster has no leader. Even then,
+//! There is only ever one cluster, unless the founder loses its disk while no other member answers. Even then,
 //! the first cluster keeps its data.
 
 use super::joins::ARRIVAL_TICKS;
@@ -23,7 +23,7 @@ pub(super) enum DiskLoss {
     BeforeAnAbsence,
     /// All other members are down or partitioned, and the operator has removed the option `founder`, as the manual says.
     DuringAnOutage,
-    /// The same, but the option is still set. So the founder creates a second cluster.
+    /// The same, but the option is still set. So the founder creates a second cluster, unless a member answers.
     DuringAnOutageAsFounder,
 }
 
@@ -134,18 +134,20 @@ impl World {
         });
     }
 
-    /// Leaves `members` without a leader. Some of them may still run, and reach the founder.
-    fn begin_outage(&mut self, members: &[usize]) {
+    /// Leaves `members` without a leader. Some of them may still run, and reach the founder. Returns true if one does.
+    fn begin_outage(&mut self, members: &[usize]) -> bool {
         self.perform(Action::SwitchOff, &[FOUNDER]);
         let voters = self.voters(members);
         let reachable = *self.random.pick(&voters);
+        let is_reachable = self.random.one_in(2);
         for &at in members {
-            if at != reachable || self.random.one_in(2) {
+            if at != reachable || !is_reachable {
                 let fault = *self.random.pick(&[Action::SwitchOff, Action::Partition]);
                 self.perform(fault, &[at]);
             }
         }
         self.pass(100);
+        is_reachable
     }
 
     fn wait_through_outage(&mut self, servers: &[usize]) {
@@ -167,15 +169,17 @@ impl World {
     fn found_second_cluster(&mut self, servers: &[usize]) {
         let others = &servers[1..];
         let first_cluster = self.facts(FOUNDER).identity.unwrap().cluster;
-        self.begin_outage(others);
+        let is_reachable = self.begin_outage(others);
         self.replace_directory(FOUNDER, Directory::default());
         let acknowledged = self.oracle.acknowledged.clone();
 
         // There are two logs from now on, which the checks of Raft cannot tell apart.
         self.oracle.has_tampered = true;
         self.scope.exclude(FOUNDER);
-        self.wait_for_founder();
-        if self.facts(FOUNDER).identity.unwrap().cluster != first_cluster {
+        self.pass(3 * self.request_ticks());
+        if self.process(FOUNDER).has_started && self.facts(FOUNDER).identity.unwrap().cluster != first_cluster
+        {
+            check!(founder_creates_one_cluster, !is_reachable, "the founder has ignored a member");
             self.oracle.reach(CoveragePoint::FoundedSecondCluster);
         }
         self.pass(50);

@@ -214,6 +214,10 @@ impl Spread<'_> {
         let files = keys.files(path);
         if self.has_variables && self.random.one_in(5) && fit_variables(&files) {
             self.layers.variables.extend(files);
+            // Variables edit the items of a lower list, instead of hiding it.
+            if matches!(keys, Keys::List(_)) {
+                return None;
+            }
             self.add_hidden_defaults(path, keys);
         } else if self.has_defaults && self.random.one_in(3) && fit_variables(&files) {
             self.layers.defaults.extend(files);

@@ -63,7 +63,11 @@ pub(super) fn check<T: Settings>(
         );
     }
     let listed = plain_paths(paths("keys"));
-    for path in value.keys().filter(|path| !is_buffered || origin(path).is_some()) {
+    // A `null` in a file is no key.
+    let is_null = |path: &str| {
+        layers.file.as_ref().and_then(|file| file.pointer(path)).is_some_and(serde_json::Value::is_null)
+    };
+    for path in value.keys().filter(|path| (!is_buffered || origin(path).is_some()) && !is_null(path)) {
         assert!(has(&listed, path), "invariant 5: {path} is not listed\n{}", context());
     }
 

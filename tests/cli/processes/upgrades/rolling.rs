@@ -142,6 +142,31 @@ fn both_versions_apply_all_writes_and_snapshots_of_the_other() {
 
 #[test]
 #[ignore = "long"]
+fn after_the_upgrade_an_old_mirror_is_served_and_an_old_member_is_refused() {
+    let Some(old) = OldRelease::from_env() else { return };
+    let mut cluster = old.cluster(3);
+    (0..3).for_each(|member| upgrade(&mut cluster, member));
+    let mut attempt = 0;
+    wait_until("the cluster prunes directories", || {
+        attempt += 1;
+        cluster.run(0, &["register", &format!("/pool/{attempt}/web"), "here", "--", "sleep", "0.2"]);
+        !cluster.run(0, &["ls", "--quorum", "/pool"]).contains(&format!("/pool/{attempt}\n"))
+    });
+
+    let mut mirror = Mirror::start(Some(&old), &cluster, 0);
+    mirror.wait_for_writes(&cluster);
+    mirror.stop_counting();
+    mirror.finish();
+
+    let late = cluster.new_member();
+    cluster.members[late].program = Some(old.cli.clone());
+    cluster.start(late, "existing");
+    wait_until("the refusal", || cluster.said(late).contains("upgrade it"));
+    assert_eq!(cluster.listed(0).len(), 3);
+}
+
+#[test]
+#[ignore = "long"]
 fn commands_work_at_each_stage() {
     let Some(old) = OldRelease::from_env() else { return };
     let mut cluster = old.cluster(3);
