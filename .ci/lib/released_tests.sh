@@ -61,6 +61,9 @@ apply_upgrade_steps() {
         "$tests"/api/settings/{environment_defaults,files,invariants/lists,layers/model,list_items,live/edits,live/read_back,sets}.rs
     sed -i -E '/check::<BinaryHeap/d; s/^(trait Collection: )/\1PartialEq + /; /^impl.* Collection for BinaryHeap/d' "$tests/api/settings/invariants/lists.rs"
 
+    # The model of the tree lists all commands, which are no public API.
+    sed -i 's/ | Command::EnableGrace =>/ | Command::EnableGrace | Command::EnablePruning =>/' "$tests/support/model/mod.rs"
+
     # The tests reach the library through `upgraded`, which has the removed names.
     find "$tests" -name '*.rs' | while read -r file; do
         sed -i -E 's/\bspinney::/crate::upgraded::/g' "$file"

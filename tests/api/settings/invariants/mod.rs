@@ -159,9 +159,14 @@ fn check_edit<T: Settings>(store: &Store, live: &Live<T>, layers: &Layers, rando
     Keys::of(&before).differences(&Keys::of(&after), "", &mut named);
     let is_named = |path: &String| named.iter().any(|name| are_nested(name, &current_names(path)));
     let elsewhere: BTreeSet<_> = layers.outside_store().map(|(path, _)| path).collect();
-    if result.is_err() {
+    if let Err(Error::Refused { key, .. }) = &result {
+        // A new id may be a renamed item, which keeps its unknown key, or another item, which must not get it.
+        let id_with_unknown_key =
+            stored.get(&format!("{}/{NEWER}", &key[DIR.len()..])).and_then(Option::as_ref);
+        let is_unclear =
+            id_with_unknown_key.is_some_and(|id| !is_single || !format!("{after:?}").contains(id));
         return assert!(
-            elsewhere.into_iter().any(is_named),
+            is_unclear || elsewhere.into_iter().any(is_named),
             "invariant 1: refused without a reason: {}",
             context()
         );
