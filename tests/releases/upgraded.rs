@@ -77,7 +77,7 @@ pub(crate) mod steps {
 
     impl ElectionSteps for Election {
         fn leader(&self) -> Option<Leader> {
-            self.try_leader().unwrap()
+            self.try_leader().ok().flatten()
         }
     }
 
