@@ -27,6 +27,8 @@ accepted_failures=(
     tables::expiry::a_guard_refuses_to_set_or_keep_a_deadline
     # `edits` replaces `history`, and reaches the keys outside a mirror's prefixes.
     on_mirror::settings::settings_outside_the_prefixes_are_never_the_defaults
+    # `try_leader` replaces `leader`, and returns an error instead of a panic.
+    on_mirror::locks::a_lock_outside_the_prefixes_is_never_taken_for_free
     # A starting replica gets no deleted value.
     on_mirror::floor::a_deleted_key_with_a_ttl_counts_as_in_use_once_its_write_has_left_the_watch_history
     # Variables that 0.10 ignored apply, and an indexed variable edits its item.
