@@ -202,9 +202,12 @@ fn settings_keep_their_records_and_last_good_values() {
     let expected = report(&server);
     println!("{expected}");
     let server = Server::serve(spinney(), stop(server, "TERM"), &[]);
+    // Later versions report further fields.
+    let mut upgraded = report(&server);
+    upgraded.as_object_mut().unwrap().retain(|field, _| expected.get(field).is_some());
     assert_same(
         &Reading::from([("report".to_owned(), expected)]),
-        &Reading::from([("report".to_owned(), report(&server))]),
+        &Reading::from([("report".to_owned(), upgraded)]),
     );
 
     let _files = stop(server, "TERM");
