@@ -67,7 +67,7 @@ pub use handle::WeakStore;
 pub(crate) use http_support::ReadResult;
 pub(crate) use limits::IN_ORDER_NAME_BYTES;
 pub use put::Put;
-#[cfg(any(feature = "cli", feature = "testing"))]
+#[cfg(any(feature = "client", feature = "testing"))]
 pub(crate) use recover::ClusterRecovery;
 #[cfg(feature = "cli")]
 pub(crate) use recover::LostMember;

@@ -111,7 +111,13 @@ impl Change {
     /// Whether this change is known to come from a later command than the change `earlier`.
     #[cfg(feature = "http")]
     pub(crate) fn is_of_later_command(&self, earlier: &Self) -> bool {
-        self.place.is_some_and(|place| earlier.index().get() + u64::from(place.get()) <= self.index().get())
+        self.index_before_command().is_some_and(|before| earlier.index() <= before)
+    }
+
+    /// Returns the store's index before the command of this change, if that is known.
+    #[cfg(feature = "http")]
+    pub(crate) fn index_before_command(&self) -> Option<Index> {
+        Some(Index::new(self.index().get().checked_sub(self.place?.get().into())?))
     }
 
     /// If this is the last reference to the change, prefetches its nodes into the CPU cache, so that dropping

@@ -468,7 +468,9 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         if std::mem::replace(&mut self.has_sent_position, true) {
             while let Some(last) = changes.windows(2).position(|pair| pair[1].is_of_later_command(&pair[0])) {
                 let newest = ChangeId::from(&*changes[last]);
-                let between = Position { index: newest.index, newest: Some(newest), ..position };
+                // The command may end with changes outside the prefixes, so its own last index is not known.
+                let index = changes[last + 1].index_before_command().unwrap_or(newest.index);
+                let between = Position { index, newest: Some(newest), ..position };
                 self.send_changes(&changes[..=last], between).await?;
                 changes = &changes[last + 1..];
             }

@@ -71,7 +71,10 @@ impl Ending {
                 drop(quit());
             }
         }
-        store.shutdown().wait().unwrap();
+        // A check that closes the store cannot wait for the writes behind it, so `shutdown` may report their loss.
+        let result = store.shutdown().wait();
+        let is_loss = result.as_ref().is_err_and(spinney::Error::may_have_applied);
+        assert!(result.is_ok() || is_loss && matches!(self, Self::InCheck), "{result:?}");
     }
 }
 
