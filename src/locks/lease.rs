@@ -39,7 +39,7 @@ use crate::store::{IntoValue, Store, Waiter};
 ///
 /// drop(lease);
 /// store.set("/last", "")?; // Writes are applied in order, so the keys are gone now.
-/// assert!(store.list("/services/web")?.is_empty() && store.list("/services/admin")?.is_empty());
+/// assert!(store.list("/services")?.is_empty());
 /// # Ok::<(), spinney::Error>(())
 /// ```
 #[derive(Clone)]

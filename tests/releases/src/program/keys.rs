@@ -88,7 +88,7 @@ impl Keys {
     /// Returns the changes in the watch history, including those of keys with a TTL.
     fn changes(&self) -> Vec<Arc<Change>> {
         let replay = self.store.watch(DIR).recursive().since(1).start().unwrap();
-        replay.try_iter().filter_map(|event| event.change().cloned()).collect()
+        replay.try_iter().filter_map(|event| event.change().cloned().map(Arc::new)).collect()
     }
 
     fn describe_all(&self, changes: &[Arc<Change>]) -> Value {
