@@ -32,8 +32,8 @@ pub trait RunningSettings {
     fn observe(&self, observation: &mut Observation);
 }
 
-trait Part: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {}
-impl<T: Clone + Serialize + DeserializeOwned + Send + Sync + 'static> Part for T {}
+trait Part: Clone + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static {}
+impl<T: Clone + PartialEq + Serialize + DeserializeOwned + Send + Sync + 'static> Part for T {}
 
 /// Lets the program compile against 0.6. In later releases, the builder's own methods take precedence.
 #[allow(dead_code, reason = "only 0.6 lacks the methods")]

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 use spinney::settings::Secret;
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct App<T> {
     part: T,
     /// Changed by edits that have nothing to do with `part`.
@@ -21,7 +21,7 @@ pub struct App<T> {
     edition: Option<u32>,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Plain {
     server: Server,
     backup: Option<Server>,
@@ -32,7 +32,7 @@ pub struct Plain {
     token: Option<Token>,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Server {
     host: String,
     port: Option<u16>,
@@ -40,7 +40,7 @@ pub struct Server {
     tls: bool,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct FieldAliases {
     #[serde(alias = "threads")]
@@ -49,7 +49,7 @@ pub struct FieldAliases {
     server: Option<Server>,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub enum External {
     Off,
     Fixed(u16),
@@ -58,7 +58,7 @@ pub enum External {
     Tls { host: String, port: Option<u16> },
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind")]
 pub enum Internal {
     Off,
@@ -68,7 +68,7 @@ pub enum Internal {
     Grpc { allow: Option<String>, port: Option<u16> },
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", content = "with")]
 pub enum Adjacent {
     Off,
@@ -77,7 +77,7 @@ pub enum Adjacent {
     Tls { host: String, port: Option<u16> },
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Untagged {
     Port(u16),
@@ -87,21 +87,21 @@ pub enum Untagged {
     Remote(Server),
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct FlattenedEnum {
     name: Option<String>,
     #[serde(flatten)]
     listener: Internal,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct FlattenedMap {
     name: Option<String>,
     #[serde(flatten)]
     servers: BTreeMap<String, Server>,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind")]
 pub enum SecretEnum {
     Basic { token: Token, allow: Option<String> },
@@ -109,7 +109,7 @@ pub enum SecretEnum {
     Guest { token: Option<Token>, allow: Option<String> },
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind")]
 pub enum VariantAliases {
     #[serde(alias = "pg")]
@@ -124,11 +124,11 @@ pub enum VariantAliases {
 }
 
 /// The hasher has no random state, so that a seed repeats.
-#[derive(Clone, Deserialize)]
+#[derive(Clone, PartialEq, Deserialize)]
 #[serde(transparent)]
 pub struct Set(HashSet<String, BuildHasherDefault<DefaultHasher>>);
 
-#[derive(Clone, Deserialize)]
+#[derive(Clone, PartialEq, Deserialize)]
 #[serde(transparent)]
 pub struct Token(Secret<String>);
 
