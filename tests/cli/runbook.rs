@@ -78,8 +78,8 @@ impl Migration {
 }
 
 /// Splits the commands of a section. Each part starts with the first command that contains one of `beginnings`.
-fn parts<const N: usize>(title: &str, beginnings: [&str; N]) -> [Vec<Step>; N] {
-    let mut steps = transcript(PAGE, title);
+fn parts<const N: usize>(page: &str, title: &str, beginnings: [&str; N]) -> [Vec<Step>; N] {
+    let mut steps = transcript(page, title);
     let mut parts = beginnings.map(|beginning| {
         let start = steps.iter().position(|(command, _)| command.contains(beginning));
         let rest = steps.split_off(start.unwrap_or_else(|| panic!("no command has {beginning}")));
@@ -93,7 +93,7 @@ fn parts<const N: usize>(title: &str, beginnings: [&str; N]) -> [Vec<Step>; N] {
 fn migrate_and_roll_back(old: Server, is_from_etcd: bool) {
     let mut moved = Migration::new(old, is_from_etcd);
     let [copy, prepare, lock, _proxy] =
-        parts("v2: move the keys", ["export --all", "user add root", "auth enable", "proxy"]);
+        parts(PAGE, "v2: move the keys", ["export --all", "user add root", "auth enable", "proxy"]);
     moved.play(&copy);
 
     good(&moved.old, &["role", "add", "editor"]);
@@ -116,7 +116,8 @@ fn migrate_and_roll_back(old: Server, is_from_etcd: bool) {
     assert!(order.is_sorted(), "{jobs}");
 
     (0..30).for_each(|n| drop(good(&moved.new, &["set", "/app/port", &n.to_string()])));
-    let [copy, lock] = parts("v2: return to etcd", ["export --all", "auth enable"]);
+    let [copy, lock] =
+        parts("tests/cli/transcripts.md", "v2: return to etcd", ["export --all", "auth enable"]);
     moved.play(&copy);
     good(&moved.new, &["set", "/app/port", "the last value"]);
     moved.play(&lock);
@@ -146,7 +147,7 @@ fn clients_can_write_again_at_the_address_of_etcd() {
     fs::write(&file, many).unwrap();
     let fill = "spinney --endpoints $OLD import --one-by-one --yes /many";
     moved.shell.run(&format!("{fill} {} > /dev/null 2>&1", file.display()));
-    let [copy, lock, proxy] = parts("v2: move the keys", ["export --all", "auth enable", "proxy"]);
+    let [copy, lock, proxy] = parts(PAGE, "v2: move the keys", ["export --all", "auth enable", "proxy"]);
     for (command, _) in &copy {
         moved.shell.run(&format!("{{ {command}; }} >> copy.log 2>&1"));
     }
