@@ -111,10 +111,7 @@ async fn write_reports(store: &Store, app: &Live<App>) -> Result<(), spinney::Er
     job.run(async |run| {
         eprintln!("{} runs the job for {}", store.name(), run.period());
         let report = format!("{} from {}", app.load().greeting, store.name());
-
-        // The history keeps each write of a key without a TTL, so reports would push your edits out of it.
-        let day = Duration::from_secs(24 * 3600);
-        run.write_when_done(store.txn().put("/reports/latest", |put| put.value(report).ttl(day)))?;
+        run.write_when_done(store.txn().set("/reports/latest", report))?;
         Ok(())
     })
     .await

@@ -99,6 +99,9 @@ impl CommandContext {
     /// Puts the endpoints and certificate paths into the environment of `command`, so that the child can call
     /// `spinney` and reach the same cluster. The variables that can contain this process's password are
     /// removed. The child receives the credentials only if `with_password` is true.
+    ///
+    /// With `ETCDCTL_API=2`, the password travels in `ETCDCTL_USERNAME`, which etcdctl prints if the child runs it in
+    /// v3 mode.
     pub(crate) fn share_connection(
         &self,
         command: &mut Command,

@@ -7,6 +7,9 @@
 //! Spinney's own clients get status 503, which tells them that even a write is safe to retry. For clients of
 //! etcd, the server closes the connection instead. Some of them, such as Patroni, change members only after a
 //! connection error, and would repeat a 503 at the same member.
+//!
+//! `curl --retry` does not retry after a closed connection unless it has `--retry-all-errors`. That is safe only
+//! for reads, because a connection can also break after a write was applied.
 
 use std::time::Duration;
 

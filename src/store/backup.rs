@@ -130,8 +130,8 @@ impl Store {
 
     /// Creates a data directory at `path` from a backup. The directory must be empty or missing. The store
     /// receives a new cluster id, and its index jumps beyond any that clients have seen: see
-    /// [`RESTORE_INDEX_JUMP`]. Each TTL resumes with the time that was left when the backup was taken. See
-    /// [`backup`](crate::backup).
+    /// [`RESTORE_INDEX_JUMP`]. Keys that a process renews, such as those of locks and leases, get the time that
+    /// they had left when the backup was taken. Other keys keep their deadline. See [`backup`](crate::backup).
     ///
     /// # Errors
     ///

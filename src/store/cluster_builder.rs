@@ -259,6 +259,7 @@ impl Builder {
     ///   standby, it keeps its vote. [`Cluster::leave`](super::Cluster::leave) removes it permanently.
     /// - A voter that is unreachable for five times the longest [`election_timeout`](Self::election_timeout),
     ///   3 s by default, loses its vote to a standby that has caught up. If it returns, it is a standby.
+    ///   A frozen voter keeps its vote for 5 s, because its silent connections stay open that long.
     /// - A standby that is unreachable for longer than [`forget_after`](Self::forget_after) is removed.
     /// - A new member replaces a stopped member with the same name or address.
     /// - If the cluster is short of voters, [`open`](Self::open) waits until the new member is promoted, for

@@ -238,6 +238,7 @@ impl Store {
     /// A revert that exceeds [`Builder::transaction_bytes`](crate::Builder::transaction_bytes) takes several
     /// transactions, and readers can see the states between them. Dropping the waiter can leave it
     /// unfinished. Guards and the space limit check the whole revert first, and guards check each part, too.
+    /// Each part can push older edits out of the history, so export a large directory as of `index` first.
     ///
     /// Some keys belong to a process that keeps them alive: the keys of locks, registrations and leases
     /// (including those of etcd's v3 API), and any other file whose TTL was renewed. A revert does not

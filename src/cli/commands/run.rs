@@ -7,6 +7,9 @@
 //! A registration is recognized by its renewed TTL, so a setting whose TTL was refreshed looks the same. To
 //! avoid losing such a setting, a file that was once a variable remains a variable, `--allow` overrides the
 //! decision, and the first read names what it has left out.
+//!
+//! Only the cluster knows whether a TTL was renewed. So a start from `--cache` leaves out the keys that have
+//! expired, but may mistake a recent registration for a setting.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;

@@ -1,4 +1,8 @@
 //! `watch` waits for changes of a key, and `exec-watch` runs a program for each change.
+//!
+//! Both resume after a lost connection, and fail with error 401 if the history no longer reaches back that far. The
+//! exception is a watch without `--after-index` that has seen no change yet: it warns and continues, unless a
+//! watched key shows a write that it has missed.
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};

@@ -170,7 +170,8 @@ fn is_listed(name: &str, patterns: &str) -> bool {
 /// this after all other variables are set.
 ///
 /// A wrapper passes its connection on in etcdctl's variables. In v3 mode, etcdctl warns of each such variable
-/// that it does not know, and exits if a flag and its variable are both set.
+/// that it does not know, and exits if a flag and its variable are both set. A script that calls etcdctl is not
+/// recognized, so it has to unset those variables itself before it passes `--endpoints` or `--user`.
 pub(crate) fn adapt_for_etcdctl(command: &mut Command, words: &[OsString]) {
     let is_v2 = effective_value(command, "ETCDCTL_API").is_some_and(|version| version == "2");
     if is_v2 || !Path::new(&words[0]).ends_with("etcdctl") {

@@ -15,8 +15,9 @@
 //! - **The cluster is new.** In the last round, the members that responded are a quorum together with this
 //!   one, and all others were unreachable. Neither this member nor any response so far knows of an entry, or
 //!   of a term after the first. The member continues in term 1, as if it had voted for itself there, so after
-//!   a restart it knows that the cluster is not new. Without this rule, a cluster could start only when all
-//!   its initial members are up.
+//!   a restart it knows that the cluster is not new. This rule lets a cluster start while some initial
+//!   members are down, and applies only with `--initial-cluster-state new`. Otherwise the owner reports an
+//!   unreachable member as one without a position, so all initial members must respond.
 //!
 //! # Why all others must respond
 //!

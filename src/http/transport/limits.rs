@@ -24,6 +24,8 @@ pub struct Limits {
     pub connections: usize,
     /// Maximum number of requests that wait for something: watches, and the streams and waiting calls of the
     /// v3 API. Further ones are refused, with status 503 in the v2 API. Default: 20,000.
+    ///
+    /// The last quarter is kept for new streams: an open v3 stream cannot add watches once the rest is in use.
     pub waits: usize,
     /// Maximum size of a request body in bytes. The store has its own limit for values. Default: 10 MiB, as
     /// in etcd.

@@ -14,6 +14,9 @@
 //!
 //! The default is not a directory of the user, such as `~/.local/state`, because the state protects the output
 //! file. It must survive on the same volume when a container is replaced, and all users must share its lock.
+//!
+//! The new content is created in the state directory. If that is on NAME's mount, NAME therefore inherits default
+//! ACLs and its SELinux label from it.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};

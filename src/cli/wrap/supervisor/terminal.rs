@@ -2,6 +2,10 @@
 //!
 //! The user's shell only knows the wrapper's process group, but the command runs in a separate group. This
 //! module makes keyboard input, Ctrl-C and Ctrl-Z work as if the shell had started the command directly.
+//!
+//! A suspended wrapper renews nothing. Once a command under `register` has read or configured the terminal, only
+//! the command receives Ctrl-C, so the key stays until the command exits. Starting it with `< /dev/null` avoids
+//! that.
 
 use std::cell::Cell;
 use std::fs::File;

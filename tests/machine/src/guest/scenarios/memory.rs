@@ -2,6 +2,8 @@
 //!
 //! The tree is filled, deleted and refilled with values of different sizes. A full leader restarts. A follower
 //! with a full tree then receives another, almost full tree as a snapshot, and so holds two. The machine has no swap.
+//!
+//! The servers peak at about 120 MiB, besides the page cache.
 
 use std::fs;
 use std::sync::Arc;
