@@ -227,12 +227,12 @@ impl Store {
     }
 
     /// The general path of [`Store::get`], for directories, missing keys and other spellings of a key.
-    fn check_key_and_get(&self, text: &str) -> Result<Node, Error> {
+    pub(crate) fn check_key_and_get(&self, text: &str) -> Result<Node, Error> {
         self.engine().check_has_data()?;
         let tree = self.engine().tree();
         let path = canonical(text)?;
         self.engine().check_mirrored(&path)?;
-        Ok(tree.get(&path)?.clone())
+        Ok(tree.find(&path)?.clone())
     }
 
     /// Writes the file at `key`. Missing directories above it are created.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use smol_str::SmolStr;
+use smol_str::{SmolStr, SmolStrBuilder};
 
 /// Path of a node, such as `/a/b`. The root is `/`. A key is always valid, and cloning it is cheap.
 ///
@@ -180,6 +180,12 @@ impl Key {
             return Err(KeyError::EmptyPart);
         }
         let parent_path = if self.is_root() { "" } else { self.as_str() };
+        // The usual case needs no check of the whole path. Each part takes at least two bytes.
+        if is_valid_name(name) && parent_path.len() < KEY_PARTS_MAX {
+            let mut path = SmolStrBuilder::new();
+            [parent_path, "/", name].into_iter().for_each(|part| path.push_str(part));
+            return Ok(Self(KeyText::Own(path.finish())));
+        }
         Self::parse(&[parent_path, "/", name].concat())
     }
 

@@ -35,17 +35,17 @@ impl Raft {
         self.continue_change(now, outputs);
     }
 
-    /// A fast path for a store without a disk: appends and commits `command` in one call, and returns the
-    /// entry for the caller to apply.
+    /// A fast path for a store that waits for no fsync: appends and commits `command` in one call. Returns the number
+    /// of the append and its entry, which the caller has to write to its log, if it has one, and then to apply.
     ///
     /// The effect is the same as [`Input::Propose`](super::Input::Propose) followed by
     /// [`Input::Persisted`](super::Input::Persisted). It requires that this member leads a cluster of one,
     /// and that no earlier write is pending. Otherwise the command is returned as the error.
-    pub(crate) fn commit_in_memory(
+    pub(crate) fn commit_at_once(
         &mut self,
         now: Timestamp,
         command: Arc<[u8]>,
-    ) -> Result<Entry, Arc<[u8]>> {
+    ) -> Result<(u64, Entry), Arc<[u8]>> {
         let has_no_peers = matches!(&self.state, RoleState::Leader(leader) if leader.peers.is_empty());
         let is_idle = self.applied == self.log.last() && self.writes.newest().is_none();
         if !(has_no_peers && is_idle && self.proposes_unnumbered()) {
@@ -56,10 +56,10 @@ impl Raft {
         let entry =
             Entry { id, time: self.log_time(now), proposal_id: None, payload: Payload::Command(command) };
         self.log.push_applied(&entry);
-        self.writes.push_durable(id.index);
+        let sequence = self.writes.push_durable(id.index);
         self.commit_to(id.index);
         self.applied = id;
-        Ok(entry)
+        Ok((sequence, entry))
     }
 
     /// Raises the commit index to `index`, unless it is higher already.

@@ -227,10 +227,10 @@ fn a_leader_does_not_wait_for_proposals_that_an_earlier_leader_accepted() {
 }
 
 proptest! {
-    /// Whatever inputs came before, `commit_in_memory` must leave the same state as `Propose` followed by
+    /// Whatever inputs came before, `commit_at_once` must leave the same state as `Propose` followed by
     /// `Persisted`.
     #[test]
-    fn a_commit_in_memory_is_a_proposal_that_is_durable_at_once(
+    fn a_commit_at_once_is_a_proposal_that_is_durable_at_once(
         steps in proptest::collection::vec((0..8, 0_u64..100), 1..40),
     ) {
         let mut raft = alone(only_member());
@@ -245,7 +245,8 @@ proptest! {
                 4 | 5 => Input::Persisted(next - 1),
                 _ => {
                     let mut stepped = raft.clone();
-                    if let Ok(entry) = raft.commit_in_memory(Timestamp::new(now), command("a")) {
+                    if let Ok((sequence, entry)) = raft.commit_at_once(Timestamp::new(now), command("a")) {
+                        prop_assert_eq!(sequence, next);
                         step(&mut stepped, now, proposal);
                         prop_assert_eq!(step(&mut stepped, now, Input::Persisted(next)), [Output::Apply(vec![entry])]);
                     }
@@ -259,12 +260,12 @@ proptest! {
 }
 
 #[test]
-fn commits_in_memory_only_while_it_is_idle() {
+fn commits_at_once_only_while_it_is_idle() {
     let mut raft = leader();
-    let entry = raft.commit_in_memory(Timestamp::new(20), command("a")).unwrap();
+    let (_, entry) = raft.commit_at_once(Timestamp::new(20), command("a")).unwrap();
     assert_eq!(entry.id, raft.applied());
     step(&mut raft, 21, Input::Propose(vec![command("b").into()]));
-    assert_eq!(raft.commit_in_memory(Timestamp::new(22), command("c")), Err(command("c")));
+    assert_eq!(raft.commit_at_once(Timestamp::new(22), command("c")), Err(command("c")));
 }
 
 #[test]

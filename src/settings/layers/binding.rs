@@ -22,6 +22,9 @@ use crate::store::Transaction;
 use crate::typed::convert::content::{BUILT_INDEX, Content};
 use crate::typed::write::{BINDING_NAME, WHOLE_LIST};
 
+/// For each list in which a variable edits an item, the checksums of the identities of all items.
+pub(super) type ItemsUnderVariables = SmallMap<String, Vec<u32>>;
+
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Binding {
     Whole,
@@ -84,6 +87,8 @@ pub(crate) struct Bindings {
     pub(super) evident: Vec<String>,
     /// The paths of the directories whose binding no longer applies.
     pub(super) obsolete: Vec<String>,
+    /// These are not stored, because variables belong to one process.
+    pub(super) under_variables: ItemsUnderVariables,
 }
 
 impl Bindings {

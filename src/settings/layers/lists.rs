@@ -302,6 +302,14 @@ impl UpperList<'_> {
                 .all(|other| self.identity(other, key_field) != bound)
     }
 
+    /// Returns the [identity](Self::identity) of each lower item.
+    pub(super) fn identities(&self) -> Vec<u32> {
+        let key_field = self.key_field();
+        let names =
+            (0..).map(|number: usize| number.to_string()).take_while(|name| self.lower.contains(name));
+        names.map(|name| self.identity(&name, key_field)).collect()
+    }
+
     /// Returns the field that names the lower items, if they have one and all differ in it.
     fn key_field(&self) -> Option<&'static str> {
         let items = self.lower.children().unwrap_or_default();

@@ -75,7 +75,7 @@ impl StackNodes {
 /// Lists the `null`s that no other layer replaces, and that the type may accept.
 fn null_keys(settings_type: SettingsType, stack: &Stack, dir: &Key) -> Vec<Key> {
     let mut keys = Vec::new();
-    if !stack.iter().any(|values| values.layer().is_file() && values.content().has_null()) {
+    if !stack.iter().any(|values| values.may_have_null) {
         return keys;
     }
     for (path, _) in stack.overlay().parts().filter(|(_, part)| **part == Content::Null) {

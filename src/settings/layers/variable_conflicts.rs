@@ -2,6 +2,7 @@
 
 use std::cell::LazyCell;
 
+use super::binding::ItemsUnderVariables;
 use super::lists::{ListKind, UpperList, numbers_of};
 use super::near_misses::letters;
 use super::settings_type::SettingsType;
@@ -14,8 +15,18 @@ use crate::typed::convert::json;
 use crate::typed::convert::shape::ShapeKind;
 use crate::typed::convert::source::{Layer, is_variable_for};
 
-/// Checks all variables in `stack`, whose stored lists are [bound](super::lists::bind). `dir` is the settings directory.
-pub(super) fn check(settings_type: SettingsType, stack: &Stack, dir: &Key) -> Result<(), KeyRefusal> {
+const MOVED_ITEM: &str =
+    "edits an item that has now moved: restore the order, or correct the variable and restart";
+
+/// Checks all variables in `stack`, whose stored lists are [bound](super::lists::bind). `dir` is the settings directory, and
+/// `earlier` the result for the active settings.
+pub(super) fn check(
+    settings_type: SettingsType,
+    stack: &Stack,
+    dir: &Key,
+    earlier: &ItemsUnderVariables,
+) -> Result<ItemsUnderVariables, KeyRefusal> {
+    let mut lists = ItemsUnderVariables::new();
     for values in stack.iter() {
         let Some(environment) = values.environment() else { continue };
         let below = LazyCell::new(|| stack.only(|layer| layer < values.layer()).overlay());
@@ -25,7 +36,15 @@ pub(super) fn check(settings_type: SettingsType, stack: &Stack, dir: &Key) -> Re
             for (prefix, child) in key::prefixes(&path) {
                 let parent = key::parent(prefix).filter(|parent| *parent != "/").unwrap_or_default();
                 let conflict = match child.parse() {
-                    Ok(number) => layer.list_conflict(parent, number, &below),
+                    // A variable that replaces a whole item takes nothing from it.
+                    Ok(number) if prefix == path => layer.list_conflict(parent, number, &below),
+                    Ok(number) => layer.list_conflict(parent, number, &below).or_else(|| {
+                        if lists.get(parent).is_none() {
+                            lists.insert(parent.to_owned(), layer.edited_items(parent, &below)?);
+                        }
+                        has_moved(number, earlier.get(parent)?, lists.get(parent)?)
+                            .then(|| MOVED_ITEM.to_owned())
+                    }),
                     Err(_) => layer.map_conflict(parent, child),
                 };
                 if let Some(conflict) = conflict {
@@ -40,7 +59,17 @@ pub(super) fn check(settings_type: SettingsType, stack: &Stack, dir: &Key) -> Re
             }
         }
     }
-    Ok(())
+    Ok(lists)
+}
+
+/// Whether the item `number` has gone to another place, or has been displaced by the item from another place. An item
+/// that has merely changed has not moved.
+fn has_moved(number: usize, before: &[u32], after: &[u32]) -> bool {
+    let has_left = |from: &[u32], to: &[u32]| {
+        let arrives = |(place, item)| from.get(number) == Some(item) && from.get(place) != Some(item);
+        from.get(number) != to.get(number) && to.iter().enumerate().any(arrives)
+    };
+    has_left(before, after) || has_left(after, before)
 }
 
 /// The paths in its methods are spelt as in a variable.
@@ -89,13 +118,25 @@ impl VariableLayer<'_> {
         Some(format!("{cause}: set the whole list instead"))
     }
 
-    /// Checks that the variable does not add `new_checkout` to a map at `path` that has `newCheckout`.
+    /// Returns the identities of the items at `path` in `below`, if that is a list whose items these variables edit.
+    fn edited_items(&self, path: &str, below: &Content) -> Option<Vec<u32>> {
+        let (lower, items) = (find(below, path)?, self.values.at(path)?.as_directory()?);
+        let path = &self.path_in_type(path);
+        let is_list = matches!(lower, Content::List(_)) || self.settings_type.shape(path).is_list;
+        let list = UpperList { settings_type: self.settings_type, path, items, lower };
+        (is_list && self.values.layer() == Layer::Environment).then(|| list.identities())
+    }
+
+    /// Checks that `added` stands for at most one key of the map at `path`, and does not add `newcheckout` beside `new_checkout`.
     fn map_conflict(&self, path: &str, added: &str) -> Option<String> {
         let others = self.stack.iter().filter(|values| !values.layer().is_variables());
         let maps = Vec::from_iter(others.filter_map(|values| find(values.content(), path)?.as_directory()));
         let mut names = maps.iter().flat_map(|map| map.keys());
-        if names.clone().any(|name| is_variable_for(added, name)) {
-            return None;
+        let mut matching = names.clone().filter(|name| is_variable_for(added, name));
+        if let Some(first) = matching.next() {
+            let is_ambiguous = matching.any(|other| other != first)
+                && self.settings_type.shape(&self.path_in_type(path)).kind == ShapeKind::Map;
+            return is_ambiguous.then(|| "matches several keys of a map: rename one of them".to_owned());
         }
         let similar = names.find(|name| letters(name).eq(letters(added)))?;
         match self.settings_type.shape(&self.path_in_type(path)).kind {

@@ -4,10 +4,10 @@
 //! and the public handles know the type of the settings. All other code passes an [`AnyValue`].
 
 use std::any::Any;
-use std::collections::HashSet;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use foldhash::HashSet;
 
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;

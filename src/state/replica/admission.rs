@@ -293,6 +293,12 @@ impl Replica {
         self.step_raft(now, raft::Input::Propose(proposals), outputs);
     }
 
+    /// Whether [`Replica::propose`] would pass `command` to Raft right now.
+    pub(super) fn has_space_for(&mut self, command: &[u8]) -> bool {
+        let bytes = command.len() + 2 * ENTRY_OVERHEAD_BYTES;
+        self.blocked.is_empty() && matches!(self.space(bytes, WriteClass::Ordinary), SpaceAvailability::Ready)
+    }
+
     /// Whether `bytes` more bytes fit into the queue of proposals that wait for space. The queue uses Raft's
     /// limit for uncommitted bytes, but an empty queue accepts any size.
     fn may_block(&self, bytes: usize) -> bool {

@@ -55,8 +55,8 @@ impl Replica {
             ReplicaInput::Disconnected(member) => {
                 self.step_raft(now, raft::Input::Disconnected(member), outputs)
             }
-            ReplicaInput::Propose { token, command } if self.wal.is_none() && self.failure.is_none() => {
-                self.propose_in_memory(now, token, command, outputs);
+            ReplicaInput::Propose { token, command } if self.is_durable_at_once(&command) => {
+                self.propose_at_once(now, token, command, outputs);
             }
             ReplicaInput::Propose { token, command } => {
                 self.propose(now, [(Some(token), command.into())], outputs);
@@ -190,23 +190,33 @@ impl Replica {
         self.clock.lead(reading, self.raft.hard_state().term, time);
     }
 
-    /// Proposes a command in an in-memory replica. If this is the only member and it is idle, a fast path
-    /// commits and applies the command directly. Otherwise the command takes the normal path through Raft.
-    fn propose_in_memory(
-        &mut self,
-        now: Timestamp,
-        token: u64,
-        command: Arc<[u8]>,
-        outputs: &mut dyn Outputs,
-    ) {
-        match self.raft.commit_in_memory(now, command) {
-            Ok(entry) => {
-                self.proposals.add_unnumbered(entry.id.term, Some(token));
-                if let Some(input) = self.apply(Cow::Borrowed(&[entry]), outputs) {
-                    self.step_raft(now, input, outputs);
-                }
+    /// Whether `command` has to wait neither for an fsync nor for space in the log.
+    fn is_durable_at_once(&mut self, command: &[u8]) -> bool {
+        self.failure.is_none()
+            && (self.wal.is_none() || self.config.defers_syncs && self.has_space_for(command))
+    }
+
+    /// Proposes a command that [is durable at once](Self::is_durable_at_once). If this is the only member and it is
+    /// idle, a fast path commits and applies the command directly. Otherwise the command takes the normal path through
+    /// Raft.
+    fn propose_at_once(&mut self, now: Timestamp, token: u64, command: Arc<[u8]>, outputs: &mut dyn Outputs) {
+        let (sequence, entry) = match self.raft.commit_at_once(now, command) {
+            Ok(committed) => committed,
+            Err(command) => return self.propose(now, [(Some(token), command.into())], outputs),
+        };
+        self.proposals.add_unnumbered(entry.id.term, Some(token));
+
+        let failure = if self.wal.is_none() {
+            self.apply(Cow::Borrowed(&[entry]), outputs)
+        } else {
+            let write = LogAppend { entries: vec![entry], ..LogAppend::default() };
+            match self.persist(sequence, &write, outputs) {
+                Some(raft::Input::Persisted(_)) => self.apply(write.entries.into(), outputs),
+                failure => failure,
             }
-            Err(command) => self.propose(now, [(Some(token), command.into())], outputs),
+        };
+        if let Some(input) = failure {
+            self.step_raft(now, input, outputs);
         }
     }
 

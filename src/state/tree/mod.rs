@@ -426,7 +426,8 @@ impl Tree {
         }
     }
 
-    fn find(&self, path: &str) -> Result<&Node, TreeError> {
+    /// Like [`Tree::get`], but walks down from the root without trying the index, which has no directories.
+    pub(crate) fn find(&self, path: &str) -> Result<&Node, TreeError> {
         find(self.root(), path, self.index)
     }
 

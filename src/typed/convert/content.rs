@@ -278,9 +278,13 @@ impl Content {
 
 /// Builds an in-memory directory with these `children`.
 pub(crate) fn directory_node(key: &Key, children: impl Iterator<Item = Node>) -> Node {
+    let mut nodes = Vec::with_capacity(children.size_hint().1.unwrap_or_default());
+    nodes.extend(children);
     let mut entries = node::Children::default();
-    for child in children {
-        entries.insert(child);
+    if nodes.is_sorted_by(|left, right| left.name() < right.name()) {
+        entries = node::Children::from_sorted(nodes.into_iter());
+    } else {
+        nodes.into_iter().for_each(|child| drop(entries.insert(child)));
     }
     let mut directory = Node::directory(key.clone(), BUILT_INDEX, BUILT_INDEX, None);
     directory.make_mut().content = node::Content::Directory(entries);

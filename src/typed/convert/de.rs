@@ -6,8 +6,8 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::HashSet;
 
+use foldhash::HashSet;
 use serde::Deserialize;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{
@@ -206,7 +206,7 @@ pub(crate) fn read_layers<'de, T: Deserialize<'de>>(layers: Layers<'de>) -> Resu
     // In that case no value is safe to publish.
     let secrets = hints.secrets.take();
     let plain = if secrets.values().any(|is_unlocated| *is_unlocated) {
-        HashSet::new()
+        HashSet::default()
     } else {
         hints.plain.take().into_iter().collect()
     };
@@ -284,16 +284,14 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
     /// Returns a deserializer for the text stored in this node. Fails if the node is missing, a directory, or
     /// not UTF-8.
     fn file(self) -> Result<Scalar<'de>> {
-        if directory::is_missing(self.node()) {
-            return Err(ReadError::custom(MISSING));
+        let node = self.node();
+        match node.text() {
+            Some("") => Ok(self.text(content(node))),
+            Some(text) => Ok(self.text(text)),
+            None if directory::is_missing(node) => Err(ReadError::custom(MISSING)),
+            None if node.is_dir() => Err(ReadError::custom("expected a value, but found a directory")),
+            None => Err(ReadError::custom("the value is not UTF-8")),
         }
-        if self.node().is_dir() {
-            return Err(ReadError::custom("expected a value, but found a directory"));
-        }
-        if self.node().text().is_none() {
-            return Err(ReadError::custom("the value is not UTF-8"));
-        }
-        Ok(self.text(content(self.node())))
     }
 
     /// Returns a deserializer for `text`, which is a node's value or name. If an earlier pass showed that the
@@ -313,15 +311,21 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
             return Err(ReadError::custom(format_args!("more than {DEPTH_MAX} directories are nested")));
         }
 
-        let entry = |(name, source)| {
-            let name = match (names::decode(name), self.hints.choice(name)) {
-                (_, Some(Choice::Named(text))) => Scalar { text, is_typed: false },
-                (Cow::Borrowed(name), _) => self.text(name),
-                (text, _) => Scalar { text, is_typed: false },
-            };
-            ChildEntry { name, child: Self { source, depth: self.depth + 1, ..self }, probe: None }
+        Ok(ChildAccess {
+            parent: self,
+            prepared: Default::default(),
+            rest: children.into_iter(),
+            value: None,
+        })
+    }
+
+    fn entry(self, (name, source): (&'de str, Source<'de>)) -> ChildEntry<'de, 'h> {
+        let name = match (names::decode(name), self.hints.choice(name)) {
+            (_, Some(Choice::Named(text))) => Scalar { text, is_typed: false },
+            (Cow::Borrowed(name), _) => self.text(name),
+            (text, _) => Scalar { text, is_typed: false },
         };
-        Ok(ChildAccess { rest: children.into_iter().map(entry).collect::<Vec<_>>().into_iter(), value: None })
+        ChildEntry { name, child: Self { source, depth: self.depth + 1, ..self }, probe: None }
     }
 
     /// Wraps `children` so that serde can read them as a map. This is for a target type that may be a struct
@@ -342,8 +346,8 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         }
 
         let mut entries = Vec::with_capacity(children.len());
-        let names: Vec<_> = children.iter().map(|(name, _)| *name).collect();
-        for (name, entry) in names.into_iter().zip(self.access(children)?.rest) {
+        for (name, source) in children {
+            let entry = self.entry((name, source));
             let ChildEntry { child, .. } = entry;
             let is_variable = child.source.is_variable && std::ptr::eq(name, child.source.node.name());
             let is_undecided = is_variable && self.hints.choice(name).is_none();
@@ -358,7 +362,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
                 entries.push(ChildEntry { name, child, probe: Some(probe) });
             }
         }
-        Ok(ChildAccess { rest: entries.into_iter(), value: None })
+        Ok(ChildAccess { prepared: entries.into_iter(), ..self.access(Vec::new())? })
     }
 
     /// Repeats the child that the current [`Experiment`] offers twice, if there is one.
@@ -379,7 +383,7 @@ impl<'de, 'h> NodeDeserializer<'de, 'h> {
         let count = items.rest.len();
         let value = visitor.visit_seq(&mut items)?;
         let needed = count - items.rest.len();
-        for ChildEntry { child, .. } in items.rest {
+        while let Some(ChildEntry { child, .. }) = items.next_child() {
             if child.source.layer() != Layer::Store {
                 let reason = format_args!("the list has {count} items, but {needed} are needed");
                 return Err(ReadError::custom(reason).at(child.node().key()));
@@ -408,10 +412,19 @@ fn sort_by_priority(children: &mut [(&str, Source<'_>)]) {
 
 /// Hands the children of a directory to serde, as map entries or list items.
 struct ChildAccess<'de, 'h> {
-    rest: std::vec::IntoIter<ChildEntry<'de, 'h>>,
+    parent: NodeDeserializer<'de, 'h>,
+    /// The entries of [`NodeDeserializer::access_fields`], which come instead of `rest`.
+    prepared: std::vec::IntoIter<ChildEntry<'de, 'h>>,
+    rest: std::vec::IntoIter<(&'de str, Source<'de>)>,
     /// The child whose name serde has just read, and whose value it reads next, with its
     /// [`ChildEntry::probe`].
     value: Option<(NodeDeserializer<'de, 'h>, Option<Probe>)>,
+}
+
+impl<'de, 'h> ChildAccess<'de, 'h> {
+    fn next_child(&mut self) -> Option<ChildEntry<'de, 'h>> {
+        self.rest.next().map(|child| self.parent.entry(child)).or_else(|| self.prepared.next())
+    }
 }
 
 struct ChildEntry<'de, 'h> {
@@ -426,7 +439,7 @@ impl<'de> MapAccess<'de> for ChildAccess<'de, '_> {
     type Error = ReadError;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>> {
-        let Some(ChildEntry { name, child, probe }) = self.rest.next() else { return Ok(None) };
+        let Some(ChildEntry { name, child, probe }) = self.next_child() else { return Ok(None) };
         self.value = Some((child, probe));
         seed.deserialize(name).map(Some).map_err(|error| error.at(child.node().key()))
     }
@@ -451,7 +464,7 @@ impl<'de> MapAccess<'de> for ChildAccess<'de, '_> {
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.rest.len())
+        Some(self.prepared.len() + self.rest.len())
     }
 }
 
@@ -459,16 +472,16 @@ impl<'de> SeqAccess<'de> for ChildAccess<'de, '_> {
     type Error = ReadError;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        let Some(ChildEntry { child, .. }) = self.rest.next() else { return Ok(None) };
+        let Some(ChildEntry { child, .. }) = self.next_child() else { return Ok(None) };
         seed.deserialize(child).map(Some).map_err(|error| error.at(child.node().key()))
     }
 
     fn next_element<T: Deserialize<'de>>(&mut self) -> Result<Option<T>> {
-        self.rest.next().map(|entry| entry.child.read()).transpose()
+        self.next_child().map(|entry| entry.child.read()).transpose()
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.rest.len())
+        Some(self.prepared.len() + self.rest.len())
     }
 }
 
@@ -577,7 +590,7 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de, '_> {
         }
 
         let mut children = self.hints.children(self.source, &[]);
-        if ExpectedKind::new(&visitor) != ExpectedKind::Struct {
+        if !ExpectedKind::is_struct(&visitor) {
             return visitor.visit_map(self.access(children)?);
         }
 

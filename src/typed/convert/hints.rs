@@ -260,6 +260,7 @@ impl<'de> Hints<'de> {
 
     /// Returns the choice that an earlier pass has made for `text`, if any. The lookup is by address, so
     /// `text` must be borrowed from a node's value or name.
+    #[inline]
     pub(crate) fn choice(&self, text: &str) -> Option<Choice> {
         let choices = self.choices.borrow();
         if choices.is_empty() { None } else { choices.get(&address(text)).cloned() }

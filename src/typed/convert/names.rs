@@ -14,7 +14,7 @@ pub(crate) const ESCAPE_BYTES: usize = 3;
 
 /// Decodes the name of a node into a map key. Anything that is not valid percent-encoding is left unchanged.
 pub(crate) fn decode(name: &str) -> Cow<'_, str> {
-    if !name.contains('%') {
+    if !name.bytes().any(|byte| byte == b'%') {
         return Cow::Borrowed(name);
     }
     if name == EMPTY {
@@ -42,7 +42,7 @@ pub(crate) fn encode(key: &str) -> Cow<'_, str> {
         |(at, c): (usize, char)| !(matches!(c, '/' | '%' | '\0') || is_dots || (at == 0 && c == '_'));
     match key {
         "" => Cow::Borrowed(EMPTY),
-        _ if key.char_indices().all(is_plain) => Cow::Borrowed(key),
+        _ if key.bytes().map(char::from).enumerate().all(is_plain) => Cow::Borrowed(key),
         _ => {
             let encoded = key.char_indices().map(|(at, c)| match is_plain((at, c)) {
                 true => c.to_string(),

@@ -5,8 +5,9 @@
 //! serde creates errors through functions that have no access to the deserializer, so the rejections are
 //! collected in a thread-local list.
 
-use std::cell::RefCell;
-use std::mem::{self, ManuallyDrop};
+use std::cell::Cell;
+use std::io::Write as _;
+use std::mem::ManuallyDrop;
 
 use serde::de::Expected;
 
@@ -15,17 +16,21 @@ use super::read_error::ReadError;
 /// serde's "expecting" message for an enum that it reads from its buffer.
 pub(super) const EXPECTED_ENUM: &str = "string or map";
 
+/// The beginning of that message for a derived struct.
+const STRUCT_PREFIX: &str = "struct ";
+
 thread_local! {
     /// The rejections of the current pass, in order. `None` between passes.
     ///
     /// `ManuallyDrop` avoids a destructor, so that the list stays usable while other thread-local values are
     /// being destroyed. Nothing leaks, because each pass removes its list when it ends.
-    static REJECTIONS: RefCell<ManuallyDrop<Option<Vec<Rejection>>>> = RefCell::default();
+    static REJECTIONS: Cell<ManuallyDrop<Option<Vec<Rejection>>>> = const { Cell::new(ManuallyDrop::new(None)) };
 }
 
 /// Replaces this thread's list of rejections, and returns the previous list.
+#[inline]
 fn replace_rejections(new: Option<Vec<Rejection>>) -> Option<Vec<Rejection>> {
-    REJECTIONS.with_borrow_mut(|rejections| mem::replace(&mut **rejections, new))
+    ManuallyDrop::into_inner(REJECTIONS.replace(ManuallyDrop::new(new)))
 }
 
 /// Holds the rejections of an outer pass while a nested pass runs, and restores them when dropped, even after
@@ -56,6 +61,7 @@ pub(crate) enum Rejection {
 
 impl Rejection {
     /// Runs `pass`, and returns its result along with its rejections.
+    #[inline]
     pub(crate) fn during<T>(pass: impl FnOnce() -> T) -> (T, Vec<Self>) {
         let _outer = OuterRejections(replace_rejections(Some(Vec::new())));
         let result = pass();
@@ -66,11 +72,10 @@ impl Rejection {
     ///
     /// Outside a pass, the rejection is discarded, because nothing would ever remove it from the list.
     pub(crate) fn report(self) {
-        REJECTIONS.with_borrow_mut(|rejections| {
-            if let Some(rejections) = &mut **rejections {
-                rejections.push(self);
-            }
-        });
+        if let Some(mut rejections) = replace_rejections(None) {
+            rejections.push(self);
+            replace_rejections(Some(rejections));
+        }
     }
 }
 
@@ -107,11 +112,19 @@ impl ExpectedKind {
             "variant identifier" => Self::Tag,
             text if text.starts_with("internally tagged") => Self::InternallyTagged,
             text if text.starts_with("unit") => Self::Unit,
-            text if text.starts_with("struct ") => Self::Struct,
+            text if text.starts_with(STRUCT_PREFIX) => Self::Struct,
             text if ["sequence", "array", "tuple"].iter().any(|list| text.contains(list)) => Self::List,
             text if text.contains("map") => Self::Map,
             _ => Self::Other,
         }
+    }
+
+    /// Whether [`ExpectedKind::new`] gives [`ExpectedKind::Struct`]. Each map is asked, so this allocates nothing.
+    pub(crate) fn is_struct(expected: &dyn Expected) -> bool {
+        let mut start = [0; STRUCT_PREFIX.len()];
+        // The write fails once the buffer is full.
+        let _ = write!(&mut start[..], "{expected}");
+        start == STRUCT_PREFIX.as_bytes()
     }
 }
 

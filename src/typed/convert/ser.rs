@@ -1,6 +1,8 @@
 //! Serializes a Rust value into files and directories. This is the reverse of [`de`](super::de).
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -248,7 +250,7 @@ impl Serializer for ContentSerializer {
     }
 
     fn serialize_str(self, value: &str) -> WriteResult {
-        self.text(LeafKind::Text, value)
+        self.value(LeafKind::Text, value.into())
     }
 
     fn serialize_bytes(self, value: &[u8]) -> WriteResult {
@@ -375,31 +377,35 @@ struct MapSerializer {
     name: &'static str,
     marks_fields: bool,
     entries: Children,
-    /// The struct's field names in declaration order, which are needed to recognize `std::time::Duration`.
+    /// The field names of a struct that may be `std::time::Duration`, in declaration order.
     fields: Vec<&'static str>,
     /// The map key whose value is serialized next.
     key: String,
 }
 
 impl MapSerializer {
-    fn add<T: Serialize + ?Sized>(&mut self, name: &str, value: &T) -> Result<(), WriteError> {
-        let mut name = names::encode(name);
+    fn add<T: Serialize + ?Sized>(&mut self, mut name: Cow<'_, str>, value: &T) -> Result<(), WriteError> {
+        if let Cow::Owned(encoded) = names::encode(&name) {
+            name = encoded.into();
+        }
         if self.marks_fields {
             name.to_mut().insert(0, FIELD_MARK);
         }
         let variant = self.variant;
-        let located = |error: WriteError| below_variant(variant, error.below(&name));
-        let content = self.serializer.part(value).map_err(located)?;
+        let located = |error: WriteError, name: &str| below_variant(variant, error.below(name));
+        let content = self.serializer.part(value).map_err(|error| located(error, &name))?;
+        if self.serializer == ContentSerializer::Untyped && content.existing().is_none() {
+            return Ok(());
+        }
 
-        match self.entries.get(&*name).and_then(Content::existing) {
+        match self.entries.entry(name.into_owned()) {
+            Entry::Vacant(place) => _ = place.insert(content),
+            Entry::Occupied(mut first) if first.get().existing().is_none() => _ = first.insert(content),
             // With `#[serde(flatten)]`, two fields can end up with the same name.
-            Some(first) if content.existing().is_some() && *first != content => {
-                return Err(located(WriteError::custom("two different values have this key")));
+            Entry::Occupied(first) if content.existing().is_some() && *first.get() != content => {
+                return Err(located(WriteError::custom("two different values have this key"), first.key()));
             }
-            None if self.serializer != ContentSerializer::Untyped || content.existing().is_some() => {
-                self.entries.insert(name.into_owned(), content);
-            }
-            _ => {}
+            Entry::Occupied(_) => {}
         }
         Ok(())
     }
@@ -457,12 +463,14 @@ macro_rules! fields {
                 name: &'static str,
                 value: &T,
             ) -> Result<(), WriteError> {
-                self.fields.push(name);
-                self.add(name, value)
+                if self.name == "Duration" {
+ self.fields.push(name);
+ }
+                self.add(name.into(), value)
             }
 
             fn skip_field(&mut self, name: &'static str) -> Result<(), WriteError> {
-                if self.marks_fields { self.add(name, &None::<()>) } else { Ok(()) }
+                if self.marks_fields { self.add(name.into(), &None::<()>) } else { Ok(()) }
             }
 
             fn end(self) -> WriteResult {
@@ -488,7 +496,7 @@ impl ser::SerializeMap for MapSerializer {
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), WriteError> {
         let key = std::mem::take(&mut self.key);
-        self.add(&key, value)
+        self.add(key.into(), value)
     }
 
     fn end(self) -> WriteResult {

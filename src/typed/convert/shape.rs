@@ -74,7 +74,7 @@ pub(crate) fn trace<T: DeserializeOwned>(path: &[&str]) -> Shape {
 
 /// Whether a struct with these `fields` may be an adjacently tagged enum, which serde reads as a struct.
 pub(super) fn may_be_tagged(fields: Names, visitor: &dyn Expected) -> bool {
-    fields.len() == 2 && ExpectedKind::new(visitor) != ExpectedKind::Struct
+    fields.len() == 2 && !ExpectedKind::is_struct(visitor)
 }
 
 /// Identifies a field or a variant, whichever alias was used. A derived `Deserialize` parses such a name into
@@ -153,11 +153,7 @@ impl<'de> Deserializer<'de> for Tracer<'de> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let kind = if ExpectedKind::new(&visitor) == ExpectedKind::Struct {
-            ShapeKind::Flattened
-        } else {
-            ShapeKind::Map
-        };
+        let kind = if ExpectedKind::is_struct(&visitor) { ShapeKind::Flattened } else { ShapeKind::Map };
         self.visit_map(kind, visitor)
     }
 

@@ -11,8 +11,8 @@ use super::shape::ShapeKind;
 use super::trial::Trial;
 use super::value_types::ValueTypes;
 use crate::base::model::key::{self, Key};
-use crate::base::node::Node;
 use crate::base::node::list::sort_items;
+use crate::base::node::{Children, Node};
 use crate::typed::directory;
 
 /// The sources that settings are read from, each as a tree of nodes.
@@ -227,6 +227,18 @@ impl<'de> Source<'de> {
         self.key_layers.and_then(|all| all.get(self.node.key())).map_or(layer, |other| other.max(layer))
     }
 
+    /// Returns the [layer](Source::layer) of everything below this key, if it is the same file, defaults or override.
+    pub(crate) fn sole_layer_below(self) -> Option<Layer> {
+        let all = self.key_layers.filter(|_| !self.has_variables() && self.stored.is_none())?;
+        let has_children =
+            |content: &Content| content.as_directory().is_none_or(|children| !children.is_empty());
+        let mut layers = all
+            .layers
+            .iter()
+            .filter(|(_, content)| all.find(content, self.node.key(), false).is_some_and(has_children));
+        layers.next().filter(|_| layers.next().is_none()).map(|(layer, _)| *layer)
+    }
+
     /// Whether [`Source::layer`] ranks above the store. This is quicker, because it searches no files.
     pub(crate) fn is_above_store(self) -> bool {
         self.variables.is_some() || self.key_layers.is_some_and(|all| all.is_overridden(self.node.key()))
@@ -253,18 +265,31 @@ impl<'de> Source<'de> {
 
         // First list the children that exist in the store or the settings file, because their names are spelt
         // exactly. The names of environment variables lose the case, and the difference between `-` and `_`.
-        let mut children = Vec::new();
+        let mut children = Vec::with_capacity(self.node.entries().map_or(0, Children::len));
         if !self.is_variable {
-            for content in self.node.children() {
+            for content in self.node.entries().into_iter().flat_map(Children::iter) {
                 let name = content.name();
-                let stored = self.stored.and_then(|stored| stored.child(name));
-                let mut layers = Layers { stored, key_layers: self.key_layers, ..Layers::single(content) };
-                if self.has_variables() && !is_misspelt(name) {
-                    layers.variables = find_variable(self.variables, name);
-                    layers.default_variables = find_variable(self.defaults, name);
+                if name.starts_with('_') {
+                    continue;
                 }
-                children.push((name, Self::new(layers)));
+                let stored = self.stored.and_then(|stored| stored.child(name));
+                let layers = Layers { stored, key_layers: self.key_layers, ..Layers::single(content) };
+                let child = if self.has_variables() && !is_misspelt(name) {
+                    let variables = find_variable(self.variables, name);
+                    Self::new(Layers {
+                        variables,
+                        default_variables: find_variable(self.defaults, name),
+                        ..layers
+                    })
+                } else {
+                    Self { node: content, stored, variables: None, defaults: None, ..self }
+                };
+                children.push((name, child));
             }
+        }
+
+        if !self.has_variables() {
+            return children;
         }
 
         // Add the children that only environment variables set. A name such as `LOG_LEVEL` does not show how
@@ -379,9 +404,20 @@ fn has_list_names(directory: &Node) -> bool {
     counts_from(0) || counts_from(1) || names().all(is_in_order)
 }
 
-/// Returns true if `part`, a segment of an environment variable's name, matches the key name `name`. The
-/// comparison ignores ASCII case, and treats `-` and `_` as equal.
+/// Returns true if `part`, a segment of an environment variable's name, matches the key name `name`. The comparison
+/// ignores ASCII case, and how words are separated: `log_level` matches `log-level`, `logLevel` and `LOG_LEVEL`.
 pub(crate) fn is_variable_for(part: &str, name: &str) -> bool {
+    let (longer, shorter) = if part.len() < name.len() { (name, part) } else { (part, name) };
     let plain = |byte: u8| if byte == b'-' { b'_' } else { byte.to_ascii_lowercase() };
-    part.len() == name.len() && part.bytes().zip(name.bytes()).all(|(a, b)| plain(a) == plain(b))
+
+    let mut longer = longer.bytes().map(plain).peekable();
+    let mut previous = b'_';
+    let has_all = shorter.bytes().all(|byte| {
+        if byte.is_ascii_uppercase() && (previous.is_ascii_lowercase() || previous.is_ascii_digit()) {
+            longer.next_if_eq(&b'_');
+        }
+        previous = byte;
+        longer.next() == Some(plain(byte))
+    });
+    has_all && longer.next().is_none()
 }

@@ -111,8 +111,8 @@ impl ValueTypes {
 
     /// Whether a file has a float or a `null` at `source`. Neither may become a string, because `1.10` would be `"1.1"`.
     pub(super) fn has_lost_its_text(&self, source: Source<'_>) -> bool {
-        let may_be_float = |text: &str| text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-'));
-        source.node.text().is_some_and(may_be_float)
+        !source.node.is_dir()
+            && source.node.value().iter().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-'))
             && source.layer().is_file()
             && matches!(self.layers.content(source), Some(Content::Value(leaf)) if matches!(leaf.kind, LeafKind::F32 | LeafKind::F64 | LeafKind::Unit))
     }

@@ -22,6 +22,8 @@ pub(super) struct EntryCodec<T> {
     write: Box<WriteEntry<T>>,
     /// What the user can do about a value that this format cannot store.
     advice: &'static str,
+    /// Whether entries are usually directories, for which a lookup in the index of files is a wasted cache miss.
+    pub(super) writes_directories: bool,
 }
 
 type WriteEntry<T> = dyn Fn(&Key, &T) -> Result<Content, Error> + Send + Sync;
@@ -38,6 +40,7 @@ impl<T> EntryCodec<T> {
                 ser::content_with_marked_secrets(value).map_err(|error| error.refusal(key))
             }),
             advice: "for values that do not fit one key per field, use `Store::table_with` and JSON",
+            writes_directories: true,
         }
     }
 
@@ -79,6 +82,7 @@ impl<T> EntryCodec<T> {
             write: Box::new(move |key, value| write(key, value)),
             advice: "change the value, or give `Store::table_with` a format that preserves it \
                 (for fractions, serde_json needs its feature `float_roundtrip`)",
+            writes_directories: false,
         }
     }
 

@@ -221,6 +221,7 @@ impl<T> Table<T> {
         let path = entry_path(&self.dir, name);
         let node = if_found(match current_run::join(&self.store, || parse(&path))? {
             Some(view) => view.get(&path),
+            None if self.codec.writes_directories => self.store.check_key_and_get(&path),
             None => self.store.get(&path),
         })?;
         if let Some(node) = &node {

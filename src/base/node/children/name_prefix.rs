@@ -14,11 +14,8 @@ pub(super) fn prefix(name: &[u8], skip: u16) -> u64 {
     match rest.first_chunk() {
         Some(bytes) => u64::from_be_bytes(*bytes),
         None => {
-            let mut prefix = 0;
-            for (position, &byte) in rest.iter().enumerate() {
-                prefix |= u64::from(byte) << (56 - 8 * position);
-            }
-            prefix
+            let packed = rest.iter().fold(0, |packed, &byte| packed << 8 | u64::from(byte));
+            packed.unbounded_shl(8 * (8 - rest.len() as u32))
         }
     }
 }

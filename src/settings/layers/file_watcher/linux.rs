@@ -66,10 +66,11 @@ pub(super) fn new_watcher(router: EventRouter) -> io::Result<Box<dyn Watcher>> {
 
 impl Watcher for InotifyWatcher {
     fn watch(&mut self, path: &Path, scope: WatchScope) -> io::Result<()> {
-        let mut mask = WatchMask::CREATE | WatchMask::DELETE | WatchMask::MOVE | WatchMask::ATTRIB;
+        let mut mask = WatchMask::CREATE | WatchMask::DELETE | WatchMask::MOVE;
         mask |= WatchMask::DELETE_SELF | WatchMask::MOVE_SELF;
+        // For these events, the kernel has to visit all cached children of a directory, which are many in `/tmp`.
         if scope == WatchScope::Writes {
-            mask |= WatchMask::MODIFY | WatchMask::CLOSE_WRITE;
+            mask |= WatchMask::MODIFY | WatchMask::CLOSE_WRITE | WatchMask::ATTRIB;
         }
 
         // A directory would otherwise report the writes to a replaced file under the name of its successor.

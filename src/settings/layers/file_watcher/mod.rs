@@ -66,15 +66,35 @@ impl FileService {
     }
 }
 
+/// Keeps the threads that [`FileWatcher::prepare`] has started.
+pub(crate) struct PreparedWatcher {
+    _shared: Arc<SharedWatcher>,
+}
+
 impl FileWatcher {
+    /// Lets another core create the operating system's watcher while the caller parses the files. For small files, the
+    /// two take about equally long.
+    pub(crate) fn prepare(store: &Store) -> Result<PreparedWatcher, Error> {
+        let shared = Self::shared(store)?;
+        let weak = Arc::downgrade(&shared);
+        shared
+            .scheduler
+            .call(move || weak.upgrade().iter().for_each(|shared| shared.observer.start_watcher()));
+        Ok(PreparedWatcher { _shared: shared })
+    }
+
+    fn shared(store: &Store) -> Result<Arc<SharedWatcher>, Error> {
+        store.engine().check_process()?;
+        store.service(|| Ok(FileService::default()))?.shared_watcher()
+    }
+
     /// Calls `changed` on a background thread with the texts of all `files`, whenever one of them has changed.
     pub(crate) fn start(
         store: &Store,
         files: &[WatchedFile],
         changed: impl Fn(&[FileText]) + Send + 'static,
     ) -> Result<Self, Error> {
-        store.engine().check_process()?;
-        let shared = store.service(|| Ok(FileService::default()))?.shared_watcher()?;
+        let shared = Self::shared(store)?;
         Ok(Self { reader: FileReader::start(shared, files, Box::new(changed)), process: Process::current() })
     }
 }

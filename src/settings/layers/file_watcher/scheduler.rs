@@ -36,6 +36,7 @@ pub(super) struct Scheduler {
 }
 
 enum RunRequest {
+    Call(Box<dyn FnOnce() + Send>),
     Now(Arc<Inbox>),
     At(Instant, Arc<Inbox>),
     /// The reference is weak, so that a waiting check does not keep the scheduler's thread alive.
@@ -84,6 +85,11 @@ impl Scheduler {
         Ok(Self { requests })
     }
 
+    /// Runs `call` on the scheduler's thread, so it must be quick.
+    pub(super) fn call(&self, call: impl FnOnce() + Send + 'static) {
+        let _ = self.requests.send(RunRequest::Call(Box::new(call)));
+    }
+
     pub(super) fn new_inbox(&self, reader: Weak<Mutex<FileReader>>, files: usize) -> Arc<Inbox> {
         let (signal, signals) = bounded(1);
         Arc::new(Inbox {
@@ -109,6 +115,7 @@ fn serve(requests: &Receiver<RunRequest>, check_interval: Duration) {
         let next_step = paused.front().map_or_else(never, |(due, _)| at(*due));
         select! {
             recv(requests) -> request => match request {
+                Ok(RunRequest::Call(call)) => call(),
                 Ok(RunRequest::Now(inbox)) => pool.run(inbox),
                 Ok(RunRequest::At(due, inbox)) => {
                     paused.insert(paused.partition_point(|(other, _)| *other <= due), (due, inbox));

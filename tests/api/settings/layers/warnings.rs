@@ -174,10 +174,10 @@ fn an_ignored_variable_is_named_without_the_key_of_a_secret_map() {
 
 #[test]
 fn an_error_about_the_key_of_a_map_shows_no_key_of_a_secret_below_it() {
-    let program = Program::new(json!({"realms": {"euWest": {}}}));
+    let program = Program::new(json!({"realms": {"euwest": {}}}));
     let settings = program.settings::<Gateway>().environment("APP_");
     let error = settings.variables([("APP_REALMS_EU_WEST_TOKENS__HUNTER", "a")]).start().wait().unwrap_err();
-    assert_contains(error, "APP_REALMS_EU_WEST_TOKENS__… would add a key beside `euWest`");
+    assert_contains(error, "APP_REALMS_EU_WEST_TOKENS__… would add a key beside `euwest`");
 }
 
 #[test]
