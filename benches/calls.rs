@@ -1,12 +1,13 @@
 //! The wall time of each call of the library beside its floor, which is the raw calls that it needs.
 //!
-//! Run it with `cargo bench --bench calls --features testing,http`. Each group is a kind of store, and has each call with
+//! Run it with `cargo bench --bench calls --features cli,testing`. Each group but the last is a kind of store, and has each call with
 //! a small and a large input, blocking and awaited. [`shared::harness`] describes the options.
 
 #![allow(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
 mod shared;
 
+use std::hint::black_box;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -15,12 +16,20 @@ use shared::Result;
 use shared::harness::{Bench, Effort, Suite};
 use shared::table::{Table, Threshold, Unit};
 use shared::turns::in_warm_turns;
+use spinney::locks::Schedule;
 use spinney::testing::Cluster;
 use spinney::{Error, Store};
 use tokio::runtime::Runtime;
+use tokio::sync::Notify;
 
 const TIMES_THE_FLOOR_MAX: Threshold = Threshold::AtMost(3.0);
 const TTL: Duration = Duration::from_secs(60);
+
+/// The default length of the history of edits.
+const HISTORY: usize = 10_000;
+
+/// The number of edits that are read from the history.
+const EDITS: usize = 20;
 
 /// The number of entries in each table, and the size of an entry's text.
 const SIZES: [(usize, usize); 2] = [(100, 16), (2_000, 4_000)];
@@ -45,6 +54,10 @@ fn main() -> ExitCode {
                 let cluster = Cluster::start(3)?;
                 measure(bench, table, &cluster.mirror()?.store())
             }),
+            #[cfg(feature = "cli")]
+            ("calls-commands", |bench, table| {
+                each_size(bench, table, &Store::in_memory(), |rows| rows.commands())
+            }),
         ],
         children: &[],
         full: Effort { rounds: 7, slice: Duration::from_millis(50) },
@@ -54,16 +67,27 @@ fn main() -> ExitCode {
 }
 
 fn measure(bench: &Bench<'_>, table: &mut Table, store: &Store) -> Result<()> {
+    each_size(bench, table, store, |rows| {
+        rows.tables()?;
+        rows.subscriptions()?;
+        rows.settings()?;
+        rows.locks()?;
+        rows.history()
+    })
+}
+
+fn each_size(
+    bench: &Bench<'_>,
+    table: &mut Table,
+    store: &Store,
+    add_rows: fn(&mut Rows<'_>) -> Result<()>,
+) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     for (entries, bytes) in SIZES {
         let tenant = Tenant { name: "x".repeat(bytes), quota: 1, active: true };
         let json = serde_json::to_vec(&tenant)?;
         let dir = format!("/{entries}");
-        let mut rows = Rows { bench, table, store, runtime: &runtime, dir, entries, tenant, json };
-        rows.tables()?;
-        rows.subscriptions()?;
-        rows.settings()?;
-        rows.locks()?;
+        add_rows(&mut Rows { bench, table, store, runtime: &runtime, dir, entries, tenant, json })?;
     }
     Ok(())
 }
@@ -273,6 +297,39 @@ impl Rows<'_> {
             &mut |_| put(),
         )?;
 
+        let election = store.election(format!("{dir}/election"));
+        self.add(
+            "campaign and resign",
+            &mut |_| election.campaign(&json).wait()?.release().wait(),
+            "put, delete",
+            put_and_delete,
+        )?;
+        let announce = &mut |n| {
+            drop(store.announce(format!("{dir}/services/{n}"), &json, TTL)?);
+            // The deletion runs in the background, ahead of this write.
+            put()
+        };
+        self.add("announce, drop and put", announce, "2 puts, delete", &mut |n| {
+            put_and_delete(n).and_then(|()| put())
+        })?;
+
+        let runtime = self.runtime;
+        let first_run = &mut |n| {
+            let job = store.job(format!("{dir}/jobs/{n}"), Schedule::every(TTL))?;
+            let has_run = Notify::new();
+            let work = async |_| Ok(has_run.notify_one());
+            runtime.block_on(async {
+                tokio::select! {
+                    ended = job.run(work) => ended,
+                    () = has_run.notified() => Ok(()),
+                }
+            })
+        };
+        self.add("first run of a job", first_run, "read, put, set, delete", &mut |n| {
+            store.latest().wait()?;
+            put().and_then(|()| put_and_delete(n))
+        })?;
+
         let queue = store.queue::<Tenant>(format!("{dir}/queue"))?;
         let task = &mut |_| {
             queue.push(&tenant).wait()?;
@@ -282,6 +339,121 @@ impl Rows<'_> {
         self.add("push, claim and finish", task, "read, 4 writes", &mut |n| {
             store.latest().wait()?;
             put_and_delete(n).and_then(|()| put_and_delete(n))
+        })
+    }
+
+    fn history(&mut self) -> Result<()> {
+        let (store, dir, json) = (self.store, format!("{}/edited", self.dir), self.json.clone());
+        let key = |n: usize| format!("{dir}/{}", n % EDITS);
+        // The history is full, and most of it concerns other keys.
+        let others = Vec::from_iter(
+            (0..HISTORY).map(|n| store.put(format!("{dir}-too/{}", n % 100)).value(n).submit()),
+        );
+        let others =
+            others.into_iter().map(|write| write.wait()).collect::<std::result::Result<Vec<_>, _>>()?;
+        let first = store.set(key(0), &json)?.index();
+        (1..EDITS).try_for_each(|n| store.set(key(n), &json).map(drop))?;
+
+        let replay = &mut |_| {
+            store.latest().wait()?;
+            let watch = store.watch(&dir).recursive().since(first).start()?;
+            (0..EDITS).try_for_each(|_| watch.recv().map(drop)).map_err(Error::from)
+        };
+        let prefix = format!("{dir}/");
+        let scan = &mut |n| {
+            black_box(others.iter().filter(|change| change.key().starts_with(&prefix)).count());
+            replay(n)
+        };
+        self.add("edits of a directory", &mut |_| store.edits(&dir).wait().map(drop), "scan, replay", scan)?;
+        self.add("get_at", &mut |_| store.get_at(&dir, first).map(drop), "read, replay", replay)?;
+
+        let set_twice = &mut |n| {
+            store.set(key(n), n).and_then(|_| store.latest().wait())?;
+            store.set(key(n), &json).map(drop)
+        };
+        let revert = &mut |n| {
+            let before = store.index();
+            store.set(key(n), n).and_then(|_| store.revert(&dir, before).wait()).map(drop)
+        };
+        self.add("set and revert", revert, "read, 2 sets", set_twice)?;
+
+        // A mirror takes no backups.
+        if store.backup(std::io::sink()).is_ok() {
+            let copy = &mut |_| {
+                let mut checksum = crc32fast::Hasher::new();
+                let mut chunk = Vec::new();
+                let view = store.latest().wait()?;
+                let history = others.iter().flat_map(|change| change.prev_node.iter().chain([&change.node]));
+                for node in view.root().descendants_with_hidden().chain(history) {
+                    chunk.clear();
+                    chunk.extend_from_slice(node.name().as_bytes());
+                    chunk.extend_from_slice(node.value());
+                    checksum.update(&chunk);
+                }
+                black_box(checksum.finalize());
+                Ok(())
+            };
+            self.add("backup", &mut |_| store.backup(std::io::sink()).map(drop), "copy, checksum", copy)?;
+        }
+        Ok(())
+    }
+
+    /// The floor of a command is a process that asks the server for one key, and the library's calls.
+    #[cfg(feature = "cli")]
+    fn commands(&mut self) -> Result<()> {
+        let (store, dir, name) = (self.store, self.dir.clone(), self.tenant.name.clone());
+        let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+        let endpoint = format!("http://{}", listener.local_addr()?);
+        let _server = spinney::http::Server::new(store.clone()).listen(listener).start()?;
+        let run = |arguments: &[&str]| {
+            let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_spinney"));
+            let output =
+                command.args(["--endpoints", &endpoint]).args(arguments).output().expect("the CLI starts");
+            assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+            Ok(())
+        };
+
+        let keys = Vec::from_iter((0..self.entries).map(|number| format!("{dir}/t{number}")));
+        let write_all = |n: usize| {
+            keys.iter()
+                .fold(store.txn(), |txn, key| txn.set(key, format!("{}{n}", &name[..16])))
+                .commit()
+                .map(drop)
+        };
+        write_all(0)?;
+        let get = || run(&["get", &keys[0]]);
+        let read_all = &mut |_| {
+            let nodes = store.list(&dir)?;
+            black_box(serde_json::to_vec(&nodes).expect("it is JSON"));
+            get()
+        };
+
+        self.add("spinney get", &mut |_| get(), "--version", &mut |_| run(&["--version"]))?;
+        self.add("spinney set", &mut |_| run(&["set", &keys[1], &name]), "get", &mut |_| get())?;
+        self.add("spinney ls", &mut |_| run(&["ls", "-r", &dir]), "get, list", read_all)?;
+        self.add("spinney tree", &mut |_| run(&["tree", &dir]), "get, list", read_all)?;
+        self.add("spinney export", &mut |_| run(&["export", &dir]), "get, list", read_all)?;
+        self.add("spinney history", &mut |_| run(&["history", &keys[2]]), "get", &mut |_| get())?;
+        self.add("spinney lock", &mut |_| run(&["lock", "/lock", "true"]), "get, --version", &mut |_| {
+            get().and_then(|()| run(&["--version"]))
+        })?;
+
+        let file = self.bench.scratch.join("file").to_string_lossy().into_owned();
+        let import = &mut |n: usize| {
+            let lines = (0..keys.len()).map(|number| format!("t{number} = \"{}{n}\"\n", &name[..16]));
+            std::fs::write(format!("{file}.toml"), String::from_iter(lines))
+                .expect("the scratch directory is writable");
+            run(&["import", "--yes", &dir, &format!("{file}.toml")])
+        };
+        self.add("spinney import", import, "get, list, sets", &mut |n| {
+            read_all(n).and_then(|()| write_all(n))
+        })?;
+        let save = &mut |_| run(&["snapshot", "save", &format!("{file}.snap")]);
+        self.add("spinney snapshot save", save, "get, backup, fsync", &mut |_| {
+            let mut copy = std::fs::File::create(&file).expect("the scratch directory is writable");
+            store.backup(&mut copy)?;
+            copy.sync_all().expect("the disk works");
+            get()
         })
     }
 }

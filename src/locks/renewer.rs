@@ -2,8 +2,8 @@
 //! and the background thread that renews leases.
 //!
 //! One mutex is held while the ledger takes a step and the resulting writes are submitted, so that the writes
-//! reach the store in the ledger's order. A caller submits its own write, but the background thread collects
-//! the result. A lease therefore stays alive even if no task polls its futures.
+//! reach the store in the ledger's order. A caller submits its own write, and runs it after unlocking if it can. Otherwise
+//! the background thread collects the result. A lease therefore stays alive even if no task polls its futures.
 //!
 //! The wakers of callers are woken and dropped outside the mutex, because a waker may own a lease, and
 //! dropping a lease locks the mutex.
@@ -24,7 +24,7 @@ use super::sync_primitives::{Mutex, park, park_timeout};
 use crate::base::model::key::Key;
 use crate::state::tree::Transaction;
 
-/// The store that a renewer writes to. The methods run under the renewer's mutex, so they must neither wait
+/// The store that a renewer writes to. All methods but `start_writes` run under the renewer's mutex, so they must neither wait
 /// for a write nor call back into the renewer.
 pub(super) trait Backend {
     /// A future that resolves to the result of a submitted write.
@@ -35,6 +35,9 @@ pub(super) trait Backend {
 
     /// Submits a write without waiting for it. Writes are applied in the order in which they are submitted.
     fn submit(&self, transaction: Transaction) -> Self::Write;
+
+    /// Starts the submitted writes. If `may_run` is set, the calling thread may complete them itself.
+    fn start_writes(&self, _may_run: bool) {}
 
     /// Shows `message` to the operator, without waiting until it is printed.
     fn print_notice(&self, _message: String) {}
@@ -53,6 +56,10 @@ struct RenewerState<W> {
     ledger: Ledger,
     /// The submitted writes whose results have not arrived yet.
     writes: Vec<(WriteId, W)>,
+    /// Whether a write was submitted since the mutex was locked, and has yet to be started.
+    has_new_writes: bool,
+    /// When the background thread wakes by itself, on the monotonic clock.
+    wakes_at: Option<Duration>,
     calls: HashMap<CallId, CallState>,
     /// The tasks that wait for a loss or a new key, indexed by the lease and the number of their
     /// [`LeaseListener`].
@@ -78,6 +85,8 @@ impl<B: Backend> Renewer<B> {
         let state = RenewerState {
             ledger: Ledger::new(transaction_bytes),
             writes: Vec::new(),
+            has_new_writes: false,
+            wakes_at: None,
             calls: HashMap::new(),
             listeners: BTreeMap::new(),
             work_threads: HashMap::new(),
@@ -160,11 +169,29 @@ impl<B: Backend> Renewer<B> {
         self.with_state(|state| state.step(&self.backend, input));
     }
 
-    /// Runs `action` under the mutex. After unlocking, wakes the tasks that `action` has queued for waking.
+    /// Runs `action` under the mutex. After unlocking, starts the writes of `action`, and wakes the tasks that it has queued
+    /// for waking.
     fn with_state<T>(&self, action: impl FnOnce(&mut RenewerState<B::Write>) -> T) -> T {
+        self.with_state_as(false, action)
+    }
+
+    /// Like [`Renewer::with_state`], but this thread may run the writes. That saves three thread switches, and can run the
+    /// application's wakers.
+    fn with_own_writes<T>(&self, action: impl FnOnce(&mut RenewerState<B::Write>) -> T) -> T {
+        self.with_state_as(true, action)
+    }
+
+    fn with_state_as<T>(&self, may_run: bool, action: impl FnOnce(&mut RenewerState<B::Write>) -> T) -> T {
         let mut state = self.state.lock();
         let result = action(&mut state);
-        let to_wake = std::mem::take(&mut state.to_wake);
+        let mut to_wake = std::mem::take(&mut state.to_wake);
+        while std::mem::take(&mut state.has_new_writes) {
+            drop(state);
+            self.backend.start_writes(may_run);
+            state = self.state.lock();
+            state.poll_writes(&self.backend);
+            to_wake.append(&mut state.to_wake);
+        }
         drop(state);
         to_wake.into_iter().for_each(Waker::wake);
         result
@@ -172,9 +199,8 @@ impl<B: Backend> Renewer<B> {
 }
 
 impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
-    /// Passes the results of finished writes to the ledger, followed by a tick if one is due. Returns the
-    /// time until the next tick, or `None` if none is scheduled.
-    fn poll_writes_and_tick(&mut self, backend: &impl Backend<Write = W>) -> Option<Duration> {
+    /// Passes the results of finished writes to the ledger. The others will wake the background thread.
+    fn poll_writes(&mut self, backend: &impl Backend<Write = W>) {
         let mut responses = Vec::new();
         self.writes.retain_mut(|(id, write)| match poll(write, &self.thread) {
             Poll::Ready(response) => {
@@ -186,11 +212,18 @@ impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
         for response in responses {
             self.step(backend, response);
         }
+    }
 
+    /// Polls the writes, and ticks if that is due. Returns the time until the next tick, or `None` if none is scheduled.
+    fn poll_writes_and_tick(&mut self, backend: &impl Backend<Write = W>) -> Option<Duration> {
+        self.poll_writes(backend);
         if self.ledger.time_left(backend.now().time) == Some(Duration::ZERO) {
             self.step(backend, Input::Tick);
         }
-        self.ledger.time_left(backend.now().time)
+        let time = backend.now().time;
+        let time_left = self.ledger.time_left(time);
+        self.wakes_at = time_left.map(|left| time.monotonic.saturating_add(left));
+        time_left
     }
 
     /// Feeds `input` to the ledger and executes the outputs. If a write completes immediately, its result is
@@ -201,14 +234,15 @@ impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
         loop {
             let now = backend.now();
             let time = now.time;
-            let time_left = self.ledger.time_left(time);
             self.ledger.step(&now, input, &mut outputs);
             // The tree is copy-on-write. Drop our reference before writing, so that no nodes need to be
             // copied.
             drop(now);
 
             // If the step has brought the next tick forward, the background thread must shorten its sleep.
-            if self.ledger.time_left(time).is_some_and(|left| time_left.is_none_or(|before| left < before)) {
+            let next_tick = self.ledger.time_left(time).map(|left| time.monotonic.saturating_add(left));
+            if next_tick.is_some_and(|next| self.wakes_at.is_none_or(|wakes_at| next < wakes_at)) {
+                self.wakes_at = next_tick;
                 self.thread.wake_by_ref();
             }
 
@@ -228,10 +262,11 @@ impl<W: Future<Output = WriteResult> + Unpin> RenewerState<W> {
         match output {
             Output::Write(id, transaction) => {
                 let mut write = backend.submit(transaction);
-                match poll(&mut write, &self.thread) {
-                    Poll::Ready(response) => return Some(Input::Response(id, response)),
-                    Poll::Pending => self.writes.push((id, write)),
+                if let Poll::Ready(response) = poll(&mut write, Waker::noop()) {
+                    return Some(Input::Response(id, response));
                 }
+                self.writes.push((id, write));
+                self.has_new_writes = true;
             }
             Output::Done(call, result) => {
                 if let Some(call) = self.calls.get_mut(&call)
@@ -275,7 +310,9 @@ impl<B: Backend> RenewerHandle<B> {
 
     /// Writes the key of a new registration in the background, and retries until the store accepts it.
     pub(super) fn announce(&self, key: Key, value: Vec<u8>) {
-        self.renewer.step(Input::Announce(self.lease, key, value));
+        self.renewer.with_own_writes(|state| {
+            state.step(&self.renewer.backend, Input::Announce(self.lease, key, value))
+        });
     }
 
     /// Checks whether this registration has its `key`, and returns the reason if that is not certain.
@@ -333,7 +370,7 @@ impl<B: Backend> RenewerHandle<B> {
     }
 
     fn call(self: &Arc<Self>, input: impl FnOnce(CallId) -> Input) -> CallFuture<B> {
-        self.renewer.with_state(|state| {
+        self.renewer.with_own_writes(|state| {
             let id = CallId(state.next_id());
             state.calls.insert(id, CallState::Waiting(None));
             state.step(&self.renewer.backend, input(id));

@@ -173,7 +173,11 @@ impl Backend for StoreBackend {
 
     fn submit(&self, transaction: Transaction) -> Self::Write {
         let engine = self.store.engine();
-        engine.submit_with(Command::Transaction(transaction), engine.deadline(), SubmitMode::Background)
+        engine.submit_with(Command::Transaction(transaction), engine.deadline(), SubmitMode::Staged)
+    }
+
+    fn start_writes(&self, may_run: bool) {
+        self.store.engine().start_staged(may_run);
     }
 
     fn print_notice(&self, message: String) {

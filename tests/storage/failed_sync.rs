@@ -135,6 +135,24 @@ fn all_submitted_writes_get_a_result(seeds: u64) {
 quick_and_long!(all_submitted_writes_get_a_result, 10, 60);
 
 #[test]
+fn a_write_that_the_log_refuses_is_not_applied_without_fsync() {
+    let disk = SimulatedDisk::new();
+    let store = open(&disk, small_builder().durability(Durability::Process)).unwrap();
+    wait_until("a spare segment", || {
+        disk.names().unwrap().iter().filter(|name| name.ends_with(".wal")).count() >= 2
+    });
+    store.set("/kept", 1).unwrap();
+
+    disk.fail_write(0);
+    assert!(store.set("/lost", 2).is_err());
+    assert!(store.get("/lost").is_err());
+    drop(store);
+
+    let store = open(&disk, small_builder()).unwrap();
+    assert_eq!(store.get("/kept").unwrap().text(), Some("1"));
+}
+
+#[test]
 fn a_failed_background_sync_stops_writes() {
     for seed in 0..3 {
         let disk = SimulatedDisk::new();

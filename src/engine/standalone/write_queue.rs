@@ -11,10 +11,11 @@
 //! Lock order: the writer lock, then the queue lock.
 //!
 //! Invariants:
-//! - The worker thread alone takes from the queue, in the order in which writes were pushed.
+//! - Only the holder of the writer lock takes from the queue, in the order in which writes were pushed.
 //! - A caller never overtakes a queued write. It checks that the queue is empty while it holds the writer
 //!   lock, and the worker takes the writer lock before it takes from the queue.
-//! - The worker is awake while the queue has writes: `push` wakes it under the queue lock.
+//! - The worker is awake while the queue has writes: `push` wakes it under the queue lock. A thread that
+//!   only stages a write takes on that duty.
 //! - A closed queue accepts no write. The worker still drains the queue.
 
 use std::collections::VecDeque;
@@ -82,13 +83,29 @@ impl<W, T> WriteQueue<W, T> {
 
     /// Queues `item` for the worker thread.
     pub(super) fn push(&self, item: T, weight: usize) -> Result<(), Closed> {
+        self.enqueue(item, weight).map(|queue| self.wake_worker(queue))
+    }
+
+    /// Queues `item`, but lets the worker thread sleep. Call [`WriteQueue::wake_for_items`] soon.
+    pub(super) fn stage(&self, item: T, weight: usize) -> Result<(), Closed> {
+        self.enqueue(item, weight).map(drop)
+    }
+
+    fn enqueue(&self, item: T, weight: usize) -> Result<MutexGuard<'_, Queue<T>>, Closed> {
         let mut queue = self.queue.lock();
         if queue.is_closed {
             return Err(Closed);
         }
         queue.items.push_back((item, weight));
-        self.wake_worker(queue);
-        Ok(())
+        Ok(queue)
+    }
+
+    /// Wakes the worker thread, unless the queue is empty.
+    pub(super) fn wake_for_items(&self) {
+        let queue = self.queue.lock();
+        if !queue.items.is_empty() {
+            self.wake_worker(queue);
+        }
     }
 
     /// Moves items to `batch`, in order, until it has `count_max` items or the next one would exceed

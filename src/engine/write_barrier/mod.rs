@@ -179,7 +179,7 @@ fn source_of(command: &Command, call: WriteCall) -> WriteSource {
     match call {
         WriteCall::Blocking | WriteCall::Submitted(SubmitMode::Awaited) => WriteSource::Waiting,
         WriteCall::Submitted(SubmitMode::Normal | SubmitMode::Delayed) => WriteSource::Pipelining,
-        WriteCall::Submitted(SubmitMode::Background) => WriteSource::Leases,
+        WriteCall::Submitted(SubmitMode::Background | SubmitMode::Staged) => WriteSource::Leases,
         #[cfg(feature = "http")]
         WriteCall::Submitted(SubmitMode::Deferred) => WriteSource::Pipelining,
         #[cfg(feature = "http")]

@@ -48,9 +48,7 @@ type ErrorCallback = Box<dyn Fn(&str) + Send + Sync>;
 /// let job = store.job("/jobs/report", "daily at 02:00 UTC".parse()?)?;
 /// tokio::spawn(job.run(async move |run| {
 ///     let report = format!("42 invoices until {}", run.period());
-///     // With a TTL, the results do not push your edits out of the history.
-///     let week = std::time::Duration::from_secs(7 * 24 * 3600);
-///     run.write_when_done(store.txn().put("/reports/latest", |put| put.value(report).ttl(week)))?;
+///     run.write_when_done(store.txn().set("/reports/latest", report))?;
 ///     Ok(())
 /// }));
 /// # Ok(())

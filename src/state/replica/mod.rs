@@ -520,7 +520,7 @@ impl Replica {
         let mut content = self.state.capture(AppliedProposals::default(), self.replicated.time);
         // A restore starts at a new revision, and has no use for earlier ones.
         content.revisions.clear();
-        // A restore gives each key the time that it had left, so it needs no grace periods either.
+        // A restore gives each renewed key the time that it had left, so it needs no grace periods either.
         content.grace = None;
         (self.header(SnapshotKind::Backup, &content), content)
     }

@@ -3,6 +3,8 @@
 //! The view supplies the keys that have not changed since that revision, and the index of the history
 //! supplies the earlier files of the others. A range is read in *sections*, so that a read with a limit stops
 //! early in both.
+//!
+//! The index takes about 150 bytes for each changed key, which the limits of the history do not count.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, ControlFlow, Range};

@@ -66,18 +66,13 @@ impl NodesInOrder {
             let beyond = self.children.seek(spelling).nth(SORTED_NAMES_MAX);
             beyond.is_some_and(|node| node.name().as_bytes().starts_with(spelling))
         };
-        let mut parts = if group.spellings.iter().any(is_large) {
-            self.split(group)
-        } else {
-            let members = group.spellings.iter().flat_map(|spelling| self.starting_with(spelling, spelling));
-            members.cloned().map(Part::Node).collect()
-        };
-
-        parts.retain(|part| self.may_include(part));
-        // Without escapes, the stored order is right already.
-        if !parts.is_sorted_by(|left, right| left.name() <= right.name()) {
-            sort::by(&mut parts, |left, right| left.name().cmp(&right.name()));
+        if !group.spellings.iter().any(is_large) {
+            return self.sorted_members(group);
         }
+
+        let mut parts = self.split(group);
+        parts.retain(|part| self.may_include(part));
+        sort::by(&mut parts, |left, right| left.name().cmp(&right.name()));
         parts.dedup_by(|later, earlier| match (later, earlier) {
             (Part::Group(later), Part::Group(earlier)) if later.prefix == earlier.prefix => {
                 earlier.spellings.append(&mut later.spellings);
@@ -86,6 +81,27 @@ impl NodesInOrder {
             _ => false,
         });
         parts
+    }
+
+    fn sorted_members(&self, group: &Group) -> Vec<Part> {
+        let mut members = Vec::with_capacity(SORTED_NAMES_MAX);
+        for node in group.spellings.iter().flat_map(|spelling| self.starting_with(spelling, spelling)) {
+            let stored = node.name();
+            let name = names::decode(stored);
+            if !stored.starts_with('_') && RangeBounds::<[u8]>::contains(&self.bounds(), name.as_bytes()) {
+                members.push((name, node));
+            }
+        }
+        // Without escapes, the stored order is right already.
+        if !members.is_sorted_by(|left, right| left.0 <= right.0) {
+            sort::by(&mut members, |left, right| left.0.cmp(&right.0));
+        }
+        members.into_iter().map(|(_, node)| Part::Node(node.clone())).collect()
+    }
+
+    fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
+        let (start, end) = &self.bounds;
+        (start.as_ref().map(Vec::as_slice), end.as_ref().map(Vec::as_slice))
     }
 
     /// Returns a group for each spelling of each byte that follows the prefix of `group`, and the names that end there.
@@ -121,8 +137,7 @@ impl NodesInOrder {
     }
 
     fn may_include(&self, part: &Part) -> bool {
-        let (start, end) = &self.bounds;
-        let [start, end] = [start, end].map(|bound| bound.as_ref().map(Vec::as_slice));
+        let (start, end) = self.bounds();
         let name = part.name();
         let start = match (part, start) {
             (Part::Node(node), _) if node.is_hidden() => return false,

@@ -125,6 +125,20 @@ fn a_contender_that_loses_its_position_fails_and_the_next_one_still_waits() {
 
 /// A service that locks a user for each request would refuse the next request of the same user otherwise.
 #[test]
+fn a_free_lock_in_memory_needs_no_other_thread() {
+    let store = Store::in_memory();
+    // The first lock enables pruning in the background.
+    store.lock("/lock").acquire().wait().unwrap().release().wait().unwrap();
+
+    // A poll can find the worker or the renewer at work, or use up its turn.
+    wait_until("a lock within one poll", || {
+        let polled =
+            Pin::new(&mut store.lock("/lock").acquire()).poll(&mut Context::from_waker(Waker::noop()));
+        polled.is_ready()
+    });
+}
+
+#[test]
 fn a_lock_that_was_dropped_is_free_for_its_process() {
     let directory = directory();
     for store in [any_store(), Store::open(directory.path()).unwrap()] {

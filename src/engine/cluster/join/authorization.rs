@@ -6,6 +6,9 @@
 //! | the secret | it may join | it may join |
 //! | only a certificate | it may join if the certificate names all its hosts | likewise, but it may only replace a member on a host that the certificate names |
 //! | nothing | it may join | only if `root` has added its address |
+//!
+//! A member may connect from another host than its own, and so can move, unless it is already connected with a
+//! certificate for its own host.
 
 use crate::base::model::entry::MemberAddresses;
 use crate::base::model::key::{AUTH_ENABLED, Key};

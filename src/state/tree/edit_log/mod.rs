@@ -29,6 +29,7 @@ mod spared;
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::hint::black_box;
 use std::iter::once;
 use std::sync::Arc;
 
@@ -222,10 +223,11 @@ impl EditLog {
     pub fn edits(&self, until: Index, wanted: impl Fn(&Change) -> bool) -> impl Iterator<Item = Edit> {
         let end = self.records.partition_point(|record| record.index <= until);
         let spared = self.spared.records.iter().filter(move |record| record.index <= until);
-        spared.chain(self.records.range(..end)).rev().filter_map(move |record| {
-            let changes = record.effects().map(|effect| &effect.change);
-            record.to_edit(changes.filter(|change| wanted(change)).cloned().collect())
-        })
+        prefetching(spared.chain(self.records.range(..end)).rev(), |change| _ = black_box(change.key().len()))
+            .filter_map(move |record| {
+                let changes = record.effects().map(|effect| &effect.change);
+                record.to_edit(changes.filter(|change| wanted(change)).cloned().collect())
+            })
     }
 
     /// Returns the edit that contains the change `index`, with only that change.
@@ -297,7 +299,8 @@ impl EditLog {
         };
 
         let mut image = Vec::new();
-        for record in &self.records {
+        let load = |change: &Change| once(&change.node).chain(&change.prev_node).for_each(Node::prefetch);
+        for record in prefetching(self.records.iter(), load) {
             codec::encode_into(&(&*record.attribution, record.rest.len() as u64 + 1), &mut fields);
             for Effect { change, removed, .. } in record.effects() {
                 image.clear();
@@ -368,6 +371,20 @@ impl EditLog {
         }
         Ok(log)
     }
+}
+
+/// Calls `load` for a batch of `records` before it yields them, so that their cache misses overlap.
+fn prefetching<'a>(
+    records: impl Iterator<Item = &'a EditRecord> + Clone,
+    load: impl Fn(&Change),
+) -> impl Iterator<Item = &'a EditRecord> {
+    let mut ahead = records.clone();
+    records.enumerate().map(move |(position, record)| {
+        if position.is_multiple_of(PREFETCH_BATCH_SIZE) {
+            ahead.by_ref().take(PREFETCH_BATCH_SIZE).for_each(|record| load(&record.first.change));
+        }
+        record
+    })
 }
 
 /// Returns `bytes` plus the size of everything below `directory`, or `None` as soon as a node takes the sum
