@@ -10,7 +10,7 @@ use std::thread;
 use crate::own::{good, on, run, with_services};
 use crate::servers::{LONG_TIMEOUTS, Server, patient_client, signal_process, spinney};
 use crate::support::run::wait_for_exit;
-use crate::support::{directory, now};
+use crate::support::{directory, now, wait_until};
 
 /// Returns the names of the files in a directory.
 fn names(directory: &Path) -> Vec<String> {
@@ -203,7 +203,6 @@ fn one_directory_is_restored_to_a_server() {
     good(&server, &["set", "--ttl", "1000", "/app/lock", "me"]);
     server.request("PUT", "/v2/keys/app/binary", "value=%FF%00");
     good(&server, &["snapshot", "save", text(&file)]);
-    let seconds_left_min = 999 - started.elapsed().as_secs();
     let before = good(&server, &["-o", "json", "ls", "-r", "--sort", "-p", "/app"]);
 
     good(&server, &["rm", "--recursive", "/app"]);
@@ -211,6 +210,7 @@ fn one_directory_is_restored_to_a_server() {
     good(&server, &["set", "/app/new", "n"]);
     good(&server, &["set", "/other", "y"]);
     let (code, plan, _) = on(&server, &[&restore[..], &["--dry-run"]].concat());
+    let seconds_left_min = 999 - started.elapsed().as_secs();
     let is_planned = |seconds: u64| plan.contains(&format!("+ /app/lock = \"me\" ({seconds} s left)\n"));
     assert!(code == 1 && (seconds_left_min..=1000).any(is_planned), "{plan}");
     let (code, _, err) = on(&server, &restore);
@@ -233,6 +233,18 @@ fn one_directory_is_restored_to_a_server() {
     assert!(code == 1 && err.contains("a restored cluster starts with one"), "{err}");
     let (code, _, err) = run(spinney(), &restore[..3], "");
     assert!(code == 1 && err.starts_with("--data-dir or --prefix is missing"), "{err}");
+}
+
+#[test]
+fn a_restore_of_a_directory_revives_no_expired_key() {
+    let (server, scratch) = (with_services(), directory());
+    let file = scratch.path().join("a.snap");
+    good(&server, &["set", "--ttl", "2", "/app/token", "t"]);
+    good(&server, &["snapshot", "save", text(&file)]);
+    wait_until("the key to expire", || on(&server, &["get", "/app/token"]).0 != 0);
+
+    good(&server, &["snapshot", "restore", text(&file), "--prefix", "/app", "--yes"]);
+    assert_ne!(on(&server, &["get", "/app/token"]).0, 0);
 }
 
 #[test]

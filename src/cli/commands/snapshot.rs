@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, Seek as _, Write as _};
 use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
 use tempfile::NamedTempFile;
@@ -270,12 +271,14 @@ fn restore_to_server(
         error => CommandFailure::plain(explain(&error)),
     })?;
 
-    let mut saved = SavedKeys { time: view.time(), ttls: RemainingTtls::new(), not_utf8: Vec::new() };
+    let now = Timestamp::default().after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    let mut saved =
+        SavedKeys { time: now.max(view.time()), ttls: RemainingTtls::new(), not_utf8: Vec::new() };
     let Some(wanted) = saved.document(&node) else {
         let why = if holds_only_leases(&node) {
             "had only locks or registrations, which belong to running programs and are not restored"
         } else {
-            "had expired when it was saved"
+            "has expired"
         };
         return Err(CommandFailure::plain(format_args!("{} {why}", terminal::name(key))));
     };
@@ -305,7 +308,7 @@ fn holds_only_leases(node: &Node) -> bool {
 
 /// Converts the keys in a backup into a document that can be imported, and collects their TTLs.
 struct SavedKeys {
-    /// The time at which the backup was made. Remaining TTLs are computed from it.
+    /// The present, so that keys keep their deadlines.
     time: Timestamp,
     ttls: RemainingTtls,
     /// Keys that are skipped because their name is not UTF-8, which a transaction cannot express.
