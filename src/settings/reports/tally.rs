@@ -4,6 +4,9 @@
 //! It is a state machine without a thread, clock or store. The caller passes in reports with
 //! [`Tally::report`], calls [`Tally::step`] when it is due, and performs the write that the step returns.
 //! Times are durations since an arbitrary fixed moment.
+//!
+//! A mirror with several settings in one directory counts once: it has applied an edit when all of them have, and has a
+//! guard if all of them do.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

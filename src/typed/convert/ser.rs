@@ -385,8 +385,9 @@ struct MapSerializer {
 
 impl MapSerializer {
     fn add<T: Serialize + ?Sized>(&mut self, mut name: Cow<'_, str>, value: &T) -> Result<(), WriteError> {
-        if let Cow::Owned(encoded) = names::encode(&name) {
-            name = encoded.into();
+        let encoded = names::encode(&name);
+        if encoded != name {
+            name = encoded.into_owned().into();
         }
         if self.marks_fields {
             name.to_mut().insert(0, FIELD_MARK);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use spinney::settings::Origin;
 use spinney::{Error, Store};
 
 use super::assert_contains;
@@ -27,7 +28,7 @@ fn hosts(shop: &Shop) -> Vec<&str> {
 
 #[test]
 fn an_unclear_variable_fails_the_start_by_its_name() {
-    let file = json!({"regions": {"euWest": {}}});
+    let file = json!({"regions": {"euWest": {}, "useast": {}, "apSouth": {}, "ap-south": {}}});
     for (variables, cause) in [
         (&[("APP_DB_HOST", "a")][..], "APP_DB_HOST may mean db_host or db/host"),
         (
@@ -38,7 +39,8 @@ fn an_unclear_variable_fails_the_start_by_its_name() {
             &[("APP_SERVERS", "[{}]"), ("APP_SERVERS_0_HOST", "a")],
             "APP_SERVERS_0_HOST sets an item of a list",
         ),
-        (&[("APP_REGIONS_EU_WEST_HOST", "a")], "spell that key as EUWEST"),
+        (&[("APP_REGIONS_US_EAST_HOST", "a")], "spell that key as USEAST"),
+        (&[("APP_REGIONS_AP_SOUTH_HOST", "a")], "APP_REGIONS_AP_SOUTH_HOST matches several keys"),
         (&[("APP_SERVERS", "[a,b]")], "APP_SERVERS is in quotes or brackets"),
         (&[("APP_SERVERS", "\"a,b\"")], "APP_SERVERS is in quotes or brackets"),
     ] {
@@ -47,6 +49,42 @@ fn an_unclear_variable_fails_the_start_by_its_name() {
 
     let shop: Shop = read(file, &[("APP__DB_HOST", "a"), ("APP_REGIONS_EUWEST_HOST", "b")]).unwrap();
     assert_eq!((&*shop.db_host, &*shop.regions["euWest"].host), ("a", "b"));
+}
+
+#[test]
+fn a_variable_sets_a_key_in_camel_case() {
+    let program = Program::new(json!({"regions": {"euWest": {"maxSize": 7}}}));
+    let settings = program.settings::<Shop>().environment("APP_");
+    let live = settings.variables([("APP_REGIONS_EU_WEST_HOST", "a")]).start().wait().unwrap();
+
+    let regions = Vec::from_iter(
+        live.load().regions.iter().map(|(name, it)| format!("{name} {} {}", it.host, it.max_size)),
+    );
+    assert_eq!(regions, ["euWest a 7"]);
+    assert_eq!(live.origin("regions/euWest/host"), Origin::Environment("APP_REGIONS_EU_WEST_HOST".into()));
+}
+
+#[test]
+fn a_variable_does_not_pass_to_another_item() {
+    let with_hosts = |hosts: &[&str]| Vec::from_iter(hosts.iter().map(|host| json!({"host": host})));
+    let program = Program::new(json!({"servers": with_hosts(&["a", "b"])}));
+    let settings = program.settings::<Shop>().environment("APP_");
+    let live = settings.variables([("APP_SERVERS_0_PASSWORD", "of a")]).start().wait().unwrap();
+
+    for moved in [&["b", "a"][..], &["b"], &["new", "a", "b"]] {
+        program.files.write(0, json!({"servers": with_hosts(moved)}));
+        wait_until("the refusal", || live.problem().is_some());
+        assert_contains(live.problem().unwrap(), "APP_SERVERS_0_PASSWORD edits an item that has now moved");
+        assert_eq!(hosts(&live.load())[0], "a");
+
+        program.files.write(0, json!({"servers": with_hosts(&["a", "b"])}));
+        wait_until("the repair", || live.problem().is_none());
+    }
+
+    // The item itself may change, and so may the items after it.
+    program.files.write(0, json!({"servers": with_hosts(&["a2", "c", "b"])}));
+    wait_until("the edit", || hosts(&live.load()) == ["a2", "c", "b"]);
+    assert_eq!(live.load().servers[0].password.as_deref(), Some("of a"));
 }
 
 #[test]
