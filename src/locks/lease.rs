@@ -95,7 +95,7 @@ impl Lease {
         Ok(self.0.handle()?.put(target, value).await?.expect("a put makes a change"))
     }
 
-    /// Checks the key and value of a new registration, and leaves it to the background thread to write them.
+    /// Checks the key and value of a new registration, and writes them without waiting for the result.
     pub(super) fn announce(&self, key: &Key, value: Vec<u8>) -> Result<(), Error> {
         let store = &self.0.store;
         if key.is_root() {

@@ -308,7 +308,7 @@ impl<B: Backend> RenewerHandle<B> {
         self.call(|call| Input::Put(self.lease, call, target, value))
     }
 
-    /// Writes the key of a new registration in the background, and retries until the store accepts it.
+    /// Writes the key of a new registration. The background thread retries until the store accepts it.
     pub(super) fn announce(&self, key: Key, value: Vec<u8>) {
         self.renewer.with_own_writes(|state| {
             state.step(&self.renewer.backend, Input::Announce(self.lease, key, value))

@@ -6,7 +6,7 @@
 //! ```
 //! A caller that writes by itself saves the handoff to another thread, which costs a tenth of an fsync. If
 //! several callers write at the same time, their writes gather in the queue while an fsync runs, and the
-//! worker writes them with one fsync (group commit).
+//! worker writes them with one fsync (group commit). A caller may also take a batch in the worker's place.
 //!
 //! Lock order: the writer lock, then the queue lock.
 //!

@@ -22,8 +22,33 @@ use crate::store::Transaction;
 use crate::typed::convert::content::{BUILT_INDEX, Content};
 use crate::typed::write::{BINDING_NAME, WHOLE_LIST};
 
-/// For each list in which a variable edits an item, the checksums of the identities of all items.
-pub(super) type ItemsUnderVariables = SmallMap<String, Vec<u32>>;
+/// The items of each list in which a variable edits an item, by path.
+pub(super) type ItemsUnderVariables = SmallMap<String, ItemIdentities>;
+
+/// A checksum of the identity of each item of a list.
+#[derive(Clone)]
+pub(super) struct ItemIdentities {
+    pub(super) checksums: Vec<u32>,
+    /// Whether the items have names or ids. Otherwise each change of an item changes its checksum.
+    pub(super) are_named: bool,
+}
+
+impl ItemIdentities {
+    /// Whether the place `number` has another item in `later`, and not just the same item with other values.
+    pub(super) fn is_replaced(&self, number: usize, later: &Self) -> bool {
+        let (before, after) = (&self.checksums, &later.checksums);
+        let has_moved = |from: &[u32], to: &[u32]| {
+            to.iter().enumerate().any(|(place, item)| *item == from[number] && from.get(place) != Some(item))
+        };
+        match (before.get(number), after.get(number)) {
+            (old, new) if old == new => false,
+            (Some(_), Some(_)) => {
+                self.are_named && later.are_named || has_moved(before, after) || has_moved(after, before)
+            }
+            _ => true,
+        }
+    }
+}
 
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Binding {

@@ -11,7 +11,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use super::binding::{Binding, Bindings, PriorState};
+use super::binding::{Binding, Bindings, ItemIdentities, PriorState};
 use super::overlay::EDITS_ITEMS;
 use super::settings_type::SettingsType;
 use super::stack::Stack;
@@ -303,11 +303,14 @@ impl UpperList<'_> {
     }
 
     /// Returns the [identity](Self::identity) of each lower item.
-    pub(super) fn identities(&self) -> Vec<u32> {
+    pub(super) fn identities(&self) -> ItemIdentities {
         let key_field = self.key_field();
         let names =
             (0..).map(|number: usize| number.to_string()).take_while(|name| self.lower.contains(name));
-        names.map(|name| self.identity(&name, key_field)).collect()
+        ItemIdentities {
+            checksums: names.map(|name| self.identity(&name, key_field)).collect(),
+            are_named: key_field.is_some(),
+        }
     }
 
     /// Returns the field that names the lower items, if they have one and all differ in it.

@@ -2,7 +2,7 @@
 
 use std::cell::LazyCell;
 
-use super::binding::ItemsUnderVariables;
+use super::binding::{ItemIdentities, ItemsUnderVariables};
 use super::lists::{ListKind, UpperList, numbers_of};
 use super::near_misses::letters;
 use super::settings_type::SettingsType;
@@ -15,8 +15,7 @@ use crate::typed::convert::json;
 use crate::typed::convert::shape::ShapeKind;
 use crate::typed::convert::source::{Layer, is_variable_for};
 
-const MOVED_ITEM: &str =
-    "edits an item that has now moved: restore the order, or correct the variable and restart";
+const REPLACED_ITEM: &str = "would now edit another item: undo the change, or check the variable and restart";
 
 /// Checks all variables in `stack`, whose stored lists are [bound](super::lists::bind). `dir` is the settings directory, and
 /// `earlier` the result for the active settings.
@@ -42,8 +41,10 @@ pub(super) fn check(
                         if lists.get(parent).is_none() {
                             lists.insert(parent.to_owned(), layer.edited_items(parent, &below)?);
                         }
-                        has_moved(number, earlier.get(parent)?, lists.get(parent)?)
-                            .then(|| MOVED_ITEM.to_owned())
+                        earlier
+                            .get(parent)?
+                            .is_replaced(number, lists.get(parent)?)
+                            .then(|| REPLACED_ITEM.to_owned())
                     }),
                     Err(_) => layer.map_conflict(parent, child),
                 };
@@ -60,16 +61,6 @@ pub(super) fn check(
         }
     }
     Ok(lists)
-}
-
-/// Whether the item `number` has gone to another place, or has been displaced by the item from another place. An item
-/// that has merely changed has not moved.
-fn has_moved(number: usize, before: &[u32], after: &[u32]) -> bool {
-    let has_left = |from: &[u32], to: &[u32]| {
-        let arrives = |(place, item)| from.get(number) == Some(item) && from.get(place) != Some(item);
-        from.get(number) != to.get(number) && to.iter().enumerate().any(arrives)
-    };
-    has_left(before, after) || has_left(after, before)
 }
 
 /// The paths in its methods are spelt as in a variable.
@@ -119,7 +110,7 @@ impl VariableLayer<'_> {
     }
 
     /// Returns the identities of the items at `path` in `below`, if that is a list whose items these variables edit.
-    fn edited_items(&self, path: &str, below: &Content) -> Option<Vec<u32>> {
+    fn edited_items(&self, path: &str, below: &Content) -> Option<ItemIdentities> {
         let (lower, items) = (find(below, path)?, self.values.at(path)?.as_directory()?);
         let path = &self.path_in_type(path);
         let is_list = matches!(lower, Content::List(_)) || self.settings_type.shape(path).is_list;
@@ -134,8 +125,12 @@ impl VariableLayer<'_> {
         let mut names = maps.iter().flat_map(|map| map.keys());
         let mut matching = names.clone().filter(|name| is_variable_for(added, name));
         if let Some(first) = matching.next() {
-            let is_ambiguous = matching.any(|other| other != first)
-                && self.settings_type.shape(&self.path_in_type(path)).kind == ShapeKind::Map;
+            let mut siblings = self.values.at(path)?.as_directory()?.keys();
+            if siblings.any(|sibling| sibling.len() != added.len() && is_variable_for(sibling, first)) {
+                return Some("spells a key differently from another variable: use one spelling".to_owned());
+            }
+            let is_map = || self.settings_type.shape(&self.path_in_type(path)).kind == ShapeKind::Map;
+            let is_ambiguous = matching.any(|other| other != first) && is_map();
             return is_ambiguous.then(|| "matches several keys of a map: rename one of them".to_owned());
         }
         let similar = names.find(|name| letters(name).eq(letters(added)))?;

@@ -74,7 +74,7 @@ fn secrets(node: &Node) -> BTreeSet<Key> {
 }
 
 /// Returns true if `pattern` and `key` match segment by segment, up to the end of the shorter one. `*`
-/// matches any segment. Case is ignored and `-` equals `_`, because the pattern may be derived from the name
+/// matches any segment. Case and the separators of words are ignored, because the pattern may be derived from the name
 /// of an environment variable.
 fn matches(pattern: &str, key: &str) -> bool {
     key::parts(pattern).zip(key::parts(key)).all(|(part, name)| part == ANY || is_variable_for(part, name))

@@ -484,7 +484,7 @@ impl<'de> Hints<'de> {
     }
 
     /// The target type did not recognize the field or variant name at memory address `at`. A name from an
-    /// environment variable may differ from one of the `known` names only in case, or in `-` and `_`. If so,
+    /// environment variable may differ from one of the `known` names only in case and separators. If so,
     /// returns the spellings to retry with. Returns `None` otherwise, or if a spelling was already chosen.
     fn choices_for_name(&self, at: usize, known: &[&'static str]) -> Option<Vec<Choice>> {
         let node = self.undecided_node(at).filter(|node| at == address(node.name()))?;

@@ -465,8 +465,8 @@ macro_rules! fields {
                 value: &T,
             ) -> Result<(), WriteError> {
                 if self.name == "Duration" {
- self.fields.push(name);
- }
+                    self.fields.push(name);
+                }
                 self.add(name.into(), value)
             }
 

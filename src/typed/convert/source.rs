@@ -256,7 +256,7 @@ impl<'de> Source<'de> {
     /// `known` lists the target type's fields or variants. It supplies the spelling of names that are set
     /// only by environment variables.
     pub(crate) fn children(self, known: &[&'static str]) -> Vec<(&'de str, Self)> {
-        // Detect stored keys that differ from a field only in case or in `-` and `_`, such as `log_level` for
+        // Detect stored keys that differ from a field only in case or separators, such as `log_level` for
         // the field `log-level`. The type ignores such a key. The environment variable `LOG_LEVEL` matches
         // both spellings, and must be attached to the field. Otherwise, a typo in the store would disable the
         // variable.
@@ -264,7 +264,7 @@ impl<'de> Source<'de> {
             |name: &str| !known.contains(&name) && known.iter().any(|field| is_variable_for(name, field));
 
         // First list the children that exist in the store or the settings file, because their names are spelt
-        // exactly. The names of environment variables lose the case, and the difference between `-` and `_`.
+        // exactly. The names of environment variables lose the case, and how words are separated.
         let mut children = Vec::with_capacity(self.node.entries().map_or(0, Children::len));
         if !self.is_variable {
             for content in self.node.entries().into_iter().flat_map(Children::iter) {

@@ -123,7 +123,6 @@ fn a_contender_that_loses_its_position_fails_and_the_next_one_still_waits() {
     assert!(third.join().unwrap().unwrap().is_held());
 }
 
-/// A service that locks a user for each request would refuse the next request of the same user otherwise.
 #[test]
 fn a_free_lock_in_memory_needs_no_other_thread() {
     let store = Store::in_memory();
@@ -138,6 +137,19 @@ fn a_free_lock_in_memory_needs_no_other_thread() {
     });
 }
 
+#[test]
+fn a_loop_of_lease_writes_in_memory_yields() {
+    let store = Store::in_memory();
+    let lease = store.lease(Duration::from_secs(600)).wait().unwrap();
+    let mut writes = std::pin::pin!(async {
+        for number in 0..100_000 {
+            lease.put("/key", number).await.unwrap();
+        }
+    });
+    assert!(writes.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+}
+
+/// A service that locks a user for each request would refuse the next request of the same user otherwise.
 #[test]
 fn a_lock_that_was_dropped_is_free_for_its_process() {
     let directory = directory();

@@ -39,6 +39,7 @@ fn an_unclear_variable_fails_the_start_by_its_name() {
             &[("APP_SERVERS", "[{}]"), ("APP_SERVERS_0_HOST", "a")],
             "APP_SERVERS_0_HOST sets an item of a list",
         ),
+        (&[("APP_REGIONS_EUWEST_HOST", "a"), ("APP_REGIONS_EU_WEST_PASSWORD", "b")], "use one spelling"),
         (&[("APP_REGIONS_US_EAST_HOST", "a")], "spell that key as USEAST"),
         (&[("APP_REGIONS_AP_SOUTH_HOST", "a")], "APP_REGIONS_AP_SOUTH_HOST matches several keys"),
         (&[("APP_SERVERS", "[a,b]")], "APP_SERVERS is in quotes or brackets"),
@@ -71,10 +72,10 @@ fn a_variable_does_not_pass_to_another_item() {
     let settings = program.settings::<Shop>().environment("APP_");
     let live = settings.variables([("APP_SERVERS_0_PASSWORD", "of a")]).start().wait().unwrap();
 
-    for moved in [&["b", "a"][..], &["b"], &["new", "a", "b"]] {
+    for moved in [&["b", "a"][..], &["b"], &["new", "a", "b"], &[]] {
         program.files.write(0, json!({"servers": with_hosts(moved)}));
         wait_until("the refusal", || live.problem().is_some());
-        assert_contains(live.problem().unwrap(), "APP_SERVERS_0_PASSWORD edits an item that has now moved");
+        assert_contains(live.problem().unwrap(), "APP_SERVERS_0_PASSWORD would now edit another item");
         assert_eq!(hosts(&live.load())[0], "a");
 
         program.files.write(0, json!({"servers": with_hosts(&["a", "b"])}));
@@ -85,6 +86,25 @@ fn a_variable_does_not_pass_to_another_item() {
     program.files.write(0, json!({"servers": with_hosts(&["a2", "c", "b"])}));
     wait_until("the edit", || hosts(&live.load()) == ["a2", "c", "b"]);
     assert_eq!(live.load().servers[0].password.as_deref(), Some("of a"));
+}
+
+#[test]
+fn a_variable_edits_neither_a_successor_nor_an_item_where_it_has_appended_one() {
+    for (variable, later) in
+        [("APP_SERVERS_0_HOST", json!([{"name": "b"}])), ("APP_SERVERS_1_HOST", json!([{"name": "a"}, {}]))]
+    {
+        let program = Program::new(json!({"servers": [{"name": "a"}]}));
+        let live = program
+            .settings::<Shop>()
+            .environment("APP_")
+            .variables([(variable, "x")])
+            .start()
+            .wait()
+            .unwrap();
+        program.files.write(0, json!({"servers": later}));
+        wait_until("the refusal", || live.problem().is_some());
+        assert_contains(live.problem().unwrap(), "would now edit another item");
+    }
 }
 
 #[test]
