@@ -1,7 +1,7 @@
 //! Loads one TOML file with defaults and a variable, beside figment and config-rs.
 //!
 //! ```text
-//!   cargo run --release -- settings      a few seconds
+//!   cargo run --release -- settings      half a minute
 //! ```
 //!
 //! All times are also given as multiples of figment's whole load, which is what an edit costs there. Spinney parses
@@ -22,7 +22,7 @@ use crate::shared::turns::in_warm_turns;
 /// Argument that selects this benchmark.
 pub const NAME: &str = "settings";
 
-const ROUNDS: usize = 21;
+const ROUNDS: usize = 101;
 const WORKERS: u32 = 9;
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]

@@ -620,6 +620,10 @@ impl Outputs for StepOutputs<'_> {
 
     fn schedule_expiry(&mut self, time: Option<Timestamp>) {
         if let Some(time) = time {
+            // Without the worker, keys expire with the next write, which also tries again to start it.
+            if let Err(error) = self.engine.start_worker() {
+                notices::print(format!("keys expire only with the next write: {}", explain(&error)));
+            }
             self.engine.queue.set_timer(self.engine.shared.clock.instant_of(time));
         }
     }

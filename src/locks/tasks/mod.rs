@@ -173,7 +173,11 @@ impl<T> Queue<T> {
         // The entry's name is new, so the write needs no linearizable read before it.
         let store = self.shared.store.clone();
         match TableTransaction::blind(&store, |txn| txn.push(self, task)) {
-            Ok(command) => Waiter::new(async move { store.engine().submit(command).await }),
+            Ok(command) => Waiter::new(async move {
+                // The release of the previous claim may still be queued.
+                store.engine().help_worker();
+                store.engine().submit(command).await
+            }),
             Err(error) => Waiter::new(future::ready(Err(error))),
         }
     }

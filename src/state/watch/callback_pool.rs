@@ -27,7 +27,7 @@ pub(super) trait PoolTask: Send + Sync {
     fn run(self: Arc<Self>);
 }
 
-pub(super) struct CallbackPool {
+pub(crate) struct CallbackPool {
     state: Mutex<PoolState>,
     /// The idle threads that never time out wait here, and get work first. So surplus threads stay idle, and
     /// exit.
@@ -67,6 +67,25 @@ impl CallbackPool {
         }
         state.tasks += 1;
         Ok(())
+    }
+
+    /// Starts the thread that the next [`CallbackPool::join`] would start. It exits if no task joins in time.
+    #[cfg(feature = "settings-file")]
+    pub(crate) fn start_ahead(self: &Arc<Self>) {
+        let pool = Arc::clone(self);
+        let work = move || {
+            let mut state = pool.state.lock();
+            if state.tasks == 0 {
+                pool.lingering.wait_for(&mut state, IDLE_TIMEOUT);
+            }
+            drop(state);
+            pool.work();
+        };
+
+        let mut state = self.state.lock();
+        if state.tasks == 0 && state.idle_threads == 0 && spawn("spinney-watch", work).is_ok() {
+            state.idle_threads += 1;
+        }
     }
 
     /// Unregisters a finished task. The threads exit when the last task has left.

@@ -181,6 +181,7 @@ impl Content {
     }
 
     /// Whether there is a [`Content::Null`] at any depth.
+    #[cfg(feature = "settings-file")]
     pub(crate) fn has_null(&self) -> bool {
         match self {
             Self::Null => true,

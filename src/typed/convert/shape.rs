@@ -44,6 +44,14 @@ pub(crate) struct Shape {
     pub(crate) field: Option<u64>,
 }
 
+impl Shape {
+    /// Whether serde's own visitor reads the map or list, as it does for those of the standard library.
+    pub(crate) fn is_std_collection(&self) -> bool {
+        let visitor = self.visitor.trim_start_matches('<');
+        visitor.starts_with("serde::de::impls::") || visitor.starts_with("serde_core::de::impls::")
+    }
+}
+
 /// The kind of data that a Rust type expects at one path.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum ShapeKind {

@@ -66,36 +66,27 @@ impl FileService {
     }
 }
 
-/// Keeps the threads that [`FileWatcher::prepare`] has started.
-pub(crate) struct PreparedWatcher {
-    _shared: Arc<SharedWatcher>,
-}
-
 impl FileWatcher {
-    /// Lets another core create the operating system's watcher while the caller parses the files. For small files, the
-    /// two take about equally long.
-    pub(crate) fn prepare(store: &Store) -> Result<PreparedWatcher, Error> {
-        let shared = Self::shared(store)?;
-        let weak = Arc::downgrade(&shared);
-        shared
-            .scheduler
-            .call(move || weak.upgrade().iter().for_each(|shared| shared.observer.start_watcher()));
-        Ok(PreparedWatcher { _shared: shared })
-    }
-
-    fn shared(store: &Store) -> Result<Arc<SharedWatcher>, Error> {
+    /// Begins to watch `files`. That takes about as long as parsing them, so another thread does it meanwhile.
+    pub(crate) fn start(store: &Store, files: &[WatchedFile]) -> Result<Self, Error> {
         store.engine().check_process()?;
-        store.service(|| Ok(FileService::default()))?.shared_watcher()
+        let shared = store.service(|| Ok(FileService::default()))?.shared_watcher()?;
+        let reader = FileReader::new(Arc::clone(&shared), files);
+
+        let weak = Arc::downgrade(&reader);
+        let callbacks = store.engine().state().callback_pool();
+        shared.scheduler.call(move || {
+            weak.upgrade().iter().for_each(|reader| reader.lock().begin());
+            // The settings are about to subscribe to their directory.
+            callbacks.start_ahead();
+        });
+        Ok(Self { reader, process: Process::current() })
     }
 
-    /// Calls `changed` on a background thread with the texts of all `files`, whenever one of them has changed.
-    pub(crate) fn start(
-        store: &Store,
-        files: &[WatchedFile],
-        changed: impl Fn(&[FileText]) + Send + 'static,
-    ) -> Result<Self, Error> {
-        let shared = Self::shared(store)?;
-        Ok(Self { reader: FileReader::start(shared, files, Box::new(changed)), process: Process::current() })
+    /// Calls `changed` on a background thread with the texts of all files, whenever one of them has changed since it was
+    /// opened. All watches exist when this returns.
+    pub(crate) fn on_change(&self, changed: impl Fn(&[FileText]) + Send + 'static) {
+        self.reader.lock().connect(Box::new(changed));
     }
 }
 

@@ -85,7 +85,7 @@ impl Scheduler {
         Ok(Self { requests })
     }
 
-    /// Runs `call` on the scheduler's thread, so it must be quick.
+    /// Runs `call` on the scheduler's thread, so it must not run the application's code.
     pub(super) fn call(&self, call: impl FnOnce() + Send + 'static) {
         let _ = self.requests.send(RunRequest::Call(Box::new(call)));
     }

@@ -43,7 +43,24 @@ fn listing(watcher: ListingWatcher) -> Arc<SharedWatcher> {
 
 fn follow(shared: Arc<SharedWatcher>, file: WatchedFile) -> (Arc<Mutex<FileReader>>, Receiver<FileText>) {
     let (sender, texts) = unbounded();
-    (FileReader::start(shared, &[file], Box::new(move |texts| _ = sender.send(texts[0].clone()))), texts)
+    let reader = FileReader::new(shared, &[file]);
+    reader.lock().connect(Box::new(move |texts| _ = sender.send(texts[0].clone())));
+    (reader, texts)
+}
+
+#[test]
+fn a_change_during_a_slow_start_is_delivered_afterwards() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("app");
+    let reader = FileReader::new(listing(ListingWatcher::default()), &[WatchedFile::open(path.clone())]);
+    fs::write(&path, "1").unwrap();
+    reader.lock().begin();
+    // Usually the reader has found the change complete by then. The result must be the same if not.
+    std::thread::sleep(Duration::from_millis(400));
+
+    let (sender, texts) = unbounded();
+    reader.lock().connect(Box::new(move |texts| _ = sender.send(texts[0].clone())));
+    assert_eq!(texts.recv_timeout(TIMEOUT), Ok(FileText::Text("1".into())));
 }
 
 #[test]
