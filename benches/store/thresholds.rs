@@ -11,7 +11,7 @@ pub(crate) const DURABLE_SET_2: Threshold = AtLeast(0.6);
 pub(crate) const DURABLE_SET_16: Threshold = AtLeast(0.45);
 pub(crate) const DURABLE_SET_64: Threshold = AtLeast(0.45);
 pub(crate) const SUBMIT: Threshold = AtLeast(0.27);
-pub(crate) const SET_WITHOUT_SYNC: Threshold = AtLeast(0.14);
+pub(crate) const SET_WITHOUT_SYNC: Threshold = AtLeast(0.16);
 pub(crate) const SET_IN_MEMORY_FEW_KEYS: Threshold = AtLeast(0.12);
 pub(crate) const SET_IN_MEMORY_MANY_KEYS: Threshold = AtLeast(0.4);
 
