@@ -317,3 +317,20 @@ fn a_thread_local_value_can_use_the_store_when_its_thread_exits() {
     thread::spawn(|| COUNTER.with(|cell| cell.get_or_init(|| counter).count())).join().unwrap();
     assert_eq!(store.get("/count").unwrap().text(), Some("2"));
 }
+
+/// A store in memory may have no worker thread, which `close` could wait for.
+#[test]
+fn closing_a_store_in_memory_ends_a_watch_only_after_the_last_write() {
+    for _ in 0..50 {
+        let store = Store::in_memory();
+        let watch = store.watch("/key").start().unwrap();
+        let written = thread::scope(|scope| {
+            let writer = scope.spawn(|| (0..500).map_while(|n| store.set("/key", n).ok()).last());
+            watch.recv().unwrap();
+            store.close();
+            writer.join().unwrap().unwrap().index()
+        });
+        let last = watch.into_iter().last().map(|event| event.index());
+        assert!(last.is_none_or(|last| last == written), "{last:?} is not {written}");
+    }
+}

@@ -256,6 +256,7 @@ fn restore_to_directory(path: &Path, directory: &Path) -> Result<(), CommandFail
 }
 
 /// Restores `key` and everything below it from the backup at `path` to a running server, as an import.
+#[allow(clippy::disallowed_methods, reason = "the command has no store whose clock it could ask")]
 fn restore_to_server(
     context: &CommandContext,
     path: &Path,

@@ -29,8 +29,8 @@ pub(super) type ItemsUnderVariables = SmallMap<String, ItemIdentities>;
 #[derive(Clone)]
 pub(super) struct ItemIdentities {
     pub(super) checksums: Vec<u32>,
-    /// Whether the items have names or ids. Otherwise each change of an item changes its checksum.
-    pub(super) are_named: bool,
+    /// The field that tells the items apart. Without one, each change of an item changes its checksum.
+    pub(super) key_field: Option<&'static str>,
 }
 
 impl ItemIdentities {
@@ -43,7 +43,9 @@ impl ItemIdentities {
         match (before.get(number), after.get(number)) {
             (old, new) if old == new => false,
             (Some(_), Some(_)) => {
-                self.are_named && later.are_named || has_moved(before, after) || has_moved(after, before)
+                self.key_field.is_some() && self.key_field == later.key_field
+                    || has_moved(before, after)
+                    || has_moved(after, before)
             }
             _ => true,
         }

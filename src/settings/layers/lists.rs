@@ -307,10 +307,10 @@ impl UpperList<'_> {
         let key_field = self.key_field();
         let names =
             (0..).map(|number: usize| number.to_string()).take_while(|name| self.lower.contains(name));
-        ItemIdentities {
-            checksums: names.map(|name| self.identity(&name, key_field)).collect(),
-            are_named: key_field.is_some(),
-        }
+        let checksums = Vec::from_iter(names.map(|name| self.identity(&name, key_field)));
+        // A secret gives all items the same checksum.
+        let key_field = key_field.filter(|_| checksums.windows(2).all(|pair| pair[0] != pair[1]));
+        ItemIdentities { checksums, key_field }
     }
 
     /// Returns the field that names the lower items, if they have one and all differ in it.

@@ -5,6 +5,7 @@ use std::cell::LazyCell;
 use super::binding::{ItemIdentities, ItemsUnderVariables};
 use super::lists::{ListKind, UpperList, numbers_of};
 use super::near_misses::letters;
+use super::overlay::EDITS_ITEMS;
 use super::settings_type::SettingsType;
 use super::stack::{LayerValues, Stack, path_of};
 use super::variable_names::path_in_type;
@@ -111,7 +112,15 @@ impl VariableLayer<'_> {
 
     /// Returns the identities of the items at `path` in `below`, if that is a list whose items these variables edit.
     fn edited_items(&self, path: &str, below: &Content) -> Option<ItemIdentities> {
-        let (lower, items) = (find(below, path)?, self.values.at(path)?.as_directory()?);
+        // Stored edits of single items have a binding of their own, and may edit an item that a variable appends.
+        let stored =
+            self.stack.get(Layer::Store).and_then(|store| find(store.content(), path)?.as_directory());
+        let below_store = stored
+            .filter(|stored| stored.contains_key(EDITS_ITEMS))
+            .map(|_| self.stack.only(|layer| layer < Layer::Store).overlay());
+
+        let (lower, items) =
+            (find(below_store.as_ref().unwrap_or(below), path)?, self.values.at(path)?.as_directory()?);
         let path = &self.path_in_type(path);
         let is_list = matches!(lower, Content::List(_)) || self.settings_type.shape(path).is_list;
         let list = UpperList { settings_type: self.settings_type, path, items, lower };

@@ -1,7 +1,8 @@
 //! [`Scheduler`]: runs each [`FileReader`] that has events, or whose files are due to be checked.
 //!
 //! A read, a parser or a check can take arbitrarily long, so readers run on a [`ReaderPool`]. A reader that
-//! waits for its files to settle occupies no thread.
+//! waits for its files to settle occupies no thread. Only [`FileReader::begin`] runs on the scheduler's own thread: it
+//! parses nothing, and its files have just been read.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -108,6 +108,22 @@ fn a_variable_edits_neither_a_successor_nor_an_item_where_it_has_appended_one() 
 }
 
 #[test]
+fn ordinary_edits_beside_an_indexed_variable_apply() {
+    let first = json!({"name": "a", "id": 1, "host": "a"});
+    let program = Program::new(json!({"servers": [first]}));
+    let settings = program.settings::<Shop>().environment("APP_");
+    let live = settings.variables([("APP_SERVERS_0_PASSWORD", "x")]).start().wait().unwrap();
+    program.files.write(0, json!({"servers": [first, {"id": 2, "host": "b"}]}));
+    wait_until("an item without a name", || hosts(&live.load()) == ["a", "b"]);
+
+    let program = Program::new(json!({"servers": [first]}));
+    let settings = program.settings::<Shop>().environment("APP_");
+    let live = settings.variables([("APP_SERVERS_1_HOST", "b")]).start().wait().unwrap();
+    program.set(&live, "servers/1/maxSize", "7").unwrap();
+    assert_eq!((&*live.load().servers[1].host, live.load().servers[1].max_size), ("b", 7));
+}
+
+#[test]
 fn a_float_does_not_become_another_text() {
     let error = read::<BTreeMap<String, String>>(json!({"version": 1.10}), &[]).unwrap_err();
     assert_contains(error, "/app/version");
