@@ -317,7 +317,10 @@ impl Rows<'_> {
         let first_run = &mut |n| {
             let job = store.job(format!("{dir}/jobs/{n}"), Schedule::every(TTL))?;
             let has_run = Notify::new();
-            let work = async |_| Ok(has_run.notify_one());
+            let work = async |_| {
+                has_run.notify_one();
+                Ok(())
+            };
             runtime.block_on(async {
                 tokio::select! {
                     ended = job.run(work) => ended,
