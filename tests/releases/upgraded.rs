@@ -49,7 +49,9 @@ pub(crate) mod steps {
         fn register(&self, key: impl AsRef<str>, value: impl IntoValue, ttl: Duration) -> Done<Registration> {
             let announced = self.announce(key, value, ttl);
             if let Ok(registration) = &announced {
-                crate::support::becomes_true(|| registration.problem().is_none());
+                // The store may have closed since, and the key then never comes.
+                let is_settled = |problem: String| problem.contains("is no longer registered");
+                crate::support::becomes_true(|| registration.problem().is_none_or(is_settled));
             }
             Done(announced)
         }
