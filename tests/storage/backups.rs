@@ -24,7 +24,7 @@ fn a_restore_moves_only_the_deadlines_of_renewed_keys() {
     sleep(Duration::from_millis(20));
     let view = Store::read_backup(&backup[..]).unwrap();
     assert_eq!(["/lock", "/session"].map(|key| view.get(key).unwrap().ttl_at(view.time())), left);
-    assert!(view.time() > moment && view.get("/session/user").is_ok());
+    assert!(view.time() == moment && view.get("/session/user").is_ok());
     let path = directory.path().join("restored");
     let restored = Store::restore(&backup[..], &path).unwrap();
     let store = retry_while_locked(|| Store::open(&path)).unwrap();

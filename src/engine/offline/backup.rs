@@ -18,7 +18,6 @@ use crate::consensus::wal::{
     Wal, WalError,
 };
 use crate::engine::StoreConfig;
-use crate::engine::clock::Clock;
 use crate::engine::ids::FIRST_MEMBER;
 use crate::error::Error;
 use crate::lineage::stop_file;
@@ -26,7 +25,6 @@ use crate::state::replica::Recovered;
 use crate::state::replica::snapshot_content::{
     self, LoadLimits, LoadedSnapshot, SnapshotContent, SnapshotMeta,
 };
-use crate::state::tree::ShiftedKeys;
 use crate::state::tree::{EditLimits, Tree};
 use crate::state::watch::HistoryLimits;
 
@@ -64,13 +62,10 @@ pub(crate) fn verify_backup(reader: impl Read) -> Result<(BackupSummary, Lineage
     Ok((BackupSummary { identity: header.identity, meta, files }, lineage))
 }
 
-/// Loads the tree of a backup. Deadlines are shifted, so that each TTL has as much time left as it had when the
-/// backup was written.
+/// Loads the tree of a backup, with the time and the deadlines that it had then.
 pub(crate) fn read_backup(reader: impl Read) -> Result<Tree, Error> {
-    let now = Clock::start(Timestamp::default()).now();
-    let backup = SnapshotReader::new(reader, "backup")?;
-    let (loaded, _) =
-        snapshot_content::open_with_shifted_deadlines(backup, ShiftedKeys::All, now, LoadLimits::TREE_ONLY)?;
+    let (_, _, loaded) =
+        snapshot_content::open(SnapshotReader::new(reader, "backup")?, LoadLimits::TREE_ONLY)?;
     Ok(loaded.tree)
 }
 
@@ -94,7 +89,6 @@ pub(super) fn restore_as(
     let limits = LoadLimits { history: HistoryLimits::NONE, edits: EditLimits::UNLIMITED };
     let (LoadedSnapshot { mut tree, edits, .. }, backed_up) = snapshot_content::open_with_shifted_deadlines(
         SnapshotReader::new(reader, "backup")?,
-        ShiftedKeys::Leased,
         new.now,
         limits,
     )?;
