@@ -9,6 +9,8 @@ use crossbeam_channel::{Receiver, unbounded};
 use super::observer::{FileActivity, NewWatcher, WatchScope, Watcher};
 use super::scheduler::CheckRate;
 use super::*;
+use crate::base::os::waiting;
+use crate::engine::Clock;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -55,8 +57,9 @@ fn a_change_during_a_slow_start_is_delivered_afterwards() {
     let reader = FileReader::new(listing(ListingWatcher::default()), &[WatchedFile::open(path.clone())]);
     fs::write(&path, "1").unwrap();
     reader.lock().begin();
-    // Usually the reader has found the change complete by then. The result must be the same if not.
-    std::thread::sleep(Duration::from_millis(400));
+    let deadline = Clock::deadline(TIMEOUT);
+    waiting::poll_until(|| reader.lock().has_early_change() || Clock::until(deadline).is_zero());
+    assert!(reader.lock().has_early_change());
 
     let (sender, texts) = unbounded();
     reader.lock().connect(Box::new(move |texts| _ = sender.send(texts[0].clone())));
