@@ -2,7 +2,7 @@
 # Runs the tests/api of the previous release against today's library. A change of behaviour usually adapts today's tests, but
 # cannot adapt those of a release. Start reading at `run_released_tests`.
 
-# The tests that may fail, each as MODULE::TEST below a comment that names its upgrade step in CHANGELOG.md.
+# The tests that fail by design, and so do not run. Each is a MODULE::TEST below a comment that names its upgrade step in CHANGELOG.md.
 accepted_failures=(
     # `revert` no longer restores a directory that has expired.
     history::an_expired_directory_returns_without_its_ttl_if_the_revert_names_it
@@ -83,8 +83,7 @@ accepted_failures=(
     on_mirror::the_tests_of_stores_settings_and_locks_pass_on_a_mirror
 )
 
-# A test that takes longer counts as hung. The slowest test repeats many others on a mirror, which takes minutes on a
-# busy machine.
+# A test that takes longer counts as hung.
 released_test_seconds_max=300
 
 # Runs the tests of `$1`, an item of `earlier_versions`.
@@ -101,8 +100,11 @@ run_released_tests() {
 
     # Three modules check the repository instead of the library. `NAME::long` is a larger run of `NAME::quick`, and
     # needs an optimised build.
-    "$binary" --list | sed -n 's/: test$//p' | grep -vE '^(bench_comparison|layers|manual)::|::long$' >"$logs/names"
-    echo "-- $(wc -l <"$logs/names") tests of version $version"
+    "$binary" --list | sed -n 's/: test$//p' | grep -vE '^(bench_comparison|layers|manual)::|::long$' >"$logs/all"
+    printf '%s\n' "${accepted_failures[@]}" >"$logs/accepted"
+    ! grep -vxFf "$logs/all" "$logs/accepted" || fail "these tests in accepted_failures do not exist"
+    grep -vxFf "$logs/accepted" "$logs/all" >"$logs/names"
+    echo "-- $(wc -l <"$logs/names") of $(wc -l <"$logs/all") tests of version $version"
 
     # The test harness has no time limit, so each test gets its own process. Many tests mostly wait.
     touch "$logs/failures"
@@ -167,28 +169,12 @@ run_released_test() {
     esac
 }
 
-# Prints the failures, and fails unless all of them are accepted.
+# Prints the output of each failed test, and fails if there is one.
 report_released_tests() {
-    local logs=$1 accepted name outcome unexpected=''
-    accepted=$(printf '%s\n' "${accepted_failures[@]}")
-
-    while read -r name outcome; do
-        if grep -qxF "$name" <<<"$accepted"; then
-            echo "accepted: $name $outcome"
-        else
-            cat "$logs/$name.log"
-            unexpected+=$'\n'"  $name $outcome"
-        fi
+    local logs=$1 name
+    while read -r name _; do
+        cat "$logs/$name.log"
     done <"$logs/failures"
-
-    for name in $accepted; do
-        if ! grep -qxF "$name" "$logs/names"; then
-            unexpected+=$'\n'"  $name is accepted, but no such test has run"
-        elif ! grep -q "^$name " "$logs/failures"; then
-            # This is no error, because a failure can depend on timing.
-            echo "accepted, but has passed: $name"
-        fi
-    done
-
-    [ -z "$unexpected" ] || fail "fix the library, or update accepted_failures in .ci/lib/released_tests.sh:$unexpected"
+    [ ! -s "$logs/failures" ] ||
+        fail "fix the library, or update accepted_failures in .ci/lib/released_tests.sh:"$'\n'"$(cat "$logs/failures")"
 }
