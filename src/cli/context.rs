@@ -82,7 +82,10 @@ impl CommandContext {
     pub(crate) fn connector(&self) -> Result<Connector, CommandFailure> {
         let GlobalFlags { ca_file, cert_file, key_file, total_timeout, .. } = &self.global;
         let urls = self.urls()?;
-        let mut connector = Store::connector(&urls).name(process_name()).request_timeout(*total_timeout);
+        let mut connector = Store::connector(&urls)
+            .name(process_name())
+            .request_timeout(*total_timeout)
+            .use_advertised(!self.global.no_sync);
         if urls.iter().any(|url| url.starts_with("https:")) {
             // Build a transport only for its checks, so that missing or mismatched certificate files give the
             // same errors as in other commands.

@@ -87,6 +87,7 @@ pub struct Connector {
     addresses: Result<Vec<Address>, String>,
     /// The address to try first, instead of a random one.
     preferred: Option<Address>,
+    uses_advertised: bool,
     /// The directories and files to mirror. `None` mirrors the whole tree.
     prefixes: Option<Vec<String>>,
     credentials: Credentials,
@@ -114,6 +115,7 @@ impl Connector {
         Self {
             addresses: urls.into_iter().map(|url| url.as_ref().trim().parse()).collect(),
             preferred: None,
+            uses_advertised: true,
             prefixes: None,
             credentials: Credentials::default(),
             request_timeout: options::REQUEST_TIMEOUT.default_time(),
@@ -143,6 +145,13 @@ impl Connector {
     #[cfg(feature = "client")]
     pub(crate) fn prefer_member_of(mut self, other: &Store) -> Self {
         self.preferred = other.engine().mirror().and_then(|mirror| mirror.connected_address());
+        self
+    }
+
+    /// Sets whether the mirror may also connect to the addresses that members advertise.
+    #[cfg(feature = "client")]
+    pub(crate) fn use_advertised(mut self, uses_advertised: bool) -> Self {
+        self.uses_advertised = uses_advertised;
         self
     }
 
@@ -324,6 +333,7 @@ impl Connector {
         Ok(MirrorConfig {
             addresses,
             preferred: self.preferred.clone(),
+            uses_advertised: self.uses_advertised,
             prefixes: Arc::new(prefixes),
             credentials: self.credentials.clone(),
             request_timeout: self.request_timeout,

@@ -4,7 +4,9 @@ use std::fs;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Stdio;
+use std::sync::mpsc;
 use std::thread;
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -125,6 +127,30 @@ fn a_request_does_not_move_to_another_cluster() {
 }
 
 #[test]
+fn an_advertised_server_of_another_cluster_gets_no_password() {
+    let foreign = TcpListener::bind("127.0.0.1:0").unwrap();
+    let member = mock_member("123", &format!("http://{}", foreign.local_addr().unwrap()), LEFT_BEHIND);
+    let received = thread::spawn(move || {
+        let (mut connection, _) = foreign.accept().unwrap();
+        let lines = BufReader::new(&connection).lines().map_while(Result::ok);
+        let head: String = lines.take_while(|line| !line.is_empty()).collect();
+        connection
+            .write_all(b"HTTP/1.1 200 OK\r\nX-Etcd-Cluster-Id: 456\r\nContent-Length: 0\r\n\r\n")
+            .unwrap();
+        head.to_lowercase()
+    });
+
+    let (code, _, err) = run(
+        spinney(),
+        &[&LONG_TIMEOUTS[..], &["--endpoints", &member, "-u", "amy:hunter2", "get", "/a"]].concat(),
+        "",
+    );
+    assert!(code == 4 && err.contains("belongs to another cluster"), "{err}");
+    let head = received.join().unwrap();
+    assert!(head.starts_with("get /v2/members ") && !head.contains("authorization"), "{head}");
+}
+
+#[test]
 fn a_wrapper_does_not_move_to_another_cluster() {
     let production = Server::spinney(&[]);
     production.raise_index(100);
@@ -135,6 +161,32 @@ fn a_wrapper_does_not_move_to_another_cluster() {
     spare.kill();
     wrapper.log_until("belongs to another cluster");
     assert_eq!(good(&production, &["ls", "/"]), "");
+}
+
+#[test]
+fn a_wrapper_without_sync_tries_no_advertised_url() {
+    let advertised = TcpListener::bind("127.0.0.1:0").unwrap();
+    advertised.set_nonblocking(true).unwrap();
+    let mut server = Server::spinney(&[
+        "--advertise-client-urls",
+        &format!("http://{}", advertised.local_addr().unwrap()),
+    ]);
+    // The second given endpoint closes each connection, and counts them.
+    let second = TcpListener::bind("127.0.0.1:0").unwrap();
+    let _wrapper = launch_at(
+        &format!("{},http://{}", server.url, second.local_addr().unwrap()),
+        "--no-sync register /web/1 up",
+    );
+    let (attempted, attempts) = mpsc::channel();
+    thread::spawn(move || second.incoming().try_for_each(|_| attempted.send(())));
+    wait_until("the key is registered", || on(&server, &["get", "/web/1"]).0 == 0);
+
+    server.kill();
+    attempts.try_iter().for_each(drop);
+    for _ in 0..4 {
+        attempts.recv_timeout(Duration::from_secs(60)).unwrap();
+    }
+    assert_eq!(advertised.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
 }
 
 #[test]

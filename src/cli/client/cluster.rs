@@ -213,13 +213,16 @@ impl ClusterClient {
         if expected.is_none() || self.pinned.get() == Some(position) {
             return Ok(());
         }
+        // A server that the user has not named gets the password only once it has shown the cluster's id.
+        let withholds_password = position >= self.given_count && self.transport.has_credentials();
         // A watch compares lineages if it can, so that it follows a restore, which changes the cluster id.
-        if request.wait_index.is_some() && self.transport.knows_lineage() {
+        if request.wait_index.is_some() && self.transport.knows_lineage() && !withholds_password {
             return Ok(());
         }
 
         let endpoint = &self.endpoints.borrow()[position];
-        let response = self.transport.send(endpoint, &Request::new("GET", "/v2/members"), deadline)?;
+        let probe = Request::new("GET", "/v2/members").anonymous(withholds_password);
+        let response = self.transport.send(endpoint, &probe, deadline)?;
         if response.cluster_id == *expected {
             return Ok(());
         }

@@ -26,6 +26,8 @@ pub(crate) struct Request {
     /// True if the request changes keys. The server is then requested to report whether those keys are an
     /// application's settings.
     pub(super) is_edit: bool,
+    /// True if the request goes without the user's password.
+    pub(super) is_anonymous: bool,
 }
 
 /// Body of a request.
@@ -63,6 +65,7 @@ impl Request {
             wait_index: None,
             at_most_once: false,
             is_edit: false,
+            is_anonymous: false,
         }
     }
 
@@ -93,6 +96,11 @@ impl Request {
     /// If `at_most_once` is true, forbids a retry after the request may have reached a server.
     pub(crate) fn at_most_once(mut self, at_most_once: bool) -> Self {
         self.at_most_once = at_most_once;
+        self
+    }
+
+    pub(super) fn anonymous(mut self, is_anonymous: bool) -> Self {
+        self.is_anonymous = is_anonymous;
         self
     }
 

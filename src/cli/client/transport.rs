@@ -118,6 +118,10 @@ impl Transport {
         self.credentials = Some(credentials);
     }
 
+    pub(super) fn has_credentials(&self) -> bool {
+        self.credentials.is_some()
+    }
+
     /// Adds `endpoints` to the servers that may receive a password when a request is redirected to them.
     pub(super) fn trust(&self, endpoints: &[Endpoint]) {
         self.trusted.borrow_mut().extend_from_slice(endpoints);
@@ -232,7 +236,7 @@ impl Transport {
             if !is_trusted && request.body.as_ref().is_some_and(|body| body.redacted.is_some()) {
                 return Err(withheld());
             }
-            let credentials = if is_trusted { self.credentials.as_ref() } else { None };
+            let credentials = self.credentials.as_ref().filter(|_| is_trusted && !request.is_anonymous);
             let response = self.send_to_origin(endpoint, &origin, request, credentials).await?;
             if !is_trusted && self.credentials.is_some() && response.status() == StatusCode::UNAUTHORIZED {
                 return Err(withheld());

@@ -384,8 +384,10 @@ async fn until_exit_reason(cluster: Option<Cluster>, logs_voters: bool) -> StopR
 /// Logs the leader if it differs from `logged`, the leader that was logged last.
 fn log_leader(cluster: &Cluster, logged: &mut Option<MemberId>) {
     let Some(leader) = cluster.leader().filter(|leader| Some(*leader) != *logged) else { return };
-    // A joining member learns the leader's id before it learns the members' names.
-    if let Some(member) = cluster.members().into_iter().find(|member| member.id == leader) {
+    // A joining or restored member learns the leader's id before it learns the members' names.
+    if let Some(member) =
+        cluster.members().into_iter().find(|member| member.id == leader && !member.name.is_empty())
+    {
         log(&format!("the leader is {}", member.name));
         *logged = Some(leader);
     }

@@ -637,6 +637,8 @@ pub(crate) struct MirrorConfig {
     pub(crate) addresses: Vec<Address>,
     /// The address to try first. It is ignored unless it is one of `addresses`.
     pub(crate) preferred: Option<Address>,
+    /// Whether the mirror may also connect to the addresses that members advertise.
+    pub(crate) uses_advertised: bool,
     pub(crate) prefixes: Arc<Prefixes>,
     pub(crate) credentials: Credentials,
     pub(crate) request_timeout: Duration,

@@ -338,13 +338,19 @@ impl MirrorEngine {
         attempt.hello.timeout_ms = attempt.hello.timeout_ms.min(millis(self.config.request_timeout / 2));
 
         let id = attempt.hello.connection;
-        let result = Connection::open(&attempt, &self.config.credentials, |socket| {
+        let mut result = Connection::open(&attempt, &self.config.credentials, |socket| {
             self.step(|inner, _| {
                 if let Some(dialer) = inner.dialer_mut(id) {
                     dialer.socket = Some(socket.clone());
                 }
             });
         });
+
+        if let Ok((_, greeting)) = &mut result
+            && !self.config.uses_advertised
+        {
+            greeting.welcome.client_urls.clear();
+        }
 
         let has_failed = self.step(|inner, now| {
             if let Some(dialer) = inner.dialer_mut(id) {
