@@ -110,6 +110,23 @@ fn no_command_shows_a_secret_unless_it_is_asked_for() {
 }
 
 #[test]
+fn a_secret_stays_masked_after_the_type_has_dropped_its_field() {
+    #[derive(serde::Deserialize)]
+    #[allow(dead_code, reason = "the type is only read")]
+    struct Next {
+        user: String,
+    }
+
+    let store = Store::in_memory();
+    fill(&store);
+    drop(store.settings::<Next>("/svc/app").start().wait().unwrap());
+    let (_server, url) = serve(&store);
+    for command in ["history", "tree"] {
+        check(&["--endpoints", &url, "--timeout", "30s", "--total-timeout", "30s", command, "/svc"], "bob");
+    }
+}
+
+#[test]
 fn a_user_who_may_read_only_one_key_learns_only_whether_that_is_a_secret() {
     let store = Store::in_memory();
     fill(&store);

@@ -17,11 +17,11 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::fleet::history::DirectoryHistory;
 use super::fleet::{self, copies, high_water_mark};
+use super::kept_secrets;
 use super::keys::KeyReport;
 use super::record::{self, REPORT_TTL};
 use super::summary::{MirrorCounts, MirrorSummary};
 use super::tally::{self, MirrorReport, SummaryWrite, Tally};
-use crate::base::model::codec;
 use crate::base::model::event::Change;
 use crate::base::model::ids::{Index, MemberId};
 use crate::base::model::key::Key;
@@ -427,7 +427,7 @@ fn put_summary(
     counts: MirrorCounts,
 ) -> Pending<Vec<Arc<Change>>> {
     let key = MirrorSummary::key(dir, member);
-    keep_secrets(store, dir, &format!("{key}-secrets"), &summary);
+    keep_secrets(store, dir, &summary);
 
     // If the summary exceeds the size limit of a value, drop its key reports.
     let bytes_max = store.engine().config().value_bytes;
@@ -482,23 +482,15 @@ pub(crate) fn delete_summary(store: &Store, dir: &Key, member: MemberId) -> Pend
     store.remove(record::directory_of(dir)).dir().submit()
 }
 
-/// Merges the patterns of secret keys in `summary` into the list stored at `key`, so that their values stay
-/// masked even when no mirror is running. Because that list never expires, it is written only for directories
-/// that exist, and only for a limited number of them. It is left unchanged if the merged list would be too
-/// large.
-fn keep_secrets(store: &Store, dir: &Key, key: &str, summary: &MirrorSummary) {
-    let kept = store.get(key).map(|node| KeyReport::secrets(node.value())).unwrap_or_default();
-    let mut all = kept.clone();
-    for (_, keys) in &summary.keys {
-        all.extend(KeyReport::secrets(keys));
-    }
-
+/// Keeps the secret keys in `summary`, so that their values stay masked when no mirror is running.
+/// Such a list never expires, so it is written only for directories that exist, and for a limited number of them.
+fn keep_secrets(store: &Store, dir: &Key, summary: &MirrorSummary) {
     let directories = store.get(record::RECORDS_DIR).map_or(0, |records| records.children().count());
-    if all != kept
-        && directories <= DIRECTORIES_MAX
-        && store.get(dir).is_ok()
-        && codec::encoded_len(&all) <= tally::KEYS_BYTES_MAX
-    {
-        drop(store.put(key).value(KeyReport::of_secrets(all)).submit());
+    if directories <= DIRECTORIES_MAX && store.get(dir).is_ok() {
+        kept_secrets::add(
+            store,
+            &record::directory_of(dir),
+            summary.keys.iter().flat_map(|(_, keys)| KeyReport::secrets(keys)).collect(),
+        );
     }
 }

@@ -11,7 +11,7 @@
 //! - A mirror sends its report to its member (`mirror_reporter`). The member collects the reports in memory
 //!   (`tally`), and writes one *summary* for all its mirrors ([`summary`]).
 //! - Both kinds include a *key report*, which lists the keys that the replica reads, ignores or treats as
-//!   secret ([`keys`]), and the [`origin`] of each value.
+//!   secret ([`keys`]), and the [`origin`] of each value. [`kept_secrets`] lists the secret keys of former reports.
 //!
 //! # Reading reports
 //!
@@ -26,6 +26,7 @@ pub(super) mod fleet;
 pub(super) mod inheritances;
 #[cfg(feature = "http")]
 pub(super) mod judge;
+mod kept_secrets;
 pub(super) mod keys;
 pub(super) mod members;
 #[cfg(feature = "http")]

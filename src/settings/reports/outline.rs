@@ -62,7 +62,7 @@ impl Outline {
 }
 
 /// Returns the patterns of secret keys stored in `node`. The node is a member's settings record, its summary
-/// of its mirrors, or the permanent list of secrets that remains after mirrors have stopped.
+/// of its mirrors, or a list of [former secrets](super::kept_secrets).
 fn secrets(node: &Node) -> BTreeSet<Key> {
     match (StoredRecord::decode(node), MirrorSummary::decode(node)) {
         (Some(stored), _) => KeyReport::secrets(stored.record.keys()),

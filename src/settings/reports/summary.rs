@@ -3,7 +3,6 @@
 //! ```text
 //!   /_spinney/settings/DIR/mirrors-MEMBER           the summary, next to the members' own records
 //!   /_spinney/settings/DIR/mirrors-MEMBER-counts    how many mirrors have each status
-//!   /_spinney/settings/DIR/mirrors-MEMBER-secrets   which keys are secret; remains after the mirrors stop
 //! ```
 //!
 //! Mirrors do not write settings records of their own, because with 10,000 mirrors, one edit would cause

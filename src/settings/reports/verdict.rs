@@ -35,7 +35,7 @@ pub(crate) struct Verdict {
     /// Whether the directory was changed again after this edit. The counts may then refer to the newer
     /// content, and a revert would undo that change, too.
     pub(crate) is_superseded: bool,
-    /// Whether a client such as `spinney set --verify` should undo this edit, because a replica with a guard
+    /// Whether a client such as `spinney set` should undo this edit, because a replica with a guard
     /// had applied all earlier edits but refuses this edit. False if another replica with a guard may have
     /// accepted the edit, if the edit is not one transaction within the directory, or if a newer edit has
     /// followed. Of nested directories that qualify, only the innermost gets `true`.
