@@ -66,6 +66,42 @@ impl BadKeys {
     }
 }
 
+/// Returns the first value that the edit from `before` to `after` has written and `reader` cannot deserialize. Most
+/// other keys are taken from the valid settings `good` for this search, so that they cannot hide such a value.
+pub(crate) fn bad_value_of_edit(
+    reader: &SettingsReader,
+    before: &Node,
+    after: &Node,
+    good: &Node,
+) -> Option<KeyRefusal> {
+    let is_written = |key: &Key| {
+        let content = content_at(after, key);
+        matches!(content, Some(Content::Value(_))) && content != content_at(before, key)
+    };
+    let isolated = isolate(Some(&Content::of(before)), &Content::of(after), Some(&Content::of(good)));
+    BadKeys::find(reader, &isolated.to_node(after.key()), good)
+        .found
+        .into_iter()
+        .find(|bad| is_written(&bad.key))
+}
+
+/// Returns `after`, with `good` in place of what is unchanged since `before`. The values beside a change stay, because
+/// one of them may be the tag that decides its type, unless they are too many to search.
+fn isolate(before: Option<&Content>, after: &Content, good: Option<&Content>) -> Content {
+    let Some(children) = after.as_directory() else { return after.clone() };
+    Content::directory(children.iter().filter_map(|(name, child)| {
+        let [before, good] = [before, good].map(|content| content?.child(name));
+        let kept = if before != Some(child) {
+            isolate(before, child, good)
+        } else if child.as_directory().is_none() && children.len() < REPLACEMENTS_MAX {
+            child.clone()
+        } else {
+            good?.clone()
+        };
+        Some((name.clone(), kept))
+    }))
+}
+
 /// Looks up the absolute `key` in the tree `directory`, and returns its content. Returns `None` if the key
 /// does not exist or lies outside that tree.
 pub(crate) fn content_at(directory: &Node, key: &Key) -> Option<Content> {

@@ -161,3 +161,17 @@ fn a_dry_run_lists_32_keys_at_most() {
     store.txn().write("/limits", &vec!["many"; 40]).commit().unwrap();
     assert_eq!(store.settings::<Vec<u32>>("/limits").dry_run().wait().unwrap().len(), 32);
 }
+
+#[test]
+fn a_guard_refuses_a_bad_value_however_many_keys_are_bad_already() {
+    let (store, _app) = guard_after(|store| {
+        for shard in 0..100 {
+            store.set(format!("/app/shards/s{shard:02}/pool"), "many").unwrap();
+        }
+    });
+    assert_eq!(refused_key(store.set("/app/workers", "many")), "/app/workers");
+    assert_eq!(refused_key(store.set("/app/shards/s99/port", "pg")), "/app/shards/s99/port");
+    assert_eq!(refused_key(store.set("/app/shards/s99/pool", "more")), "/app/shards/s99/pool");
+    store.set("/app/shards/s99/pool", 5).unwrap();
+    store.set("/app/workers", 5).unwrap();
+}

@@ -40,7 +40,7 @@ const REPORT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// not flood their member.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 
-/// Maximum number of retries of a failed search during which the directory was edited.
+/// Maximum number of retries of a failed search during which the directory or its records have changed.
 const SEARCH_RETRIES_MAX: usize = 10;
 
 /// Maximum number of attempts to write the first values. A replica that loses the race against another
@@ -92,7 +92,10 @@ impl StartSearch<'_> {
             // No usable settings were found. If the directory was edited during the search, try again. That
             // edit may have repaired the content, and may even be why the search failed: once another process
             // has applied it, nobody may start with earlier values.
-            if self.current_content().0 == content || retries == SEARCH_RETRIES_MAX {
+            // Likewise, a replica that has restarted meanwhile has replaced the record that the plan names.
+            let has_changed = self.current_content().0 != content
+                || self.plan(&self.request(problem.clone()), own_record).await?.candidates != plan.candidates;
+            if !has_changed || retries == SEARCH_RETRIES_MAX {
                 return Err(self.start_error(problem, &plan).await);
             }
             retries += 1;

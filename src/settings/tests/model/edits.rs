@@ -203,7 +203,7 @@ impl World<'_> {
         true
     }
 
-    /// Makes an edit as `spinney set --verify` does. Some replicas are slow, and another writer may
+    /// Makes an edit as `spinney set` does. Some replicas are slow, and another writer may
     /// interfere.
     pub(super) fn edit_with_verdict(&mut self) {
         let before = self.content();

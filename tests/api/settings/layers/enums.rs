@@ -188,6 +188,53 @@ fn the_default_of_an_enum_is_dropped_if_a_part_may_be_meant_for_another_variant(
 }
 
 #[test]
+fn fields_without_a_tag_go_to_the_variant_that_replaces_the_default() {
+    let (store, scratch) = (any_store(), tempfile::tempdir().unwrap());
+    let file = scratch.path().join("app.json");
+    std::fs::write(&file, r#"{"url": "far"}"#).unwrap();
+    let settings = store.settings::<Internal>("/app").defaults(Internal::disk(Some("of-the-disk")));
+    let live = settings
+        .file(&file, str::parse::<Value>)
+        .override_value("kind", Some("Remote"))
+        .start()
+        .wait()
+        .unwrap();
+    assert_eq!(*live.load(), Internal::remote(None));
+
+    let edit = store.set("/app/token", "t").unwrap();
+    live.applied(edit.index()).wait().unwrap();
+    assert_eq!(*live.load(), Internal::remote(Some("t")));
+}
+
+#[test]
+fn stored_fields_keep_their_variant_when_its_tag_moves_to_a_higher_layer() {
+    let store = any_store();
+    let settings = |default| store.settings::<Internal>("/app").defaults(default);
+    store.set("/app/token", "t").unwrap();
+    drop(settings(Internal::remote(None)).start().wait().unwrap());
+
+    let moved = settings(Internal::disk(None))
+        .override_value("kind", Some("Remote"))
+        .override_value("url", Some("far"));
+    assert_eq!(*moved.start().wait().unwrap().load(), Internal::remote(Some("t")));
+}
+
+#[test]
+fn stored_fields_of_the_default_variant_do_not_go_to_another() {
+    let store = any_store();
+    let settings = || store.settings::<Internal>("/app").defaults(Internal::disk(None));
+    store.set("/app/token", "of-the-disk").unwrap();
+    assert_eq!(*settings().start().wait().unwrap().load(), Internal::disk(Some("of-the-disk")));
+
+    for _ in 0..3 {
+        let remote = settings().override_value("kind", Some("Remote")).override_value("url", Some("far"));
+        let live = remote.start().wait().unwrap();
+        live.applied(store.set("/app/size", 1).unwrap().index()).wait().unwrap();
+        assert_eq!(*live.load(), Internal::remote(None));
+    }
+}
+
+#[test]
 fn another_variant_of_a_flattened_enum_leaves_its_neighbors_alone() {
     fn check<B: Backend>(places: &[Places]) {
         for (old, new) in changes::<B>() {
