@@ -1,4 +1,6 @@
-//! Runs a script with an earlier release and with this version, and finds the first [`Difference`].
+//! Runs a script with the previous release and with this version, and finds the first [`Difference`].
+//!
+//! Older releases only write the data that both then open. The previous release was compared with those in its time.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,7 +16,7 @@ use crate::scripts;
 pub enum Check {
     /// Both versions run the script on an empty store.
     SameProgram,
-    /// The earlier release runs the script, and both versions reopen a copy of its data.
+    /// An earlier release runs the script, and both versions reopen a copy of its data.
     Upgrade,
     /// Like `Upgrade`, but a mirror starts from its cache first.
     UpgradeOffline,
@@ -48,7 +50,6 @@ pub enum Verdict {
 
 /// The run of a script with an earlier release, from which all checks start.
 pub struct Baseline<'a> {
-    release: Release,
     script: &'a Script,
     installation: Installation,
     observations: Vec<Observation>,
@@ -58,12 +59,13 @@ impl<'a> Baseline<'a> {
     pub fn run(release: Release, script: &'a Script) -> Result<Self, String> {
         let installation = Installation::new(script);
         let observations = installation.run(release, script)?;
-        Ok(Self { release, script, installation, observations })
+        Ok(Self { script, installation, observations })
     }
 
     /// Whether the script has settings that never ran, so that there are no values to compare.
     pub fn has_never_started(&self) -> bool {
-        self.script.settings.is_some() && !has_started(&self.observations)
+        self.script.settings.is_some()
+            && self.observations.iter().all(|step| step.get(Aspect::Values).is_null())
     }
 
     pub fn check(&self, check: Check) -> Result<Verdict, String> {
@@ -73,43 +75,21 @@ impl<'a> Baseline<'a> {
             _ => (self.installation.copy(), scripts::reopening(self.script)),
         };
 
-        // The last release that has run the settings says what their values are.
-        let mut release = self.release;
         if check == Check::UpgradeThrough07 {
-            let start = Script { steps: vec![Step::Open, Step::Start], ..script.clone() };
-            if has_started(&installation.run(Release::V0_7, &start)?) {
-                release = Release::V0_7;
-            }
+            installation
+                .run(Release::V0_7, &Script { steps: vec![Step::Open, Step::Start], ..script.clone() })?;
         }
         let expected = match check {
             Check::SameProgram => &self.observations,
-            _ => &installation.copy().run(release, &script)?,
+            _ => &installation.copy().run(Release::PREVIOUS, &script)?,
         };
-        let actual = installation.copy().run(Release::Current, &script)?;
-        let is_equal = expected.iter().zip(&actual).all(|(old, new)| old.aspects == new.aspects);
-        let of_0_7 = if release == Release::V0_6 && !is_equal {
-            &installation.run(Release::V0_7, &script)?
-        } else {
-            expected
-        };
+        let actual = installation.run(Release::Current, &script)?;
 
         let mut verdict = Verdict::Equal;
         for (position, (old, new)) in expected.iter().zip(&actual).enumerate() {
             let steps = &script.steps[..=position];
             for aspect in differing_aspects(old, new) {
-                let dates_from_0_7 = new.get(aspect) == of_0_7[position].get(aspect);
-                let difference = Difference {
-                    release,
-                    check,
-                    script: self.script,
-                    baseline: &self.observations,
-                    steps,
-                    aspect,
-                    old,
-                    new,
-                    dates_from_0_7,
-                    has_never_started: self.has_never_started(),
-                };
+                let difference = Difference { script: self.script, steps, aspect, old, new };
                 let Some(allowed) = allowed::find(&difference) else {
                     return Ok(Verdict::Different { aspect, details: difference.to_string() });
                 };
@@ -123,37 +103,25 @@ impl<'a> Baseline<'a> {
     }
 }
 
-fn has_started(observations: &[Observation]) -> bool {
-    observations.iter().any(|observation| !observation.get(Aspect::Values).is_null())
-}
-
 fn differing_aspects(old: &Observation, new: &Observation) -> BTreeSet<Aspect> {
     let aspects = old.aspects.keys().chain(new.aspects.keys()).copied();
     aspects.filter(|aspect| old.get(*aspect) != new.get(*aspect)).collect()
 }
 
-/// An aspect in which this version differs from `release`, after the last of `steps`.
+/// An aspect in which this version differs from the previous release, after the last of `steps`.
 pub struct Difference<'a> {
-    pub release: Release,
-    pub check: Check,
     /// The script of the baseline. In an upgrade, `steps` have followed that script.
     pub script: &'a Script,
-    /// What the earlier release has observed after each step of `script`.
-    pub baseline: &'a [Observation],
     pub steps: &'a [Step],
     pub aspect: Aspect,
     pub old: &'a Observation,
     pub new: &'a Observation,
-    /// Whether 0.7 observes the same as this version, so that only 0.6 differs.
-    pub dates_from_0_7: bool,
-    /// Whether the settings never ran in the baseline, so that the earlier release has given them no value.
-    pub has_never_started: bool,
 }
 
 impl fmt::Display for Difference<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "  differs after: {}", json!(self.steps))?;
-        for (release, observation) in [(self.release, self.old), (Release::Current, self.new)] {
+        for (release, observation) in [(Release::PREVIOUS, self.old), (Release::Current, self.new)] {
             for aspect in BTreeSet::from([self.aspect, Aspect::Values, Aspect::Stored]) {
                 writeln!(f, "  {release:7} {aspect:?}: {}", observation.get(aspect))?;
             }

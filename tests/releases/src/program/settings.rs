@@ -48,6 +48,20 @@ trait AddedIn07: Sized {
 }
 impl<T> AddedIn07 for SettingsBuilder<T> {}
 
+/// Options of 0.10 whose effect has since become the only behaviour.
+#[allow(dead_code, reason = "releases that have the methods use their own")]
+trait RemovedIn011: Sized {
+    fn keep_types(self) -> Self {
+        self
+    }
+
+    fn match_variables(self) -> Self {
+        self
+    }
+}
+
+impl<T> RemovedIn011 for SettingsBuilder<T> {}
+
 pub fn start(store: &Store, settings: &Settings) -> Result<Box<dyn RunningSettings>, Error> {
     let start = match settings.part {
         PartType::Plain => start_as::<types::Plain>,
@@ -95,7 +109,7 @@ fn start_as<T: Part>(store: &Store, settings: &Settings) -> Result<Box<dyn Runni
     if let Some((path, value)) = &settings.override_value {
         builder = builder.override_value(&path[1..], Some(value));
     }
-    Ok(Box::new(builder.start().wait()?))
+    Ok(Box::new(builder.keep_types().match_variables().start().wait()?))
 }
 
 impl<T: Part> RunningSettings for Live<App<T>> {

@@ -139,7 +139,8 @@ impl Servers {
     }
 }
 
-/// Checks that no server has warned about its memory so far, but that one with the default limits does.
+/// Checks that no server has warned about its memory so far, that the manual's limits are the defaults here, and that a
+/// server with a larger limit warns.
 fn check_note() -> Result<()> {
     for unit in SERVERS {
         let log = unit.log()?;
@@ -147,11 +148,16 @@ fn check_note() -> Result<()> {
         ensure!(!log.contains(SMALL_MEMORY_NOTE), "{} has warned about the manual's limits", unit.name);
     }
 
-    deploy::servers("", &format!("MemoryMax={MEMORY_MAX_MIB}M"))?;
-    deploy::reload()?;
-    systemctl(&["restart"], &SERVERS[..1])?;
-    let note = SERVERS[0].wait_for_log(&format!("{SMALL_MEMORY_NOTE} {MEMORY_MAX_MIB} MiB"))?;
-    progress(format!("only with the default limits, a server logs: {note}"));
+    let (_, manual_flags) = manual::small_server_options()?;
+    for (flags, expected) in [
+        ("", format!("so the defaults are {manual_flags}")),
+        ("--tree-bytes 200M", format!("{SMALL_MEMORY_NOTE} {MEMORY_MAX_MIB} MiB")),
+    ] {
+        deploy::servers(flags, &format!("MemoryMax={MEMORY_MAX_MIB}M"))?;
+        deploy::reload()?;
+        systemctl(&["restart"], &SERVERS[..1])?;
+        progress(format!("with the flags `{flags}`, a server logs: {}", SERVERS[0].wait_for_log(&expected)?));
+    }
     Ok(())
 }
 
