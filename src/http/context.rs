@@ -15,7 +15,7 @@ use super::mirror::Mirrors;
 use super::v2::encode::EncodedEventCache;
 use super::v2::error::ApiError;
 use super::v2::stats::StoreCounters;
-use crate::base::model::ids::{ClusterId, Index, MemberId, Timestamp};
+use crate::base::model::ids::{Index, MemberId, Timestamp};
 use crate::base::problem::ProblemFinder;
 use crate::consensus::wal::Identity;
 use crate::http::metrics::RequestMetrics;
@@ -101,8 +101,8 @@ pub(crate) struct ApiContext {
 impl ApiContext {
     pub(crate) fn new(store: Store, info: ServerInfo, limits: Limits, finders: Vec<ProblemFinder>) -> Self {
         let Identity { cluster, .. } = store.identity();
-        let cluster_id =
-            HeaderValue::try_from(short_id(cluster)).expect("hexadecimal digits are valid in a header");
+        let cluster_id = HeaderValue::try_from(format!("{:x}", cluster.short()))
+            .expect("hexadecimal digits are valid in a header");
         Self {
             cluster_id,
             started: store.now(),
@@ -284,12 +284,4 @@ impl ApiContext {
     pub(crate) async fn read_body(&self, body: &mut Body) -> Result<Bytes, BodyError> {
         request_body::read(body, &self.limits).await
     }
-}
-
-/// Shortens a 128-bit cluster id to 64 bits, which is the size of etcd's ids, and formats it as hexadecimal.
-fn short_id(cluster: ClusterId) -> String {
-    let high = cluster.get() >> 64;
-    let low = cluster.get() & u128::from(u64::MAX);
-
-    format!("{:x}", high ^ low)
 }

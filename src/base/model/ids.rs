@@ -97,6 +97,14 @@ number! {
     pub Timestamp(u64)
 }
 
+impl ClusterId {
+    /// Folds the id into 64 bits, the size that etcd's APIs have for it.
+    #[cfg(any(feature = "http", feature = "connect"))]
+    pub(crate) fn short(self) -> u64 {
+        (self.0 >> 64) as u64 ^ self.0 as u64
+    }
+}
+
 impl Index {
     /// Returns the index of the next change.
     #[must_use]

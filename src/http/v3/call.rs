@@ -92,12 +92,16 @@ impl Call {
     /// Returns the header of a response that shows the store at `revision`.
     pub(super) fn header(&self, revision: Revision) -> ResponseHeader {
         let Identity { cluster, member } = self.store().identity();
-        // Fold the 128-bit cluster id into 64 bits, in the same way as for the v2 header `X-Etcd-Cluster-Id`.
-        let cluster_id = (cluster.get() >> 64) as u64 ^ cluster.get() as u64;
+
         // A new leader appends an entry right away, so the term of the last applied entry is the current
         // term.
         let (_, term) = self.store().last_applied();
-        ResponseHeader { cluster_id, member_id: member.get(), revision, raft_term: term.get() }
+        ResponseHeader {
+            cluster_id: cluster.short(),
+            member_id: member.get(),
+            revision,
+            raft_term: term.get(),
+        }
     }
 
     /// Returns a header with this member's current revision.

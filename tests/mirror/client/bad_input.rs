@@ -7,9 +7,12 @@ use std::thread;
 use std::time::Duration;
 
 use base64::Engine as _;
+use spinney::http::Server;
+use spinney::testing::internals::Proxy;
 use spinney::{Connector, Error, Event, Index, Store};
 
 use super::{LONG_TIMEOUT, Member, url, wait_for_problem, wait_for_text};
+use crate::support::addresses::listener;
 use crate::support::http_client::Client;
 
 pub(super) const PASSWORD: &str = "open sesame";
@@ -134,6 +137,20 @@ fn an_open_mirror_keeps_trying_after_its_password_was_refused() {
     member.link.close_connections();
     wait_for_problem(&mirror, "password");
     set_password(&member, PASSWORD);
+    member.store.set("/app/a", 1).unwrap();
+    wait_for_text(&mirror, "/app/a", "1");
+}
+
+#[test]
+fn a_mirror_logs_in_at_an_advertised_address_of_its_cluster() {
+    let member = member_with_users();
+    let first =
+        Server::new(member.store.clone()).client_urls([member.url()]).listen(listener()).start().unwrap();
+    let link = Proxy::start(first.addresses()[0]);
+    let connector = Store::connector([url(link.address())]).request_timeout(LONG_TIMEOUT);
+    let mirror = connector.user("web", PASSWORD).mirror("/app").connect().unwrap();
+
+    drop((link, first));
     member.store.set("/app/a", 1).unwrap();
     wait_for_text(&mirror, "/app/a", "1");
 }

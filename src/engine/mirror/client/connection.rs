@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use super::{Address, Attempt, ConnectError, Greeting};
 use crate::base::collections::sort;
+use crate::base::model::ids::ClusterId;
 use crate::base::model::redact::Redacted;
 use crate::base::options::USER;
 use crate::base::os::sockets::unless_reset;
@@ -30,6 +31,9 @@ const READ_BYTES: usize = 16 << 10;
 /// A route that every version of Spinney serves, but etcd does not. Requesting it tells an old Spinney apart
 /// from other servers.
 const PATH_OF_ALL_VERSIONS: &str = "/spinney/v1/txn";
+
+/// A route that needs no user, and whose response has the header `X-Etcd-Cluster-Id`.
+const PATH_WITH_CLUSTER_ID: &str = "/v2/members";
 
 /// The credentials with which a mirror authenticates to members.
 #[derive(Clone, Debug, Default)]
@@ -104,16 +108,20 @@ pub(super) struct Connection {
 impl Connection {
     /// Connects to a member, upgrades from HTTP, sends `Hello`, and waits for `Welcome`.
     ///
-    /// `on_socket` is called as soon as the socket is connected, so that another thread can cancel the
+    /// `on_socket` is called as soon as a socket is connected, so that another thread can cancel the
     /// attempt by shutting the socket down.
     pub(super) fn open(
         attempt: &Attempt,
         credentials: &Credentials,
-        on_socket: impl FnOnce(&Socket),
+        on_socket: impl Fn(&Socket),
     ) -> Result<(Self, Greeting), ConnectError> {
         let Attempt { timeout, hello, .. } = attempt;
         let mut headers = format!("Connection: Upgrade\r\nUpgrade: {UPGRADE}\r\n");
         if let Some((user, password)) = &credentials.user {
+            // An advertised address may belong to another server by now, which must not get the password.
+            if let Some(cluster) = attempt.advertised_by {
+                Self::check_cluster(attempt, credentials, cluster, &on_socket)?;
+            }
             headers +=
                 &format!("Authorization: Basic {}\r\n", base64(format!("{user}:{}", password.0).as_bytes()));
         }
@@ -153,6 +161,23 @@ impl Connection {
                     ));
                 }
             }
+        }
+    }
+
+    /// Checks that the server belongs to `cluster`, in a request without the password.
+    fn check_cluster(
+        attempt: &Attempt,
+        credentials: &Credentials,
+        cluster: ClusterId,
+        on_socket: impl FnOnce(&Socket),
+    ) -> Result<(), ConnectError> {
+        let (connection, status) = Self::get(attempt, credentials, PATH_WITH_CLUSTER_ID, "", on_socket)?;
+        let head = String::from_utf8_lossy(&connection.buffer[..connection.decoded]).to_ascii_lowercase();
+        match head.lines().find_map(|line| line.strip_prefix("x-etcd-cluster-id:")) {
+            Some(id) if id.trim() == format!("{:x}", cluster.short()) => Ok(()),
+            // A member that is starting or overloaded sends no id.
+            None if !matches!(status, 200..300 | 401 | 404) => Err(refusal(status, attempt, credentials)),
+            _ => Err(ConnectError::other_cluster()),
         }
     }
 

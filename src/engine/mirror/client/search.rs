@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use super::Address;
 use crate::base::collections::sort;
+use crate::base::model::ids::ClusterId;
 use crate::base::model::random::Random;
-use crate::engine::mirror::protocol::ConnectionId;
+use crate::engine::mirror::protocol::{ConnectionId, Welcome};
 use crate::error::Error;
 
 /// The backoff before a connection attempt is random, up to a limit. The limit starts at `BACKOFF_MIN` and
@@ -66,6 +67,13 @@ pub enum ConnectError {
     Invalid(String),
     /// A failure that may go away by itself, such as a timeout or a missing leader.
     Transient(String),
+}
+
+impl ConnectError {
+    /// The error for an advertised address at which another cluster serves.
+    pub(super) fn other_cluster() -> Self {
+        Self::Foreign("it belongs to another cluster".to_owned())
+    }
 }
 
 /// How urgently a mirror needs a connection. This determines how quickly it retries.
@@ -134,6 +142,8 @@ pub(super) struct RunningAttempt {
 pub(super) struct EndpointSearch {
     /// All known addresses, in the order in which they will be tried.
     endpoints: Vec<Endpoint>,
+    /// The cluster that has advertised those `endpoints` that are not configured.
+    advertiser: Option<ClusterId>,
     /// The connection attempts in progress, oldest first.
     running: Vec<RunningAttempt>,
     /// Whether this search has seen a cluster that was restored or recovered from the mirror's own.
@@ -147,8 +157,13 @@ impl EndpointSearch {
         sort::by(&mut configured, Ord::cmp);
         configured.dedup();
         let endpoints = configured.into_iter().map(|address| Endpoint::new(address, true)).collect();
-        let mut search =
-            Self { endpoints, running: Vec::new(), has_seen_restored: false, random: Random::new(seed) };
+        let mut search = Self {
+            endpoints,
+            advertiser: None,
+            running: Vec::new(),
+            has_seen_restored: false,
+            random: Random::new(seed),
+        };
         search.shuffle();
         search
     }
@@ -263,10 +278,11 @@ impl EndpointSearch {
         }
     }
 
-    /// Stores the `urls` that the member at `source` has advertised, in place of those that were advertised
-    /// earlier. The configured addresses are always kept.
-    pub(super) fn learn(&mut self, source: &Address, urls: &[String]) {
-        let addresses = urls.iter().filter_map(|url| url.parse().ok());
+    /// Stores the URLs that the member at `source` has advertised in its `welcome`, in place of those that were
+    /// advertised earlier. The configured addresses are always kept.
+    pub(super) fn learn(&mut self, source: &Address, welcome: &Welcome) {
+        self.advertiser = Some(welcome.cluster);
+        let addresses = welcome.client_urls.iter().filter_map(|url| url.parse().ok());
         let is_new = |address: &Address| source.may_refer_to(address) && !self.is_configured(address);
         let learned: Vec<Address> = addresses.filter(is_new).take(LEARNED_ADDRESSES_MAX).collect();
 
@@ -300,6 +316,11 @@ impl EndpointSearch {
     /// Whether a member without a leader is the best that this search can expect.
     pub(super) fn has_no_better_choice(&self) -> bool {
         self.has_tried_all() && !self.has_seen_restored
+    }
+
+    /// Returns the cluster that has advertised `address`, unless the address is configured.
+    pub(super) fn advertiser_of(&self, address: &Address) -> Option<ClusterId> {
+        self.advertiser.filter(|_| !self.is_configured(address))
     }
 
     pub(super) fn is_configured(&self, address: &Address) -> bool {

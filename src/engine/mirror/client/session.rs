@@ -32,7 +32,7 @@ use super::failure_detector::FailureDetector;
 use super::provenance::Provenance;
 use super::requests::{FENCE_MARGIN, MemberVersions, RequestTracker, SendContext};
 use super::search::{ConnectError, EndpointSearch, RunningAttempt, Urgency};
-use crate::base::model::ids::{Timestamp, millis};
+use crate::base::model::ids::{ClusterId, Timestamp, millis};
 use crate::base::model::key::Key;
 use crate::base::model::lineage::Lineage;
 use crate::engine::mirror::protocol::{
@@ -134,6 +134,8 @@ pub struct Attempt {
     pub timeout: Duration,
     /// The first frame to send once the connection is open.
     pub hello: Hello,
+    /// The cluster that has advertised the address. `None` if the application has configured the address.
+    pub advertised_by: Option<ClusterId>,
 }
 
 /// A member's response to an [`Attempt`].
@@ -271,7 +273,8 @@ impl<T> Session<T> {
             hello.prefixes = self.prefixes.clone();
             hello.fence = self.fence;
         }
-        Some(Attempt { address, timeout, hello })
+        let advertised_by = self.search.advertiser_of(&address);
+        Some(Attempt { address, timeout, hello, advertised_by })
     }
 
     fn is_searching(&self) -> bool {
@@ -299,7 +302,7 @@ impl<T> Session<T> {
         attempt: Attempt,
         result: Result<Greeting, ConnectError>,
     ) -> bool {
-        let Attempt { address, hello, timeout } = attempt;
+        let Attempt { address, hello, timeout, .. } = attempt;
         if !self.awaits_attempt(hello.connection) {
             return false;
         }
@@ -324,7 +327,7 @@ impl<T> Session<T> {
             return false;
         }
 
-        self.search.learn(&address, &welcome.client_urls);
+        self.search.learn(&address, &welcome);
         self.link = Some(MemberLink {
             id: hello.connection,
             address,
@@ -356,7 +359,7 @@ impl<T> Session<T> {
         // make the other member seem to be behind.
         if let Some(own) = hello.position.or(self.position) {
             if own.cluster != welcome.cluster && !self.search.is_configured(address) {
-                return Err(ConnectError::Foreign("it belongs to another cluster".to_owned()));
+                return Err(ConnectError::other_cluster());
             }
             self.provenance_at(own).check_member(greeting)?;
         } else if let Some(cached) = self.cached {
