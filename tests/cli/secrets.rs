@@ -1,6 +1,7 @@
 //! Secrets of settings are masked, unless the user asks for them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use spinney::Store;
 use spinney::settings::Secret;
@@ -13,7 +14,7 @@ use crate::support::cluster::start_cluster;
 use crate::support::http_client::Client;
 use crate::support::run::Run as _;
 use crate::support::transcripts::transcript;
-use crate::support::{directory, wait_until};
+use crate::support::{directory, retry_while_locked, wait_until};
 use crate::terminal::on_terminal;
 
 #[derive(Default, serde::Deserialize)]
@@ -109,14 +110,31 @@ fn no_command_shows_a_secret_unless_it_is_asked_for() {
     assert!(shown.contains("amy") && !shown.contains("hunter"), "{shown}");
 }
 
+/// The successor of [`App`], which has no secret.
+#[derive(serde::Deserialize)]
+#[allow(dead_code, reason = "the type is only read")]
+struct Next {
+    user: String,
+}
+
+#[test]
+fn a_secret_stays_masked_after_the_only_member_that_knew_it_has_left() {
+    let cluster =
+        start_cluster(3, |builder| builder.election_timeout(Duration::from_secs(2), Duration::from_secs(3)));
+    let (store, leaving) = (cluster.store(0), cluster.store(2));
+    fill(&leaving);
+    let id = leaving.cluster().unwrap().member_id();
+    store.cluster().unwrap().remove(id).unwrap();
+
+    let _next = store.settings::<Next>("/svc/app").start().wait().unwrap();
+    // This write follows the removal of the member's settings record.
+    store.set("/other", 1).unwrap();
+    let (_server, url) = serve(&store);
+    check(&["--endpoints", &url, "--timeout", "30s", "--total-timeout", "30s", "history", "/svc"], "bob");
+}
+
 #[test]
 fn a_secret_stays_masked_after_the_type_has_dropped_its_field() {
-    #[derive(serde::Deserialize)]
-    #[allow(dead_code, reason = "the type is only read")]
-    struct Next {
-        user: String,
-    }
-
     let store = Store::in_memory();
     fill(&store);
     drop(store.settings::<Next>("/svc/app").start().wait().unwrap());
@@ -186,7 +204,7 @@ fn the_transcript_about_origins_is_correct() {
     #[allow(dead_code, reason = "the type is only read")]
     struct Db {
         url: String,
-        timeout: std::time::Duration,
+        timeout: Duration,
         password: Secret<String>,
     }
     // The variable needs a process of its own.
@@ -199,8 +217,7 @@ fn the_transcript_about_origins_is_correct() {
     }
     let cluster = start_cluster(2, |builder| builder);
     for (name, value) in [("url", "postgres://db"), ("timout", "5s"), ("password", "hunter2")] {
-        crate::support::retry_while_locked(|| cluster.store(0).set(format!("/app/db/{name}"), value))
-            .unwrap();
+        retry_while_locked(|| cluster.store(0).set(format!("/app/db/{name}"), value)).unwrap();
     }
     let start =
         |n: usize| cluster.store(n).settings::<App>("/app").environment(&format!("WEB{}", n + 1)).start();

@@ -175,3 +175,34 @@ fn a_guard_refuses_a_bad_value_however_many_keys_are_bad_already() {
     store.set("/app/shards/s99/pool", 5).unwrap();
     store.set("/app/workers", 5).unwrap();
 }
+
+#[test]
+fn beside_many_bad_keys_a_guard_reads_a_value_with_the_tag_beside_it() {
+    #[derive(Deserialize)]
+    #[serde(tag = "kind")]
+    #[expect(dead_code, reason = "only serde reads the fields")]
+    enum Sink {
+        File { target: Option<String> },
+        Port { target: Option<u16> },
+    }
+
+    #[derive(Deserialize)]
+    #[expect(dead_code, reason = "only serde reads the fields")]
+    struct Logging {
+        #[serde(default)]
+        limits: BTreeMap<String, u32>,
+        sink: Sink,
+    }
+
+    let store = any_store();
+    store.set("/app/sink/kind", "Port").unwrap();
+    drop(store.settings::<Logging>("/app").start().wait().unwrap());
+    for limit in 0..100 {
+        store.set(format!("/app/limits/l{limit:02}"), "many").unwrap();
+    }
+    store.set("/app/sink/kind", "File").unwrap();
+
+    // The last good values have the other variant, for which the path is no port.
+    let _logging = store.settings::<Logging>("/app").guard().start().wait().unwrap();
+    store.set("/app/sink/target", "/var/log/app").unwrap();
+}
