@@ -86,6 +86,14 @@ impl CommandFailure {
         Self { text: format!("spinney: {}", self.text), code: exit::WRAPPER_FAILED }
     }
 
+    /// Adds that the change may have been made, if the `error` of a write leaves that open.
+    pub(crate) fn with_outcome(mut self, error: &ClientError) -> Self {
+        if error.is_unconfirmed() {
+            self.text += "The change may have been made; `spinney history` shows it.\n";
+        }
+        self
+    }
+
     pub(crate) fn text(&self) -> &str {
         &self.text
     }

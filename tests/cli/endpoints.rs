@@ -12,8 +12,10 @@ use serde_json::json;
 
 use crate::own::{Outcome, good, on, run};
 use crate::servers::{LONG_TIMEOUTS, Server, servers, spinney};
+use crate::skipped;
 use crate::support::launcher::{Launch as _, Process};
 use crate::support::wait_until;
+use crate::terminal::on_terminal;
 use spinney::testing::internals::Proxy;
 
 const LEFT_BEHIND: &str = "HTTP/1.1 503 X\r\nX-Spinney-Left-Behind: true\r\n\r\n\
@@ -126,12 +128,13 @@ fn a_request_does_not_move_to_another_cluster() {
     }
 }
 
-#[test]
-fn an_advertised_server_of_another_cluster_gets_no_password() {
-    let foreign = TcpListener::bind("127.0.0.1:0").unwrap();
-    let member = mock_member("123", &format!("http://{}", foreign.local_addr().unwrap()), LEFT_BEHIND);
+/// Starts a mock server of another cluster, which responds once. Returns its URL, and a thread that returns the head of
+/// the request in lower case.
+fn foreign_server() -> (String, thread::JoinHandle<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
     let received = thread::spawn(move || {
-        let (mut connection, _) = foreign.accept().unwrap();
+        let (mut connection, _) = listener.accept().unwrap();
         let lines = BufReader::new(&connection).lines().map_while(Result::ok);
         let head: String = lines.take_while(|line| !line.is_empty()).collect();
         connection
@@ -139,7 +142,13 @@ fn an_advertised_server_of_another_cluster_gets_no_password() {
             .unwrap();
         head.to_lowercase()
     });
+    (url, received)
+}
 
+#[test]
+fn an_advertised_server_of_another_cluster_gets_no_password() {
+    let (foreign, received) = foreign_server();
+    let member = mock_member("123", &foreign, LEFT_BEHIND);
     let (code, _, err) = run(
         spinney(),
         &[&LONG_TIMEOUTS[..], &["--endpoints", &member, "-u", "amy:hunter2", "get", "/a"]].concat(),
@@ -148,6 +157,29 @@ fn an_advertised_server_of_another_cluster_gets_no_password() {
     assert!(code == 4 && err.contains("belongs to another cluster"), "{err}");
     let head = received.join().unwrap();
     assert!(head.starts_with("get /v2/members ") && !head.contains("authorization"), "{head}");
+}
+
+#[test]
+fn a_mirror_sends_no_password_to_an_advertised_server_of_another_cluster() {
+    let (foreign, received) = foreign_server();
+    let mut server = Server::spinney(&["--advertise-client-urls", &foreign]);
+    let _wrapper = launch_at(&server.url, "-u amy:hunter2 register /web/1 up");
+    wait_until("the key is registered", || on(&server, &["get", "/web/1"]).0 == 0);
+
+    server.kill();
+    let head = received.join().unwrap();
+    assert!(head.starts_with("get /v2/members ") && !head.contains("authorization"), "{head}");
+}
+
+#[test]
+fn a_terminal_is_told_that_a_write_without_a_response_may_have_been_made() {
+    let member = mock_member("123", "", "");
+    for write in [&["set", "/a", "1"][..], &["mkdir", "/a"], &["rm", "/a"]] {
+        let words = [&LONG_TIMEOUTS[..], &["--endpoints", &member], write].concat();
+        assert!(!run(spinney(), &words, "").2.contains("may have been made"));
+        let Some((shown, code)) = on_terminal(&spinney(), &words, ("", "")) else { return skipped("script") };
+        assert!(code == Some(4) && shown.contains("may have been made"), "{shown}");
+    }
 }
 
 #[test]

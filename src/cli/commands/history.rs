@@ -86,7 +86,7 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Co
     let shown = revert.key.to_string_lossy();
     let shown = terminal::name(&shown);
     let mut reverted =
-        reverted.map_err(|error| with_outcome(&error, at_index_failure(&error, &revert.key)))?;
+        reverted.map_err(|error| at_index_failure(&error, &revert.key).with_outcome(&error))?;
     redact_secrets(&mask, reverted.changes.iter_mut());
 
     let key = revert.key.as_encoded_bytes();
@@ -105,7 +105,7 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Co
 pub(crate) fn undo(context: &CommandContext, undo: &args::Undo) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let undone = cluster.undo(undo.index, context.import_deadline());
-    let mut undone = undone.map_err(|error| with_outcome(&error, CommandFailure::server(&error)))?;
+    let mut undone = undone.map_err(|error| CommandFailure::server(&error).with_outcome(&error))?;
 
     // Ask about the closest key that covers the changes, because the user may not be allowed to read more.
     let key = common_key(&undone.changes);
@@ -126,15 +126,6 @@ fn common_key(changes: &[RecordedChange]) -> String {
         }
     }
     common.to_owned()
-}
-
-/// Adds to the `failure` of a revert or an undo that the change may have been made, if `error` leaves that open.
-fn with_outcome(error: &ClientError, failure: CommandFailure) -> CommandFailure {
-    if !error.is_unconfirmed() {
-        return failure;
-    }
-    let text = format!("{}The change may have been made; `spinney history` shows it.", failure.text());
-    CommandFailure::with_code(text, failure.code())
 }
 
 /// Prints the changes of a revert or an undo, or the line of `unchanged` if there are none.

@@ -2,7 +2,7 @@
 //! directory.
 
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, IsTerminal as _};
 
 use super::data_dir;
 use crate::base::model::key::Key;
@@ -69,13 +69,20 @@ fn put_value(
     let response = response.map_err(|error| match error.code() {
         // These codes are etcd's "Not a file" and "Not a directory", and the refusal of a guard.
         Some(102 | 104 | 209) if put.ttl == 0 => with_hint(CommandFailure::server(&error)),
-        _ => CommandFailure::server(&error),
+        _ => write_failure(&error),
     })?;
     let print = || Ok(output::show(&mut io::stdout().lock(), &response, &context.format)?);
     verdict::finish(context, &cluster, key, Undo::Automatic, print).map_err(|failure| match failure {
         VerdictFailure::Reverted(failure) => with_hint(failure),
         VerdictFailure::Other(failure) => failure,
     })
+}
+
+/// Converts the error of a write. Only a terminal is told that its outcome is unknown, because scripts expect exactly
+/// the output of etcdctl.
+fn write_failure(error: &ClientError) -> CommandFailure {
+    let failure = CommandFailure::server(error);
+    if io::stderr().is_terminal() { failure.with_outcome(error) } else { failure }
 }
 
 /// Redacts the result of a write to `key` if that key is secret. Most writes need no further request for this,
@@ -141,7 +148,7 @@ fn put_directory(
     let put = PutRequest { key, ttl: directory.ttl, exist, ..PutRequest::default() };
     let mut response = cluster.put(&put, context.deadline());
     redact_secrets(context, &cluster, key, b"", &mut response);
-    let response = response.map_err(|error| CommandFailure::server(&error))?;
+    let response = response.map_err(|error| write_failure(&error))?;
     let print = || {
         // A directory has no value to print.
         if context.format == Format::Simple {
@@ -190,7 +197,7 @@ fn remove_node(
 ) -> Result<(), CommandFailure> {
     let mut response = cluster.remove(remove, context.deadline());
     redact_secrets(context, cluster, remove.key, remove.prev_value, &mut response);
-    let response = response.map_err(|error| CommandFailure::server(&error))?;
+    let response = response.map_err(|error| write_failure(&error))?;
     Ok(verdict::finish(context, cluster, remove.key, Undo::Automatic, || print_removal(context, &response))?)
 }
 
