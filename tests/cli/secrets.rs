@@ -134,6 +134,31 @@ fn a_secret_stays_masked_after_the_only_member_that_knew_it_has_left() {
 }
 
 #[test]
+fn plain_values_are_shown_again_once_the_secrets_are_few_enough_to_list() {
+    #[derive(serde::Deserialize)]
+    #[allow(dead_code, reason = "the type is only read")]
+    struct Tenants {
+        user: String,
+        #[serde(flatten)]
+        passwords: BTreeMap<String, Secret<String>>,
+    }
+
+    let store = Store::in_memory();
+    store.txn().set("/app/user", "amy").set("/app/first", "hunter1").commit().unwrap();
+    let names = || (0..100).map(|tenant| format!("/app/t{tenant:0200}"));
+    names().fold(store.txn(), |txn, key| txn.set(key, "hunter2")).commit().unwrap();
+    let live = store.settings::<Tenants>("/app").start().wait().unwrap();
+    let (_server, url) = serve(&store);
+    let tree = ["--endpoints", &url, "--timeout", "30s", "--total-timeout", "30s", "tree", "/app"];
+    assert!(!run(spinney(), &tree, "").1.contains("amy"));
+
+    names().fold(store.txn(), |txn, key| txn.delete(key)).commit().unwrap();
+    live.applied(store.index()).wait().unwrap();
+    wait_until("the user is shown", || run(spinney(), &tree, "").1.contains("amy"));
+    check(&tree, "amy");
+}
+
+#[test]
 fn a_secret_stays_masked_after_the_type_has_dropped_its_field() {
     let store = Store::in_memory();
     fill(&store);

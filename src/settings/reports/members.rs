@@ -179,7 +179,7 @@ pub(crate) fn clean_up_records(store: &Store, dir: &Key, is_good: bool) {
         if name_and_reachability(store, stored.member).is_some() {
             stored.end_if_abandoned(store);
         } else if is_good {
-            stored.keep_secrets_missing_from(store, &[]);
+            stored.keep_secrets_missing_from(store, dir, &[]);
             // The record's member has left the cluster. A failed deletion can be ignored, because this
             // cleanup runs again at the next start of the settings.
             drop(store.remove(stored.node.key()).submit());

@@ -487,10 +487,7 @@ pub(crate) fn delete_summary(store: &Store, dir: &Key, member: MemberId) -> Pend
 fn keep_secrets(store: &Store, dir: &Key, summary: &MirrorSummary) {
     let directories = store.get(record::RECORDS_DIR).map_or(0, |records| records.children().count());
     if directories <= DIRECTORIES_MAX && store.get(dir).is_ok() {
-        kept_secrets::add(
-            store,
-            &record::directory_of(dir),
-            summary.keys.iter().flat_map(|(_, keys)| KeyReport::secrets(keys)).collect(),
-        );
+        let patterns = summary.keys.iter().flat_map(|(_, keys)| KeyReport::secrets(keys)).collect();
+        kept_secrets::add(store, dir, &patterns);
     }
 }
