@@ -652,3 +652,34 @@ fn the_password_prompt_is_not_part_of_an_export() {
     assert_eq!(run(spinney(), &words(&["auth", "enable"]), "").0, 0);
     assert_eq!(run(spinney(), &words(&["-u", "root", "export", "/app"]), "pw\n"), (0, text, String::new()));
 }
+
+#[test]
+fn the_permission_for_the_keys_below_a_directory_is_enough_to_export_and_import_it() {
+    let server = Server::spinney(&[]);
+    let command = |line: &str| on(&server, &Vec::from_iter(line.split(' ')));
+    for line in [
+        "set /app/port 80",
+        "set /file hidden",
+        "user add root:root",
+        "user add bob:bob",
+        "role add one",
+        "role grant one --path /app/* --readwrite",
+        "role grant one --path /new/* --readwrite",
+        "role grant one --path /file/* --readwrite",
+        "user grant bob --roles one",
+        "auth enable",
+    ] {
+        assert_eq!(command(line).0, 0, "{line}");
+    }
+
+    let (_, exported, error) = command("-u bob:bob export /app");
+    assert!(exported.contains("port"), "{error}");
+    let file = server.scratch().join("app.json");
+    fs::write(&file, r#"{"host": "a"}"#).unwrap();
+    for directory in ["/app", "/new"] {
+        good(&server, &["-u", "bob:bob", "import", "--yes", "--prune", directory, file.to_str().unwrap()]);
+        assert_eq!(command(&format!("-u bob:bob ls {directory}/")).1, format!("{directory}/host\n"));
+    }
+    let (code, exported, error) = command("-u bob:bob export /file");
+    assert!(code != 0 && exported.is_empty() && error.contains("110"), "{exported}{error}");
+}

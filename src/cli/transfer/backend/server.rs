@@ -24,9 +24,22 @@ impl Server<'_> {
         hidden: bool,
         at: Option<u64>,
     ) -> Result<StoredSubtree, CommandFailure> {
-        let key = key.as_bytes();
-        let get = GetRequest { key, recursive: true, sorted: true, quorum: true, hidden, at };
-        match self.cluster.get(&get, self.context.deadline()) {
+        let get = |key: &[u8]| {
+            let get = GetRequest { key, recursive: true, sorted: true, quorum: true, hidden, at };
+            self.cluster.get(&get, self.context.deadline())
+        };
+        let response = match get(key.as_bytes()) {
+            // Code 110 is etcd's "Unauthorized". The usual permission `/app/*` covers the directory only as `/app/`,
+            // and not the value of a file of that name.
+            Err(refusal) if refusal.code() == Some(110) && key != "/" => {
+                match get(format!("{key}/").as_bytes()) {
+                    Ok(response) if !response.node.dir => Err(refusal),
+                    response => response,
+                }
+            }
+            response => response,
+        };
+        match response {
             Ok(KeysResponse { node, index, has_hidden, .. }) => {
                 Ok(StoredSubtree { node: Some(node.into()), index, has_hidden })
             }
