@@ -210,13 +210,16 @@ impl ClusterClient {
         deadline: Deadline,
     ) -> Result<(), ClientError> {
         let expected = self.cluster_id.borrow();
-        if expected.is_none() || self.pinned.get() == Some(position) {
+        // A server that the user has not named gets the password only once it has shown the cluster's id. It has to do
+        // so for each request of a watch, which can outlast the server at that address.
+        let withholds_password = position >= self.given_count && self.transport.has_credentials();
+        let is_watch = request.wait_index.is_some();
+        let is_checked = self.pinned.get() == Some(position) && !(withholds_password && is_watch);
+        if expected.is_none() || is_checked {
             return Ok(());
         }
-        // A server that the user has not named gets the password only once it has shown the cluster's id.
-        let withholds_password = position >= self.given_count && self.transport.has_credentials();
         // A watch compares lineages if it can, so that it follows a restore, which changes the cluster id.
-        if request.wait_index.is_some() && self.transport.knows_lineage() && !withholds_password {
+        if is_watch && self.transport.knows_lineage() && !withholds_password {
             return Ok(());
         }
 
@@ -228,6 +231,11 @@ impl ClusterClient {
         }
         if response.status >= 500 {
             return Err(ClientError::server(endpoint, &response));
+        }
+        if withholds_password && response.cluster_id.is_none() {
+            return Err(ClientError::Message(format!(
+                "skipped {endpoint}, which shows no cluster id without a password; if it is a member, add it to --endpoints"
+            )));
         }
         let flag = if position < self.given_count { "--endpoints" } else { "--advertise-client-urls" };
         Err(ClientError::Message(format!(

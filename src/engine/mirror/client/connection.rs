@@ -175,9 +175,12 @@ impl Connection {
         let head = String::from_utf8_lossy(&connection.buffer[..connection.decoded]).to_ascii_lowercase();
         match head.lines().find_map(|line| line.strip_prefix("x-etcd-cluster-id:")) {
             Some(id) if id.trim() == format!("{:x}", cluster.short()) => Ok(()),
-            // A member that is starting or overloaded sends no id.
-            None if !matches!(status, 200..300 | 401 | 404) => Err(refusal(status, attempt, credentials)),
-            _ => Err(ConnectError::other_cluster()),
+            Some(_) => Err(ConnectError::other_cluster()),
+            None if matches!(status, 200..300 | 401 | 403 | 404) => Err(ConnectError::Permanent(
+                "it shows no cluster id, and so gets no password: if it is a member, add it to the mirror's URLs".to_owned(),
+            )),
+            // A member that is starting or overloaded sends no id either.
+            None => Err(refusal(status, attempt, credentials)),
         }
     }
 
