@@ -43,7 +43,9 @@ const ENTRIES: &[Allowed] = &[
     Allowed {
         name: "an update does not repair what it has not changed",
         applies: |found, _| {
-            matches!(found.step(), Step::Update(..)) && has_failed(found.new) && has_problem(found.new)
+            let is_refused = found.new.get(Aspect::Result)["error"] == "Invalid" && has_problem(found.new);
+            let has_repaired_or_failed = is_accepted(found.old) || has_failed(found.old);
+            matches!(found.step(), Step::Update(..)) && is_refused && has_repaired_or_failed
         },
         ends_comparison: true,
     },
