@@ -55,10 +55,10 @@ pub(crate) const HISTORY_BYTES: StoreOption = StoreOption::new("history_bytes", 
     .flag("history-bytes")
     .help("Maximum memory for the history of changes")
     .default_in_help("64M, or what fits the memory limit and the volume");
-pub(crate) const EDITS: StoreOption =
-    StoreOption::new("edits", Count, SERVERS).default("10000").flag("edits").help(
-        "Number of edits kept for `history`, `diff` and `revert`. They use at most half of --history-bytes",
-    );
+pub(crate) const EDITS: StoreOption = StoreOption::new("edits", Count, SERVERS)
+    .default("10000")
+    .flag("edits")
+    .help("Number of edits kept for `history`, `diff` and `revert`. They use about half of --history-bytes");
 pub(crate) const QUEUE_BYTES: StoreOption = StoreOption::new("queue_bytes", Size, ALL).default("64M");
 
 // The HTTP server.

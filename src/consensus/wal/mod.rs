@@ -55,6 +55,7 @@
 //! | `.hard-state` | the hard state of an unfinished join: see `saved_hard_state` |
 //! | `clock-lag` | how far log time lags the wall clock: see `src/state/replica/lag_file.rs` |
 //! | `stop-reason` | why the member has stopped permanently: see `src/lineage/stop_file.rs` |
+//! | `start-refused` | only read: why 0.5 has refused a restored directory |
 //! | `demoted` | empty; keeps the member from requesting promotion after `Cluster::demote` |
 //! | `forced-new-cluster` | empty; records that `--force-new-cluster` was already applied or refused |
 //!

@@ -49,6 +49,7 @@
 //! | `open` | opening a replica: new cluster, bootstrap, join, recovery from disk, and rejoining under a new id |
 //! | `apply` | running committed commands, and publishing their changes |
 //! | `state_machine`, `tree_lock` | the state that other threads read, and how a mirror updates it without Raft |
+//! | `versions` | the content of a followed directory after each command |
 //! | `admission` | delaying or refusing writes when the log or the disk is full |
 //! | `log_space` | the log's size limits, and which members have space |
 //! | `stalls` | explaining why writes make no progress |

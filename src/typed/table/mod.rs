@@ -180,7 +180,8 @@ impl<T> Table<T> {
     /// | `update` or [`TableTransaction::insert`] without | permanent | is refused | stays permanent |
     ///
     /// An expiry is a write, and does not reach a member or mirror that is cut off. There, reading an entry fails with
-    /// [`Error::Unavailable`] once its time has been up for a second. Registrations stay readable.
+    /// [`Error::Unavailable`] once its time has been up for a second. Registrations stay readable. A mirror cannot
+    /// tell them from other entries that are a single value, so readers should call `with_ttl`, too.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
