@@ -64,6 +64,16 @@ const ENTRIES: &[Allowed] = &[
         ends_comparison: true,
     },
     Allowed {
+        name: "an indexed variable edits one item",
+        applies: |found, settings| {
+            settings.part == PartType::VariantList
+                && settings.environment.is_some()
+                && is_accepted(found.old)
+                && found.has_only_gained(|origin| !origin.starts_with("ABOVE"))
+        },
+        ends_comparison: true,
+    },
+    Allowed {
         name: "the default variant supplies the fields that other layers leave out",
         applies: |found, settings| {
             settings.defaults.is_some()
