@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use spinney_releases::{Aspect, Observation, PartType, Settings, Step, leaves};
+use spinney_releases::{Aspect, Observation, PartType, Settings, Step, Write, leaves};
 
 use crate::check::Difference;
 
@@ -50,8 +50,26 @@ const ENTRIES: &[Allowed] = &[
         ends_comparison: true,
     },
     Allowed {
+        name: "an update replaces a list that it changes, with its bad keys",
+        applies: |found, settings| {
+            matches!(found.step(), Step::Update(..))
+                && matches!(settings.part, PartType::Set | PartType::VariantList)
+                && has_failed(found.old)
+                && has_problem(found.old)
+                && is_accepted(found.new)
+        },
+        ends_comparison: true,
+    },
+    Allowed {
         name: "a whole list may have gaps",
-        applies: |found, _| says(found.old, "would have a gap") && !has_failed(found.new),
+        applies: |found, settings| {
+            let has_deleted_item =
+                matches!(found.step(), Step::Write(Write::Delete(_) | Write::DeleteRecursively(_)))
+                    && matches!(settings.part, PartType::Set | PartType::VariantList)
+                    && is_accepted(found.new)
+                    && length(found.new) < length(found.old);
+            has_deleted_item || says(found.old, "would have a gap") && !has_failed(found.new)
+        },
         ends_comparison: true,
     },
     Allowed {
@@ -76,9 +94,11 @@ const ENTRIES: &[Allowed] = &[
     Allowed {
         name: "the default variant supplies the fields that other layers leave out",
         applies: |found, settings| {
-            settings.defaults.is_some()
-                && has_internal_tags(settings)
-                && found.has_only_gained(|origin| origin == "Default")
+            let is_refused_anyway =
+                says(found.old, "replaces the value from the defaults") && !is_accepted(found.new);
+            let is_supplied = found.has_only_gained(|origin| origin == "Default")
+                || says(found.new, "cannot be removed, because the program's defaults contain it");
+            settings.defaults.is_some() && has_internal_tags(settings) && (is_supplied || is_refused_anyway)
         },
         ends_comparison: true,
     },
@@ -142,6 +162,11 @@ impl Difference<'_> {
 fn has_internal_tags(settings: &Settings) -> bool {
     use PartType::{Internal, SecretEnum, VariantAliases, VariantMap};
     matches!(settings.part, Internal | SecretEnum | VariantAliases | VariantMap)
+}
+
+/// Returns the number of items in a part that is a list.
+fn length(observation: &Observation) -> Option<usize> {
+    observation.get(Aspect::Values)[0]["part"].as_array().map(Vec::len)
 }
 
 fn is_accepted(observation: &Observation) -> bool {
