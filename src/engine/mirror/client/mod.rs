@@ -332,13 +332,22 @@ impl MirrorEngine {
 
     /// Queues a request for the member. If any requests finish as a side effect, the writer thread delivers
     /// their results. Waking other callers here would be unsafe, because this caller may hold a lock.
-    fn push(&self, call: MirrorCall, deadline: Deadline, caller: OutputTarget) -> Result<(), Error> {
+    fn push(
+        &self,
+        call: MirrorCall,
+        deadline: Deadline,
+        caller: impl FnOnce() -> OutputTarget,
+    ) -> Result<(), Error> {
         let deadline =
             deadline.unwrap_or_else(|| self.request_deadline()).saturating_duration_since(self.started);
         let mut inner = self.inner.lock();
+        // Refuse a write before it has a responder, whose drop would make `shutdown` report a loss.
+        if inner.session.is_closed() {
+            return Err(Error::Closed);
+        }
         inner.next_batch.add_request();
         let queued =
-            self.step_locked(&mut inner, |inner, now| inner.session.submit(now, call, deadline, caller));
+            self.step_locked(&mut inner, |inner, now| inner.session.submit(now, call, deadline, caller()));
         if !inner.session.requests().done.is_empty() {
             self.wake_writer.notify_one();
         }
@@ -354,7 +363,7 @@ impl MirrorEngine {
         deadline: Deadline,
     ) -> Queued {
         let (responder, result) = Responder::new();
-        self.push(call, deadline, OutputTarget::Write(responder.holding(reservations))).map(|()| result)
+        self.push(call, deadline, || OutputTarget::Write(responder.holding(reservations))).map(|()| result)
     }
 
     /// Queues a write.
@@ -522,14 +531,17 @@ impl MirrorEngine {
             self.changed.wait_for(&mut inner, CLOSE_TIMEOUT);
         }
 
-        drop(inner);
-        self.step(|inner, _| {
+        // Keep the lock, or a write that was admitted before the store was sealed could still be sent, and then be lost.
+        self.step_locked(&mut inner, |inner, _| {
             inner.session.close();
             inner.to_cache = None;
             // Each connection attempt has its own thread. Join only the threads that are done, because the
             // others may be blocked on the network. They exit by themselves when their attempts end.
             threads.extend(inner.dialers.extract_if(.., |dialer| dialer.is_done).map(|dialer| dialer.thread));
         });
+        let failed = inner.session.take_done();
+        drop(inner);
+        self.deliver(failed);
         self.shared.state.close();
 
         if !is_own_thread {
@@ -618,7 +630,7 @@ impl MirrorEngine {
             if matches!(call, MirrorCall::Applied(..)) { SLOW_OPERATION_TIMEOUT } else { Duration::ZERO };
         let (responder, result) = Responder::new();
         let queued = if self.process.is_current() {
-            self.push(call, Some(self.request_deadline() + extra), OutputTarget::Query(responder))
+            self.push(call, Some(self.request_deadline() + extra), || OutputTarget::Query(responder))
         } else {
             Err(Error::Forked)
         };
