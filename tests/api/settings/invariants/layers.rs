@@ -221,6 +221,10 @@ impl Spread<'_> {
             self.add_hidden_defaults(path, keys);
         } else if self.has_defaults && self.random.one_in(3) && fit_variables(&files) {
             self.layers.defaults.extend(files);
+            // A single item over a longer list is ambiguous, and refused.
+            if matches!(keys, Keys::List(items) if items.len() == 1) {
+                return None;
+            }
         } else if self.has_file && self.random.one_in(2) {
             return Some(self.in_file(path, keys));
         } else if matches!(path, "/origins" | "/tags") && self.random.one_in(3) {
