@@ -330,24 +330,25 @@ fn a_certificate_for_clients_only_is_none_of_a_member() {
     let (first, second) = (Place::new(), Place::new());
     authority.sign_for("first", &first.host());
     let store = first.builder("n1").peer_tls(tls(&authority, "first")).open().unwrap();
-    let signed = |hosts: Vec<String>, purposes| {
+    // Each certificate has its own file, because a member reloads a file that has changed.
+    let signed = |name: &str, hosts: Vec<String>, purposes| {
         let mut params = CertificateParams::new(hosts).unwrap();
         params.extended_key_usages = purposes;
-        authority.sign_as("second", params);
-        tls(&authority, "second")
+        authority.sign_as(name, params);
+        tls(&authority, name)
     };
     for (tls, told, problem) in [
         (
-            signed(vec![], vec![ClientAuth]),
+            signed("client", vec![], vec![ClientAuth]),
             "not valid for both client and server authentication",
             "extendedKeyUsage=",
         ),
         (
-            signed(vec![second.host()], vec![ClientAuth]),
+            signed("client-with-host", vec![second.host()], vec![ClientAuth]),
             "not valid for both client and server authentication",
             "extendedKeyUsage=",
         ),
-        (signed(vec![], vec![]), "it lacks the host", "subjectAltName="),
+        (signed("no-host", vec![], vec![]), "it lacks the host", "subjectAltName="),
     ] {
         let why = refusal(&second.joining("n2", &first).peer_tls(tls.clone()));
         assert!(why.contains(told), "{why}");
@@ -360,7 +361,7 @@ fn a_certificate_for_clients_only_is_none_of_a_member() {
     assert_eq!(store.cluster().unwrap().members().len(), 1);
 
     // The source of a connection need not be the host in the certificate.
-    let tls = signed(vec![second.host()], vec![ServerAuth, ClientAuth]);
+    let tls = signed("second", vec![second.host()], vec![ServerAuth, ClientAuth]);
     second.joining("n2", &first).peer_tls(tls).open().unwrap().set("/a", "1").unwrap();
 }
 
