@@ -15,6 +15,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::lost_writes::LostWrites;
 use super::{QUEUED_WRITE_BYTES, StoreConfig};
 use crate::base::model::codec;
 use crate::base::model::key::{self, TICKETS_NAME};
@@ -71,7 +72,7 @@ pub(super) struct WriteReservations {
     _queued: Reservation,
     _growth: Reservation,
     /// Set for a write that the application has submitted.
-    lost_writes: Option<Arc<AtomicUsize>>,
+    lost_writes: Option<Arc<LostWrites>>,
 }
 
 impl WriteReservations {
@@ -79,14 +80,14 @@ impl WriteReservations {
         Self { _queued: queued, _growth: growth, lost_writes: None }
     }
 
-    /// Makes [`WriteReservations::note_loss`] increment `lost_writes`.
-    pub(super) fn counting_loss(self, lost_writes: &Arc<AtomicUsize>) -> Self {
+    /// Makes [`WriteReservations::note_failure`] report to `lost_writes`.
+    pub(super) fn reporting_to(self, lost_writes: &Arc<LostWrites>) -> Self {
         Self { lost_writes: Some(Arc::clone(lost_writes)), ..self }
     }
 
-    pub(super) fn note_loss(&self) {
-        if let Some(count) = &self.lost_writes {
-            count.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn note_failure(&self, error: &Error) {
+        if let Some(lost_writes) = &self.lost_writes {
+            lost_writes.note(error);
         }
     }
 }

@@ -32,6 +32,7 @@ mod config;
 mod dispatch;
 mod guards;
 mod ids;
+mod lost_writes;
 #[cfg(any(feature = "connect", feature = "http"))]
 pub(crate) mod mirror;
 mod offline;

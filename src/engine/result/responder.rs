@@ -25,9 +25,9 @@ pub(in crate::engine) struct Responder<R: ResultIfDropped> {
 pub(in crate::engine) trait ResultIfDropped: Send + 'static {
     fn result_if_dropped() -> Self;
 
-    /// Whether this is the result of a write that the store could not complete.
-    fn is_lost_write(&self) -> bool {
-        false
+    /// Returns the error if this is the result of a failed write.
+    fn write_error(&self) -> Option<&Error> {
+        None
     }
 }
 
@@ -36,15 +36,8 @@ impl ResultIfDropped for WriteResponse {
         Err(Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::Closed) })
     }
 
-    fn is_lost_write(&self) -> bool {
-        matches!(
-            self,
-            Err(Error::Unavailable { .. }
-                | Error::NoSpace { .. }
-                | Error::Busy
-                | Error::Closed
-                | Error::Stopped { .. })
-        )
+    fn write_error(&self) -> Option<&Error> {
+        self.as_ref().err()
     }
 }
 
@@ -80,8 +73,12 @@ impl<R: ResultIfDropped> Responder<R> {
     }
 
     pub(in crate::engine) fn send(mut self, result: R) {
-        if result.is_lost_write() {
-            self.reservations.note_loss();
+        self.respond(result);
+    }
+
+    fn respond(&mut self, result: R) {
+        if let Some(error) = result.write_error() {
+            self.reservations.note_failure(error);
         }
         self.reservations = WriteReservations::default();
         if let Some(oneshot) = self.oneshot.take() {
@@ -92,9 +89,8 @@ impl<R: ResultIfDropped> Responder<R> {
 
 impl<R: ResultIfDropped> Drop for Responder<R> {
     fn drop(&mut self) {
-        if let Some(oneshot) = self.oneshot.take() {
-            self.reservations.note_loss();
-            oneshot.send(R::result_if_dropped());
+        if self.oneshot.is_some() {
+            self.respond(R::result_if_dropped());
         }
     }
 }

@@ -18,7 +18,7 @@ mod ledger;
 use std::sync::Arc;
 use std::thread;
 
-use spinney::Store;
+use spinney::{Error, Store};
 
 use crate::support::{Random, becomes_true, in_own_process, quick_and_long, seeds, wait_until};
 use application::Application;
@@ -48,7 +48,7 @@ impl Ending {
     const ALL: [Self; 5] =
         [Self::Shutdown, Self::Drop, Self::InCallback, Self::InSubscription, Self::InCheck];
 
-    fn close(self, store: Store) {
+    fn close(self, store: Store, kind: StoreKind) {
         let closing = store.clone();
         let quit = || store.put("/quit").value(1).submit();
         let mut _subscription = None;
@@ -71,10 +71,15 @@ impl Ending {
                 drop(quit());
             }
         }
-        // A check that closes the store cannot wait for the writes behind it, so `shutdown` may report their loss.
-        let result = store.shutdown().wait();
-        let is_loss = result.as_ref().is_err_and(spinney::Error::may_have_applied);
-        assert!(result.is_ok() || is_loss && matches!(self, Self::InCheck), "{result:?}");
+        let Err(error) = store.shutdown().wait() else { return };
+        let may_lose_writes = match error.root_cause() {
+            // A check that closes the store cannot wait for the writes behind it.
+            Error::Closed => matches!(self, Self::InCheck),
+            // The small queue of the server refuses writes that the mirror has accepted.
+            Error::Busy => matches!(kind, StoreKind::Mirror),
+            _ => false,
+        };
+        assert!(may_lose_writes && matches!(error, Error::Unavailable { .. }), "{error:?}");
     }
 }
 
@@ -108,7 +113,7 @@ fn run(seed: u64) {
         // Like all handles, those of the tasks keep the store open.
         tasks.iter().for_each(|task| task.abort());
     }
-    threads.push(thread::spawn(move || ending.close(store)));
+    threads.push(thread::spawn(move || ending.close(store, kind)));
     wait_or_exit(&application, || threads.iter().all(|thread| thread.is_finished()));
     wait_or_exit(&application, || tasks.iter().all(|task| task.is_finished()));
     wait_or_exit(&application, || application.calls_in_progress().is_empty());
