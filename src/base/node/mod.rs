@@ -34,6 +34,7 @@ use metadata::NodeMetadata;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::{self, Key};
 use crate::base::model::v3_metadata::{LeaseId, V3Metadata};
+use crate::base::os::calls::start_loading_shared;
 
 /// A file or directory, as it was when it was read. Later writes do not change it, and cloning it is cheap,
 /// because the value is shared.
@@ -163,6 +164,12 @@ impl Node {
             self.lease(),
             self.value().first().copied(),
         ));
+    }
+
+    /// Like [`Node::prefetch`], but does not wait, and leaves out the value.
+    #[inline]
+    pub(crate) fn start_loading(&self) {
+        start_loading_shared(&self.0);
     }
 
     /// Whether both handles point to the same allocation. If they do, the nodes and everything below them are

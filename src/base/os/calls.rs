@@ -1,10 +1,11 @@
-//! System calls that the standard library lacks. All `unsafe` code of the crate is here, behind safe
+//! System calls and instructions that the standard library lacks. All `unsafe` code of the crate is here, behind safe
 //! functions.
 //!
 //! - [`MappedFile`]: a file that is written with system calls and read through a memory map
 //! - [`DirHandle`]: an open directory whose files stay reachable if its path changes
 //! - [`rename`]: a rename that is durable on Windows
 //! - [`Process`]: distinguishes a process from its forks
+//! - [`start_loading`]: a prefetch that does not wait
 //! - `unix`: signals and file descriptors, for the CLI commands that run a child process
 //! - `macos`: the list of processes, for the same commands
 
@@ -104,6 +105,28 @@ impl MappedFile {
         #[cfg(not(target_os = "linux"))]
         return Ok(true);
     }
+}
+
+/// Starts to load the cache line at `address`, which need not be valid. A read would hold up the next atomic operation or
+/// system call until the line has arrived. Does nothing on other processors than x86-64.
+#[inline]
+pub(crate) fn start_loading<T>(address: *const T) {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: Every x86-64 processor has SSE, and a prefetch has no effect but on the cache, whatever its address.
+    unsafe {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        _mm_prefetch::<_MM_HINT_T0>(address.cast());
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = address;
+}
+
+/// Like [`start_loading`], for both ends of a small `Arc`, whose reference counts precede its value.
+#[inline]
+pub(crate) fn start_loading_shared<T>(shared: &Arc<T>) {
+    let value = Arc::as_ptr(shared);
+    start_loading(value.cast::<usize>().wrapping_sub(2));
+    start_loading(value.wrapping_add(1).cast::<u8>().wrapping_sub(1));
 }
 
 /// Loads the first `bytes` bytes into memory, so that reading them through the map cannot fail. Returns false if

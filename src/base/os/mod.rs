@@ -1,6 +1,6 @@
 //! Thin wrappers around the operating system.
 //!
-//! `calls` provides the system calls that the standard library lacks, mostly for files, and is the only
+//! `calls` provides the system calls and instructions that the standard library lacks, mostly for files, and is the only
 //! module that may use `unsafe`. `links` follows symbolic links, `names` caches the addresses of host names,
 //! `sockets` hides a quirk of macOS, `threads` starts named threads, and `waiting` lets a thread wait without losing
 //! time to busy threads.

@@ -163,6 +163,9 @@ impl StandaloneEngine {
         command: Command,
         reservations: WriteReservations,
     ) -> InlineWrite {
+        if let Some(operation) = command.operations().next() {
+            self.tree().start_loading(operation.key());
+        }
         // A store in memory can skip the encoding. Only the log needs it, because the tree receives the
         // original command.
         let payload = if writer.replica.has_log() { codec::encode_shared(&command) } else { Arc::default() };

@@ -2,12 +2,11 @@
 //!
 //! The standard table rehashes all entries at once, which would stop every read and write for 60 ms per million keys.
 
-use std::borrow::Borrow;
-use std::collections::HashSet;
-use std::hash::{Hash, Hasher};
+use std::hash::BuildHasher;
 use std::mem;
 
 use foldhash::fast::RandomState;
+use hashbrown::HashTable;
 
 use crate::base::model::key::Key;
 use crate::base::node::Node;
@@ -44,55 +43,72 @@ impl<V> Keyed for (Key, V) {
 
 /// Nothing may depend on the order of the entries, which differs between processes.
 pub(super) struct KeyIndex<T> {
-    current: HashSet<ByKey<T>, RandomState>,
+    current: HashTable<T>,
     /// The entries that have yet to move to `current`. No key is in both tables.
-    previous: HashSet<ByKey<T>, RandomState>,
+    previous: HashTable<T>,
+    /// Shared by both tables, so that the entries move in the order of their places, and are written sequentially.
+    hasher: RandomState,
     changes_until_step: usize,
 }
 
-struct ByKey<T>(T);
-
 impl<T> Default for KeyIndex<T> {
     fn default() -> Self {
-        Self { current: HashSet::default(), previous: HashSet::default(), changes_until_step: 0 }
+        Self {
+            current: HashTable::new(),
+            previous: HashTable::new(),
+            hasher: RandomState::default(),
+            changes_until_step: 0,
+        }
     }
 }
 
 impl<T: Keyed> KeyIndex<T> {
+    /// The keys of `entries` must differ.
+    ///
     /// In a large table, each insertion misses the CPU cache. These misses overlap only if no atomic operation
     /// comes between them, which is why the caller clones all entries first.
     pub(super) fn of(entries: Vec<T>) -> Self {
-        Self {
-            current: entries.into_iter().map(ByKey).collect(),
-            previous: HashSet::default(),
-            changes_until_step: 0,
+        let mut index = Self { current: HashTable::with_capacity(entries.len()), ..Self::default() };
+        for entry in entries {
+            insert_new(&mut index.current, &index.hasher, entry);
         }
+        index
     }
 
     #[inline]
     pub(super) fn get(&self, key: &str) -> Option<&T> {
-        self.current.get(key).or_else(|| self.get_previous(key)).map(|found| &found.0)
+        let hash = self.hasher.hash_one(key);
+        self.current.find(hash, has_key(key)).or_else(|| self.get_previous(hash, key))
     }
 
     #[inline(never)]
-    fn get_previous(&self, key: &str) -> Option<&ByKey<T>> {
-        self.previous.get(key)
+    fn get_previous(&self, hash: u64, key: &str) -> Option<&T> {
+        self.previous.find(hash, has_key(key))
+    }
+
+    /// Returns the entry that most likely has `key`, without the cache miss that comparing its key would take.
+    pub(super) fn guess(&self, key: &str) -> Option<&T> {
+        self.current.find(self.hasher.hash_one(key), |_| true)
     }
 
     /// Replaces an entry with the same key.
     pub(super) fn insert(&mut self, entry: T) {
-        if self.previous.is_empty() && self.current.len() == self.current.capacity() {
-            self.begin_resize();
+        let hash = self.hasher.hash_one(entry.key().as_str());
+        if let Some(existing) = self.current.find_mut(hash, has_key(entry.key())) {
+            *existing = entry;
+        } else {
+            if self.previous.is_empty() && self.current.len() == self.current.capacity() {
+                self.begin_resize();
+            }
+            take(&mut self.previous, hash, entry.key());
+            insert_new(&mut self.current, &self.hasher, entry);
         }
-        if !self.previous.is_empty() {
-            self.previous.remove(entry.key().as_str());
-            self.continue_resize();
-        }
-        self.current.replace(ByKey(entry));
+        self.continue_resize();
     }
 
     pub(super) fn remove(&mut self, key: &str) -> Option<T> {
-        let removed = self.current.take(key).or_else(|| self.previous.take(key));
+        let hash = self.hasher.hash_one(key);
+        let removed = take(&mut self.current, hash, key).or_else(|| take(&mut self.previous, hash, key));
         let capacity = self.current.capacity();
         if self.previous.is_empty()
             && capacity > SHRUNK_CAPACITY_MIN
@@ -101,7 +117,7 @@ impl<T: Keyed> KeyIndex<T> {
             self.begin_resize();
         }
         self.continue_resize();
-        removed.map(|removed| removed.0)
+        removed
     }
 
     pub(super) fn len(&self) -> usize {
@@ -109,13 +125,11 @@ impl<T: Keyed> KeyIndex<T> {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
-        self.current.iter().chain(&self.previous).map(|entry| &entry.0)
+        self.current.iter().chain(&self.previous)
     }
 
     fn begin_resize(&mut self) {
-        // With the same hasher, the entries arrive in the order of their places, so the new table is written sequentially.
-        let resized =
-            HashSet::with_capacity_and_hasher(2 * self.current.len(), self.current.hasher().clone());
+        let resized = HashTable::with_capacity(2 * self.current.len());
         self.previous = mem::replace(&mut self.current, resized);
         self.changes_until_step = 0;
     }
@@ -125,34 +139,28 @@ impl<T: Keyed> KeyIndex<T> {
             self.changes_until_step -= 1;
         } else if self.previous.capacity() > 0 {
             self.changes_until_step = CHANGES_PER_STEP - 1;
-            self.current.extend(self.previous.extract_if(|_| true).take(MOVES_PER_STEP));
+            for entry in self.previous.extract_if(|_| true).take(MOVES_PER_STEP) {
+                insert_new(&mut self.current, &self.hasher, entry);
+            }
             if self.previous.is_empty() {
-                self.previous = HashSet::default();
+                self.previous = HashTable::new();
             }
         }
     }
 }
 
-impl<T: Keyed> Borrow<str> for ByKey<T> {
-    #[inline]
-    fn borrow(&self) -> &str {
-        self.0.key()
-    }
+#[inline]
+fn has_key<T: Keyed>(key: &str) -> impl Fn(&T) -> bool {
+    move |entry| entry.key().as_str() == key
 }
 
-impl<T: Keyed> PartialEq for ByKey<T> {
-    #[inline]
-    fn eq(&self, other: &Self) -> bool {
-        self.0.key() == other.0.key()
-    }
+fn insert_new<T: Keyed>(table: &mut HashTable<T>, hasher: &RandomState, entry: T) {
+    let hash = |entry: &T| hasher.hash_one(entry.key().as_str());
+    table.insert_unique(hash(&entry), entry, hash);
 }
 
-impl<T: Keyed> Eq for ByKey<T> {}
-
-impl<T: Keyed> Hash for ByKey<T> {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.0.key().as_str().hash(state);
-    }
+fn take<T: Keyed>(table: &mut HashTable<T>, hash: u64, key: &str) -> Option<T> {
+    Some(table.find_entry(hash, has_key(key)).ok()?.remove().0)
 }
 
 #[cfg(test)]
@@ -160,6 +168,14 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+
+    #[test]
+    fn most_guesses_are_right() {
+        let keys = Vec::from_iter((0..1_000).map(|number| Key::parse(&format!("/{number}")).unwrap()));
+        let index = KeyIndex::of(keys.iter().map(|key| (key.clone(), ())).collect());
+        let is_right = |key: &&Key| index.guess(key).is_some_and(|(guessed, ())| guessed == *key);
+        assert!(keys.iter().filter(is_right).count() > 800);
+    }
 
     #[test]
     fn it_matches_a_map_and_moves_few_entries_at_a_time() {

@@ -58,7 +58,7 @@ use std::collections::BinaryHeap;
 use std::hint::black_box;
 
 use crate::base::model::ids::{ClusterId, Index, Timestamp};
-use crate::base::model::key::Key;
+use crate::base::model::key::{self, Key};
 use crate::base::model::lineage::Lineage;
 use crate::base::node::Node;
 use grace::ProtectedFiles;
@@ -91,6 +91,9 @@ pub use undo::undo_edits;
 
 /// After many nodes have expired at once, the heap that sorted them is shrunk back to this capacity.
 const DUE_CAPACITY: usize = 64;
+
+/// A tree with fewer files mostly stays in the CPU cache.
+const UNCACHED_FILES_MIN: usize = 4_096;
 
 /// One member's tree of keys, with its change counter and its expiry timers.
 pub struct Tree {
@@ -424,6 +427,23 @@ impl Tree {
                 black_box(self.file(operation.key()).map(|file| file.value().len()));
             }
         }
+    }
+
+    /// Starts to load what a write to `path` will need into the CPU cache: its file, and its place in its directory.
+    ///
+    /// A lone write would wait for six cache misses in turn. This waits for two, and the others pass while the write
+    /// is appended to the log.
+    pub(crate) fn start_loading(&self, path: &str) {
+        if self.files < UNCACHED_FILES_MIN {
+            return;
+        }
+        let directory = key::parent(path).and_then(|parent| self.root().descendant(parent));
+        let Some(children) = directory.and_then(Node::entries) else { return };
+        children.start_loading(key::name(path), || {
+            if let Some(file) = self.path_index.as_ref().and_then(|index| index.guess(path)) {
+                file.start_loading();
+            }
+        });
     }
 
     /// Like [`Tree::get`], but walks down from the root without trying the index, which has no directories.
