@@ -1,6 +1,4 @@
-//! [`LostWrites`]: lets `shutdown` report the submitted writes that the store could not complete.
-//!
-//! An application often drops the result of such a write, and relies on `shutdown` instead.
+//! [`LostWrites`]: lets `shutdown` report the writes that were pending when it began, and that the store could not complete.
 
 use std::sync::Arc;
 

@@ -524,8 +524,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// - [`Error::Unavailable`] if a submitted write could not be completed, as without a quorum. Its cause is that of
-    ///   the first such write.
+    /// - [`Error::Unavailable`] if a submitted write was still pending, and could not be completed, as without a
+    ///   quorum. Its cause is that of the first such write.
     /// - The errors of `Cluster::leave`, if the member should leave but cannot. The store is closed nevertheless.
     /// - [`Error::TimedOut`] after 25 seconds, for example because the disk hangs. It is safe to exit then.
     ///

@@ -161,6 +161,43 @@ fn differences_are_shown_by_key_and_by_line() {
     assert!(good(&server, &["history", "/app/web"]).contains("set /app/web = \"up\""));
 }
 
+#[test]
+fn a_dry_run_shows_what_the_revert_then_does_and_changes_nothing() {
+    let server = Server::spinney(&[]);
+    good(&server, &["set", "/app/port", "80"]);
+    good(&server, &["set", "--ttl", "900", "/app/deleted", "old"]);
+    good(&server, &["rm", "/app/deleted"]);
+    good(&server, &["set", "/app/port", "81"]);
+    good(&server, &["set", "--ttl", "900", "/app/new/key", "new"]);
+    let words = ["--endpoints", &server.url, "revert", "/app", "--to", "5", "--dry-run"];
+    let before = good(&server, &["history", "/app"]);
+
+    let (code, planned, err) = run(patient_client(), &words, "");
+    assert_eq!((code, err.as_str()), (1, ""), "{planned}");
+    assert_eq!(good(&server, &["history", "/app"]), before);
+    let made = good(&server, &["revert", "/app", "--to", "5"]);
+    for (output, summary) in
+        [(&planned, "3 changes would be made"), (&made, "3 changes made; the index is 11")]
+    {
+        let (restored, rest) = output.split_once('\n').unwrap();
+        assert!(
+            restored.starts_with(" 9  set /app/deleted = \"old\"  (") && restored.ends_with(" s left)"),
+            "{output}"
+        );
+        let expected = [
+            "10  delete /app/new/",
+            "11  set /app/port = \"80\", was \"81\"",
+            "1 key deleted with /app/new/",
+            summary,
+        ];
+        assert_eq!(rest.lines().collect::<Vec<_>>(), expected);
+    }
+    assert_eq!(
+        run(patient_client(), &words, ""),
+        (0, "/app is as it was at index 5 already\n".to_owned(), String::new())
+    );
+}
+
 /// A user with the permission for a single key sees the history of that key.
 #[test]
 fn a_history_needs_the_permission_to_read() {

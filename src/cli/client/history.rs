@@ -90,15 +90,19 @@ impl ClusterClient {
         if response.status == 200 { parse_keys_response(response) } else { Err(refusal(&response)) }
     }
 
-    /// Restores the node at `key` as it was after the change `index`.
+    /// Restores the node at `key` as it was after the change `index`. A dry run only returns the changes.
     pub(crate) fn revert(
         &self,
         key: &[u8],
         index: u64,
+        is_dry_run: bool,
         deadline: Deadline,
     ) -> Result<RevertResponse, ClientError> {
         let mut query = vec![format!("index={index}")];
         query.extend(self.note_parameter());
+        if is_dry_run {
+            query.push("dry_run=true".to_owned());
+        }
         parse(&self.send(&restoring(path_in("/spinney/v1/revert", key), query.join("&")), deadline)?)
     }
 

@@ -15,8 +15,8 @@ use crate::cli::client::{
     ClientError, ClusterClient, GetRequest, HistoryResponse, RecordedChange, ResponseNode, RevertResponse,
 };
 use crate::cli::context::CommandContext;
-use crate::cli::failure::CommandFailure;
-use crate::cli::output::{self, Format, after_change, count};
+use crate::cli::failure::{CommandFailure, exit};
+use crate::cli::output::{self, Format, after_change, before_change, count};
 use crate::cli::secrets::SecretMask;
 use crate::cli::terminal;
 use crate::cli::verdict::{self, Undo};
@@ -59,7 +59,7 @@ pub(crate) fn history(context: &CommandContext, history: &History) -> Result<(),
             write!(out, "  {}", terminal::quoted(note.as_bytes()))?;
         }
         writeln!(out)?;
-        show(&mut out, &edit.changes, "  ")?;
+        show(&mut out, &edit.changes, "  ", false)?;
     }
     if !edits.is_empty() {
         return Ok(out.flush()?);
@@ -68,7 +68,7 @@ pub(crate) fn history(context: &CommandContext, history: &History) -> Result<(),
     // There are no edits to show, so fall back to the list of recent changes. No edits are recorded for keys
     // with a TTL.
     let found = read(false)?;
-    show(&mut out, &found.changes, "")?;
+    show(&mut out, &found.changes, "", false)?;
     out.flush()?;
     if found.changes.is_empty() {
         let key = history.key.to_string_lossy();
@@ -80,16 +80,18 @@ pub(crate) fn history(context: &CommandContext, history: &History) -> Result<(),
 pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), CommandFailure> {
     reject_empty_key(&revert.key)?;
     let cluster = context.cluster()?;
-    let mask = SecretMask::new(context, &cluster, revert.key.as_encoded_bytes());
+    let key = revert.key.as_encoded_bytes();
+    let mask = SecretMask::new(context, &cluster, key);
 
-    let reverted = cluster.revert(revert.key.as_encoded_bytes(), revert.to, context.import_deadline());
-    let shown = revert.key.to_string_lossy();
-    let shown = terminal::name(&shown);
-    let mut reverted =
-        reverted.map_err(|error| at_index_failure(&error, &revert.key).with_outcome(&error))?;
+    let reverted = cluster.revert(key, revert.to, revert.dry_run, context.import_deadline());
+    let mut reverted = reverted.map_err(|error| {
+        let failure = at_index_failure(&error, &revert.key);
+        if revert.dry_run { failure } else { failure.with_outcome(&error) }
+    })?;
     redact_secrets(&mask, reverted.changes.iter_mut());
 
-    let key = revert.key.as_encoded_bytes();
+    let shown = revert.key.to_string_lossy();
+    let shown = terminal::name(&shown);
     let unchanged = || {
         let found = cluster.get(&GetRequest { key, ..GetRequest::default() }, context.deadline());
         if found.is_err_and(|error| error.code() == Some(100)) {
@@ -98,7 +100,12 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Co
             format!("{shown} is as it was at index {} already", revert.to)
         }
     };
-    let print = || after_change(show_reverted(context, &cluster, &reverted, unchanged));
+    if revert.dry_run {
+        before_change(show_reverted(context, &cluster, &reverted, Changes::Planned, unchanged))?;
+        let has_changes = !reverted.changes.is_empty();
+        return if has_changes { Err(CommandFailure::silent(exit::BAD_ARGUMENTS)) } else { Ok(()) };
+    }
+    let print = || after_change(show_reverted(context, &cluster, &reverted, Changes::Made, unchanged));
     Ok(verdict::finish(context, &cluster, key, Undo::Automatic, print)?)
 }
 
@@ -112,7 +119,7 @@ pub(crate) fn undo(context: &CommandContext, undo: &args::Undo) -> Result<(), Co
     redact_secrets(&SecretMask::new(context, &cluster, key.as_bytes()), undone.changes.iter_mut());
 
     let unchanged = || format!("the edit {} has left nothing to undo", undo.index);
-    let print = || after_change(show_reverted(context, &cluster, &undone, unchanged));
+    let print = || after_change(show_reverted(context, &cluster, &undone, Changes::Made, unchanged));
     Ok(verdict::finish(context, &cluster, key.as_bytes(), Undo::Automatic, print)?)
 }
 
@@ -128,11 +135,19 @@ fn common_key(changes: &[RecordedChange]) -> String {
     common.to_owned()
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Changes {
+    Made,
+    /// By a dry run.
+    Planned,
+}
+
 /// Prints the changes of a revert or an undo, or the line of `unchanged` if there are none.
 fn show_reverted(
     context: &CommandContext,
     cluster: &ClusterClient,
     reverted: &RevertResponse,
+    state: Changes,
     unchanged: impl FnOnce() -> String,
 ) -> io::Result<()> {
     let mut out = io::BufWriter::new(anstream::stdout().lock());
@@ -141,25 +156,25 @@ fn show_reverted(
         return out.flush();
     }
 
-    show(&mut out, &reverted.changes, "")?;
+    show(&mut out, &reverted.changes, "", true)?;
     for change in reverted.changes.iter().filter(|change| change.action == "delete" && change.node.dir) {
         let get = GetRequest {
             key: change.node.key.as_bytes(),
             recursive: true,
-            at: Some(change.node.modified_index - 1),
+            at: (state == Changes::Made).then(|| change.node.modified_index - 1),
             ..GetRequest::default()
         };
-        // The change has been made, so it is not an error if the count is not available.
+        // The count is only a detail, so it is not an error if it is not available.
         if let Ok(deleted) = cluster.get(&get, context.deadline()) {
             let keys = count(count_values(&deleted.node), "key", "keys");
             writeln!(out, "{keys} deleted with {}/", terminal::name(&change.node.key))?;
         }
     }
-    match reverted.changes.len() {
-        0 => writeln!(out, "{}", unchanged())?,
-        changes => {
-            writeln!(out, "{} made; the index is {}", count(changes, "change", "changes"), reverted.index)?
-        }
+    let changes = count(reverted.changes.len(), "change", "changes");
+    match state {
+        _ if reverted.changes.is_empty() => writeln!(out, "{}", unchanged())?,
+        Changes::Made => writeln!(out, "{changes} made; the index is {}", reverted.index)?,
+        Changes::Planned => writeln!(out, "{changes} would be made")?,
     }
     out.flush()
 }
@@ -199,7 +214,7 @@ fn seconds(time: &str) -> String {
 
 /// Prints one line per change, indented by `margin`, with the index, time, action, key, and the new and old
 /// value. Multi-line values are shown as a diff.
-fn show(out: &mut impl Write, changes: &[RecordedChange], margin: &str) -> io::Result<()> {
+fn show(out: &mut impl Write, changes: &[RecordedChange], margin: &str, shows_ttls: bool) -> io::Result<()> {
     let width = changes.last().map_or(0, |change| change.node.modified_index.to_string().len());
     for RecordedChange { action, node, prev_node, time } in changes {
         let time = time.as_ref().map_or_else(String::new, |time| format!("  {}", seconds(time)));
@@ -231,6 +246,9 @@ fn show(out: &mut impl Write, changes: &[RecordedChange], margin: &str) -> io::R
                     write!(out, ", was {previous}")?;
                 }
             }
+        }
+        if shows_ttls && let Some(seconds) = node.seconds_left() {
+            write!(out, "  ({seconds} s left)")?;
         }
         writeln!(out)?;
     }

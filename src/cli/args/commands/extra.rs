@@ -45,8 +45,10 @@ pub(crate) struct History {
 }
 
 #[derive(Args, Debug)]
-#[command(after_help = "Keys with a TTL are omitted.\n\nExamples:\n  spinney diff /app --from 1234\n  \
-        spinney diff /app --from 1234 --to 1240")]
+#[command(
+    after_help = "Keys with a TTL are omitted. To preview a revert, use `spinney revert --dry-run`.\n\nExamples:\n  spinney diff /app --from 1234\n  \
+        spinney diff /app --from 1234 --to 1240"
+)]
 pub(crate) struct Diff {
     /// Key or directory to compare
     pub(crate) key: OsString,
@@ -72,7 +74,7 @@ pub(crate) struct Undo {
 #[derive(Args, Debug)]
 #[command(
     after_help = "All changes are made in one transaction, unless they are too large for one. A revert can be reverted, too. It also changes keys with a TTL, which `diff` and `history` omit, unless a running process keeps them alive.\n\nExamples:\n  spinney \
-        history /app\n  spinney tree --at 1234 /app\n  spinney revert /app --to 1234"
+        history /app\n  spinney revert /app --to 1234 --dry-run\n  spinney revert /app --to 1234"
 )]
 pub(crate) struct Revert {
     /// Key or directory to restore
@@ -80,6 +82,9 @@ pub(crate) struct Revert {
     /// Restore the state after the change with this index
     #[arg(long, value_name = "INDEX", value_parser = number::<u64>)]
     pub(crate) to: u64,
+    /// Show the changes, and apply none; exit code 1 if there are any
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 #[derive(Args, Debug)]
