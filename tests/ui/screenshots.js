@@ -6,7 +6,6 @@
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
 import { launch } from "./support/browser.js";
 import { PROGRAM, eventually, example, start, startCluster } from "./support/cluster.js";
 import { client } from "./support/store.js";
@@ -14,7 +13,7 @@ import { DESKTOP, PHONE, button, edit, go, logIn, openTab, see } from "./support
 
 const [target = "screenshots", pattern = ""] = process.argv.slice(2);
 const isReadme = target === "--readme";
-const dir = isReadme ? fileURLToPath(new URL("../../docs/images", import.meta.url)) : target;
+const dir = isReadme ? join(import.meta.dirname, "../../docs/images") : target;
 const wanted = new RegExp(isReadme ? "^history-light$" : pattern);
 
 const routes = (/** @type {number} */ timeout_ms, /** @type {string[]} */ hosts) =>

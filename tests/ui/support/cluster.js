@@ -6,14 +6,13 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { fileURLToPath } from "node:url";
 import { setTimeout as sleep } from "node:timers/promises";
 
 /** Maximum time for anything that a test waits for. The machine may be busy. */
 export const WAIT_MS = 30_000;
 
 export const PROGRAM =
-  process.env.SPINNEY_PROGRAM ?? fileURLToPath(new URL("../../../target/debug/spinney", import.meta.url));
+  process.env.SPINNEY_PROGRAM ?? join(import.meta.dirname, "../../../target/debug/spinney");
 
 /**
  * Returns the path of an example that cargo has built with the program.
