@@ -16,11 +16,22 @@ apt_install() {
     (apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y "$@") >/dev/null 2>&1
 }
 
-# Installs the npm packages of tests/ui. Returns 1 on a machine without Node.js.
+# Installs the npm packages of tests/ui. Returns 1 on a machine without Node.js 26.
 install_page_tools() {
-    if ! command -v npm >/dev/null && ! apt_install nodejs npm; then
-        require_in_ci "Node.js is not installed, so the web page is not checked"
+    # Debian's version is too old.
+    if ! has_node; then
+        local prefix=$CARGO_TARGET_DIR/tools/nodejs
+        PATH=$prefix/bin:$PATH
+        has_node || micromamba create --yes --prefix "$prefix" --channel conda-forge 'nodejs>=26' >/dev/null 2>&1 || true
+        hash -r
+    fi
+    if ! has_node; then
+        require_in_ci "Node.js 26 is not installed, so the web page is not checked"
         return 1
     fi
     npm --prefix tests/ui ci --ignore-scripts --no-audit --no-fund || fail "the packages of tests/ui cannot be installed"
+}
+
+has_node() {
+    node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' 2>/dev/null
 }
