@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use heed::types::{Bytes, Str};
-use heed::{Database, Env, EnvFlags, EnvOpenOptions, WithTls};
+use heed::{CommitOrAbort, Database, Env, EnvFlags, EnvOpenOptions, WithTls};
 
 use super::{Contestant, Reader, Sync, look_at};
 use crate::Result;
@@ -18,7 +18,7 @@ const MAP_BYTES: usize = 4 << 30;
 
 pub struct Lmdb {
     env: Env<WithTls>,
-    database: Database<Str, Bytes>,
+    database: Database<'static, Str, Bytes>,
 }
 
 impl Lmdb {
@@ -32,9 +32,10 @@ impl Lmdb {
         }
         // SAFETY: The directory belongs to this run. Only one process at a time opens it, and only once.
         let env = unsafe { options.open(directory)? };
-        let mut transaction = env.write_txn()?;
-        let database = env.create_database(&mut transaction, None)?;
-        transaction.commit()?;
+        let created = env.create_databases_and_commit(env.write_txn()?, |opener, transaction| {
+            opener.create_database(transaction, None).map(CommitOrAbort::<_, ()>::Commit)
+        });
+        let database = created?.unwrap_commit();
         Ok(Self { env, database })
     }
 }
