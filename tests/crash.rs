@@ -54,7 +54,7 @@ fn child() {
                 };
                 let mut under_way: std::collections::VecDeque<(u64, Pending<_>)> =
                     (last + 1..last + 4).map(|n| (n, write(n))).collect();
-                for n in last + 4.. {
+                for n in last + 4..u64::MAX {
                     under_way.push_back((n, write(n)));
                     let (n, pending) = under_way.pop_front().expect("there are four");
                     let index = pending.wait().expect("it is written")[0].index();

@@ -2,8 +2,6 @@
 //!
 //! `fuzz/README.md` explains where the files come from, and how to find more.
 
-#![expect(clippy::unwrap_used, reason = "what is not as expected fails the test")]
-
 use std::path::Path;
 
 #[path = "../fuzz/bodies"]

@@ -230,7 +230,7 @@ fn lines(log: &Path, base: &Path) -> Vec<Line> {
     let base = format!("{}/", base.display());
     let text = fs::read_to_string(log).unwrap();
     let line = |line: &str| {
-        let mut words = line.split(' ').map(|word| word.strip_prefix(&base).unwrap_or(word).to_owned());
+        let mut words = line.split(' ').map(|word| word.trim_prefix(&base).to_owned());
         let mut word = || words.next().unwrap_or_default();
         Line { call: word(), path: word(), to: word() }
     };

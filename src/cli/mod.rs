@@ -74,7 +74,6 @@ pub(crate) use transfer::formats::plain as plain_files;
 /// Runs the CLI with `arguments`, of which the first is the binary's name, and returns the exit code.
 ///
 /// The CLI uses the process's stdin, stdout and stderr. `serve` and `proxy` return after SIGTERM or SIGINT.
-#[must_use]
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     Vocabulary::OtherCommand.use_in_messages();
     match execute(arguments.into_iter().skip(1)) {

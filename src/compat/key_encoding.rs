@@ -62,7 +62,7 @@ pub(crate) fn is_reserved_key(path: &str) -> bool {
 /// keys.
 fn is_reserved(path: &[u8]) -> bool {
     let name = &RESERVED.as_bytes()[1..];
-    let rest = path.strip_prefix(b"/").unwrap_or(path).strip_prefix(name);
+    let rest = path.trim_prefix(b"/").strip_prefix(name);
     rest.is_some_and(|rest| rest.is_empty() || rest[0] == b'/')
 }
 

@@ -76,7 +76,7 @@ fn check_host(host: &str) -> Result<(), String> {
     } else {
         host.rfind(':').map_or("", |colon| &host[colon..])
     };
-    let digits = port.strip_prefix(':').unwrap_or(port);
+    let digits = port.trim_prefix(':');
     let lacks_colon = digits == port && !port.is_empty();
     if lacks_colon || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(format!("invalid port {port:?} after host"));

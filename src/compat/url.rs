@@ -67,7 +67,7 @@ pub(super) fn hex_pair(digits: &[u8]) -> Option<u8> {
 pub(crate) fn clean_path(path: &[u8]) -> Cow<'_, [u8]> {
     let is_clean = |part: &[u8]| !matches!(part, b"" | b"." | b"..");
     if let Some(relative) = path.strip_prefix(b"/") {
-        let inner = relative.strip_suffix(b"/").unwrap_or(relative);
+        let inner = relative.trim_suffix(b"/");
         if path == b"/" || inner.split(|&byte| byte == b'/').all(is_clean) {
             return Cow::Borrowed(path);
         }

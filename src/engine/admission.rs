@@ -300,7 +300,7 @@ impl ReservedBytes {
             let total = reserved.checked_add(bytes)?;
             if fits(reserved) { Some(total) } else { None }
         };
-        self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, add)?;
+        self.0.try_update(Ordering::AcqRel, Ordering::Acquire, add)?;
         Ok(Reservation(Some((Arc::clone(&self.0), bytes))))
     }
 }

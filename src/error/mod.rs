@@ -554,7 +554,7 @@ impl From<TreeError> for Error {
         match refused {
             TreeError::KeyNotFound { key, index } => Self::KeyNotFound { key, index },
             TreeError::CompareFailed { key, mismatch, current, index } => {
-                let cause = String::from_utf8_lossy(&mismatch.cause()).into_owned();
+                let cause = String::from_utf8_lossy_owned(mismatch.cause());
                 Self::CompareFailed { key, cause, current, index }
             }
             TreeError::NotAFile { key, index } => Self::NotAFile { key, index },

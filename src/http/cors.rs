@@ -146,7 +146,7 @@ fn normalize(origin: &str) -> Cow<'_, str> {
     };
 
     let origin = origin.trim_end_matches('/');
-    let origin = origin.strip_suffix(default_port).unwrap_or(origin);
+    let origin = origin.trim_suffix(default_port);
     if origin.bytes().any(|byte| byte.is_ascii_uppercase()) {
         return Cow::Owned(origin.to_ascii_lowercase());
     }

@@ -329,7 +329,7 @@ fn parse_location(location: &str) -> Result<(StoreMode, String), String> {
 
 fn parse_directory(scheme: &str, text: &str) -> Result<String, String> {
     let text = text.trim();
-    let path = text.strip_prefix("//").unwrap_or(text);
+    let path = text.trim_prefix("//");
     if path.is_empty() {
         return Err(format!("names no directory: write `{scheme}:data` or `{scheme}:/var/lib/web`"));
     }

@@ -46,6 +46,13 @@ mod sync_primitives {
         }
     }
 
+    impl<T> MutexGuard<'_, T> {
+        /// Shuttle explores each thread that could be next anyway.
+        pub(crate) fn unlock_fair(guard: Self) {
+            drop(guard);
+        }
+    }
+
     impl<T> Deref for MutexGuard<'_, T> {
         type Target = T;
 

@@ -252,6 +252,7 @@ quick_and_long!(the_thread_reports_an_expiry_while_the_store_stalls, 60, 5_000);
 /// Waker of a task that owns a lease. Waking or dropping it drops the task.
 struct Task(#[expect(dead_code, reason = "its drop matters")] Lease);
 
+#[expect(clippy::manual_noop_waker, reason = "it has to own the lease")]
 impl Wake for Task {
     fn wake(self: Arc<Self>) {}
 }

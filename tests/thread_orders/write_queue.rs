@@ -193,7 +193,7 @@ fn push(
 fn run_worker(engine: &Engine, timers: &AtomicUsize) {
     let next_timer = || {
         let is_due =
-            timers.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
+            timers.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok();
         #[allow(clippy::disallowed_methods, reason = "any instant will do")]
         is_due.then(Instant::now)
     };

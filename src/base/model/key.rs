@@ -221,7 +221,7 @@ impl Key {
 
 /// Iterates over the parts of a canonical or relative path, from the top down.
 pub(crate) fn parts(path: &str) -> impl Iterator<Item = &str> {
-    let mut rest = path.strip_prefix('/').unwrap_or(path);
+    let mut rest = path.trim_prefix('/');
     std::iter::from_fn(move || {
         // Parts are short, so a simple loop is faster than the search of the standard library. The same holds
         // for the functions below.
@@ -294,8 +294,8 @@ pub(crate) fn canonical(text: &str) -> Result<Cow<'_, str>, KeyError> {
     if text.is_empty() {
         return Err(KeyError::Empty);
     }
-    let path = text.strip_prefix('/').unwrap_or(text);
-    let trimmed = path.strip_suffix('/').unwrap_or(path);
+    let path = text.trim_prefix('/');
+    let trimmed = path.trim_suffix('/');
     if trimmed.is_empty() {
         return if path.is_empty() { Ok(Cow::Borrowed("/")) } else { Err(KeyError::EmptyPart) };
     }

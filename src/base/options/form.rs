@@ -133,7 +133,7 @@ fn is_peer(text: &str) -> bool {
 /// Whether `text` is the URL of an HTTP server, with or without a port.
 pub(crate) fn is_client_url(text: &str) -> bool {
     let Some(("http" | "https", rest)) = text.split_once("://") else { return false };
-    let address = rest.strip_suffix('/').unwrap_or(rest);
+    let address = rest.trim_suffix('/');
     is_address(address) || is_host(address)
 }
 

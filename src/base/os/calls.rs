@@ -111,14 +111,16 @@ impl MappedFile {
 /// system call until the line has arrived. Does nothing on other processors than x86-64.
 #[inline]
 pub(crate) fn start_loading<T>(address: *const T) {
-    #[cfg(target_arch = "x86_64")]
-    // SAFETY: Every x86-64 processor has SSE, and a prefetch has no effect but on the cache, whatever its address.
-    unsafe {
-        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
-        _mm_prefetch::<_MM_HINT_T0>(address.cast());
+    cfg_select! {
+        target_arch = "x86_64" => {
+            use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+            // SAFETY: Every x86-64 processor has SSE, and a prefetch affects only the cache, whatever its address.
+            unsafe { _mm_prefetch::<_MM_HINT_T0>(address.cast()) }
+        }
+        _ => {
+            let _ = address;
+        }
     }
-    #[cfg(not(target_arch = "x86_64"))]
-    let _ = address;
 }
 
 /// Like [`start_loading`], for both ends of a small `Arc`, whose reference counts precede its value.

@@ -140,8 +140,8 @@ impl NoProxyRule {
 
         // `*.example.com` and `.example.com` match only subdomains, whereas `example.com` also matches
         // itself.
-        let host = host.strip_prefix('*').unwrap_or(&host);
-        let name = host.strip_prefix('.').unwrap_or(host);
+        let host = host.trim_prefix('*');
+        let name = host.trim_prefix('.');
         if name.is_empty() {
             return None;
         }

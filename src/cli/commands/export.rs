@@ -313,7 +313,7 @@ impl Exporter<'_> {
 
     /// Returns the path of a node below the exported directory.
     fn path(&self, node: &StoredNode) -> String {
-        node.key.strip_prefix(self.directory).unwrap_or(&node.key).trim_start_matches('/').to_owned()
+        node.key.trim_prefix(self.directory).trim_start_matches('/').to_owned()
     }
 
     /// Records that `node` cannot be exported, and why. Always returns `None`.

@@ -251,7 +251,7 @@ impl<'a> Environment<'a> {
         }
 
         // A repeated flag normally overrides the earlier one, but here the user expects a prefix per directory.
-        let prefixes_differ = flags.prefix.windows(2).any(|pair| pair[0] != pair[1]);
+        let prefixes_differ = flags.prefix.array_windows().any(|[left, right]| left != right);
         if flags.env.len() > 1 && prefixes_differ {
             return Err(CommandFailure::plain(
                 "--prefix applies to all directories; give it once, or nest one `spinney run` for each prefix",

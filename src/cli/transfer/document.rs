@@ -94,7 +94,7 @@ pub(crate) fn children_of(fields: Vec<(String, Document)>) -> Result<Children, F
 /// occurs twice, or is not allowed in a key.
 pub(crate) fn add(children: &mut Children, name: String, child: Document) -> Result<(), FormatError> {
     if name.contains('/') {
-        let path = name.strip_prefix('/').unwrap_or(&name);
+        let path = name.trim_prefix('/');
         check_level(path.matches('/').count())?;
         return add_at(children, path, child);
     }
@@ -140,7 +140,7 @@ fn directory<'a>(children: &'a mut Children, name: &str) -> Result<&'a mut Child
 
 /// Returns how many levels of nesting a field name stands for: 1 for `a`, and 3 for the path `a/b/c`.
 pub(crate) fn levels(name: &str) -> usize {
-    name.strip_prefix('/').unwrap_or(name).split('/').count()
+    name.trim_prefix('/').split('/').count()
 }
 
 /// Fails if the nesting depth `level` exceeds the maximum depth of a key.

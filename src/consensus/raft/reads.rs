@@ -142,9 +142,7 @@ impl Reads {
 
     /// Releases all reads that wait for an index up to `applied`.
     pub(super) fn applied(&mut self, applied: LogIndex, outputs: &mut Vec<Output>) {
-        while self.confirmed.front().is_some_and(|(index, _)| *index <= applied)
-            && let Some((_, tokens)) = self.confirmed.pop_front()
-        {
+        while let Some((_, tokens)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
             self.count -= tokens.len();
             outputs.extend(tokens.into_iter().map(|token| Output::ReadReady { token }));
         }

@@ -131,11 +131,11 @@ impl RecordFormat {
     ) -> impl Iterator<Item = Option<Position>> + '_ {
         let searched = segment.get(range.start as usize..range.end as usize).unwrap_or_default();
         let offsets = (range.start..).step_by(ALIGNMENT);
-        let candidates = searched.chunks_exact(ALIGNMENT).zip(offsets);
+        let candidates = searched.as_chunks::<ALIGNMENT>().0.iter().zip(offsets);
 
         // A record starts with the tag for its offset, followed by a length other than 0.
         let starts = candidates.filter(move |(prefix, offset)| {
-            u32::from_le_bytes(field(prefix, 0)) == self.tag(*offset) && prefix[4..8] != [0; 4]
+            u32::from_le_bytes(field(*prefix, 0)) == self.tag(*offset) && prefix[4..8] != [0; 4]
         });
         starts.map(move |(_, offset)| self.read(segment, offset).map(|record| record.watermark))
     }

@@ -11,7 +11,6 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -170,7 +169,9 @@ impl StandaloneEngine {
         // original command.
         let payload = if writer.replica.has_log() { codec::encode_shared(&command) } else { Arc::default() };
         self.write_batch(&mut writer, iter::once(QueuedWrite { command, payload, responder: None }));
-        writer.callers.take_inline_result(reservations)
+        let result = writer.callers.take_inline_result(reservations);
+        MutexGuard::unlock_fair(writer);
+        result
     }
 
     /// Writes `batch` with one fsync.
@@ -471,7 +472,7 @@ impl StandaloneEngine {
 
     /// Runs the thread `spinney-sync`. After a write, it waits for [`SYNC_DELAY`] before it fsyncs the log,
     /// so that one fsync covers all writes made in the meantime.
-    fn sync_with_delay(&self, written: &Receiver<()>, closing: &Receiver<Infallible>) {
+    fn sync_with_delay(&self, written: &Receiver<()>, closing: &Receiver<!>) {
         while written.recv().is_ok() {
             let delay = closing.recv_timeout(SYNC_DELAY);
             // Discard the signal from writes made during the delay, because this fsync covers them too.
@@ -644,7 +645,7 @@ struct DiskThreads {
     unsynced: Sender<()>,
     /// Nothing is ever sent on this channel. Dropping it when the store closes makes the sync thread skip the
     /// rest of its delay.
-    _is_open: Sender<Infallible>,
+    _is_open: Sender<!>,
 }
 
 impl DiskThreads {

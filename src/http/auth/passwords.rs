@@ -107,9 +107,7 @@ impl VerificationCache {
 impl Passwords {
     pub(crate) fn new() -> Self {
         let mut key = [0; 32];
-        for half in key.chunks_exact_mut(16) {
-            half.copy_from_slice(&generate_salt());
-        }
+        key.as_chunks_mut().0.fill_with(generate_salt);
         Self {
             key,
             cache: Arc::default(),

@@ -385,7 +385,7 @@ impl EffectivePermissions {
 
     /// Whether a request that is authorized for `path` also has `access` to the keys in that directory.
     pub(in crate::http) fn allows_content(&self, access: Access, path: &[u8]) -> bool {
-        let directory = path.strip_suffix(b"/").unwrap_or(path);
+        let directory = path.trim_suffix(b"/");
         !self.has_v3_patterns() || self.allows_path(access, &[directory, b"/"].concat())
     }
 

@@ -76,7 +76,7 @@ fn token_of(parts: &Parts) -> Option<&[u8]> {
     static NAMES: [HeaderName; 3] =
         [HeaderName::from_static("token"), HeaderName::from_static("grpc-metadata-token"), AUTHORIZATION];
     let value = NAMES.iter().find_map(|name| parts.headers.get(name))?.as_bytes();
-    let token = value.strip_prefix(b"Bearer ").unwrap_or(value);
+    let token = value.trim_prefix(b"Bearer ");
     if token.is_empty() || token.contains(&b' ') {
         return None;
     }

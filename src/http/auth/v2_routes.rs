@@ -37,7 +37,7 @@ impl<'a> AuthResource<'a> {
 
         let rest = path.strip_prefix(b"/users").or_else(|| path.strip_prefix(b"/roles"))?;
         let name = if rest.is_empty() { rest } else { rest.strip_prefix(b"/")? };
-        let name = name.strip_suffix(b"/").unwrap_or(name);
+        let name = name.trim_suffix(b"/");
         if name.contains(&b'/') {
             return Some(Err(response::message(StatusCode::BAD_REQUEST, "Invalid path")));
         }

@@ -204,7 +204,7 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
         if self.requests.has_writes() { SessionEnd::Broken } else { end }
     }
 
-    async fn run(&mut self) -> Result<std::convert::Infallible, SessionEnd> {
+    async fn run(&mut self) -> Result<!, SessionEnd> {
         // The connection id is random, so it serves as jitter that keeps mirrors from reconnecting together.
         let jitter_ms = self.hello.connection.0 % LIFETIME_MIN.as_millis();
         let lifetime = LIFETIME_MIN + Duration::from_millis(jitter_ms as u64);
@@ -466,7 +466,9 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
     /// first changes of a connection stay together, because the mirror counts as up to date after its first position.
     async fn send_commands(&mut self, mut changes: &[Arc<Change>], position: Position) -> io::Result<()> {
         if std::mem::replace(&mut self.has_sent_position, true) {
-            while let Some(last) = changes.windows(2).position(|pair| pair[1].is_of_later_command(&pair[0])) {
+            while let Some(last) =
+                changes.array_windows().position(|[change, next]| next.is_of_later_command(change))
+            {
                 let newest = ChangeId::from(&*changes[last]);
                 // The command may end with changes outside the prefixes, so its own last index is not known.
                 let index = changes[last + 1].index_before_command().unwrap_or(newest.index);

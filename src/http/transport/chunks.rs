@@ -9,7 +9,6 @@
 //! other connections between chunks.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
@@ -157,12 +156,12 @@ struct JsonChunksBody<E>(JsonChunks<E>);
 
 impl<E: Encoder + Unpin> HttpBody for JsonChunksBody<E> {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         if self.0.is_finished() {
             return Poll::Ready(None);
         }

@@ -20,7 +20,6 @@
 //! client reads. The exception is a response that [`HoldsSharedMemory`].
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -141,7 +140,7 @@ pub(super) async fn serve(
                 busy_poll.on_response();
             }
             let response = response.map(|body| if is_head { Body::empty() } else { body });
-            Ok::<_, Infallible>(wrap_body(response, activity, permit, shutdown))
+            Ok::<_, !>(wrap_body(response, activity, permit, shutdown))
         }
     });
 

@@ -309,7 +309,7 @@ impl UpperList<'_> {
             (0..).map(|number: usize| number.to_string()).take_while(|name| self.lower.contains(name));
         let checksums = Vec::from_iter(names.map(|name| self.identity(&name, key_field)));
         // A secret gives all items the same checksum.
-        let key_field = key_field.filter(|_| checksums.windows(2).all(|pair| pair[0] != pair[1]));
+        let key_field = key_field.filter(|_| checksums.array_windows().all(|[left, right]| left != right));
         ItemIdentities { checksums, key_field }
     }
 

@@ -102,8 +102,7 @@ impl<'a> MirrorReporter<'a> {
             // The mirror says that it refuses the settings up to `index`. Cap `index` at the store's current
             // index. Otherwise, a single report could make all future edits appear refused.
             *index = self.store.index().min(*index);
-            let end = (0..=TEXT_BYTES_MAX).rfind(|end| reason.is_char_boundary(*end));
-            *reason = reason[..end.unwrap_or_default()].to_owned();
+            *reason = reason[..reason.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
             if key.len() > TEXT_BYTES_MAX {
                 *key = directory.clone();
             }

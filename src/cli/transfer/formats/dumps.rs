@@ -198,7 +198,7 @@ impl FlatKeys {
     fn add(&mut self, key: String, value: Option<&str>) -> Result<(), FormatError> {
         // A dump may list a directory after its children. `add` allows that only for names that contain a
         // slash, so make sure that the key starts with one.
-        let path = format!("/{}", key.strip_prefix('/').unwrap_or(&key));
+        let path = format!("/{}", key.trim_prefix('/'));
         let value = decode_base64(value.unwrap_or_default()).map_err(|error| error.below(&path[1..]))?;
         let Some(directory) = path.strip_suffix('/') else {
             return add(&mut self.children, path, Document::Value(value));
@@ -320,7 +320,7 @@ impl Etcd2Dump<'_> {
     /// Converts a node and its descendants. Returns `None` if the node is skipped because it was not UTF-8.
     fn document(&mut self, node: &ResponseNode, level: usize) -> Result<Option<Document>, FormatError> {
         check_level(level)?;
-        let path = node.key.strip_prefix(self.directory).unwrap_or(&node.key).trim_start_matches('/');
+        let path = node.key.trim_prefix(self.directory).trim_start_matches('/');
         if node.key.contains('\u{fffd}') || node.value.contains('\u{fffd}') {
             self.lossy.push(node.key.clone());
             if node.nodes.is_empty() {

@@ -151,7 +151,7 @@ impl JsonValue {
     /// In TOML, an unquoted value is a number or a bool. In YAML it can also be a text.
     fn of_unquoted(typed: String, format: TextFormat) -> Result<Self, FormatError> {
         let plain = if format == TextFormat::Toml { typed.replace('_', "") } else { typed.clone() };
-        let unsigned = plain.strip_prefix(['+', '-']).unwrap_or(&plain);
+        let unsigned = plain.trim_prefix(['+', '-']);
         let is_not_finite = matches!(unsigned, ".inf" | ".Inf" | ".INF" | ".nan" | ".NaN" | ".NAN")
             || (format == TextFormat::Toml && matches!(unsigned, "inf" | "nan"));
         if is_not_finite {

@@ -271,7 +271,7 @@ fn is_tool_file(name: &str) -> bool {
 /// Whether this is the temporary name of a segment or snapshot that is not complete.
 pub(crate) fn is_unfinished(name: &str) -> bool {
     let Some(name) = name.strip_suffix(UNFINISHED_SUFFIX) else { return false };
-    let name = name.strip_suffix(RECEIVED_SUFFIX).unwrap_or(name);
+    let name = name.trim_suffix(RECEIVED_SUFFIX);
     segment::sequence_of(name).is_some() || snapshot::index_of(name).is_some()
 }
 

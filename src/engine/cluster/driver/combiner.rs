@@ -94,6 +94,8 @@ impl<T> Combiner<T> {
             self.is_wanted.store(true, Ordering::SeqCst);
         }
         *guard = Some(state);
+        // Busy threads would otherwise take the lock again before a thread in `wait_and_run` has woken up.
+        MutexGuard::unlock_fair(guard);
         Some(())
     }
 

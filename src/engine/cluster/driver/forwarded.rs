@@ -59,8 +59,6 @@ impl ForwardedWrites {
     /// all of it if this member is no longer the leader.
     pub(super) fn release(&mut self, raft: &Raft) {
         let is_over = |end: LogIndex| raft.role() != Role::Leader || end <= raft.applied().index;
-        while self.reserved.front().is_some_and(|(end, _)| is_over(*end)) {
-            self.reserved.pop_front();
-        }
+        while self.reserved.pop_front_if(|(end, _)| is_over(*end)).is_some() {}
     }
 }

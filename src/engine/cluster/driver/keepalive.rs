@@ -10,7 +10,6 @@
 //! sending them, because a healthy leader would otherwise step down whenever its followers' disks pause
 //! together.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -36,13 +35,13 @@ const PAUSE_MIN: Duration = Duration::from_millis(25);
 pub(super) struct Keepalive {
     latest: Arc<Mutex<KeepaliveState>>,
     interval: Duration,
-    _is_open: Sender<Infallible>,
+    _is_open: Sender<!>,
 }
 
 /// The state of the keepalive thread.
 pub(crate) struct KeepaliveSender {
     latest: Arc<Mutex<KeepaliveState>>,
-    closed: Receiver<Infallible>,
+    closed: Receiver<!>,
     interval: Duration,
     watchdog: Arc<Watchdog>,
 }

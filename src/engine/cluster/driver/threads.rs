@@ -2,7 +2,6 @@
 //! one for keepalives, and one for slow watchers.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -216,7 +215,7 @@ pub(in crate::engine::cluster) struct DriverChannels {
     /// The latch on which the callers of the next batch of writes wait for their results.
     pub(crate) next_latch: Arc<NextLatch>,
     /// Never sends. The channel disconnects when the driver is dropped.
-    pub(crate) _is_running: Sender<Infallible>,
+    pub(crate) _is_running: Sender<!>,
 }
 
 /// Wakes the tick thread, so that it runs the driver now instead of at the next tick.

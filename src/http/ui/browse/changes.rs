@@ -5,7 +5,6 @@
 //! too far behind receives `reset`, which tells it to reload everything.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -156,12 +155,12 @@ impl ChangesBody {
 
 impl http_body::Body for ChangesBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = !;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
         loop {
             ready!(self.ticks.poll_tick(context));
             let now = Instant::now();

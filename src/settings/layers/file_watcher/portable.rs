@@ -11,7 +11,7 @@ use super::observer::{EventRouter, FileActivity, WatchScope, Watcher};
 
 struct PortableWatcher {
     watcher: RecommendedWatcher,
-    /// FSEvents would keep a path once for each time that it is added.
+    /// Adding a path again would restart the stream of FSEvents.
     paths: HashSet<PathBuf>,
     router: EventRouter,
 }
@@ -43,7 +43,7 @@ impl Watcher for PortableWatcher {
 }
 
 impl PortableWatcher {
-    /// FSEvents restarts its stream for each change of the watches, and loses the events of that moment.
+    /// FSEvents restarts its stream for each change of the watches, and can lose the events of that moment.
     fn make_up_for_restart(&self) {
         if cfg!(target_os = "macos") {
             self.router.post_to_all(FileActivity::Other);

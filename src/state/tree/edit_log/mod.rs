@@ -28,7 +28,6 @@
 mod spared;
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::hint::black_box;
 use std::iter::once;
 use std::sync::Arc;
@@ -279,7 +278,7 @@ impl EditLog {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let Ok(()) = self.write::<Infallible>(&mut |piece| {
+        let Ok(()) = self.write::<!>(&mut |piece| {
             bytes.extend_from_slice(piece);
             Ok(())
         });

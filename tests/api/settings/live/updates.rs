@@ -73,6 +73,7 @@ fn updates_wait_no_longer_than_their_timeout() {
 #[test]
 fn updates_that_are_dropped_leave_no_waker() {
     struct Idle;
+    #[expect(clippy::manual_noop_waker, reason = "its references are counted")]
     impl Wake for Idle {
         fn wake(self: Arc<Self>) {}
     }

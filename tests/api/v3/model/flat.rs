@@ -284,15 +284,14 @@ pub(super) fn encode(key: &[u8]) -> String {
 
 /// Returns the key of a file: its path decodes to a key that encodes to that path again.
 pub(super) fn decode(path: &str) -> Option<Vec<u8>> {
-    let path = path.strip_suffix("/_%value").unwrap_or(path);
+    let path = path.trim_suffix("/_%value");
     let part = |name: &str| match name.strip_prefix("_%") {
         Some(hex) => {
             (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok()).collect()
         }
         None => Some(name.as_bytes().to_vec()),
     };
-    let parts: Vec<_> =
-        path.strip_prefix("/~/").unwrap_or(path).split('/').map(part).collect::<Option<_>>()?;
+    let parts: Vec<_> = path.trim_prefix("/~/").split('/').map(part).collect::<Option<_>>()?;
     Some(parts.join(&b'/')).filter(|key| !key.is_empty() && encode(key) == path)
 }
 

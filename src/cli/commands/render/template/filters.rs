@@ -77,7 +77,7 @@ fn parse_int(text: &str, base: u32) -> Option<i128> {
     };
     let text = text.to_ascii_lowercase();
     let (sign, unsigned) = if text.starts_with(['+', '-']) { text.split_at(1) } else { ("+", text.as_str()) };
-    let digits = unsigned.strip_prefix(prefix).unwrap_or(unsigned);
+    let digits = unsigned.trim_prefix(prefix);
     i128::from_str_radix(&format!("{sign}{digits}"), base).ok()
 }
 

@@ -334,7 +334,7 @@ fn starts_with_tag(text: &str, name: &str) -> bool {
 
 /// Skips the sign that may follow the start of a tag or precede its end, as in `{%- … -%}`.
 fn without_space_control(text: &str) -> &str {
-    text.strip_prefix(['-', '+']).unwrap_or(text)
+    text.trim_prefix(['-', '+'])
 }
 
 /// Takes tokens from `rest`, up to the delimiter or bracket `end`.

@@ -22,10 +22,11 @@ use std::rc::Rc;
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use saphyr_parser::{Event, Parser, ScalarStyle, Tag};
+use saphyr_parser::{Event, ParseOptions, Parser, ScalarStyle, Tag};
 
 use super::nested::{Converter, ParsedNode};
 use super::{FilePart, select_document};
+use crate::base::model::key::KEY_PARTS_MAX;
 use crate::cli::transfer::document::{Document, FormatError, check_level, levels};
 
 pub(super) use writer::{write, write_json};
@@ -90,7 +91,9 @@ fn parse(text: &str) -> Result<Vec<FilePart<Events<'_>>>, FormatError> {
 
     let mut parts = Vec::new();
     let mut events = Events::new();
-    for parsed in Parser::new_from_str(text) {
+    // `check_level` has the better message, so let it refuse first.
+    let options = ParseOptions::default().max_block_depth(KEY_PARTS_MAX + 2);
+    for parsed in Parser::new_from_str_with_options(text, options) {
         let (mut event, span) = parsed.map_err(|error| {
             let line = error.marker().line();
             let info = error.info();
@@ -128,6 +131,8 @@ fn hint(info: &str) -> &'static str {
         "; put a text that begins with it in quotes"
     } else if info.starts_with("mapping values are not allowed") {
         "; check the indentation, or put a text that contains a colon in quotes"
+    } else if info.starts_with("found unprintable character") {
+        "; remove it, or write it in double quotes as an escape such as \\u001b"
     } else {
         ""
     }
@@ -615,6 +620,18 @@ mod tests {
     }
 
     #[test]
+    fn the_depth_is_limited_as_for_keys() {
+        let nested = |levels| String::from_iter((0..levels).map(|level| format!("{:level$}a:\n", "")));
+        // The stack of a test is smaller than that of the main thread.
+        let thread = std::thread::Builder::new().stack_size(8 << 20).spawn(move || {
+            assert!(read(&nested(KEY_PARTS_MAX)).is_ok());
+            let error = read(&nested(KEY_PARTS_MAX + 1)).unwrap_err().at("/");
+            assert!(error.contains("the maximum for a key"), "{error}");
+        });
+        thread.unwrap().join().unwrap();
+    }
+
+    #[test]
     fn errors_for_unsupported_yaml_have_the_reason() {
         for (text, reason) in [
             ("a: 1\n---\na: 2\n", "several documents"),
@@ -640,6 +657,7 @@ mod tests {
             ("a: b: c\n", "not YAML: line 1: "),
             ("a: \"x\n", "not YAML: line "),
             ("a: *b\n", "not YAML: line 1: "),
+            ("a: \"\u{1b}[1m\"\n", "line 1: found unprintable character; remove it, or write it"),
             ("a:\n  b:\u{a0}c\n", "/a: a colon is followed by a no-break space"),
             ("a:\n- b:\u{a0}c\n", "/a/0: a colon is followed by a no-break space"),
         ] {
