@@ -6,6 +6,8 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
+
 /// Returns the bytes in double quotes, with escapes for those that are not printable.
 pub(crate) fn quoted(bytes: &[u8]) -> String {
     let mut quoted = String::with_capacity(bytes.len() + 2);
@@ -113,13 +115,10 @@ fn push_escaped(text: &mut String, character: char) {
 fn is_printable(character: char) -> bool {
     match character {
         ' '..='~' => true,
-        _ if character.is_ascii() => false,
-        // The standard library exposes its table of printable characters only through `escape_debug`. That
-        // method also escapes a combining mark at the start of a string, so put a letter in front.
-        _ => {
-            let text: String = ['a', character].into_iter().collect();
-            text.escape_debug().nth(1) == Some(character)
-        }
+        _ => !matches!(
+            character.general_category_group(),
+            GeneralCategoryGroup::Other | GeneralCategoryGroup::Separator
+        ),
     }
 }
 
