@@ -18,14 +18,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::lost_writes::LostWrites;
 use super::{QUEUED_WRITE_BYTES, StoreConfig};
 use crate::base::model::codec;
-use crate::base::model::key::{self, TICKETS_NAME};
 use crate::base::node::Node;
 use crate::base::options::{TREE_BYTES, hint};
 use crate::error::Error;
 use crate::state::replica::StateMachine;
 use crate::state::tree::v3::Action;
 use crate::state::tree::{
-    Command, OperationRef, Transaction, growth, growth_bound, v3_growth, v3_growth_bound,
+    Command, OperationRef, Purpose, Transaction, growth, growth_bound, v3_growth, v3_growth_bound,
 };
 
 /// The write that fills the tree may exceed the limit by `tree_bytes / EXCESS_DIVISOR`. Without this
@@ -148,7 +147,8 @@ impl Admission {
             return Ok(Reservation::default());
         }
 
-        let kept_free = if lengthens_queue(command) { self.tree_bytes_max() / DRAIN_DIVISOR } else { 0 };
+        let kept_free =
+            if command.purpose() == Purpose::Push { self.tree_bytes_max() / DRAIN_DIVISOR } else { 0 };
         let free = || self.tree_bytes_max().saturating_sub(kept_free + self.state.tree_bytes());
 
         // `bound` is a cheap overestimate of what the write adds to the tree. While there is plenty of space,
@@ -262,18 +262,6 @@ impl Admission {
             hint(&[TREE_BYTES])
         )
     }
-}
-
-/// Whether `command` pushes more tasks than it finishes. The keys tell that, because a mirror sends only the command.
-fn lengthens_queue(command: &Command) -> bool {
-    let Command::Transaction(transaction) = command else { return false };
-    let is_tickets = |dir: &str| key::name(dir) == TICKETS_NAME;
-    let is_push = |operation: &OperationRef<'_>| matches!(operation, OperationRef::CreateInOrder(create) if is_tickets(&create.directory));
-    let is_finish = |operation: &OperationRef<'_>| {
-        operation.is_delete() && key::parent(operation.key()).is_some_and(is_tickets)
-    };
-    let pushes = transaction.iter().filter(is_push).count();
-    pushes > 0 && pushes > transaction.iter().filter(is_finish).count()
 }
 
 /// The total number of bytes that are currently reserved for one purpose.

@@ -7,7 +7,6 @@ use crate::base::collections::sort;
 use crate::base::model::ids::{Index, Timestamp, millis};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::base::node::leased::is_leased;
 use crate::state::tree::is_permanent;
 
 /// One row of the listing: a holder or waiter of a lock, or another key that a process keeps alive.
@@ -80,7 +79,11 @@ pub(crate) fn at(node: &Node, now: Timestamp) -> Vec<LockListEntry> {
     };
 
     let mut entries = Vec::new();
-    if is_leased(node) && !is_permanent(node) && Contender::read(node).is_none() && !is_v3_contender(node) {
+    if node.is_kept_alive()
+        && !is_permanent(node)
+        && Contender::read(node).is_none()
+        && !is_v3_contender(node)
+    {
         entries.push(entry(node));
     }
 

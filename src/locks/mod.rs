@@ -59,7 +59,7 @@
 // - Each contender creates a key whose name is its creation index, and whose value contains a random id. The
 //   holder keeps the lock as long as that node exists. A node that is later written to the same key does not
 //   count as a contender.
-// - A revert, import or restore never writes or deletes the keys of leases (see `is_leased`).
+// - A revert, import or restore never writes or deletes the keys of leases (see `base/node/meaning.rs`).
 
 mod announced;
 mod election;

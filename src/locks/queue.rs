@@ -18,7 +18,7 @@ use std::iter::successors;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::base::node::leased::{LockMode, decode_contender};
+use crate::base::node::contender::{LockMode, decode_contender};
 use crate::error::Error;
 use crate::store::View;
 
@@ -159,7 +159,7 @@ impl LockMode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::node::leased::encode_contender;
+    use crate::base::node::contender::encode_contender;
     use crate::store::Store;
 
     /// Returns the tokens that a contender with `mode` waits for, if the entries ahead of it use the modes in

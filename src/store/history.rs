@@ -19,7 +19,7 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::os::waiting;
 use crate::error::Error;
-use crate::state::tree::{AttributedTransaction, Command, Operation, Transaction, undo, undo_edits};
+use crate::state::tree::{AttributedTransaction, Command, Operation, Purpose, Transaction, undo, undo_edits};
 use crate::state::watch::{Filter, UndoableHistory};
 
 /// Maximum number of attempts that [`Store::revert`] makes while other writers keep changing the directory.
@@ -398,7 +398,7 @@ impl Store {
         }
 
         let checks = if is_strict { vec![parts::unchanged(&view, dir)] } else { Vec::new() };
-        let whole = parts::with_note(Transaction { checks, operations }, note);
+        let whole = parts::with_note(Transaction { checks, operations, purpose: Purpose::Edit }, note);
         if codec::encoded_len(&whole) <= bytes_max {
             return Ok(vec![whole]);
         }
@@ -407,7 +407,7 @@ impl Store {
         // concurrent write has caused is ignored here, because the conditions of the parts detect such
         // writes.
         let operations = AttributedTransaction::from(whole).transaction.operations;
-        let trial = Command::Transaction(Transaction { checks: Vec::new(), operations: operations.clone() });
+        let trial = Command::Transaction(Transaction::of(operations.clone()));
         if let Err(error) = self.engine().check(&trial)
             && error.index().is_none_or(|index| index == view.index())
         {
@@ -430,7 +430,7 @@ impl Store {
         for _ in 0..ATTEMPTS_MAX {
             let view = self.view();
             let operations = self.revert_operations(dir, &wanted, &view, true)?;
-            let command = Command::Transaction(Transaction { checks: Vec::new(), operations });
+            let command = Command::Transaction(Transaction::of(operations));
             match self.engine().check(&command) {
                 // Another writer has created, deleted or replaced a key since it was read.
                 Err(error) if error.index().is_some_and(|index| index > view.index()) => {}

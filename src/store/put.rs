@@ -8,9 +8,12 @@ use super::{Store, parse};
 use crate::base::model::event::Change;
 use crate::base::model::ids::{Index, ttl_millis};
 use crate::base::model::key::Key;
+use crate::base::node::Node;
 use crate::engine::{FromWriteResult, Pending};
 use crate::error::Error;
-use crate::state::tree::{Command, Condition, CreateInOrder, Operation, PutCommand, PutMode, Value};
+use crate::state::tree::{
+    Command, Condition, CreateInOrder, Facts, Operation, PutCommand, PutMode, Role, Value,
+};
 
 /// Write of one node with options, from [`Store::put`]. Run it with [`send`](Put::send),
 /// [`submit`](Put::submit) or `.await`.
@@ -43,8 +46,10 @@ struct Options {
     dir: bool,
     refresh: bool,
     in_order: bool,
-    keeps_lease: bool,
-    keeps_deadline: bool,
+    /// The mode of a write without a condition, if it is not `Set`.
+    mode: Option<PutMode>,
+    role: Option<Role>,
+    is_secret: bool,
     exists: Option<bool>,
     condition: Condition,
 }
@@ -99,14 +104,38 @@ impl<'a> Put<'a> {
     /// Overwrites an existing file without detaching it from its lease of the v3 API. Do not combine this with
     /// a condition.
     pub(crate) fn keep_lease(mut self) -> Self {
-        self.options.keeps_lease = true;
+        self.options.mode = Some(PutMode::KeepLease);
         self
     }
 
     /// Gives the node the deadline that its key had before the transaction.
     pub(crate) fn keep_deadline(mut self) -> Self {
-        self.options.keeps_deadline = true;
+        self.options.mode = Some(PutMode::KeepDeadline);
         self
+    }
+
+    /// Also replaces a directory, with everything below it.
+    pub(crate) fn replace(mut self) -> Self {
+        self.options.mode = Some(PutMode::Replace);
+        self
+    }
+
+    /// States what the node is used for. The default is [`Role::Data`].
+    pub(crate) fn role(mut self, role: Role) -> Self {
+        self.options.role = Some(role);
+        self
+    }
+
+    /// States that the value is secret, if `is_secret` is set.
+    pub(crate) fn secret_if(mut self, is_secret: bool) -> Self {
+        self.options.is_secret |= is_secret;
+        self
+    }
+
+    /// States the facts of `node`, for a write that brings this node back.
+    pub(crate) fn facts_of(mut self, node: &Node) -> Self {
+        self.options.role = node.facts().role();
+        self.secret_if(node.is_secret())
     }
 
     /// Writes only if the node does not exist. Otherwise the write fails with [`Error::KeyExists`].
@@ -173,13 +202,14 @@ impl<'a> Put<'a> {
             return Err(Error::InvalidRequest { reason });
         }
 
-        let Options { value, ttl, dir, refresh, in_order, keeps_lease, keeps_deadline, exists, condition } =
+        let Options { value, ttl, dir, refresh, in_order, mode, role, is_secret, exists, condition } =
             options;
         let value = value.unwrap_or_default();
         let ttl_ms = ttl.map(ttl_millis);
+        let facts = Facts::of(role.unwrap_or(Role::Data)).secret_if(is_secret);
         if in_order {
             limits.key_in_order(&key)?;
-            return Ok(Operation::CreateInOrder(CreateInOrder { directory: key, value, ttl_ms, dir }));
+            return Ok(Operation::CreateInOrder(CreateInOrder { directory: key, value, ttl_ms, dir, facts }));
         }
 
         let mode = match exists {
@@ -187,13 +217,11 @@ impl<'a> Put<'a> {
             // A refresh requires an existing node. Unlike `Set`, `Update` also works on a directory, and
             // keeps the node's `created` index.
             None if refresh => PutMode::Update,
-            None if keeps_lease => PutMode::KeepLease,
-            None if keeps_deadline => PutMode::KeepDeadline,
-            None => PutMode::Set,
+            None => mode.unwrap_or(PutMode::Set),
             Some(true) => PutMode::Update,
             Some(false) => PutMode::Create,
         };
-        Ok(Operation::Put(PutCommand { key, mode, value, ttl_ms, dir, refresh }))
+        Ok(Operation::Put(PutCommand { key, mode, value, ttl_ms, dir, refresh, facts }))
     }
 }
 

@@ -12,7 +12,6 @@ use std::time::Duration;
 use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::base::node::leased::is_leased;
 use crate::engine::OWN_DIRECTORY;
 use crate::state::tree::is_permanent;
 use crate::state::tree::v3::OWN_VALUE;
@@ -133,7 +132,8 @@ impl Revert<'_> {
         next: &mut Vec<RevertStep<'n>>,
     ) -> Self {
         // A directory must stay if it contains keys that the revert leaves alone.
-        let stays = node.descendants_with_hidden().any(|node| is_leased(node) || self.is_unrecorded(node));
+        let stays =
+            node.descendants_with_hidden().any(|node| node.is_kept_alive() || self.is_unrecorded(node));
         let is_recursive = self.is_strict && !stays;
         if !is_recursive {
             for child in children(node) {
@@ -157,7 +157,7 @@ impl Revert<'_> {
 
     /// Whether the revert must leave the node `current` as it is. `wanted` is its earlier version, if any.
     fn must_keep(&self, current: &Node, wanted: Option<&Node>) -> bool {
-        let belongs_to_lease = is_leased(current) && !was_permanent(current, wanted);
+        let belongs_to_lease = current.is_kept_alive() && !was_permanent(current, wanted);
         belongs_to_lease || (self.is_unrecorded(current) && wanted.is_none())
     }
 
@@ -223,7 +223,7 @@ fn was_permanent(current: &Node, earlier: Option<&Node>) -> bool {
 fn has_only_leased_keys(node: &Node) -> bool {
     let mut stack = vec![node];
     while let Some(node) = stack.pop() {
-        if !is_leased(node) {
+        if !node.is_kept_alive() {
             if children(node).next().is_none() {
                 return false;
             }

@@ -13,7 +13,6 @@ use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::{self, BINDING_NAME, Key, SECRET_MARKS_NAME};
 use crate::base::node::Node;
-use crate::base::node::leased::is_leased;
 use crate::error::Error;
 use crate::state::tree::{Command, Operation, Transaction};
 
@@ -80,7 +79,7 @@ impl Store {
 
                 // Do not start an undo that a guard or a lack of space would stop halfway.
                 if commands.len() > 1 {
-                    let whole = Transaction { checks: Vec::new(), operations };
+                    let whole = Transaction::of(operations);
                     store.engine().check(&Command::Transaction(whole))?;
                 }
 
@@ -393,7 +392,7 @@ impl<'a> Undo<'a> {
 
 /// Whether `node` may be restored: it would not have expired by `now`, and no process had to keep it alive.
 fn may_return(node: &Node, now: Timestamp) -> bool {
-    node.ttl_at(now) != Some(Duration::ZERO) && !is_leased(node)
+    node.ttl_at(now) != Some(Duration::ZERO) && !node.is_kept_alive()
 }
 
 /// Returns the deepest key that contains all changes of `edit`.

@@ -4,7 +4,7 @@
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::state::tree::{AdvanceIndex, Command, PutCommand, PutMode, Tree, Value};
+use crate::state::tree::{AdvanceIndex, Command, Facts, PutCommand, PutMode, Tree, Value};
 
 /// Builds the directory `dir` by writing `entries` in order. An entry with a value is a file, and one with
 /// `None` is a subdirectory. An entry that conflicts with an earlier one is skipped.
@@ -32,6 +32,7 @@ pub(crate) fn build(dir: &Key, entries: Vec<(Key, Option<Value>)>, index: Index)
             ttl_ms: None,
             dir: is_dir,
             refresh: false,
+            facts: Facts::DATA,
         }));
     };
     let starts_with_dir = entries.first().is_some_and(|(key, _)| key == dir);

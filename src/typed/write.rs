@@ -13,7 +13,6 @@ use super::convert::{de, ser};
 use super::secret::{REDACTED, REDACTED_ERROR};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::base::node::leased::is_leased;
 use crate::error::Error;
 use crate::store::{Store, Transaction, View, parse};
 
@@ -277,7 +276,7 @@ impl DirectoryDiff {
         let may_be_renewed = |node: &Node| self.is_mirror && !node.is_dir() && node.deadline().is_some();
         std::iter::once(node)
             .chain(node.descendants_with_hidden())
-            .find(|node| is_leased(node) || may_be_renewed(node))
+            .find(|node| node.is_kept_alive() || may_be_renewed(node))
     }
 
     /// Adds the operations that write all of `content` at `key`. The caller has removed any node that is in

@@ -58,9 +58,6 @@ pub(crate) const AUTH_ENABLED: &str = "/_spinney/auth/enabled";
 /// The hidden directory in which a table records which of its fields are secret.
 pub(crate) const SECRET_MARKS_NAME: &str = "_secrets";
 
-/// The directory of a queue that has an in-order key for each task.
-pub(crate) const TICKETS_NAME: &str = "order";
-
 /// The hidden file in which settings record what the stored keys of its directory refer to.
 pub(crate) const BINDING_NAME: &str = "_binding";
 

@@ -1,16 +1,17 @@
-//! Stores a node's deadline and its v3 metadata together in two words.
+//! Stores a node's deadline, its facts and its v3 metadata together in two words.
 //!
 //! A [`V3Metadata`] alone takes four words, which a store that does not use v3 should not pay for. But a separate
 //! allocation would add a quarter to the memory of a small key. Most v3 keys have no deadline, no lease and a
 //! small version, so their metadata is packed into the node. Only the metadata of other keys is boxed.
 
+use super::meaning::Facts;
 use crate::base::model::ids::Timestamp;
 use crate::base::model::v3_metadata::{Revision, V3Metadata};
 
 /// The deadline that stands for "never". It takes eight bytes less than an `Option<Timestamp>`.
 const NEVER: Timestamp = Timestamp::new(u64::MAX);
 
-/// A node's deadline and its metadata for etcd's v3 API, both of which are optional. `state::tree::v3`
+/// A node's facts, its deadline and its metadata for etcd's v3 API. The last two are optional. `state::tree::v3`
 /// explains what v3 metadata means on a directory.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct NodeMetadata(MetadataLayout);
@@ -20,6 +21,7 @@ pub(crate) struct NodeMetadata(MetadataLayout);
 enum MetadataLayout {
     DeadlineOnly {
         deadline: Timestamp,
+        facts: Facts,
     },
     /// The v3 metadata of a key without a lease, on a node without a deadline.
     Packed {
@@ -27,8 +29,9 @@ enum MetadataLayout {
         /// The number of revisions between the key's creation and `mod_revision`.
         age: u32,
         version: u16,
+        facts: Facts,
     },
-    Boxed(Box<BoxedMetadata>),
+    Boxed(Box<BoxedMetadata>, Facts),
 }
 
 #[derive(Clone, PartialEq, Eq)]
@@ -38,11 +41,11 @@ struct BoxedMetadata {
 }
 
 impl NodeMetadata {
-    /// Combines a deadline and v3 metadata. The maximum timestamp counts as no deadline.
+    /// The maximum timestamp counts as no deadline.
     #[inline]
-    pub(crate) fn new(deadline: Option<Timestamp>, v3: Option<V3Metadata>) -> Self {
+    pub(crate) fn new(deadline: Option<Timestamp>, v3: Option<V3Metadata>, facts: Facts) -> Self {
         let deadline = deadline.unwrap_or(NEVER);
-        let Some(v3) = v3 else { return Self(MetadataLayout::DeadlineOnly { deadline }) };
+        let Some(v3) = v3 else { return Self(MetadataLayout::DeadlineOnly { deadline, facts }) };
 
         if deadline == NEVER
             && v3.lease == 0
@@ -50,17 +53,17 @@ impl NodeMetadata {
             && let Ok(age) = u32::try_from(age)
             && let Ok(version) = u16::try_from(v3.version)
         {
-            return Self(MetadataLayout::Packed { mod_revision: v3.mod_revision, age, version });
+            return Self(MetadataLayout::Packed { mod_revision: v3.mod_revision, age, version, facts });
         }
-        Self(MetadataLayout::Boxed(Box::new(BoxedMetadata { deadline, v3 })))
+        Self(MetadataLayout::Boxed(Box::new(BoxedMetadata { deadline, v3 }), facts))
     }
 
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Timestamp> {
         let deadline = match &self.0 {
-            MetadataLayout::DeadlineOnly { deadline } => *deadline,
+            MetadataLayout::DeadlineOnly { deadline, .. } => *deadline,
             MetadataLayout::Packed { .. } => NEVER,
-            MetadataLayout::Boxed(boxed) => boxed.deadline,
+            MetadataLayout::Boxed(boxed, _) => boxed.deadline,
         };
         if deadline == NEVER { None } else { Some(deadline) }
     }
@@ -69,20 +72,32 @@ impl NodeMetadata {
     pub(crate) fn v3(&self) -> Option<V3Metadata> {
         match &self.0 {
             MetadataLayout::DeadlineOnly { .. } => None,
-            &MetadataLayout::Packed { mod_revision, age, version } => {
+            &MetadataLayout::Packed { mod_revision, age, version, .. } => {
                 let create_revision = mod_revision - Revision::from(age);
                 Some(V3Metadata { create_revision, mod_revision, version: version.into(), lease: 0 })
             }
-            MetadataLayout::Boxed(boxed) => Some(boxed.v3),
+            MetadataLayout::Boxed(boxed, _) => Some(boxed.v3),
         }
     }
 
+    #[inline]
+    pub(crate) fn facts(&self) -> Facts {
+        let (MetadataLayout::DeadlineOnly { facts, .. }
+        | MetadataLayout::Packed { facts, .. }
+        | MetadataLayout::Boxed(_, facts)) = &self.0;
+        *facts
+    }
+
+    pub(crate) fn set_facts(&mut self, facts: Facts) {
+        *self = Self::new(self.deadline(), self.v3(), facts);
+    }
+
     pub(crate) fn set_deadline(&mut self, deadline: Option<Timestamp>) {
-        *self = Self::new(deadline, self.v3());
+        *self = Self::new(deadline, self.v3(), self.facts());
     }
 
     pub(crate) fn set_v3(&mut self, v3: V3Metadata) {
-        *self = Self::new(self.deadline(), Some(v3));
+        *self = Self::new(self.deadline(), Some(v3), self.facts());
     }
 }
 
@@ -96,7 +111,7 @@ mod tests {
     /// Stores `v3` with and without a deadline, and in either order.
     fn assert_is_kept(v3: V3Metadata) {
         let deadline = Some(Timestamp::new(7));
-        let mut metadata = NodeMetadata::new(deadline, None);
+        let mut metadata = NodeMetadata::new(deadline, None, Facts::DATA);
         assert_eq!((metadata.deadline(), metadata.v3()), (deadline, None));
 
         metadata.set_v3(v3);
@@ -104,7 +119,10 @@ mod tests {
 
         for deadline in [None, deadline] {
             metadata.set_deadline(deadline);
-            assert_eq!((metadata.deadline(), metadata.v3()), (deadline, Some(v3)));
+            assert_eq!(
+                (metadata.deadline(), metadata.v3(), metadata.facts()),
+                (deadline, Some(v3), Facts::DATA)
+            );
         }
     }
 
@@ -124,6 +142,6 @@ mod tests {
     #[test]
     fn an_ordinary_key_needs_no_allocation_even_in_an_old_store() {
         let v3 = V3Metadata::MISSING.after_put(1 << 40, 0).after_put((1 << 40) + 1_000_000, 0);
-        assert!(matches!(NodeMetadata::new(None, Some(v3)).0, MetadataLayout::Packed { .. }));
+        assert!(matches!(NodeMetadata::new(None, Some(v3), Facts::DATA).0, MetadataLayout::Packed { .. }));
     }
 }

@@ -2,8 +2,7 @@
 //! *directory* contains other nodes.
 //!
 //! Start reading at [`Node`]. `children/` implements the sorted map inside a directory, `metadata.rs` stores
-//! deadlines and v3 metadata, `leased.rs` recognizes the keys that belong to locks and leases, and `list.rs`
-//! orders numbered children.
+//! deadlines and v3 metadata, `meaning.rs` says what a node is used for, and `list.rs` orders numbered children.
 //!
 //! ```text
 //!   Node ──► NodeData { key, created, modified, metadata, content }
@@ -17,9 +16,11 @@
 //! sorted by name, bytewise. Only directories have children. The root is a directory that never expires.
 
 mod children;
-pub(crate) mod leased;
+pub(crate) mod contender;
 pub(crate) mod list;
+pub(crate) mod meaning;
 mod metadata;
+pub(crate) mod unrecorded;
 
 use std::fmt;
 use std::hint::black_box;
@@ -29,7 +30,8 @@ use std::time::Duration;
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 
 pub(crate) use children::{Children, Iter as ChildIter, Named};
-use metadata::NodeMetadata;
+use meaning::Facts;
+pub(crate) use metadata::NodeMetadata;
 
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::{self, Key};
@@ -92,25 +94,39 @@ impl Node {
         deadline: Option<Timestamp>,
         value: Box<[u8]>,
     ) -> Self {
-        Self::file_with_v3(key, created, modified, deadline, value, None)
+        Self::file_with(key, created, modified, value, NodeMetadata::new(deadline, None, Facts::UNRECORDED))
     }
 
-    pub(crate) fn file_with_v3(
+    #[inline]
+    pub(crate) fn file_with(
         key: Key,
         created: Index,
         modified: Index,
-        deadline: Option<Timestamp>,
         value: Box<[u8]>,
-        v3: Option<V3Metadata>,
+        metadata: NodeMetadata,
     ) -> Self {
-        let content = Content::File(value);
-        Self::new(NodeData { key, created, modified, metadata: NodeMetadata::new(deadline, v3), content })
+        Self::new(NodeData { key, created, modified, metadata, content: Content::File(value) })
     }
 
     /// Creates a directory without children.
     pub(crate) fn directory(key: Key, created: Index, modified: Index, deadline: Option<Timestamp>) -> Self {
         let content = Content::Directory(Children::default());
-        Self::new(NodeData { key, created, modified, metadata: NodeMetadata::new(deadline, None), content })
+        let metadata = NodeMetadata::new(deadline, None, Facts::UNRECORDED);
+        Self::new(NodeData { key, created, modified, metadata, content })
+    }
+
+    /// Returns the node with these `facts`. A new node has [`Facts::UNRECORDED`].
+    #[inline]
+    pub(crate) fn with_facts(mut self, facts: Facts) -> Self {
+        if self.facts() != facts {
+            self.make_mut().metadata.set_facts(facts);
+        }
+        self
+    }
+
+    #[inline]
+    pub(crate) fn facts(&self) -> Facts {
+        self.0.metadata.facts()
     }
 
     /// Returns the node with its v3 metadata set to `v3`.
@@ -500,6 +516,9 @@ impl fmt::Debug for Node {
         }
         if let Some(v3) = self.stored_v3_metadata() {
             debug.field("stamp", &v3);
+        }
+        if self.facts() != Facts::DATA && self.facts().is_recorded() {
+            debug.field("facts", &self.facts());
         }
         debug.finish()
     }

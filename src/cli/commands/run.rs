@@ -25,7 +25,7 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::key::SECRET_MARKS_NAME;
 use crate::base::node::Node;
-use crate::base::node::leased::{is_contender, is_leased};
+use crate::base::node::unrecorded::is_contender;
 use crate::base::problem::ProblemKind;
 use crate::cli::args::{OnChange, Run, Supervision};
 use crate::cli::bookkeeping::{JOB_RECORD_NAME, is_settings_record};
@@ -332,9 +332,9 @@ impl<'a> Environment<'a> {
         let earlier_decision = self.decisions.borrow().get(&identity).copied();
 
         let is_setting = match (file.deadline(), earlier_decision) {
-            (None, _) => !is_leased(file),
+            (None, _) => !file.is_kept_alive(),
             (Some(_), Some(decision)) => decision,
-            (Some(_), None) if is_leased(file) => false,
+            (Some(_), None) if file.is_kept_alive() => false,
             // After a start from the cache, no server is reachable, so this is only a guess. The first
             // deadline of a registration has usually passed by then.
             (Some(deadline), None) if awaits_cluster(store) => {
@@ -343,7 +343,7 @@ impl<'a> Environment<'a> {
             }
             // A mirror receives no renewals, so only the cluster knows whether the file was renewed.
             (Some(_), None) => match store.get_latest_async(file.key()).await {
-                Ok(latest) => !is_leased(&latest),
+                Ok(latest) => !latest.is_kept_alive(),
                 Err(error) if error.kind() == ErrorKind::NotFound => false,
                 Err(error) => {
                     self.lacks_response.set(true);

@@ -15,7 +15,6 @@ use super::export::{normalize_key, reject_empty_key};
 use super::import::{ImportSource, import_source};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::lineage::{Lineage, Relation};
-use crate::base::node::leased::is_leased;
 use crate::base::node::{Children as Nodes, Node};
 use crate::base::os::links;
 use crate::cli::args::{ImportMode, SnapshotCommand, SnapshotRestore};
@@ -303,7 +302,7 @@ fn restore_to_server(
 fn holds_only_leases(node: &Node) -> bool {
     match node.entries() {
         Some(nodes) => Nodes::iter(nodes).next().is_some() && Nodes::iter(nodes).all(holds_only_leases),
-        None => is_leased(node),
+        None => node.is_kept_alive(),
     }
 }
 

@@ -3,7 +3,7 @@
 use super::document::name;
 use crate::base::model::ids::Timestamp;
 use crate::base::node;
-use crate::base::node::leased::{is_contender, is_renewed};
+use crate::base::node::unrecorded::{is_contender, is_renewed};
 use crate::cli::client;
 use crate::compat::key_encoding;
 

@@ -209,8 +209,8 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Version => {
-                "the members have no protocol version in common (to upgrade from a version before 0.10, stop all \
-                 members first, or go through 0.10)"
+                "the members have no protocol version in common (to upgrade from a version before 0.11, stop all \
+                 members first, or go through 0.11)"
             }
             Self::Cluster => "the members belong to different clusters",
             Self::Member => "the address belongs to another member",

@@ -28,11 +28,11 @@ use crate::base::model::ids::{BootId, ClusterId, MemberId};
 /// First bytes of each message.
 const MAGIC: [u8; 8] = *b"SPINPEER";
 
-/// The oldest version of the protocol between members that this build supports: that of Spinney 0.10.
-pub const VERSION_MIN: u16 = 8;
+/// The oldest version of the protocol between members that this build supports: that of Spinney 0.11.
+pub const VERSION_MIN: u16 = 9;
 
 /// The newest version of the protocol between members that this build supports.
-pub const VERSION_MAX: u16 = 9;
+pub const VERSION_MAX: u16 = 10;
 
 /// The encoded length of a [`Hello`] or a [`Challenge`], the first two messages of a handshake.
 pub const GREETING_BYTES: usize = 128;

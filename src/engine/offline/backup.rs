@@ -119,6 +119,7 @@ pub(super) fn restore_as(
         revisions: Vec::new(),
         edits: Some(edits),
         lineage: tree.lineage().descendant(identity.cluster, time),
+        has_facts: tree.has_facts(),
         // The first renewal enables grace periods again.
         grace: None,
         terms: TermHistory::default(),

@@ -142,6 +142,7 @@ impl RecoverableDirectory {
             revisions: Vec::new(),
             edits: Some(edits),
             lineage: tree.lineage().descendant(identity.cluster, now),
+            has_facts: tree.has_facts(),
             grace: tree.grace_image(),
             terms: TermHistory::default(),
             applied_proposals,

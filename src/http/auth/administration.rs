@@ -13,7 +13,9 @@ use super::record::User;
 use super::registry::{RecordKind, Registry};
 use crate::base::model::key::{AUTH_ENABLED, Key};
 use crate::error::Error;
-use crate::state::tree::{Command, Delete, Operation, PutCommand, PutMode, Transaction, Value};
+use crate::state::tree::{
+    Command, Delete, Facts, Operation, Purpose, PutCommand, PutMode, Transaction, Value,
+};
 use crate::store::Store;
 
 /// Maximum number of attempts to change a record. Some clients send all grants of a role at once, and only
@@ -74,8 +76,11 @@ impl<'a> Administrator<'a> {
 
             // Some changes, such as removing `root`, are allowed only while authentication is disabled.
             let registry = self.registry();
-            let transaction =
-                Transaction { checks: vec![registry.enabled_is_unchanged()], operations: Vec::new() };
+            let transaction = Transaction {
+                checks: vec![registry.enabled_is_unchanged()],
+                operations: Vec::new(),
+                purpose: Purpose::Edit,
+            };
             let mut changes = RecordChanges { registry: registry.clone(), transaction };
             let planned = plan(registry, &mut changes)?;
 
@@ -155,7 +160,15 @@ impl RecordChanges {
 
     fn set(&mut self, key: Key, value: Vec<u8>) {
         let value = Value::new(value);
-        let put = PutCommand { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
+        let put = PutCommand {
+            key,
+            mode: PutMode::Set,
+            value,
+            ttl_ms: None,
+            dir: false,
+            refresh: false,
+            facts: Facts::DATA,
+        };
         self.transaction.operations.push(Operation::Put(put));
     }
 

@@ -1,6 +1,4 @@
 //! Builds the operations that write, renew and delete the keys of a lease.
-//!
-//! It uses only operations that cluster members of every version understand.
 
 use std::time::Duration;
 
@@ -9,9 +7,12 @@ use crate::base::model::ids::ttl_millis;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::state::tree::{
-    Check, Condition, CreateInOrder, Delete, Expect, Operation, PutCommand, PutMode, Transaction, Value,
+    Check, Condition, CreateInOrder, Delete, Expect, Facts, Operation, Purpose, PutCommand, PutMode, Role,
+    Transaction, Value,
 };
 use crate::store::IN_ORDER_NAME_BYTES;
+
+const KEPT_ALIVE: Facts = Facts::of(Role::KeptAlive);
 
 /// Upper bound of the encoded size of an operation, a check or an empty transaction, without key and value.
 pub(super) const OVERHEAD_BYTES: usize = 40;
@@ -33,10 +34,16 @@ pub(super) fn put(target: &Target, value: &[u8], ttl: Duration) -> Vec<Operation
     let ttl_ms = Some(ttl_millis(ttl));
     match target.clone() {
         Target::InOrder(directory) => {
-            vec![Operation::CreateInOrder(CreateInOrder { directory, value, ttl_ms, dir: false })]
+            vec![Operation::CreateInOrder(CreateInOrder {
+                directory,
+                value,
+                ttl_ms,
+                dir: false,
+                facts: KEPT_ALIVE,
+            })]
         }
         Target::Key(key) => {
-            // Renew the key right away, because `is_leased` recognizes a leased key by its renewed TTL.
+            // The renewal starts the protection of a registration, and marks the directories that go with the key.
             let renewal = refresh(&key, PutMode::Update, ttl);
             vec![
                 Operation::Put(PutCommand {
@@ -46,6 +53,7 @@ pub(super) fn put(target: &Target, value: &[u8], ttl: Duration) -> Vec<Operation
                     ttl_ms,
                     dir: false,
                     refresh: false,
+                    facts: KEPT_ALIVE,
                 }),
                 renewal,
             ]
@@ -61,17 +69,15 @@ pub(super) fn renew(node: &Node, ttl: Duration) -> Operation {
 fn refresh(key: &Key, mode: PutMode, ttl: Duration) -> Operation {
     let key = key.clone();
     let value = Value::default();
-    Operation::Put(PutCommand { key, mode, value, ttl_ms: Some(ttl_millis(ttl)), dir: false, refresh: true })
-}
-
-/// Marks the renewals in `transaction`, so that the store gives their keys a grace period after an outage.
-/// Other kinds of leases need no grace period, because their holders give them up when the TTL has passed.
-pub(super) fn mark_as_registration(transaction: &mut Transaction) {
-    for operation in &mut transaction.operations {
-        if let Operation::Put(put) = operation {
-            put.mark_as_registration();
-        }
-    }
+    Operation::Put(PutCommand {
+        key,
+        mode,
+        value,
+        ttl_ms: Some(ttl_millis(ttl)),
+        dir: false,
+        refresh: true,
+        facts: KEPT_ALIVE,
+    })
 }
 
 /// Returns a check that fails if the stored key was modified after `node` was read.
@@ -83,7 +89,11 @@ pub(super) fn unchanged(node: &Node) -> Check {
 /// read.
 pub(super) fn delete(node: &Node) -> Transaction {
     let delete = Delete { key: node.key().clone(), dir: node.is_dir(), recursive: false, condition: None };
-    Transaction { checks: vec![unchanged(node)], operations: vec![Operation::Delete(delete)] }
+    Transaction {
+        checks: vec![unchanged(node)],
+        operations: vec![Operation::Delete(delete)],
+        purpose: Purpose::Cleanup,
+    }
 }
 
 /// Returns a transaction that deletes the file at `key` only if it contains `value`. Use it when the file's
@@ -91,5 +101,5 @@ pub(super) fn delete(node: &Node) -> Transaction {
 pub(super) fn delete_by_value(key: &Key, value: &[u8]) -> Transaction {
     let condition = Some(Condition { value: Some(Value::new(value)), index: None });
     let delete = Delete { key: key.clone(), dir: false, recursive: false, condition };
-    Transaction { checks: Vec::new(), operations: vec![Operation::Delete(delete)] }
+    Transaction { checks: Vec::new(), operations: vec![Operation::Delete(delete)], purpose: Purpose::Cleanup }
 }

@@ -18,7 +18,7 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
 use crate::locks::Loss;
-use crate::state::tree::{Check, Expect, Transaction, Value};
+use crate::state::tree::{Check, Expect, Purpose, Transaction, Value};
 
 /// In a lease with up to this many keys, a put also renews all other keys, so that they share one deadline.
 ///
@@ -425,7 +425,8 @@ impl TrackedLease {
             transaction.operations.extend(others.map(|node| operations::renew(node, ttl)));
         }
         if self.kind == LeaseKind::Registration {
-            operations::mark_as_registration(&mut transaction);
+            // Other leases need no grace period, because their holders give them up when the TTL has passed.
+            transaction.purpose = Purpose::Registration;
         }
 
         let last_queued = self.queued_puts.back().and_then(|put| put.call);

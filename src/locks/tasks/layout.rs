@@ -10,11 +10,12 @@
 //! without any further write.
 
 use crate::base::model::ids::Index;
-use crate::base::model::key::{Key, TICKETS_NAME};
+use crate::base::model::key::Key;
 use crate::base::node::Node;
+use crate::base::node::meaning::{CLAIMS_NAME, TASKS_NAME, TICKETS_NAME, WORKERS_NAME};
 use crate::error::Error;
 use crate::locks::queue::Contender;
-use crate::state::tree::{Check, Expect, Operation, PutCommand, PutMode, Transaction, Value};
+use crate::state::tree::{Check, Expect, Facts, Operation, Purpose, PutCommand, PutMode, Transaction, Value};
 use crate::typed::convert::content::below;
 
 /// The directories of one queue.
@@ -54,7 +55,7 @@ pub(super) struct FreeTask {
 impl Layout {
     pub(super) fn new(dir: Key) -> Result<Self, Error> {
         let [tasks, order, claims, workers] =
-            ["tasks", TICKETS_NAME, "claims", "workers"].map(|name| below(&dir, name));
+            [TASKS_NAME, TICKETS_NAME, CLAIMS_NAME, WORKERS_NAME].map(|name| below(&dir, name));
         Ok(Self { dir, tasks: tasks?, order: order?, claims: claims?, workers: workers? })
     }
 
@@ -84,8 +85,16 @@ impl Layout {
             Check { key: key.clone(), expect: Expect::Index(last_claim) },
         ];
         let value = Value::new(format!("1 {} {}", record.attempts, token.get()).as_bytes());
-        let put = PutCommand { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
-        Ok((Transaction { checks, operations: vec![Operation::Put(put)] }, record))
+        let put = PutCommand {
+            key,
+            mode: PutMode::Set,
+            value,
+            ttl_ms: None,
+            dir: false,
+            refresh: false,
+            facts: Facts::DATA,
+        };
+        Ok((Transaction { checks, operations: vec![Operation::Put(put)], purpose: Purpose::Edit }, record))
     }
 }
 

@@ -14,8 +14,8 @@
 //! period has checks of its own, which detect the next outage. A holder that renews in time never reaches a
 //! check.
 //!
-//! A registration is identified by a marker in the value field of its refresh command.
-//! The marker has an effect only after the command `EnableGrace`, so older logs replay unchanged. A
+//! A registration is identified by the purpose of the transaction that refreshes it.
+//! That purpose has an effect only after the command `EnableGrace`, so older logs replay unchanged. A
 //! member proposes that command just before a registration or lease is written or renewed.
 //! `docs/design.md` gives the reasons for grace periods.
 
@@ -76,7 +76,7 @@ impl GraceState {
 }
 
 /// The files that get a grace period after an outage. They are listed here instead of being marked in their
-/// nodes, so that other keys pay nothing, and the nodes that mirrors receive keep their format.
+/// nodes, so that other keys pay nothing.
 #[derive(Default)]
 pub(super) struct ProtectedFiles {
     /// False until [`Command::EnableGrace`](super::Command::EnableGrace) has run. No file is protected before.

@@ -161,7 +161,7 @@ impl<'a> DryRun<'a> {
 
     fn put(&mut self, PutCommand { key, mode, value, dir, refresh, .. }: &'a PutCommand) {
         let writes_new_node = match mode {
-            PutMode::Set | PutMode::Create | PutMode::KeepDeadline => true,
+            PutMode::Set | PutMode::Create | PutMode::KeepDeadline | PutMode::Replace => true,
             PutMode::Update | PutMode::Swap(_) | PutMode::KeepLease => false,
         };
         let may_create = *mode == PutMode::Create || (writes_new_node && !refresh);
@@ -173,7 +173,8 @@ impl<'a> DryRun<'a> {
         // `kept_bytes` is the size of the value that a refresh would copy. `replaced_bytes` is the size of
         // the overwritten file, which is subtracted only if that file existed before the command.
         let (kept_bytes, replaced_bytes) = match previous {
-            // A put on a directory either sets its TTL or fails, so it adds nothing.
+            _ if previous.is_dir() && *mode == PutMode::Replace => (0, 0),
+            // Any other put on a directory either sets its TTL or fails, so it adds nothing.
             _ if previous.is_dir() => return,
             KeyState::Missing if *refresh && !may_create => return,
             KeyState::Unchanged(file) => (file.value().len(), file.bytes()),

@@ -18,13 +18,7 @@ pub(crate) fn graft<'a>(nodes: impl IntoIterator<Item = &'a Node>, except: &str)
     let mut grafted = Nodes::new(Node::directory(Key::root(), Index::default(), Index::default(), None));
     for node in nodes {
         if node.key().is_root() {
-            // A root's flag for pruning is of no use to a mirror, and one of 0.10 accepts metadata there only with a revision.
-            let mut root = node.clone();
-            if node.stored_v3_metadata().is_some_and(|v3| v3.mod_revision == 0) {
-                root = grafted.root().clone();
-                root.make_mut().content = node.content().clone();
-            }
-            grafted = Nodes::new(root);
+            grafted = Nodes::new(node.clone());
         } else {
             grafted.insert(node.clone(), Index::default());
         }

@@ -6,8 +6,9 @@
 //! [`Effect`].
 //!
 //! Start reading at `Tree::run`, which runs one command. The commands are defined in `command.rs`, and
-//! implemented in `operations.rs` and `transaction.rs`. `image.rs` serialises the tree, and `edit_log/` and
-//! `undo.rs` reconstruct earlier states. `grace.rs` extends registrations and v3 leases after an outage.
+//! implemented in `operations.rs` and `transaction.rs`. `facts.rs` decides what a written node is. `image.rs`
+//! serialises the tree, and `edit_log/` and `undo.rs` reconstruct earlier states. `grace.rs` extends registrations and
+//! v3 leases after an outage.
 //!
 //! ```text
 //!   expire_due(time) ──► run(command) ──► update_derived ──► changes, in order of their indexes
@@ -35,7 +36,9 @@
 
 mod command;
 mod edit_log;
+mod encoding;
 mod error;
+mod facts;
 mod grace;
 mod growth;
 mod image;
@@ -51,6 +54,7 @@ mod tests;
 mod timers;
 mod transaction;
 mod undo;
+mod unstated;
 pub mod v3;
 
 use std::cmp::Reverse;
@@ -68,11 +72,12 @@ use timers::Timers;
 
 pub use crate::base::model::edit::Attribution;
 pub use crate::base::model::event::Effect;
+pub use crate::base::node::meaning::{Facts, Role};
 pub(crate) use command::OperationRef;
 pub use command::{
     ADVANCED_INDEX_MAX, AdvanceIndex, AttributedTransaction, Check, Command, Condition, CreateInOrder,
-    Delete, Expect, Operation, PutCommand, PutMode, Transaction, VERSION_WITH_ALL_COMMANDS,
-    VERSION_WITH_BASIC_COMMANDS, Value,
+    Delete, Expect, Operation, Purpose, PutCommand, PutMode, Transaction, VERSION_WITH_ALL_COMMANDS,
+    VERSION_WITH_BASIC_COMMANDS, VERSION_WITH_FACTS, Value,
 };
 pub(crate) use edit_log::is_permanent;
 pub use edit_log::{EditLimits, EditLog, is_edit};
@@ -111,6 +116,10 @@ pub struct Tree {
     root_before: Option<Node>,
     /// Whether a transaction with several operations runs.
     is_in_transaction: bool,
+    /// Whether a transaction with [`Purpose::Registration`] runs.
+    is_registering: bool,
+    /// See [`Tree::has_facts`].
+    has_facts: bool,
     /// Nodes whose timers have fired, but which have not been removed yet. They are all removed before the
     /// next command runs.
     due: BinaryHeap<Reverse<DueNode>>,
@@ -174,6 +183,8 @@ impl Tree {
             attachments: v3::Attachments::default(),
             root_before: None,
             is_in_transaction: false,
+            is_registering: false,
+            has_facts: false,
             due: BinaryHeap::new(),
             index,
             time,
@@ -228,7 +239,11 @@ impl Tree {
     /// until it returned false. Returns the position in `effects` at which the command's changes begin.
     pub(crate) fn run(&mut self, command: Command, effects: &mut Vec<Effect>) -> Result<usize, TreeError> {
         let command_start = effects.len();
+        self.has_facts = self.has_facts || command.protocol_version() >= VERSION_WITH_FACTS;
         let outcome = match command {
+            Command::Put(put) if put.mode == PutMode::Replace => {
+                self.run_transaction(Transaction::of(vec![Operation::Put(put)]), effects)
+            }
             Command::Put(put) => self.put(put).map(|effect| effects.push(effect)),
             Command::Delete(delete) => self.delete(delete).map(|effect| effects.push(effect)),
             Command::CreateInOrder(create) => self.create_in_order(create).map(|effect| effects.push(effect)),
@@ -351,6 +366,23 @@ impl Tree {
         if !self.lineage.is_known() {
             self.lineage = Lineage::of_cluster(cluster);
         }
+    }
+
+    /// Whether the log has had a command that 0.11 cannot decode. From then on, members of 0.11 are refused, and snapshots
+    /// have a format that stores facts.
+    pub(crate) fn has_facts(&self) -> bool {
+        self.has_facts
+    }
+
+    /// Returns the oldest version of the protocol whose members can follow this tree's log.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn required_version(&self) -> u16 {
+        if self.has_facts { VERSION_WITH_FACTS } else { VERSION_WITH_BASIC_COMMANDS }
+    }
+
+    /// Restores [`Tree::has_facts`] when the tree is loaded from a snapshot.
+    pub(crate) fn set_has_facts(&mut self, has_facts: bool) {
+        self.has_facts = has_facts;
     }
 
     /// Returns the latest time of any log entry that has been applied.

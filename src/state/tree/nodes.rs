@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use super::grace::GraceState;
+use super::{Facts, Role};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::{self, Key};
 use crate::base::model::v3_metadata::V3Metadata;
@@ -93,17 +94,29 @@ impl Nodes {
     /// Inserts `node`, and creates any missing parent directories with `index` as their creation index. The
     /// node's key must be unused, and none of its ancestors may be a file.
     pub(super) fn insert(&mut self, node: Node, index: Index) {
-        self.insert_with(node, |key| Node::directory(key, index, index, None));
+        let facts = if node.facts().is_recorded() { Facts::DATA } else { Facts::UNRECORDED };
+        self.insert_with(node, |key| Node::directory(key, index, index, None).with_facts(facts));
     }
 
     /// Inserts `node` like [`Nodes::insert`], but calls `make_directory` to create each missing parent
     /// directory.
     pub(super) fn insert_with(&mut self, node: Node, make_directory: impl Fn(Key) -> Node) {
         let parent_path = key::parent(node.key()).expect("the root is always there");
-        match self.find_mut(parent_path) {
-            Some(directory) => children_of(directory).insert(node.clone()),
-            None => children_of(self.create_parents(node.key(), make_directory)).insert(node.clone()),
+        let directory = match self.find_mut(parent_path) {
+            Some(directory) => directory,
+            None => self.create_parents(node.key(), make_directory),
         };
+        children_of(directory).insert(node.clone());
+
+        // Mirrors and reconstructed trees learn of a queue here, too, so its directories need no changes of their own.
+        if node.facts().role() == Some(Role::InQueue)
+            && matches!(directory.facts().role(), None | Some(Role::Data))
+            && !directory.key().is_root()
+        {
+            self.change_directory(parent_path, |directory| {
+                directory.metadata.set_facts(Facts::of(Role::QueuePart))
+            });
+        }
         self.changes.push_back(NodeChange::Inserted(node));
     }
 

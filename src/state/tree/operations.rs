@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{
-    Condition, CreateInOrder, Delete, Effect, Mismatch, PutCommand, PutMode, Tree, TreeError, Value,
+    Condition, CreateInOrder, Delete, Effect, Facts, Mismatch, PutCommand, PutMode, Tree, TreeError, Value,
+    facts, unstated,
 };
 use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::model::key::Key;
-use crate::base::node::Node;
+use crate::base::node::{Node, NodeMetadata};
 
 /// Node to be created.
 struct NewNode {
@@ -18,12 +19,15 @@ struct NewNode {
     value: Value,
     deadline: Option<Timestamp>,
     dir: bool,
+    /// What the writer has stated.
+    facts: Facts,
 }
 
 impl Tree {
+    /// For [`PutMode::Replace`], the caller has deleted any directory at the key.
     pub(super) fn put(&mut self, put: PutCommand) -> Result<Effect, TreeError> {
         match put.mode {
-            PutMode::Set | PutMode::KeepDeadline => self.set(put),
+            PutMode::Set | PutMode::KeepDeadline | PutMode::Replace => self.set(put),
             PutMode::Create => self.create(put),
             PutMode::Update => self.update(put),
             PutMode::Swap(ref condition) => {
@@ -39,9 +43,8 @@ impl Tree {
 
     /// Writes a new node, with a new `created` index. It replaces an existing file, but fails on a directory.
     fn set(&mut self, put: PutCommand) -> Result<Effect, TreeError> {
-        let mut value = put.value;
         if put.refresh {
-            value = Value::new(self.get(&put.key)?.value());
+            self.get(&put.key)?;
         }
         let deadline = match put.mode {
             PutMode::KeepDeadline => self.deadline_before_transaction(&put.key),
@@ -52,7 +55,13 @@ impl Tree {
             return Err(TreeError::NotAFile { key: directory.key().clone(), index: self.index });
         }
 
-        let new = NewNode { key: put.key, value, deadline, dir: put.dir };
+        // etcd's v2 API also refreshes a file in this mode.
+        let facts = match &previous {
+            Some(file) if put.refresh && !put.dir => facts::of_update(&put, file),
+            _ => put.facts,
+        };
+        let value = if put.refresh { Value::new(self.get(&put.key)?.value()) } else { put.value };
+        let new = NewNode { key: put.key, value, deadline, dir: put.dir, facts };
         Ok(self.write_new(new, Action::Set, previous, put.refresh))
     }
 
@@ -64,7 +73,7 @@ impl Tree {
         // As in etcd v2, a create with the `refresh` flag writes an empty value.
         let value = if put.refresh { Value::default() } else { put.value };
         let deadline = self.deadline(put.ttl_ms);
-        self.create_new(NewNode { key: put.key, value, deadline, dir: put.dir })
+        self.create_new(NewNode { key: put.key, value, deadline, dir: put.dir, facts: put.facts })
     }
 
     pub(super) fn create_in_order(&mut self, create: CreateInOrder) -> Result<Effect, TreeError> {
@@ -72,7 +81,7 @@ impl Tree {
             return Err(TreeError::TooDeep { key: create.directory, index: self.index });
         };
         let deadline = self.deadline(create.ttl_ms);
-        self.create_new(NewNode { key, value: create.value, deadline, dir: create.dir })
+        self.create_new(NewNode { key, value: create.value, deadline, dir: create.dir, facts: create.facts })
     }
 
     fn create_new(&mut self, new: NewNode) -> Result<Effect, TreeError> {
@@ -103,7 +112,7 @@ impl Tree {
         self.nodes.set_deadline(&put.key, deadline);
         // As in etcd v2, the reported node carries the index of this change, although the stored directory
         // keeps its old `modified` index.
-        let node = Node::directory(put.key, existing.created(), index, deadline);
+        let node = Node::directory(put.key, existing.created(), index, deadline).with_facts(existing.facts());
         Ok(self.effect(Action::Update, node, Some(existing.without_children()), put.refresh))
     }
 
@@ -128,7 +137,8 @@ impl Tree {
 
     /// Writes a new value and deadline to the file `existing`, which keeps its `created` index.
     fn update_file(&mut self, put: PutCommand, existing: &Node, action: Action) -> Effect {
-        let is_registration = put.renews_registration();
+        let is_registration = put.refresh && self.is_registering || unstated::renews_registration(&put);
+        let facts = facts::of_update(&put, existing);
         // A lease renews its key in the transaction that writes it.
         if put.refresh && existing.created() == self.index && self.is_in_transaction && self.is_pruning() {
             self.mark_created_dirs(existing);
@@ -141,7 +151,8 @@ impl Tree {
             v3.lease = existing.v3_metadata().lease;
         }
 
-        let node = Node::file_with_v3(existing.key().clone(), existing.created(), index, deadline, value, v3);
+        let metadata = NodeMetadata::new(deadline, v3, facts);
+        let node = Node::file_with(existing.key().clone(), existing.created(), index, value, metadata);
         self.nodes.replace(node.clone());
         if is_registration && let Some(ttl_ms) = put.ttl_ms {
             self.protect(&node, ttl_ms);
@@ -166,10 +177,11 @@ impl Tree {
     fn write_new(&mut self, new: NewNode, action: Action, previous: Option<Node>, refresh: bool) -> Effect {
         let index = self.take_index();
         let node = if new.dir {
-            Node::directory(new.key, index, index, new.deadline)
+            Node::directory(new.key, index, index, new.deadline).with_facts(new.facts)
         } else {
             let v3 = self.v3_metadata_of_write(&new.key, previous.as_ref(), refresh);
-            Node::file_with_v3(new.key, index, index, new.deadline, new.value.0, v3)
+            let facts = facts::of_new_node(new.facts, previous.as_ref());
+            Node::file_with(new.key, index, index, new.value.0, NodeMetadata::new(new.deadline, v3, facts))
         };
         match &previous {
             Some(_) => self.nodes.replace(node.clone()),

@@ -14,16 +14,6 @@ use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 
 impl Tree {
-    /// Returns the oldest version of the protocol whose members apply commands to this tree correctly.
-    #[cfg(feature = "cluster")]
-    pub(crate) fn required_version(&self) -> u16 {
-        if self.is_pruning() {
-            super::command::VERSION_WITH_PRUNING
-        } else {
-            super::VERSION_WITH_BASIC_COMMANDS
-        }
-    }
-
     /// Marks the directories that were created for the leased `file` as implicit.
     pub(super) fn mark_created_dirs(&mut self, file: &Node) {
         for path in prunable_ancestors(file.key()) {

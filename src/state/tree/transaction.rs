@@ -1,7 +1,11 @@
 //! Transactions: several operations that are applied atomically. [`preview`] computes what a transaction
 //! would do, without changing the store.
 
-use super::{Check, Effect, Expect, Mismatch, Operation, PutMode, Transaction, Tree, TreeError, Value};
+use super::{
+    Check, Effect, Expect, Mismatch, Operation, Purpose, PutCommand, PutMode, Transaction, Tree, TreeError,
+    Value,
+};
+use crate::base::model::event::Action;
 use crate::base::model::ids::{Index, Timestamp};
 use crate::base::node::{Children, Node};
 
@@ -18,7 +22,12 @@ impl Tree {
             self.check(check)?;
         }
 
-        self.is_in_transaction = transaction.operations.len() > 1;
+        // A put that replaces a directory makes two changes, which v3 has to see as one.
+        self.is_in_transaction = match &transaction.operations[..] {
+            [Operation::Put(only)] => self.revision() != 0 && self.directory_replaced_by(only).is_some(),
+            operations => operations.len() > 1,
+        };
+        self.is_registering = transaction.purpose == Purpose::Registration;
         let keeps_deadline = |operation: &Operation| matches!(operation, Operation::Put(put) if put.mode == PutMode::KeepDeadline);
         if self.is_in_transaction
             && (self.revision() != 0 || transaction.operations.iter().any(keeps_deadline))
@@ -30,9 +39,10 @@ impl Tree {
         let index = self.index;
         let effects_before = effects.len();
         let mut operations = transaction.operations.into_iter();
-        let outcome = operations
-            .try_for_each(|operation| self.run_operation(operation).map(|effect| effects.push(effect)));
+        let outcome =
+            operations.try_for_each(|operation| self.run_operation(operation, |effect| effects.push(effect)));
         self.is_in_transaction = false;
+        self.is_registering = false;
 
         outcome.map_err(|refused| {
             effects.truncate(effects_before);
@@ -43,12 +53,30 @@ impl Tree {
         })
     }
 
-    fn run_operation(&mut self, operation: Operation) -> Result<Effect, TreeError> {
-        match operation {
-            Operation::Put(put) => self.put(put),
-            Operation::Delete(delete) => self.delete(delete),
-            Operation::CreateInOrder(create) => self.create_in_order(create),
+    fn run_operation(
+        &mut self,
+        operation: Operation,
+        mut on_effect: impl FnMut(Effect),
+    ) -> Result<(), TreeError> {
+        if let Operation::Put(put) = &operation
+            && let Some(directory) = self.directory_replaced_by(put).cloned()
+        {
+            on_effect(self.remove(&directory, Action::Delete));
         }
+        on_effect(match operation {
+            Operation::Put(put) => self.put(put)?,
+            Operation::Delete(delete) => self.delete(delete)?,
+            Operation::CreateInOrder(create) => self.create_in_order(create)?,
+        });
+        Ok(())
+    }
+
+    /// Returns the directory that has to be deleted before `put` can run.
+    fn directory_replaced_by(&self, put: &PutCommand) -> Option<&Node> {
+        if put.mode != PutMode::Replace || put.key.is_root() {
+            return None;
+        }
+        self.get(&put.key).ok().filter(|node| node.is_dir())
     }
 
     /// Returns [`TreeError::CompareFailed`] unless the condition `check` holds.
@@ -125,8 +153,7 @@ pub(crate) fn preview(
     }
 
     for operation in transaction.operations {
-        let effect = scratch.run_operation(operation).map_err(|refused| refused.with_index(index))?;
-        on_effect(effect);
+        scratch.run_operation(operation, &mut on_effect).map_err(|refused| refused.with_index(index))?;
         scratch.nodes.discard_changes();
     }
     Ok(scratch.root().clone())

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::node::Node;
-use crate::base::node::leased::is_leased;
 use crate::error::Error;
 use crate::store::Store;
 
@@ -24,7 +23,7 @@ pub(super) fn check(store: &Store, has_ttl: bool, entry: &Node) -> Result<(), Er
         // A mirror receives no renewals, so any file may be a registration, and any deadline may be outdated.
         (has_ttl || entry.is_dir()) && is_overdue() && engine.is_behind()
     } else {
-        engine.is_member() && !is_leased(entry) && is_overdue()
+        engine.is_member() && !entry.is_kept_alive() && is_overdue()
     };
     if fails {
         Err(Error::Unavailable { may_have_applied: false, cause: Arc::new(Error::NoLeader) })

@@ -18,7 +18,7 @@ use crate::base::model::codec;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::error::Error;
-use crate::state::tree::{self, AttributedTransaction, Check, Command, Operation};
+use crate::state::tree::{self, AttributedTransaction, Check, Command, Operation, Purpose};
 use crate::store::{Store, Transaction, View};
 use crate::typed::convert::content::Content;
 
@@ -294,10 +294,7 @@ impl TableTransaction {
         self.check_store(table_store)?;
 
         if key::nested_values(&self.unapplied, key).next().is_some() {
-            let writes = tree::Transaction {
-                checks: Vec::new(),
-                operations: self.operations[self.applied..].to_vec(),
-            };
+            let writes = tree::Transaction::of(self.operations[self.applied..].to_vec());
             self.root = tree::preview(self.root.clone(), self.view.index(), self.view.time(), writes, drop)?;
             self.applied = self.operations.len();
             self.unapplied.clear();
@@ -369,7 +366,8 @@ impl TableTransaction {
             return Ok(None);
         }
 
-        let writes = tree::Transaction { checks: self.checks, operations: self.operations };
+        let writes =
+            tree::Transaction { checks: self.checks, operations: self.operations, purpose: Purpose::Edit };
         let writes = AttributedTransaction { transaction: writes, ..AttributedTransaction::default() };
         let mut transaction = Transaction::resume(&self.store, writes);
         for key in self.keys.keys() {

@@ -12,7 +12,6 @@ use super::visible::Visibility;
 use super::{BrowseRequest, edits};
 use crate::base::model::event::{Action, Change};
 use crate::base::model::key;
-use crate::base::node::leased::is_leased;
 use crate::base::node::list::{item_rank, sort_items};
 use crate::base::node::{Children, Node};
 use crate::compat::{json_writer, key_encoding};
@@ -260,7 +259,7 @@ fn name_only(node: &Node) -> Value {
 /// Whether a running process keeps `node` alive. The record of a periodic job looks like such a key, because it
 /// has a TTL and is rewritten, but it outlives the job's processes.
 pub(super) fn is_kept_alive(node: &Node) -> bool {
-    is_leased(node) && node.name() != "_done"
+    node.is_kept_alive() && node.name() != "_done"
 }
 
 /// Describes the changes in one response, with whole values as long as they fit into [`CHANGED_BYTES_MAX`].

@@ -270,7 +270,7 @@ fn success(context: &ApiContext, status: StatusCode, body: impl Into<Body>, inde
 fn kind_of(command: &Command) -> RequestKind {
     match command {
         Command::Put(put) => match put.mode {
-            PutMode::Set | PutMode::KeepDeadline => RequestKind::Set,
+            PutMode::Set | PutMode::KeepDeadline | PutMode::Replace => RequestKind::Set,
             PutMode::Create => RequestKind::Create,
             PutMode::Update | PutMode::KeepLease => RequestKind::Update,
             PutMode::Swap(_) => RequestKind::CompareAndSwap,

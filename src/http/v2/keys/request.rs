@@ -10,7 +10,7 @@ use crate::compat::key_encoding;
 use crate::compat::strconv::parse_bool;
 use crate::error::Error;
 use crate::http::v2::error::ApiError;
-use crate::state::tree::{Command, Condition, CreateInOrder, Delete, PutCommand, PutMode, Value};
+use crate::state::tree::{Command, Condition, CreateInOrder, Delete, Facts, PutCommand, PutMode, Value};
 
 /// The largest TTL that etcd can represent, because it counts nanoseconds in an `i64`. A key with a longer
 /// TTL never expires.
@@ -147,7 +147,13 @@ impl RequestParameters {
             Method::DELETE => Command::Delete(Delete { key, dir, recursive, condition: self.condition }),
             Method::POST => {
                 let value = Value::new(self.value);
-                Command::CreateInOrder(CreateInOrder { directory: key, value, ttl_ms, dir })
+                Command::CreateInOrder(CreateInOrder {
+                    directory: key,
+                    value,
+                    ttl_ms,
+                    dir,
+                    facts: Facts::DATA,
+                })
             }
             _ => {
                 let mode = match (self.prev_exist, self.condition) {
@@ -157,7 +163,15 @@ impl RequestParameters {
                     (None, None) => PutMode::Set,
                 };
                 let value = Value::new(self.value);
-                Command::Put(PutCommand { key, mode, value, ttl_ms, dir, refresh: self.refresh })
+                Command::Put(PutCommand {
+                    key,
+                    mode,
+                    value,
+                    ttl_ms,
+                    dir,
+                    refresh: self.refresh,
+                    facts: Facts::DATA,
+                })
             }
         };
         Ok(KeysRequest::Write { command, no_value, note: self.note })

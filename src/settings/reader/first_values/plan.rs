@@ -8,7 +8,6 @@ use super::field_record::{FIELD_RECORD_NAME, FieldRecord};
 use super::{FirstValues, WHOLE_VALUE_PATH};
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
-use crate::base::node::leased::is_leased;
 use crate::engine::KeyRefusal;
 use crate::error::Error;
 use crate::settings::layers::binding::PriorState;
@@ -433,5 +432,5 @@ fn only_fills_gaps(stored: &Node, first: &Children) -> bool {
 /// Whether there is a value at or below `node` that a rename could lose. The key of a lock does not count.
 fn has_permanent_value(node: &Node) -> bool {
     let mut nodes = std::iter::once(node).chain(node.descendants());
-    nodes.any(|node| !node.is_dir() && node.deadline().is_none() && !is_leased(node))
+    nodes.any(|node| !node.is_dir() && node.deadline().is_none() && !node.is_kept_alive())
 }

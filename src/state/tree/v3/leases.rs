@@ -11,7 +11,7 @@ use crate::base::model::event::Action;
 use crate::base::model::ids::Timestamp;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::state::tree::{Effect, PutCommand, PutMode, Tree, TreeError, Value};
+use crate::state::tree::{Effect, Facts, PutCommand, PutMode, Tree, TreeError, Value};
 
 /// The directory that contains one file for each lease.
 pub const LEASES_DIR: &str = "/_spinney/leases";
@@ -135,6 +135,8 @@ impl Tree {
             ttl_ms: Some(ttl_ms),
             dir: false,
             refresh,
+            // Members of 0.11 run this command, too, and must be able to read the snapshot.
+            facts: Facts::UNRECORDED,
         })?;
         self.protect(&effect.change.node, ttl_ms);
         Ok(effect)

@@ -54,7 +54,6 @@ pub(crate) use mapping::OWN_VALUE;
 pub use mapping::{PARTS_MAX, get, key_of, other_key, path_of};
 pub use output::{CommandOutput, Error, OpResult};
 pub use range::range;
-pub(crate) use revisions::has_pruning_flag;
 pub use revisions::{REVISION_MAX, compacted, revision};
 
 pub use crate::base::model::v3_metadata::{LeaseId, Revision, V3Metadata};

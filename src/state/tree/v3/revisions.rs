@@ -173,7 +173,7 @@ impl Tree {
 }
 
 /// See [`Tree::is_pruning`].
-pub(crate) fn has_pruning_flag(root: &Node) -> bool {
+fn has_pruning_flag(root: &Node) -> bool {
     root.v3_metadata().version == PRUNING
 }
 

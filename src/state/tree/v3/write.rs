@@ -16,9 +16,10 @@ use super::mapping::{self, OWN_VALUE, RELATIVE};
 use super::{Error, Put, Revision, V3Metadata, get, key_of, lease, path_of};
 use crate::base::model::event::Action;
 use crate::base::model::key::{self, Key};
+use crate::base::node::NodeMetadata;
 use crate::base::node::{Children, Node};
 use crate::state::tree::nodes::{LookupError, find};
-use crate::state::tree::{Effect, Tree};
+use crate::state::tree::{Effect, Facts, Tree, facts};
 
 /// Checks that `put` can run on the tree below `root`. All puts of a transaction can be checked up front,
 /// because no v3 write creates a node that would block another.
@@ -73,7 +74,9 @@ impl Tree {
         let metadata = metadata.after_put(revision, put.lease.unwrap_or(metadata.lease));
 
         let index = self.take_index();
-        let file = Node::file_with_v3(path, index, index, deadline, value, Some(metadata));
+        let facts = facts::of_new_node(Facts::UNRECORDED, kept);
+        let file =
+            Node::file_with(path, index, index, value, NodeMetadata::new(deadline, Some(metadata), facts));
         match previous {
             Some(_) => self.nodes.replace(file.clone()),
             None => self.insert_with_implicit_dirs(file.clone()),
@@ -104,8 +107,8 @@ impl Tree {
     /// original.
     fn recreate(&mut self, file: &Node, path: Key, effects: &mut Vec<Effect>) {
         let index = self.take_index();
-        let metadata = file.stored_v3_metadata();
-        let moved = Node::file_with_v3(path, index, index, file.deadline(), file.value().into(), metadata);
+        let metadata = NodeMetadata::new(file.deadline(), file.stored_v3_metadata(), file.facts());
+        let moved = Node::file_with(path, index, index, file.value().into(), metadata);
         self.insert_with_implicit_dirs(moved.clone());
         effects.push(self.effect(Action::Create, moved, None, false));
     }

@@ -10,7 +10,6 @@ use crate::base::model::event::Effect;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
-use crate::base::node::leased::is_leased;
 use crate::compat::key_encoding;
 use crate::error::Error;
 use crate::http::auth::{Access, EffectivePermissions};
@@ -87,7 +86,7 @@ pub(super) fn plan(
     };
 
     // The conditions that this returns are not needed, because each part checks the nodes that it replaces.
-    let transaction = Transaction { checks: Vec::new(), operations };
+    let transaction = Transaction::of(operations);
     let command = Command::Transaction(transaction.clone());
     planner.permissions.confine_with(&command, |key| planner.node(key).cloned())?;
 
@@ -244,7 +243,7 @@ impl Planner<'_> {
     fn is_copied(&self, Relocation { from, to }: &Relocation) -> bool {
         /// Iterates over the relative path, the kind and the value of each node that a copy includes.
         fn content(top: &Node) -> impl Iterator<Item = (&str, bool, &[u8])> {
-            let copied = subtree(top).filter(|node| !is_leased(node));
+            let copied = subtree(top).filter(|node| !node.is_kept_alive());
             copied.map(move |node| (&node.key()[top.key().len()..], node.is_dir(), node.value()))
         }
 
@@ -295,7 +294,7 @@ impl Planner<'_> {
         deletes_source: bool,
     ) -> Result<Vec<Operation>, ApiError> {
         let source = self.view.get(from)?;
-        if is_leased(&source) {
+        if source.is_kept_alive() {
             return Err(invalid(format!(
                 "a process keeps {from} alive: configure the new name in that process"
             )));
@@ -304,7 +303,7 @@ impl Planner<'_> {
         let now = self.store.now();
         let mut transaction = self.store.txn();
         let mut bytes = 0;
-        for node in subtree(&source).filter(|node| !is_leased(node)) {
+        for node in subtree(&source).filter(|node| !node.is_kept_alive()) {
             self.permissions.require(!self.permissions.hides(node))?;
             bytes += node.bytes() - from.len() + to.len();
             if bytes > COPY_BYTES_MAX {

@@ -10,7 +10,6 @@ use super::request::{Intent, Relocation, ReviewRequest};
 use crate::base::model::event::Effect;
 use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
-use crate::base::node::leased::is_leased;
 use crate::base::node::{Children, Node};
 use crate::http::ui::browse::nodes::{ChangeFormat, NodeFormat, PREVIEW_BYTES, is_kept_alive};
 use crate::http::ui::browse::read_limit;
@@ -89,7 +88,7 @@ fn describe_plan(
     let is_exposed =
         |node: &Node| relocation.is_some_and(|relocation| exposes(relocation, node, nodes.settings));
     if let Some(Relocation { from, .. }) = relocation {
-        totals.skipped = subtree(&plan.view.get(from)?).filter(|node| is_leased(node)).count();
+        totals.skipped = subtree(&plan.view.get(from)?).filter(|node| node.is_kept_alive()).count();
         totals.exposed = plan.effects.iter().filter(|effect| is_exposed(&effect.change.node)).count();
     }
 

@@ -1,38 +1,8 @@
-//! Recognizes *leased* keys, which exist only as long as a running process keeps them alive. Also defines the
-//! stored form of a *contender*: the key that a process creates to hold a lock or to wait for it.
-//!
-//! Reverts, imports and restores leave leased keys alone. A restored copy of such a key would represent a
-//! holder that no longer exists, and deleting one would release somebody's lock. Whether a key is leased
-//! depends only on the node itself, so the result is the same in the live tree, in a backup and in a server's
-//! response.
+//! The stored form of a *contender*: the key that a process creates to hold a lock or to wait for it.
 
 use std::fmt;
 
-use super::Node;
 use crate::base::model::ids::Index;
-
-/// Whether `node` is a file that a running process keeps alive. This is the case if it represents a holder or
-/// waiter of a lock, if its TTL has been renewed, or if it is attached to a lease of etcd's v3 API.
-pub(crate) fn is_leased(node: &Node) -> bool {
-    let has_ttl = node.deadline().is_some();
-    !node.is_dir()
-        && (node.lease().is_some()
-            || is_renewed(has_ttl, node.created().get(), node.modified().get())
-            || is_contender(node.name(), node.value()))
-}
-
-/// Whether a file counts as renewed, because it has a TTL and was modified after it was created. Keys that
-/// are written through a lease match from the start, because the transaction that writes them also renews
-/// them.
-pub(crate) fn is_renewed(has_ttl: bool, created: u64, modified: u64) -> bool {
-    has_ttl && modified > created
-}
-
-/// Whether the name and value of a file are in the format that represents a holder or waiter of a lock. A
-/// copy of such a file matches, too.
-pub(crate) fn is_contender(name: &str, value: &[u8]) -> bool {
-    decode_contender(name, value).is_some()
-}
 
 /// The way in which a process holds a lock, or wants to hold it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,0 +1,128 @@
+//! The commands of 0.11, which state neither facts nor a purpose.
+//!
+//! They come from its logs, members and mirrors, and only their shape can tell what they are for. While a member of 0.11
+//! is left, all commands are also sent in this form. `base/node/unrecorded.rs` reads the nodes that they write.
+
+use super::{
+    AttributedTransaction, Command, Delete, Expect, Facts, Operation, OperationRef, Purpose, PutCommand,
+    PutMode, Transaction, Value,
+};
+use crate::base::model::key::{self, Key};
+use crate::base::node::meaning::{CLAIMS_NAME, TICKETS_NAME, WORKERS_NAME};
+
+/// The value, otherwise unused, of a refresh that renews a registration.
+const REGISTRATION_MARKER: [u8; 1] = [0xff];
+
+/// The name of an empty directory that makes sure that its parent exists, and so can be deleted.
+const PLACEHOLDER: &str = "_";
+
+/// Whether `put` is from 0.11, and renews a registration.
+pub(super) fn renews_registration(put: &PutCommand) -> bool {
+    put.refresh && !put.facts.is_recorded() && *put.value.0 == REGISTRATION_MARKER
+}
+
+/// Returns the purpose that a `transaction` of 0.11 appears to have.
+pub(super) fn purpose(transaction: &Transaction, has_note: bool) -> Purpose {
+    let count = |wanted: fn(OperationRef<'_>) -> bool| transaction.iter().filter(|one| wanted(*one)).count();
+    let pushes =
+        count(|one| matches!(one, OperationRef::CreateInOrder(_)) && one.key().name() == TICKETS_NAME);
+    let finishes = count(|one| one.is_delete() && is_in(one.key(), TICKETS_NAME));
+    let checks_index = |key: &Key| {
+        transaction.checks.iter().any(|check| check.key == *key && matches!(check.expect, Expect::Index(_)))
+    };
+
+    match &transaction.operations[..] {
+        _ if pushes > finishes => Purpose::Push,
+        [Operation::Delete(Delete { key, dir: true, recursive: false, .. })]
+            if checks_index(key) && !has_note =>
+        {
+            Purpose::Cleanup
+        }
+        [Operation::CreateInOrder(worker)]
+            if worker.directory.name() == WORKERS_NAME && worker.ttl_ms.is_some() =>
+        {
+            Purpose::Claim
+        }
+        [Operation::Put(record)] if is_in(&record.key, CLAIMS_NAME) && checks_index(&record.key) => {
+            Purpose::Claim
+        }
+        _ => Purpose::Edit,
+    }
+}
+
+fn is_in(key: &Key, dir_name: &str) -> bool {
+    key::parent(key).map(key::name) == Some(dir_name)
+}
+
+impl Command {
+    /// Returns this command in the form that 0.11 understands. `is_dir` tells whether the local tree has a directory at a
+    /// key, or returns `None` if it has no node there.
+    ///
+    /// Version 0.11 cannot replace whatever is at a key. So such a put fails, and changes nothing, if another writer
+    /// meanwhile turns a file there into a directory, or the reverse.
+    #[must_use]
+    pub fn without_statements(self, is_dir: impl Fn(&Key) -> Option<bool>) -> Self {
+        match self {
+            Self::Put(put) if put.mode != PutMode::Replace => {
+                Self::Put(PutCommand { facts: Facts::UNRECORDED, ..put })
+            }
+            Self::CreateInOrder(mut create) => {
+                create.facts = Facts::UNRECORDED;
+                Self::CreateInOrder(create)
+            }
+            Self::Put(_) | Self::Transaction(_) | Self::AdvanceIndex(_) | Self::Attributed(_) => {
+                let mut attributed = AttributedTransaction::from(self);
+                remove_statements(&mut attributed.transaction, is_dir);
+                attributed.into()
+            }
+            Self::Delete(_)
+            | Self::Expire
+            | Self::V3(_)
+            | Self::BeginLineage(_)
+            | Self::EnableGrace
+            | Self::EnablePruning => self,
+        }
+    }
+}
+
+fn remove_statements(transaction: &mut Transaction, is_dir: impl Fn(&Key) -> Option<bool>) {
+    let purpose = std::mem::replace(&mut transaction.purpose, Purpose::Unstated);
+    for mut operation in std::mem::take(&mut transaction.operations) {
+        match &mut operation {
+            Operation::Put(put) => {
+                put.facts = Facts::UNRECORDED;
+                if put.refresh && purpose == Purpose::Registration {
+                    put.value = Value::new(REGISTRATION_MARKER);
+                }
+                if put.mode == PutMode::Replace {
+                    put.mode = PutMode::Set;
+                    if is_dir(&put.key).unwrap_or(put.dir) {
+                        transaction.operations.extend(removal_of_directory(&put.key));
+                    }
+                }
+            }
+            Operation::CreateInOrder(create) => create.facts = Facts::UNRECORDED,
+            Operation::Delete(_) => {}
+        }
+        transaction.operations.push(operation);
+    }
+}
+
+/// Returns the operations that remove the directory at `key`, and also succeed if there is no node.
+fn removal_of_directory(key: &Key) -> impl Iterator<Item = Operation> {
+    let placeholder = key.join(PLACEHOLDER).ok().map(|key| {
+        let value = Value::default();
+        let facts = Facts::UNRECORDED;
+        Operation::Put(PutCommand {
+            key,
+            mode: PutMode::Set,
+            value,
+            ttl_ms: None,
+            dir: true,
+            refresh: false,
+            facts,
+        })
+    });
+    let delete = Delete { key: key.clone(), dir: false, recursive: true, condition: None };
+    placeholder.into_iter().chain([Operation::Delete(delete)])
+}
