@@ -8,6 +8,9 @@
 //! A reservation is released when its write completes. By then the size of the tree includes the write, so
 //! there is no moment at which the memory goes uncounted.
 //!
+//! A write that does not make the tree larger is always admitted, and the claims of queues have a reserve beyond the limit.
+//! So a full store can be drained.
+//!
 //! TTL renewals need no space in the tree, and have a separate queue limit, so that a flood of other writes
 //! cannot make a lease expire. A full disk or log is handled by the replica, in
 //! `src/state/replica/admission.rs`.
@@ -24,7 +27,8 @@ use crate::error::Error;
 use crate::state::replica::StateMachine;
 use crate::state::tree::v3::Action;
 use crate::state::tree::{
-    Command, OperationRef, Purpose, Transaction, growth, growth_bound, v3_growth, v3_growth_bound,
+    Command, OperationRef, Purpose, Transaction, freed_bytes, growth, growth_bound, v3_growth,
+    v3_growth_bound,
 };
 
 /// The write that fills the tree may exceed the limit by `tree_bytes / EXCESS_DIVISOR`. Without this
@@ -42,8 +46,14 @@ const EXCESS_BYTES_MAX: usize = 1 << 20;
 /// free.
 const BOUNDS_DIVISOR: usize = 16;
 
-/// Pushes leave `tree_bytes / DRAIN_DIVISOR` free, because workers need space to drain a queue.
+/// Pushes leave `tree_bytes / DRAIN_DIVISOR` free, because the result of a task can be larger than the task.
 const DRAIN_DIVISOR: usize = 16;
+
+/// The space that only claims may use, beyond the write that fills the tree. It is enough for about 1,500 workers.
+const CLAIM_RESERVE_BYTES: usize = 1 << 20;
+
+/// The deletions of a write count up to this size, so that admission never walks a huge directory.
+const FREED_BYTES_MAX: usize = 64 << 20;
 
 /// Queued TTL renewals may always use this many bytes, so that several leases can be renewed at once even if
 /// `queue_bytes` is small.
@@ -139,38 +149,32 @@ impl Admission {
 
     /// Reserves the space in the tree that `command` needs.
     ///
-    /// Fails with [`Error::NoSpace`] if the tree is full, or if this write and the other pending writes
-    /// together would exceed the option `tree_bytes`.
+    /// Fails with [`Error::NoSpace`] if the write makes the tree larger, and the tree is full, or this write and the other
+    /// pending writes together would exceed the option `tree_bytes`.
     pub(super) fn reserve_growth(&self, command: &Command) -> Result<Reservation, Error> {
         let bound = command.v3_action().map_or_else(|| growth_bound(command.operations()), v3_growth_bound);
         if bound == 0 {
             return Ok(Reservation::default());
         }
 
-        let kept_free =
-            if command.purpose() == Purpose::Push { self.tree_bytes_max() / DRAIN_DIVISOR } else { 0 };
-        let free = || self.tree_bytes_max().saturating_sub(kept_free + self.state.tree_bytes());
-
         // `bound` is a cheap overestimate of what the write adds to the tree. While there is plenty of space,
         // reserve the bound, because computing the exact size requires reading the tree.
-        let is_ample = |reserved: usize| reserved.saturating_add(bound) <= free() / BOUNDS_DIVISOR;
+        let is_ample =
+            |reserved: usize| reserved.saturating_add(bound) <= self.bytes_for_pushes() / BOUNDS_DIVISOR;
         if let Ok(reservation) = self.growth.reserve(bound, is_ample) {
             return Ok(reservation);
         }
 
         // Space is tight, so work out what the command really needs.
         let root = self.state.tree().root().clone();
+        let purpose = command.purpose();
         let bytes = match command.v3_action() {
             Some(action) => self.needed_by_v3(&root, action)?,
-            None => self.needed_bytes(&root, command.operations())?,
+            None => self.needed_bytes(&root, purpose, command.operations())?,
         };
-        if kept_free > 0 {
-            let fits = |reserved: usize| reserved.saturating_add(bytes) <= free();
-            let what = || format!("{}: finish tasks before you push more", self.usage());
-            return self.growth.reserve(bytes, fits).map_err(|_| Error::NoSpace { what: what() });
-        }
-        let fits = |reserved: usize| reserved.saturating_add(bytes) <= self.available_bytes();
-        self.growth.reserve(bytes, fits).map_err(|reserved| self.no_space(bytes, reserved))
+        let fits =
+            |reserved: usize| reserved.saturating_add(bytes) <= self.room_for(purpose, command.operations());
+        self.growth.reserve(bytes, fits).map_err(|reserved| self.no_space(purpose, bytes, reserved))
     }
 
     /// Reserves the memory for a preview (a dry run) of `transaction` on the tree `root`.
@@ -182,7 +186,7 @@ impl Admission {
         root: &Node,
         transaction: &Transaction,
     ) -> Result<Reservation, Error> {
-        self.reserve_preview_bytes(self.needed_bytes(root, transaction.iter())?)
+        self.reserve_preview_bytes(self.needed_bytes(root, transaction.purpose, transaction.iter())?)
     }
 
     /// Reserves the memory for a dry run of `action`, a write of etcd's v3 API, on the tree `root`. Fails if
@@ -193,53 +197,82 @@ impl Admission {
 
     fn reserve_preview_bytes(&self, bytes: usize) -> Result<Reservation, Error> {
         let fits = |reserved: usize| {
-            bytes <= self.excess_bytes() || reserved.saturating_add(bytes) <= self.available_bytes()
+            bytes <= self.excess_bytes() || reserved.saturating_add(bytes) <= self.bytes_with_excess(0)
         };
         self.previews.reserve(bytes, fits).map_err(|_| Error::Busy)
     }
 
-    /// Returns the number of bytes that `operations` would add to the tree. Fails if they would not fit, even
-    /// without any other pending writes.
+    /// Returns by how many bytes `operations` would make the tree larger. Fails if they would not fit, even without any
+    /// other pending writes.
     fn needed_bytes<'a>(
         &self,
         root: &'a Node,
+        purpose: Purpose,
         operations: impl Iterator<Item = OperationRef<'a>> + Clone,
     ) -> Result<usize, Error> {
-        let keeps_size = operations.clone().all(|operation| operation.is_delete() || operation.is_renewal());
-        self.checked_growth(keeps_size, |limit| growth(root, operations, limit))
+        let room = self.room_for(purpose, operations.clone());
+        let mut bytes = growth(root, operations.clone(), room.max(self.excess_bytes()));
+        if operations.clone().all(|operation| operation.is_delete() || operation.is_renewal())
+            && bytes <= self.excess_bytes()
+        {
+            // Renewing one key repeatedly in a transaction creates copies, which are freed once the command has run.
+            return Ok(0);
+        }
+        if bytes > 0 {
+            let freed = freed_bytes(root, operations.clone(), FREED_BYTES_MAX);
+            if freed > 0 {
+                bytes = growth(root, operations, room.saturating_add(freed)).saturating_sub(freed);
+            }
+        }
+        if bytes <= room { Ok(bytes) } else { Err(self.no_space(purpose, bytes, 0)) }
     }
 
-    /// Returns the number of bytes that `action`, a write of etcd's v3 API, would add to the tree. Fails if
-    /// they would not fit.
+    /// Like [`Admission::needed_bytes`], for a write of etcd's v3 API.
     fn needed_by_v3(&self, root: &Node, action: &Action) -> Result<usize, Error> {
-        self.checked_growth(action.is_freeing(), |limit| v3_growth(root, action, limit))
+        let room = self.bytes_for_writes();
+        let bytes = v3_growth(root, action, room);
+        if bytes <= room { Ok(bytes) } else { Err(self.no_space(Purpose::Edit, bytes, 0)) }
     }
 
-    /// Calls `growth` to measure how many bytes a write adds to the tree, and returns that number if it fits.
-    /// `growth` receives a limit at which it may stop counting.
-    ///
-    /// `keeps_size` is true for writes that only delete or renew. Such writes are accepted even if the tree
-    /// is full.
-    fn checked_growth(&self, keeps_size: bool, growth: impl FnOnce(usize) -> usize) -> Result<usize, Error> {
-        let used = self.state.tree_bytes();
-        let available = self.available_bytes();
-        if used >= self.tree_bytes_max() && !keeps_size {
-            return Err(Error::NoSpace { what: self.usage() });
-        }
-
-        match growth(available.max(self.excess_bytes())) {
-            // Deletes and TTL renewals do not make the tree larger, but `growth` can still be above zero: a
-            // renewal replaces its node with a copy, so renewing one key repeatedly in a transaction creates
-            // extra copies. They are freed once the command has run, so a small amount needs no reservation.
-            bytes if keeps_size && bytes <= self.excess_bytes() => Ok(0),
-            bytes if bytes <= available => Ok(bytes),
-            bytes => Err(self.no_space(bytes, 0)),
+    /// Returns the size by which a write with this `purpose` may make the tree larger.
+    fn room_for<'a>(
+        &self,
+        purpose: Purpose,
+        mut operations: impl Iterator<Item = OperationRef<'a>>,
+    ) -> usize {
+        match purpose {
+            Purpose::Push => self.bytes_for_pushes(),
+            // The keys of workers, which have a TTL, leave half of the reserve to the records of their claims.
+            Purpose::Claim if operations.any(OperationRef::may_set_deadline) => {
+                self.bytes_with_excess(CLAIM_RESERVE_BYTES / 2)
+            }
+            Purpose::Claim => self.bytes_with_excess(CLAIM_RESERVE_BYTES),
+            Purpose::Unstated
+            | Purpose::Edit
+            | Purpose::Entries
+            | Purpose::Registration
+            | Purpose::Cleanup => self.bytes_for_writes(),
         }
     }
 
-    /// Size by which the tree can still grow.
-    fn available_bytes(&self) -> usize {
-        self.tree_bytes_max().saturating_add(self.excess_bytes()).saturating_sub(self.state.tree_bytes())
+    fn bytes_for_pushes(&self) -> usize {
+        let limit = self.tree_bytes_max();
+        (limit - limit / DRAIN_DIVISOR).saturating_sub(self.state.tree_bytes())
+    }
+
+    fn bytes_for_writes(&self) -> usize {
+        if self.is_full() { 0 } else { self.bytes_with_excess(0) }
+    }
+
+    fn is_full(&self) -> bool {
+        self.state.tree_bytes() >= self.tree_bytes_max()
+    }
+
+    /// Returns the distance of the tree's size from its limit, plus the excess of the last write, plus `reserve`.
+    fn bytes_with_excess(&self, reserve: usize) -> usize {
+        self.tree_bytes_max()
+            .saturating_add(self.excess_bytes() + reserve)
+            .saturating_sub(self.state.tree_bytes())
     }
 
     /// Returns how far the write that fills the tree may exceed the limit `tree_bytes`.
@@ -247,7 +280,13 @@ impl Admission {
         (self.tree_bytes_max() / EXCESS_DIVISOR).clamp(EXCESS_BYTES_MIN, EXCESS_BYTES_MAX)
     }
 
-    fn no_space(&self, needed: usize, reserved: usize) -> Error {
+    fn no_space(&self, purpose: Purpose, needed: usize, reserved: usize) -> Error {
+        if purpose == Purpose::Push {
+            return Error::NoSpace { what: format!("{}: finish tasks before you push more", self.usage()) };
+        }
+        if self.is_full() {
+            return Error::NoSpace { what: self.usage() };
+        }
         let others = if reserved > 0 { format!(", writes in progress {reserved}") } else { String::new() };
         Error::NoSpace {
             what: format!("the write needs at least {needed} bytes{others}, and {}", self.usage()),

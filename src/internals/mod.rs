@@ -6,6 +6,8 @@ use std::sync::Arc;
 use crate::base::model::event::Change;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
+use crate::base::node::Node;
+use crate::state::tree::Role;
 use crate::store::Store;
 
 /// Map of members.
@@ -99,6 +101,12 @@ pub mod parsers;
 /// Raft implementation.
 pub mod raft {
     pub use crate::consensus::raft::*;
+}
+
+/// Returns what the tools take `node` for, without regard to the directories above it.
+#[must_use]
+pub fn role_of(node: &Node) -> Role {
+    if node.is_kept_alive() { Role::KeptAlive } else { node.facts().role().unwrap_or(Role::Data) }
 }
 
 /// Returns the index just before the watch history begins, and the history's changes at and below `key`.

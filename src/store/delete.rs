@@ -31,8 +31,6 @@ pub struct Delete<'a> {
     last_name: Result<(), Error>,
     dir: bool,
     recursive: bool,
-    /// Whether the store's services learn of a recursive delete.
-    is_noted: bool,
     condition: Condition,
 }
 
@@ -40,12 +38,7 @@ impl<'a> Delete<'a> {
     pub(super) fn new(store: &'a Store, key: &str) -> Self {
         let condition = Condition::default();
         let last_name = store.limits().last_name(key);
-        Self { store, key: parse(key), last_name, dir: false, recursive: false, is_noted: true, condition }
-    }
-
-    /// Like [`Delete::recursive`], for a table, which keeps its own writes in order.
-    pub(crate) fn entry(self) -> Self {
-        Self { is_noted: false, ..self.recursive() }
+        Self { store, key: parse(key), last_name, dir: false, recursive: false, condition }
     }
 
     /// Allows the node to be an empty directory as well as a file. If the directory is not empty, the delete
@@ -101,13 +94,10 @@ impl<'a> Delete<'a> {
 
     /// Validates the key, the sizes and the options, and converts the request to an operation on the tree.
     pub(super) fn operation(self) -> Result<Operation, Error> {
-        let Self { store, key, last_name, dir, recursive, is_noted, condition } = self;
+        let Self { store, key, last_name, dir, recursive, condition } = self;
         let key = key?;
         if dir || recursive {
             last_name?;
-        }
-        if recursive && is_noted {
-            store.note_removal(&key);
         }
         store.limits().key_to_remove(&key, &condition)?;
         store.limits().values(&[], Some(&condition))?;

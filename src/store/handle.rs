@@ -15,7 +15,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::Store;
-use crate::base::model::key::Key;
 use crate::base::os::threads::spawn;
 use crate::engine::{Clock, Engine};
 use crate::error::Error;
@@ -155,11 +154,6 @@ impl Store {
     /// Returns true once the application has begun to close the store or to shut it down.
     pub(crate) fn is_closing(&self) -> bool {
         self.0.services.0.lock().is_closed
-    }
-
-    pub(super) fn note_removal(&self, key: &Key) {
-        let running = self.0.services.0.lock().running.clone();
-        running.iter().for_each(|service| service.note_removal(key));
     }
 
     /// Returns the service of type `S`, if it has started.
@@ -314,9 +308,6 @@ pub(crate) trait Service: Any + Send + Sync {
     fn shut_down(&self) {
         self.close();
     }
-
-    /// Tells the service that the application is about to remove the directory `key`.
-    fn note_removal(&self, _key: &Key) {}
 
     /// Whether writes of this service are still in progress. [`Store::shutdown`] waits briefly for them.
     fn is_writing(&self) -> bool {

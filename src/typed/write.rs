@@ -13,6 +13,7 @@ use super::convert::{de, ser};
 use super::secret::{REDACTED, REDACTED_ERROR};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
+use crate::base::node::unrecorded::may_be_renewed;
 use crate::error::Error;
 use crate::store::{Store, Transaction, View, parse};
 
@@ -31,8 +32,7 @@ impl Transaction<'_> {
     ///
     /// Keys that `value` does not contain are deleted: `None` deletes a key, and a new variant of an enum
     /// deletes the old variant. Hidden keys are kept, unless their directory is deleted. The keys of locks,
-    /// leases and registrations are also kept, along with their directories. A mirror cannot distinguish such
-    /// keys from other files with a TTL, so it keeps every file with a TTL.
+    /// leases and registrations are also kept, along with their directories.
     ///
     /// `dir` must not end in a slash, so that `format!("/routes/{name}")` with an empty name replaces nothing. To store
     /// values under any name, use a [table](Store::table).
@@ -64,7 +64,7 @@ impl Transaction<'_> {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn write(self, dir: impl AsRef<str>, value: &impl Serialize) -> Self {
-        self.write_content(dir.as_ref(), ser::content(value), |_, _| Ok(()))
+        self.write_content(dir.as_ref(), ser::content_with_marked_secrets(value), |_, _| Ok(()))
     }
 
     /// Like [`Transaction::write`], but also verifies that the keys deserialize to `value` again. If they do
@@ -86,12 +86,12 @@ impl Transaction<'_> {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn write_checked<T: Serialize + DeserializeOwned>(self, dir: impl AsRef<str>, value: &T) -> Self {
-        self.write_content(dir.as_ref(), ser::content(value), |dir, content| {
+        self.write_content(dir.as_ref(), ser::content_with_marked_secrets(value), |dir, content| {
             let read: T = de::read(&content.to_node(dir)).map_err(|error| match error {
                 Error::Unreadable { key, reason } => Error::Refused { key, reason },
                 error => error,
             })?;
-            let read = ser::content(&read).map_err(|error| error.refusal(dir))?;
+            let read = ser::content_with_marked_secrets(&read).map_err(|error| error.refusal(dir))?;
             refuse_at(dir, content.difference(&read), ROUND_TRIP_ERROR)
         })
     }
@@ -146,7 +146,7 @@ pub(crate) struct DirectoryDiff {
 
 enum WriteOperation {
     Remove(Key),
-    Set(Key, Vec<u8>),
+    Set { key: Key, value: Vec<u8>, is_secret: bool },
     MakeDirectory(Key),
 }
 
@@ -184,7 +184,7 @@ impl DirectoryDiff {
                 None => may_look_like_edits(items) && *may_be_settings,
             };
             if is_needed {
-                self.operations.push(WriteOperation::Set(key, WHOLE_LIST.into()));
+                self.operations.push(WriteOperation::Set { key, value: WHOLE_LIST.into(), is_secret: false });
             }
         }
         Ok(())
@@ -269,14 +269,10 @@ impl DirectoryDiff {
     }
 
     /// Returns the first key at or below `node` that belongs to a lock or lease.
-    ///
-    /// Such keys are recognized by the fact that their TTL has been renewed. A mirror does not see renewals,
-    /// so it treats every value with a TTL as leased.
     fn first_leased<'n>(&self, node: &'n Node) -> Option<&'n Node> {
-        let may_be_renewed = |node: &Node| self.is_mirror && !node.is_dir() && node.deadline().is_some();
         std::iter::once(node)
             .chain(node.descendants_with_hidden())
-            .find(|node| node.is_kept_alive() || may_be_renewed(node))
+            .find(|node| node.is_kept_alive() || self.is_mirror && may_be_renewed(node))
     }
 
     /// Adds the operations that write all of `content` at `key`. The caller has removed any node that is in
@@ -288,9 +284,11 @@ impl DirectoryDiff {
             (Content::Value(leaf), _) if leaf.bytes == REDACTED.as_bytes() => {
                 return Err(Error::Refused { key: key.clone(), reason: REDACTED_ERROR.to_owned() });
             }
-            (Content::Value(leaf), _) => {
-                self.operations.push(WriteOperation::Set(key.clone(), leaf.bytes.clone()))
-            }
+            (Content::Value(leaf), _) => self.operations.push(WriteOperation::Set {
+                key: key.clone(),
+                value: leaf.bytes.clone(),
+                is_secret: leaf.is_secret,
+            }),
             (_, Some(children)) if !children.is_empty() => {
                 for (name, child) in &children {
                     self.write(&content::below(key, name)?, child)?;
@@ -309,7 +307,9 @@ impl DirectoryDiff {
         for operation in &self.operations {
             transaction = match operation {
                 WriteOperation::Remove(key) => transaction.remove(key, |delete| delete.recursive()),
-                WriteOperation::Set(key, value) => transaction.set(key, value),
+                WriteOperation::Set { key, value, is_secret } => {
+                    transaction.put(key, |put| put.value(value).secret_if(*is_secret))
+                }
                 WriteOperation::MakeDirectory(key) => transaction.put(key, |put| put.dir()),
             };
         }

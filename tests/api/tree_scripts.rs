@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use goldenscript::ArgumentConsumer;
 use spinney::internals::tree::{
-    AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Effect, Expect, Mismatch, Operation,
-    PutCommand, PutMode, Transaction, Tree, TreeError, Value,
+    AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Effect, Expect, Facts, Mismatch,
+    Operation, PutCommand, PutMode, Transaction, Tree, TreeError, Value,
 };
 use spinney::{Index, Key, Node, Timestamp};
 
@@ -121,6 +121,7 @@ impl goldenscript::Runner for Runner {
                     ttl_ms: ttl_ms(&mut args)?,
                     dir: flag(&mut args, "dir")?,
                     refresh: flag(&mut args, "refresh")?,
+                    facts: Facts::DATA,
                 };
                 out = self.write(Operation::Put(put));
             }
@@ -130,6 +131,7 @@ impl goldenscript::Runner for Runner {
                     value: Value::new(args.next_pos().unwrap_or_default().as_bytes()),
                     ttl_ms: ttl_ms(&mut args)?,
                     dir: flag(&mut args, "dir")?,
+                    facts: Facts::DATA,
                 };
                 out = self.write(Operation::CreateInOrder(create));
             }

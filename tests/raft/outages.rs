@@ -6,7 +6,7 @@ use spinney::internals::codec;
 use spinney::internals::raft::Role;
 use spinney::internals::replica::{ReplicaConfig, ReplicaInput};
 use spinney::internals::tree::v3::Action;
-use spinney::internals::tree::{Command, Operation, PutCommand, PutMode, Transaction, Value};
+use spinney::internals::tree::{Command, Facts, Operation, Purpose, PutCommand, PutMode, Transaction, Value};
 
 use crate::replicas::Replicas;
 use crate::support::v3;
@@ -36,9 +36,10 @@ fn write_keys(replicas: &mut Replicas) {
     for action in [Action::Enable, grant, v3::txn_of([v3::put_with_lease("/leased", "", 1)])] {
         run(replicas, &Command::V3(Box::new(action.into())));
     }
-    for put in [set("/plain"), refresh("/plain"), set("/registered"), keep_alive("/registered")] {
+    for put in [set("/plain"), refresh("/plain"), set("/registered")] {
         run(replicas, &Command::Put(put));
     }
+    run(replicas, &registering([refresh("/registered")]));
 }
 
 fn set(key: &str) -> PutCommand {
@@ -50,6 +51,7 @@ fn set(key: &str) -> PutCommand {
         ttl_ms: Some(TTL_MS),
         dir: false,
         refresh: false,
+        facts: Facts::DATA,
     }
 }
 
@@ -57,10 +59,11 @@ fn refresh(key: &str) -> PutCommand {
     PutCommand { mode: PutMode::Update, refresh: true, ..set(key) }
 }
 
-fn keep_alive(key: &str) -> PutCommand {
-    let mut put = refresh(key);
-    put.mark_as_registration();
-    put
+fn registering<const N: usize>(puts: [PutCommand; N]) -> Command {
+    Command::Transaction(Transaction {
+        purpose: Purpose::Registration,
+        ..Transaction::of(puts.map(Operation::Put).into())
+    })
 }
 
 fn run(replicas: &mut Replicas, command: &Command) {
@@ -202,7 +205,7 @@ fn only_a_renewal_lets_a_key_outlast_more_than_three_outages() {
             restart_all(replicas, LONG_OUTAGE_MS);
             assert_keys(replicas, &PROTECTED);
         }
-        run(replicas, &Command::Put(keep_alive("/registered")));
+        run(replicas, &registering([refresh("/registered")]));
         restart_all(replicas, LONG_OUTAGE_MS);
         assert_keys(replicas, &["/registered"]);
     }
@@ -229,9 +232,7 @@ fn a_key_that_replaces_a_registration_has_a_plain_ttl() {
 #[test]
 fn a_refused_transaction_neither_begins_nor_ends_a_protection() {
     let replicas = &mut start(1);
-    let operations =
-        [keep_alive("/plain"), set("/registered"), refresh("/missing")].map(Operation::Put).into();
-    run(replicas, &Command::Transaction(Transaction { checks: Vec::new(), operations }));
+    run(replicas, &registering([refresh("/plain"), set("/registered"), refresh("/missing")]));
     freeze_all(replicas, LONG_OUTAGE_MS);
     assert_keys(replicas, &PROTECTED);
 }

@@ -12,7 +12,7 @@ use spinney::internals::replica::{
     BackgroundJob, CallerCommand, CallerResponse, ClockReading, Replica, ReplicaConfig, ReplicaInput,
     ReplicaOutput, StartMode, SyncJob,
 };
-use spinney::internals::tree::{Command, PutCommand, PutMode, Value};
+use spinney::internals::tree::{Command, Facts, PutCommand, PutMode, Value};
 use spinney::internals::wal::{Disk, Identity, SimulatedDisk, WalError};
 use spinney::{Key, Timestamp};
 
@@ -80,7 +80,8 @@ fn put_of(token: u64) -> Arc<[u8]> {
 
 fn put_with_ttl(token: u64, ttl_ms: Option<u64>) -> Arc<[u8]> {
     let (key, value) = (key_of(token), Value::new(vec![token as u8; VALUE_BYTES]));
-    let put = PutCommand { key, mode: PutMode::Set, value, ttl_ms, dir: false, refresh: false };
+    let put =
+        PutCommand { key, mode: PutMode::Set, value, ttl_ms, dir: false, refresh: false, facts: Facts::DATA };
     codec::encode(&Command::Put(put)).into()
 }
 

@@ -23,7 +23,7 @@ use spinney::internals::replica::ClockReading;
 use spinney::internals::replica::wire::{self, Extras, SpaceReport};
 use spinney::internals::tree::{
     AdvanceIndex, AttributedTransaction, Attribution, Check, Command, Condition, CreateInOrder, Delete,
-    Expect, NodeImages, Operation, PutCommand, PutMode, Transaction, Tree, Value,
+    Expect, Facts, NodeImages, Operation, Purpose, PutCommand, PutMode, Role, Transaction, Tree, Value,
 };
 use spinney::{Index, Store, Timestamp};
 
@@ -36,7 +36,15 @@ fn assert_golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T,
 }
 
 fn put(mode: PutMode) -> PutCommand {
-    PutCommand { key: key("/a"), mode, value: Value::new(*b"v"), ttl_ms: None, dir: false, refresh: false }
+    PutCommand {
+        key: key("/a"),
+        mode,
+        value: Value::new(*b"v"),
+        ttl_ms: None,
+        dir: false,
+        refresh: false,
+        facts: Facts::UNRECORDED,
+    }
 }
 
 #[test]
@@ -59,12 +67,22 @@ fn commands() {
         &Command::Delete(Delete { condition: Some(condition), ..delete.clone() }),
         "01042f612f6201000101017701fb2c01",
     );
-    let create = CreateInOrder { directory: key("/q"), value: Value::default(), ttl_ms: None, dir: false };
+    let create = CreateInOrder {
+        directory: key("/q"),
+        value: Value::default(),
+        ttl_ms: None,
+        dir: false,
+        facts: Facts::UNRECORDED,
+    };
     assert_golden(&Command::CreateInOrder(create.clone()), "02022f71000000");
     let check = |expect| Check { key: key("/c"), expect };
     let unchanged = check(Expect::Unchanged { since: Index::new(300), nodes: 5 });
     assert_golden(
-        &Command::Transaction(Transaction { checks: vec![unchanged], operations: Vec::new() }),
+        &Command::Transaction(Transaction {
+            checks: vec![unchanged],
+            operations: Vec::new(),
+            purpose: Purpose::Unstated,
+        }),
         "0301022f6304fb2c010500",
     );
     let checks =
@@ -76,6 +94,7 @@ fn commands() {
             Operation::Delete(delete),
             Operation::CreateInOrder(create.clone()),
         ],
+        purpose: Purpose::Unstated,
     };
     assert_golden(
         &Command::Transaction(transaction),
@@ -84,11 +103,11 @@ fn commands() {
     assert_golden(&Command::Expire, "04");
     assert_golden(&Command::EnableGrace, "09");
     assert_golden(&Command::EnablePruning, "0a");
-    let mut renewal = PutCommand { ttl_ms: Some(1), refresh: true, ..put(PutMode::Update) };
-    renewal.mark_as_registration();
+    let renewal =
+        PutCommand { ttl_ms: Some(1), refresh: true, value: Value::new([0xff]), ..put(PutMode::Update) };
     assert_golden(&Command::Put(renewal), "00022f610201ff01010001");
     let operations = vec![Operation::CreateInOrder(create)];
-    let transaction = Transaction { checks: Vec::new(), operations };
+    let transaction = Transaction { purpose: Purpose::Unstated, ..Transaction::of(operations) };
     assert_golden(
         &Command::AdvanceIndex(AdvanceIndex { transaction, to: Index::new(300) }),
         "05000102022f71000000fb2c01",
@@ -96,8 +115,57 @@ fn commands() {
     let attribution =
         Attribution { author: Some(spinney::Author::User("u".to_owned())), note: Some("n".to_owned()) };
     assert_golden(
-        &Command::from(AttributedTransaction { attribution, ..AttributedTransaction::default() }),
+        &Command::from(AttributedTransaction { attribution, ..AttributedTransaction::default() })
+            .without_statements(|_| None),
         "060000000100017501016e",
+    );
+}
+
+#[test]
+fn commands_with_facts_and_purposes() {
+    for (role, flags) in [(Role::Data, 2), (Role::KeptAlive, 4), (Role::QueuePart, 6), (Role::InQueue, 8)] {
+        let file = PutCommand { facts: Facts::of(role), ..put(PutMode::Replace) };
+        assert_golden(&Command::Put(file.clone()), &format!("00022f61 06 0176 00 {flags:02x} 00"));
+        let secret_dir = PutCommand { facts: file.facts.secret_if(true), dir: true, ..file };
+        assert_golden(&Command::Put(secret_dir), &format!("00022f61 06 0176 00 {:02x} 00", flags + 0x11));
+    }
+    assert!(decode::<Command>(b"\x00\x02/a\x00\x01v\x00\x0a\x00").is_err(), "an unknown role");
+
+    let create = CreateInOrder {
+        directory: key("/q"),
+        value: Value::default(),
+        ttl_ms: None,
+        dir: false,
+        facts: Facts::DATA,
+    };
+    let purposes = [
+        Purpose::Edit,
+        Purpose::Entries,
+        Purpose::Push,
+        Purpose::Claim,
+        Purpose::Registration,
+        Purpose::Cleanup,
+    ];
+    for (purpose, number) in purposes.into_iter().zip(1..) {
+        let transaction =
+            Transaction { purpose, ..Transaction::of(vec![Operation::CreateInOrder(create.clone())]) };
+        assert_golden(&Command::Transaction(transaction), &format!("03 00 02 03{number:02x} 02022f71000002"));
+    }
+}
+
+#[test]
+fn a_renewal_for_a_member_of_0_11_has_the_marker_of_a_registration() {
+    let renewal = PutCommand {
+        ttl_ms: Some(1),
+        refresh: true,
+        facts: Facts::of(Role::KeptAlive),
+        ..put(PutMode::Update)
+    };
+    let transaction =
+        Transaction { purpose: Purpose::Registration, ..Transaction::of(vec![Operation::Put(renewal)]) };
+    assert_golden(
+        &Command::Transaction(transaction).without_statements(|_| None),
+        "03 00 01 00022f610201ff01010001",
     );
 }
 

@@ -11,7 +11,7 @@ use spinney::error::WalError;
 use spinney::internals::BootId;
 use spinney::internals::codec;
 use spinney::internals::entry::{Entry, EntryId, HardState, LogAppend, Membership, Payload, ProposalId};
-use spinney::internals::tree::{Command, CreateInOrder, Value};
+use spinney::internals::tree::{Command, CreateInOrder, Facts, Value};
 use spinney::internals::wal::{
     Disk, FileDisk, SnapshotFormat, SnapshotHeader, SnapshotKind, Wal, WalConfig, write_snapshot,
 };
@@ -240,6 +240,7 @@ fn repeated_proposals_are_applied_once() {
         value: Value("job".as_bytes().into()),
         ttl_ms: None,
         dir: false,
+        facts: Facts::DATA,
     });
     let payloads = [None, Some(1), Some(1), Some(2), Some(1), Some(2)].map(|sequence: Option<u64>| {
         let proposal_id = sequence.map(|sequence| ProposalId { member: MEMBER, boot, sequence });

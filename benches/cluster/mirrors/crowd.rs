@@ -14,7 +14,7 @@ use spinney::internals::mirror::{
     self, Changes, ConnectionId, FRAME_BYTES_MAX, Hello, MirrorCall, PATH, Position, Prefixes, Report,
     ReportedSettings, Request, ToMember, ToMirror, UPGRADE,
 };
-use spinney::internals::tree::{Command, PutCommand, PutMode, Value};
+use spinney::internals::tree::{Command, Facts, PutCommand, PutMode, Value};
 use spinney::{Index, Key, Timestamp};
 
 use crate::Result;
@@ -157,7 +157,15 @@ impl Crowd {
             }
             let mirror = &mut self.mirrors[number];
             let (key, mode, value) = (mirror.key.clone(), mode.clone(), Value::new(value.as_bytes()));
-            let put = PutCommand { key, mode, value, ttl_ms: Some(TTL_MS), dir: false, refresh };
+            let put = PutCommand {
+                key,
+                mode,
+                value,
+                ttl_ms: Some(TTL_MS),
+                dir: false,
+                refresh,
+                facts: Facts::DATA,
+            };
             mirror.call(MirrorCall::Write(Command::Put(put)))?;
             due += interval;
         }

@@ -11,6 +11,7 @@ use super::ids::{Index, Timestamp};
 use super::key::Key;
 use super::v3_metadata::Revision;
 use crate::base::node::Node;
+use crate::base::node::meaning::Role;
 
 /// How many changes, nodes or watchers are prefetched into the CPU cache as a group, before they are handled
 /// one by one. This lets their cache misses overlap.
@@ -106,6 +107,13 @@ impl PartialEq for Change {
 impl Change {
     pub(crate) fn new(action: Action, node: Node, prev_node: Option<Node>, time: Timestamp) -> Self {
         Self { action, node, prev_node, time, refresh: false, place: None }
+    }
+
+    /// Whether mirrors receive this change. They receive no renewals, except the one from which a key counts as kept alive.
+    #[inline]
+    pub(crate) fn reaches_mirrors(&self) -> bool {
+        let is_kept_alive = |node: &Node| node.facts().role() == Some(Role::KeptAlive);
+        !self.refresh || is_kept_alive(&self.node) && !self.prev_node.as_ref().is_some_and(is_kept_alive)
     }
 
     /// Whether this change is known to come from a later command than the change `earlier`.

@@ -40,13 +40,12 @@
 //!
 //! ## Older members
 //!
-//! A member closes the connection if it receives a request that it does not know. `MemberVersions::check` in
-//! `client/requests.rs` therefore fails such a request with `Error::NotUpgraded`. A new kind of command needs nothing
-//! more, because members report the version that their cluster supports.
+//! A member closes the connection if it receives a request that it does not know. It reports which commands it accepts,
+//! and `PendingRequest::for_version` in `client/requests.rs` rewrites the others.
 //!
 //! Any other new request needs a new version in `protocol::UPGRADE`. Offer it in `client/connection.rs` and accept it
 //! in `src/http/mirror/mod.rs`, beside the previous version, and describe it in `protocol/mod.rs`. The mirror must then
-//! remember which version its member has chosen, and `MemberVersions::check` must refuse the request for the older one.
+//! fail that request with `Error::NotUpgraded` while its member is older.
 
 #[cfg(feature = "connect")]
 pub(crate) mod client;

@@ -234,9 +234,10 @@ struct KeysInUse {
 impl KeysInUse {
     fn add(&mut self, command: &Command) {
         for operation in command.operations() {
-            match operation {
-                OperationRef::Delete(delete) if delete.recursive => self.changed.insert_subtree(&delete.key),
-                _ => self.changed.insert(operation.key()),
+            if operation.is_recursive() {
+                self.changed.insert_subtree(operation.key());
+            } else {
+                self.changed.insert(operation.key());
             }
         }
         for check in command.checks() {

@@ -17,7 +17,7 @@ use crate::error::{Error, excerpt};
 #[cfg(feature = "v3")]
 use crate::state::tree::v3::KeyRange;
 use crate::state::tree::v3::OWN_VALUE;
-use crate::state::tree::{Check, Command, Delete, Expect, OperationRef, PutCommand, PutMode};
+use crate::state::tree::{Check, Command, Expect, OperationRef, PutCommand, PutMode};
 use crate::store::Store;
 
 /// A user name is truncated to this many characters when it is recorded as the author of an edit. A longer
@@ -550,7 +550,7 @@ fn conditions_to_spare_key(operation: OperationRef<'_>, node: Option<&Node>) -> 
         OperationRef::Put(_) | OperationRef::Delete(_) => {}
     }
 
-    let deletes_content = matches!(operation, OperationRef::Delete(Delete { recursive: true, .. }));
+    let deletes_content = operation.is_recursive();
     if node.is_some_and(|node| !node.is_dir() || deletes_content && node.child(OWN_VALUE).is_some()) {
         return None;
     }

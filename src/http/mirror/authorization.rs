@@ -9,7 +9,8 @@ use crate::compat::key_encoding;
 use crate::engine::mirror::protocol::{MirrorCall, Prefixes};
 use crate::error::{Error, excerpt};
 use crate::http::auth::{Access, EffectivePermissions};
-use crate::state::tree::{Check, Command, OperationRef};
+use crate::state::tree::{Check, Command, Operation, OperationRef, PutMode};
+use crate::store::Store;
 
 /// Checks that the user may read every key within `prefixes`. Partial access is refused, because keys that
 /// were filtered out would look to the mirror as if they did not exist.
@@ -34,6 +35,21 @@ pub(super) fn check_request(permissions: &EffectivePermissions, call: &MirrorCal
         MirrorCall::Fallback(request) => check_key(permissions, &request.directory, Access::ReadAll),
         MirrorCall::Members(directory) | MirrorCall::Applied(directory, _) => {
             check_key(permissions, directory, Access::ReadAll)
+        }
+    }
+}
+
+/// Keeps the puts in `call` from replacing a directory whose content the user may not write. An entry that is one value then
+/// needs only the permission for its own key. A put that already finds a directory stays as it is, and is refused.
+pub(super) fn limit_replacements(permissions: &EffectivePermissions, store: &Store, call: &mut MirrorCall) {
+    let MirrorCall::Write(Command::Transaction(transaction)) = call else { return };
+    for operation in &mut transaction.operations {
+        if let Operation::Put(put) = operation
+            && put.mode == PutMode::Replace
+            && check_key(permissions, &put.key, Access::WriteAll).is_err()
+            && !store.get(&put.key).is_ok_and(|node| node.is_dir())
+        {
+            put.mode = PutMode::Set;
         }
     }
 }
@@ -74,13 +90,8 @@ fn check_command(permissions: &EffectivePermissions, command: &Command) -> Resul
     }
 
     for operation in command.operations() {
-        let (key, access) = match operation {
-            OperationRef::Put(put) => (&put.key, Access::Write),
-            OperationRef::Delete(delete) if delete.recursive => (&delete.key, Access::WriteAll),
-            OperationRef::Delete(delete) => (&delete.key, Access::Write),
-            OperationRef::CreateInOrder(create) => (&create.directory, Access::Write),
-        };
-        check_key(permissions, key, access)?;
+        let access = if operation.is_recursive() { Access::WriteAll } else { Access::Write };
+        check_key(permissions, operation.key(), access)?;
     }
 
     // Even a transaction without operations takes space in the log, so read-only users may not send one.
@@ -142,8 +153,8 @@ mod tests {
     use crate::base::model::ids::{Index, Timestamp};
     use crate::engine::mirror::protocol::SentError;
     use crate::state::tree::{
-        AdvanceIndex, Condition, CreateInOrder, Delete, Expect, Operation, PutCommand, PutMode, Transaction,
-        Tree, Value,
+        AdvanceIndex, Condition, CreateInOrder, Delete, Expect, Facts, Operation, Purpose, PutCommand,
+        PutMode, Transaction, Tree, Value,
     };
 
     /// Keys for random commands. The last two contain private-use characters, and would be mistaken for
@@ -173,6 +184,7 @@ mod tests {
             ttl_ms: None,
             dir: false,
             refresh: false,
+            facts: Facts::DATA,
         }
     }
 
@@ -193,6 +205,7 @@ mod tests {
                 value: Value::default(),
                 ttl_ms: None,
                 dir: false,
+                facts: Facts::DATA,
             }),
             _ => Operation::Delete(Delete {
                 key,
@@ -214,7 +227,7 @@ mod tests {
         let check =
             (any_key(), prop::sample::select(expectations)).prop_map(|(key, expect)| Check { key, expect });
         let transaction = (prop::collection::vec(check, 0..2), prop::collection::vec(any_operation(), 0..3))
-            .prop_map(|(checks, operations)| Transaction { checks, operations })
+            .prop_map(|(checks, operations)| Transaction { checks, operations, purpose: Purpose::Edit })
             .boxed();
         prop_oneof![
             4 => any_operation().prop_map(Command::from),
@@ -288,6 +301,7 @@ mod tests {
             MirrorCall::Write(Command::Transaction(Transaction {
                 checks: vec![check],
                 operations: Vec::new(),
+                purpose: Purpose::Edit,
             }))
         };
         let kinds: [(&dyn Fn(&'static str) -> MirrorCall, _); 8] = [

@@ -37,7 +37,7 @@ impl MirrorLogin {
 
         // The user may just have been created through another member. Without a leader, there is no way to
         // find out, and the mirror should not have to wait for its refusal.
-        let (has_leader, _) = context.store().leader_and_version();
+        let has_leader = context.store().works_with_leader();
         if permissions.check_credentials().is_err() && has_leader {
             permissions = requester.latest_permissions().await.ok()?;
         }

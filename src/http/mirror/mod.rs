@@ -105,7 +105,8 @@ pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiRespo
         return response;
     }
 
-    if !upgrade::is_offered(parts, protocol::UPGRADE) {
+    let versions = [protocol::UPGRADE, protocol::PREVIOUS_UPGRADE];
+    let Some(version) = versions.into_iter().find(|version| upgrade::is_offered(parts, version)) else {
         let message = format!(
             "this path is for `Store::connect`, and needs the header `Upgrade: {}`; a proxy has to pass it on, \
              and an older mirror needs an upgrade",
@@ -114,7 +115,7 @@ pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiRespo
         let mut response = response::message(StatusCode::UPGRADE_REQUIRED, message);
         response.headers_mut().insert(UPGRADE, HeaderValue::from_static(protocol::UPGRADE));
         return response;
-    }
+    };
     let Some(upgrade) = Upgrade::of(parts) else {
         let message = "this connection cannot be upgraded: use HTTP/1.1, and a server with upgrades, such as \
                        `axum::serve` or `Server::start`";
@@ -143,13 +144,9 @@ pub(super) async fn handle(context: &Arc<ApiContext>, parts: &Parts) -> ApiRespo
     };
 
     let shared = Arc::clone(context);
-    upgrade.accept(
-        HeaderValue::from_static(protocol::UPGRADE),
-        context.limits(),
-        move |stream, stop| async move {
-            session::serve(&shared, login, stream, stop).await;
-        },
-    )
+    upgrade.accept(HeaderValue::from_static(version), context.limits(), move |stream, stop| async move {
+        session::serve(&shared, login, stream, version == protocol::UPGRADE, stop).await;
+    })
 }
 
 /// Minimum interval between two log lines about refused mirrors. There can be thousands of them, and they

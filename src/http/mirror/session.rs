@@ -32,6 +32,7 @@ use crate::http::context::ApiContext;
 use crate::http::transport::memory::SMALL_BYTES_MAX;
 use crate::http::transport::upgrade::{StopSignal, UpgradedStream};
 use crate::settings::MirrorReporter;
+use crate::state::tree::VERSION_WITH_ALL_COMMANDS;
 use crate::store::Store;
 
 /// After a random time between this and twice this, the member closes a mirror's connection so that the
@@ -71,14 +72,15 @@ impl From<Error> for SessionEnd {
     }
 }
 
-/// Serves a mirror until its connection closes.
+/// Serves a mirror until its connection closes. `reads_facts` is false for a mirror of 0.11.
 pub(super) async fn serve(
     context: &ApiContext,
     mut login: MirrorLogin,
     stream: UpgradedStream,
+    reads_facts: bool,
     mut stop: StopSignal,
 ) {
-    let mut socket = MirrorSocket::new(context, stream);
+    let mut socket = MirrorSocket::new(context, stream, reads_facts);
     let mut announcer = LineageAnnouncer::default();
 
     let handshake = async {
@@ -499,7 +501,11 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
 
             // A large change travels in its own frame, whose bytes are shared with other connections.
             let frame = self.frame(vec![Arc::clone(&change)], None);
-            self.socket.send_encoded(&self.context.mirrors().frames.encode(&change, &frame)?).await?;
+            if self.socket.reads_facts {
+                self.socket.send_encoded(&self.context.mirrors().frames.encode(&change, &frame)?).await?;
+            } else {
+                self.socket.send(&frame).await?;
+            }
             batch_bytes = 0;
         }
 
@@ -510,7 +516,9 @@ impl<'a, 'b> MirrorSession<'a, 'b> {
     /// Builds a `Changes` frame, which also reports the member's log time and whether it has a leader.
     fn frame(&mut self, changes: Vec<Arc<Change>>, position: Option<Position>) -> ToMirror {
         let reading = self.read_clocks();
-        let (has_leader, version) = self.context.store().leader_and_version();
+        let has_leader = self.context.store().works_with_leader();
+        // The member rewrites a command for older peers itself.
+        let version = VERSION_WITH_ALL_COMMANDS;
         self.deadlines.observe(reading);
         self.has_leader = has_leader;
         ToMirror::Changes(Changes { changes, position, time: reading.log_time, has_leader, version })

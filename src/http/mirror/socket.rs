@@ -27,6 +27,8 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct MirrorSocket<'a> {
     context: &'a ApiContext,
     stream: UpgradedStream,
+    /// False for a mirror of 0.11.
+    pub(super) reads_facts: bool,
     /// Maximum length of the next frame from the mirror.
     pub(super) frame_bytes_max: usize,
     /// Bytes received from the mirror. The first `decoded` of them have already been returned as frames.
@@ -46,10 +48,11 @@ pub(super) enum InputError {
 }
 
 impl<'a> MirrorSocket<'a> {
-    pub(super) fn new(context: &'a ApiContext, stream: UpgradedStream) -> Self {
+    pub(super) fn new(context: &'a ApiContext, stream: UpgradedStream, reads_facts: bool) -> Self {
         Self {
             context,
             stream,
+            reads_facts,
             frame_bytes_max: HELLO_BYTES_MAX,
             input: Vec::new(),
             decoded: 0,
@@ -112,6 +115,7 @@ impl<'a> MirrorSocket<'a> {
 
     /// Appends `frame` to the output buffer, and flushes the buffer if it has reached `SMALL_BYTES_MAX`.
     pub(super) async fn send(&mut self, frame: &ToMirror) -> io::Result<()> {
+        let frame = if self.reads_facts { frame } else { &frame.clone().without_facts() };
         protocol::encode(frame, &mut self.output).map_err(io::Error::other)?;
         if self.output.len() >= SMALL_BYTES_MAX { self.flush().await } else { Ok(()) }
     }

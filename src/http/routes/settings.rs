@@ -39,7 +39,7 @@ async fn body(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<Vec<u8
     let key = parse_key(path)?;
 
     let body = if is_outline {
-        let mut outline = Outline::read(&context.store().view(), &key);
+        let mut outline = Outline::with_history(context.store(), &key);
         if permissions.refresh(context.store()).check_v2_path(Access::ReadAll, path).is_err() {
             // The user may not read the keys below this one, so reveal only whether the key itself is secret.
             let secrets = if outline.is_secret(&key) { BTreeSet::from([key]) } else { BTreeSet::new() };

@@ -333,7 +333,7 @@ async fn wait_for_leader_loss(store: Store) {
     let mut failed = 0;
     while failed < LEADER_CHECKS {
         sleep(LEADER_CHECK_INTERVAL).await;
-        let (has_leader, _) = store.leader_and_version();
+        let has_leader = store.works_with_leader();
         failed = if has_leader { 0 } else { failed + 1 };
     }
 }

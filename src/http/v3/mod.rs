@@ -164,7 +164,7 @@ pub(super) async fn handle(
         response_reservation: Default::default(),
     };
     let response = pin!(async {
-        if call.requires_leader() && !call.store().leader_and_version().0 {
+        if call.requires_leader() && !call.store().works_with_leader() {
             return Err(Status::NO_LEADER);
         }
         // Before refusing, catch up with the leader, because another member may have just enabled the v3 API.

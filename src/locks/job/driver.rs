@@ -21,13 +21,12 @@ use crate::base::problem::{ProblemKind, ProblemSlot, notices};
 use crate::engine::{Clock, TimerHandle};
 use crate::error::{Error, ErrorKind, Loss, explain};
 use crate::locks::{Lock, queue, service};
-use crate::state::tree::AttributedTransaction;
+use crate::state::tree::{AttributedTransaction, Role};
 use crate::state::watch::Watch;
 use crate::store::{Transaction, Waiter, block_on};
 
-/// The TTL of a job's record, about ten years. The record is not meant to expire. It has a TTL because keys
-/// with a TTL stay out of the history of edits, where a frequent job would push out the edits that people
-/// have made.
+/// The TTL of a job's record, about ten years. The record is not meant to expire. It has a TTL because only
+/// such a key can count as kept alive.
 const RECORD_TTL: Duration = Duration::from_secs(3650 * 24 * 3600);
 
 /// Runs one job on one service replica. Dropping the driver releases the job's lock.
@@ -311,11 +310,13 @@ impl JobDriver {
         Ok(JobEvent::Succeeded)
     }
 
-    /// Adds the operations that set the record to `period`. The record is renewed at once, because it then
-    /// counts as leased, so that reverts and imports leave it alone.
+    /// Adds the operations that set the record to `period`. The record is kept alive, so that the history, reverts
+    /// and imports leave it alone. The refresh tells that to members of 0.11.
     fn with_record<'a>(&self, transaction: Transaction<'a>, period: Timestamp) -> Transaction<'a> {
         transaction
-            .put(&self.job.record_key, |put| put.value(period.to_string()).ttl(RECORD_TTL))
+            .put(&self.job.record_key, |put| {
+                put.value(period.to_string()).ttl(RECORD_TTL).role(Role::KeptAlive)
+            })
             .put(&self.job.record_key, |put| put.refresh().if_exists().ttl(RECORD_TTL))
     }
 

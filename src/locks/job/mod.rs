@@ -58,7 +58,7 @@ type ErrorCallback = Box<dyn Fn(&str) + Send + Sync>;
 /// # The record
 ///
 /// The hidden key `_done` in the job's directory is its *record*: the start of the last period that needs no run.
-/// It has a TTL of ten years, so it adds nothing to the [edits](Store::edits), and a revert leaves it alone.
+/// It has a TTL of ten years, and counts as kept alive. So it adds nothing to the [edits](Store::edits), and a revert leaves it alone.
 ///
 /// | situation | what happens |
 /// | --- | --- |

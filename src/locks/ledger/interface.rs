@@ -34,6 +34,8 @@ pub enum LeaseKind {
     /// The single key of a process that holds or waits for a lock. On release, the directories that were
     /// created for the lock are deleted too, if they are empty.
     Contender,
+    /// Like `Contender`, for a worker of a queue. Its key may use the space that a full store reserves for claims.
+    Worker,
     /// A single key that is written again if it expires or is deleted. If another client overwrites the key,
     /// the lease waits until that client's key is gone.
     Registration,

@@ -424,10 +424,12 @@ impl TrackedLease {
             let others = self.keys.values().filter(|node| replaced.map(Node::key) != Some(node.key()));
             transaction.operations.extend(others.map(|node| operations::renew(node, ttl)));
         }
-        if self.kind == LeaseKind::Registration {
+        transaction.purpose = match self.kind {
             // Other leases need no grace period, because their holders give them up when the TTL has passed.
-            transaction.purpose = Purpose::Registration;
-        }
+            LeaseKind::Registration => Purpose::Registration,
+            LeaseKind::Worker => Purpose::Claim,
+            LeaseKind::Keys | LeaseKind::Contender => Purpose::Edit,
+        };
 
         let last_queued = self.queued_puts.back().and_then(|put| put.call);
         self.write =
@@ -736,7 +738,7 @@ impl TrackedLease {
 
     fn insert(&mut self, node: Node) {
         let key = node.key().clone();
-        if self.kind == LeaseKind::Contender {
+        if matches!(self.kind, LeaseKind::Contender | LeaseKind::Worker) {
             self.contender = Some(node.clone());
         }
         if !self.keys.contains_key(&key) {

@@ -1,4 +1,4 @@
-//! [`Dispatcher`]: wakes the workers of this store when the [`Matcher`] has a task for them.
+//! [`Dispatcher`]: wakes the workers of this store when the [`Matcher`] has a task for them, and ends their void claims.
 //!
 //! One watch serves all workers of a queue. Its callback does not depend on any of them being polled, and the callbacks
 //! of a store share their threads.
@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::layout::{FreeTask, Layout};
+use super::layout::{ClaimRecord, FreeTask, Layout};
 use super::matcher::Matcher;
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::problem::{ProblemKind, ProblemSlot, notices};
-use crate::engine::TimerHandle;
+use crate::engine::{SubmitMode, TimerHandle};
 use crate::error::Error;
+use crate::state::tree::Purpose;
 use crate::state::watch::Subscription;
 use crate::store::{Service, Store};
 
@@ -62,6 +63,8 @@ struct DispatcherState {
     /// It is left to run out, because the timer thread would otherwise start for each task.
     next_tick: Option<TimerHandle>,
     unreadable_warning: Option<ProblemSlot>,
+    /// The ticket and the record of each claim of this store, by the key of its worker.
+    held: BTreeMap<Key, (Key, ClaimRecord)>,
 }
 
 impl Dispatcher {
@@ -85,7 +88,10 @@ impl Dispatcher {
         });
         let weak = Arc::downgrade(&dispatcher);
         let on_change = move |_| {
-            weak.upgrade().iter().for_each(|dispatcher| dispatcher.dispatch(dispatcher.state.lock()))
+            if let Some(dispatcher) = weak.upgrade() {
+                dispatcher.end_void_claims();
+                dispatcher.dispatch(dispatcher.state.lock());
+            }
         };
         let subscription = watch.on_event(on_change).map_err(|source| Error::NoThread { source })?;
         dispatcher.subscription.get_or_init(|| subscription);
@@ -119,6 +125,50 @@ impl Dispatcher {
         // A forked child may find the mutex locked forever.
         if self.store.engine().check_process().is_ok() {
             let _waker = self.state.lock().sleeping.remove(&token);
+        }
+    }
+
+    /// Follows a claim that the local tree has applied, until [`Dispatcher::forget_claim`].
+    pub(super) fn follow_claim(&self, worker: &Key, ticket: &Key, record: ClaimRecord) {
+        self.state.lock().held.insert(worker.clone(), (ticket.clone(), record));
+        // The callback may have missed a change just after the claim.
+        if !self.layout.view(self.store.view().root()).has_claim(ticket.name(), record) {
+            self.end_void_claims();
+        }
+    }
+
+    pub(super) fn forget_claim(&self, worker: &Key) {
+        if self.store.engine().check_process().is_ok() {
+            self.state.lock().held.remove(worker);
+        }
+    }
+
+    /// Deletes the workers whose ticket or claim record another writer has removed, so that their locks report the loss.
+    /// The claim stays in `held`, so the next change tries again if a deletion fails.
+    fn end_void_claims(&self) {
+        let state = self.state.lock();
+        if state.held.is_empty() {
+            return;
+        }
+        let view = self.store.view();
+        let queue = self.layout.view(view.root());
+        let is_void = |worker: &Key, (ticket, record): &(Key, ClaimRecord)| {
+            !queue.has_claim(ticket.name(), *record) && view.root().descendant(worker).is_some()
+        };
+        let void = Vec::from_iter(
+            state
+                .held
+                .iter()
+                .filter(|(worker, claim)| is_void(worker, claim))
+                .map(|(worker, _)| worker.clone()),
+        );
+        drop(state);
+
+        for worker in void {
+            if let Ok(command) = self.store.txn().purpose(Purpose::Cleanup).delete(worker).into_command() {
+                let engine = self.store.engine();
+                drop(engine.submit_with::<()>(command, engine.deadline(), SubmitMode::Background));
+            }
         }
     }
 

@@ -7,7 +7,7 @@
 //!   workers/00000000000000000021   shared 5c9f…            a contender for each waiting call and each claim
 //! ```
 //! A claim counts only while its contender exists. So a task returns to the queue when that key is deleted or expires,
-//! without any further write.
+//! without any further write. The nodes record that they are in a queue, so that reverts and imports treat it as one thing.
 
 use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
@@ -15,7 +15,9 @@ use crate::base::node::Node;
 use crate::base::node::meaning::{CLAIMS_NAME, TASKS_NAME, TICKETS_NAME, WORKERS_NAME};
 use crate::error::Error;
 use crate::locks::queue::Contender;
-use crate::state::tree::{Check, Expect, Facts, Operation, Purpose, PutCommand, PutMode, Transaction, Value};
+use crate::state::tree::{
+    Check, Expect, Facts, Operation, Purpose, PutCommand, PutMode, Role, Transaction, Value,
+};
 use crate::typed::convert::content::below;
 
 /// The directories of one queue.
@@ -92,16 +94,19 @@ impl Layout {
             ttl_ms: None,
             dir: false,
             refresh: false,
-            facts: Facts::DATA,
+            facts: Facts::of(Role::InQueue),
         };
-        Ok((Transaction { checks, operations: vec![Operation::Put(put)], purpose: Purpose::Edit }, record))
+        Ok((Transaction { checks, operations: vec![Operation::Put(put)], purpose: Purpose::Claim }, record))
     }
 }
 
 impl ClaimRecord {
     pub(super) fn read(file: &Node) -> Option<Self> {
         let (attempts, token) = file.text()?.strip_prefix("1 ")?.split_once(' ')?;
-        Some(Self { attempts: attempts.parse().ok()?, token: Index::new(token.parse().ok()?) })
+
+        // A worker is older than its claim. Any other token was copied from another store, and this one will issue it again.
+        let token = Some(Index::new(token.parse().ok()?)).filter(|token| *token < file.modified());
+        Some(Self { attempts: attempts.parse().ok()?, token: token.unwrap_or_default() })
     }
 }
 
@@ -119,6 +124,12 @@ impl<'a> QueueView<'a> {
     /// Iterates over the latest claim of each task that had one, with the name of its ticket, in the order of the tickets.
     pub(super) fn claims(&self) -> impl Iterator<Item = (&'a str, ClaimRecord)> + use<'a> {
         children(self.claims).filter_map(|file| Some((file.name(), ClaimRecord::read(file)?)))
+    }
+
+    /// Whether the worker of `record` could finish the task with the ticket `name`.
+    pub(super) fn has_claim(&self, name: &str, record: ClaimRecord) -> bool {
+        self.ticket(name).is_some()
+            && self.claims.and_then(|claims| ClaimRecord::read(claims.child(name)?)) == Some(record)
     }
 
     pub(super) fn tickets(&self) -> impl Iterator<Item = &'a Node> + use<'a> {

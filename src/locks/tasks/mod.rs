@@ -36,9 +36,10 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::engine::SubmitMode;
 use crate::error::{Error, ErrorKind};
-use crate::state::tree::Command;
+use crate::state::tree::{Command, Role};
 use crate::store::{IntoValue, Store, Waiter, parse};
 use crate::typed::convert::content::below;
+use crate::typed::secret;
 use crate::typed::table::{Table, TableTransaction};
 use dispatcher::{Decoder, Dispatcher};
 use layout::{ClaimRecord, FreeTask, Layout};
@@ -95,7 +96,13 @@ pub struct Claim<T> {
     ticket: Key,
     record: ClaimRecord,
     lock: Lock,
+    from: ClaimedFrom,
+}
+
+/// The queue of a claim. Its dispatcher follows the claim until this is dropped.
+struct ClaimedFrom {
     queue: Arc<SharedQueue>,
+    worker: Key,
 }
 
 /// # Share tasks among workers
@@ -133,7 +140,7 @@ impl<T> Queue<T> {
     ) -> Result<Self, Error> {
         let layout = Layout::new(parse(dir)?)?;
         store.engine().check_mirrored(&layout.dir)?;
-        let tasks = open(&layout.tasks)?;
+        let tasks = open(&layout.tasks)?.of_queue();
         let shared =
             Arc::new(SharedQueue { store: store.clone(), layout, decoder, dispatcher: OnceLock::new() });
         Ok(Self { tasks, shared, claim_ttl: TTL_DEFAULT })
@@ -164,7 +171,8 @@ impl<T> Queue<T> {
     /// # Errors
     ///
     /// - The errors of [`Table::insert`].
-    /// - [`Error::NoSpace`] if the task would exceed 15/16 of the store's `tree_bytes`, so that workers can still drain the queue.
+    /// - [`Error::NoSpace`] if the task would exceed 15/16 of the store's `tree_bytes`, which leaves space for the results of
+    ///   tasks.
     #[doc(alias = "enqueue", alias = "send", alias = "submit")]
     pub fn push(&self, task: &T) -> Waiter<()>
     where
@@ -191,7 +199,8 @@ impl<T> Queue<T> {
     /// # Errors
     ///
     /// - [`Error::InvalidLock`] if the TTL of claims is too short.
-    /// - The errors of [`Store::set`] that waiting would not cure, such as those of a closed or full store.
+    /// - The errors of [`Store::set`] that waiting would not cure, such as those of a closed store or a full disk. A store
+    ///   that has reached `tree_bytes` still has [a reserve](crate::manual::guides::queues#limits) for claims.
     #[doc(alias = "pop", alias = "dequeue", alias = "recv", alias = "take")]
     pub fn claim(&self) -> Waiter<Claim<T>>
     where
@@ -220,7 +229,7 @@ impl<T> Queue<T> {
         let started =
             dispatcher.get().cloned().map_or_else(|| Dispatcher::of(store, layout, *decoder), Ok)?;
         let dispatcher = dispatcher.get_or_init(|| started);
-        let lock = store.lock(&layout.workers).ttl(self.claim_ttl).join_shared().await?;
+        let lock = store.lock(&layout.workers).ttl(self.claim_ttl).join_workers().await?;
 
         for _ in 0..LOST_RACES_MAX {
             let (free, entry, task) = self.next_readable(dispatcher, &lock).await?;
@@ -231,15 +240,10 @@ impl<T> Queue<T> {
                 .await
             {
                 Ok(()) => {
-                    let queue = Arc::clone(&self.shared);
-                    return Ok(Some(Claim {
-                        task,
-                        entry,
-                        ticket: free.ticket.key().clone(),
-                        record,
-                        lock,
-                        queue,
-                    }));
+                    let ticket = free.ticket.key().clone();
+                    dispatcher.follow_claim(lock.key(), &ticket, record);
+                    let from = ClaimedFrom { queue: Arc::clone(&self.shared), worker: lock.key().clone() };
+                    return Ok(Some(Claim { task, entry, ticket, record, lock, from }));
                 }
                 Err(Error::CompareFailed { .. }) => {}
                 Err(error) => return Err(error),
@@ -270,7 +274,13 @@ impl<T> Queue<T> {
             free.entry.as_ref().ok_or_else(|| unreadable(free.ticket.key(), "its task was removed"))?;
         // No claim counts this attempt, so a panic would end one worker after the other.
         let task = catch_unwind(AssertUnwindSafe(|| self.tasks.decode(entry)))
-            .map_err(|_| unreadable(entry.key(), "its decoder has panicked"))??;
+            .map_err(|_| unreadable(entry.key(), "its decoder has panicked"))?;
+
+        // A task of 0.11 does not record its secrets, so only the marks beside it tell.
+        let may_have_secret = || !entry.facts().is_recorded() && self.tasks.has_secret_marks();
+        let task = task.map_err(|error| {
+            if may_have_secret() { unreadable(entry.key(), secret::UNREADABLE) } else { error }
+        })?;
         Ok((entry.key().clone(), task))
     }
 }
@@ -310,7 +320,8 @@ impl<T> Claim<T> {
         self.record.attempts
     }
 
-    /// The lock that stands for this claim. It tells whether the claim [is lost](Lock::lost), and its
+    /// The lock that stands for this claim. It tells whether the claim [is lost](Lock::lost), also because an operator has
+    /// removed the task or reverted the queue. Its
     /// [token](Lock::token) can fence other resources.
     #[must_use = "the claim is held whether or not its lock is used"]
     pub fn lock(&self) -> &Lock {
@@ -333,8 +344,12 @@ impl TableTransaction {
         let id = format!("{:011x}{:016x}", store.now().get(), RandomState::new().hash_one(0));
         self.all_or_nothing(|txn| {
             txn.insert(&queue.tasks, &id, task)?;
-            txn.add_unchecked(store.txn().put(&layout.order, |put| put.value(&id).in_order()))
-        })
+            txn.add_unchecked(
+                store.txn().put(&layout.order, |put| put.value(&id).in_order().role(Role::InQueue)),
+            )
+        })?;
+        self.count_tasks(1);
+        Ok(())
     }
 
     /// Removes the task of `claim` from its queue, if the claim is still held when the transaction is applied.
@@ -344,7 +359,7 @@ impl TableTransaction {
     /// [`Error::LeaseLost`] if the claim is lost or was finished before. Another worker may then have the task.
     #[doc(alias = "ack", alias = "complete", alias = "done")]
     pub fn finish<T>(&mut self, claim: &Claim<T>) -> Result<(), Error> {
-        let SharedQueue { store, layout, .. } = &*claim.queue;
+        let SharedQueue { store, layout, .. } = &*claim.from.queue;
         let key = claim.lock.key();
         let lost = |txn: &Self, deleted| Error::LeaseLost {
             key: key.clone(),
@@ -361,7 +376,17 @@ impl TableTransaction {
             }
             txn.take(store, &claim.entry)?;
             txn.add_unchecked(store.txn().delete(key))
-        })
+        })?;
+        self.count_tasks(-1);
+        Ok(())
+    }
+}
+
+impl Drop for ClaimedFrom {
+    fn drop(&mut self) {
+        if let Some(dispatcher) = self.queue.dispatcher.get() {
+            dispatcher.forget_claim(&self.worker);
+        }
     }
 }
 

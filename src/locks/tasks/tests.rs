@@ -76,7 +76,7 @@ impl Model {
 
     fn add_worker(&mut self, process: usize) -> Index {
         let builder = self.store.lock(&self.queue.shared.layout.workers).ttl(Duration::from_secs(3_600));
-        let lock = Waiter::new(async move { builder.join_shared().await }).wait().unwrap();
+        let lock = Waiter::new(async move { builder.join_workers().await }).wait().unwrap();
         let token = lock.token();
         self.workers.insert(token, Worker { process, phase: Phase::Waiting(lock) });
         self.catch_up(process);
@@ -142,8 +142,11 @@ impl Model {
                 entry,
                 ticket,
                 record,
+                from: super::ClaimedFrom {
+                    queue: Arc::clone(&self.queue.shared),
+                    worker: lock.key().clone(),
+                },
                 lock,
-                queue: Arc::clone(&self.queue.shared),
             });
         }
         Phase::Waiting(lock)

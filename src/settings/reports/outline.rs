@@ -1,15 +1,17 @@
 //! [`Outline`]: which directories of a store hold settings, and which of their keys are secret.
 
 use std::collections::BTreeSet;
+use std::iter::once;
 
 use serde::{Deserialize, Serialize};
 
 use super::keys::{ANY, KeyReport};
 use super::record::{RECORDS_DIR, StoredRecord};
 use super::summary::MirrorSummary;
+use crate::base::model::ids::Index;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
-use crate::store::View;
+use crate::store::{Store, View};
 use crate::typed::convert::names;
 use crate::typed::convert::source::is_variable_for;
 use crate::typed::table::secret_marks;
@@ -45,7 +47,28 @@ impl Outline {
         outline
     }
 
-    /// Whether the value at `key` must be masked: it is a secret, part of a secret, or a list stored as JSON
+    /// Like [`Outline::read`], but also knows the secret fields of the removed tables that the history can still show.
+    pub(crate) fn with_history(store: &Store, key: &str) -> Self {
+        let mut outline = Self::read(&store.view_with_edits(), key);
+        let Ok(key) = Key::parse(key) else { return outline };
+        let log = store.engine().state().edits();
+        let effects = log.between(&key, log.oldest_for(&key), Index::new(u64::MAX)).unwrap_or_default();
+        drop(log);
+
+        let removed = effects.iter().filter_map(|effect| effect.removed.as_ref());
+        let dirs = removed.flat_map(|top| once(top).chain(top.descendants()));
+        outline
+            .secrets
+            .extend(dirs.flat_map(secret_marks::patterns).filter(|pattern| matches(pattern, &key)));
+        outline
+    }
+
+    /// Whether the value of `node` must be masked, because it was written as a secret, or its key is declared as one.
+    pub(crate) fn masks(&self, node: &Node) -> bool {
+        node.is_secret() || self.is_secret(node.key())
+    }
+
+    /// Whether settings or a table declare the value at `key` as secret: it is a secret, part of a secret, or a list stored as JSON
     /// whose items can contain a secret.
     pub(crate) fn is_secret(&self, key: &str) -> bool {
         // A pattern for secrets below `key` masks `key` itself only if a wildcard comes next. For example,

@@ -7,18 +7,20 @@
 //! that existed before the command, only the increase in size counts. Nothing else is subtracted, because a
 //! node that a transaction deletes or writes twice stays in memory as part of the transaction's events. The
 //! growth is therefore a bound both for the memory used while the command runs, and for how much larger the
-//! tree is afterwards.
+//! tree is afterwards. [`freed_bytes`] tells by how much it overestimates the latter.
 //!
 //! The command's conditions are ignored, because they may hold by the time it runs. For the same reason, both
 //! branches of a v3 transaction are counted.
 
 use std::collections::HashMap;
+use std::iter::{once, successors};
 
 use foldhash::fast::RandomState;
 
 use super::v3::{self, Action, Write};
 use super::{CreateInOrder, OperationRef, PutCommand, PutMode};
 use crate::base::model::key::{self, Key};
+use crate::base::node::meaning::{CLAIMS_NAME, WORKERS_NAME};
 use crate::base::node::{NODE_BYTES, Node};
 
 /// The bytes that [`CreateInOrder`] appends to the directory's key: a slash and 20 digits.
@@ -71,6 +73,49 @@ pub(crate) fn growth<'a>(
         }
     }
     dry_run.bytes
+}
+
+/// Returns the size of the nodes below `root` that `operations` would delete, but stops counting at `limit`.
+///
+/// The keys of a claim do not count. They may lie in the reserve of a full store, and the result of a task must not take
+/// their place there.
+pub(crate) fn freed_bytes<'a>(
+    root: &'a Node,
+    operations: impl Iterator<Item = OperationRef<'a>>,
+    limit: usize,
+) -> usize {
+    let removals = operations.filter(|operation| operation.is_delete() || operation.is_recursive());
+    // A file that a put replaces is part of the growth already.
+    let removed = |operation: OperationRef<'a>| {
+        root.descendant(operation.key()).filter(|node| node.is_dir() || operation.is_delete())
+    };
+    let by_path: HashMap<&str, &Node, RandomState> =
+        removals.filter_map(removed).map(|node| (node.key().as_str(), node)).collect();
+
+    let is_topmost = |node: &&Node| {
+        !successors(key::parent(node.key()), |path| key::parent(path)).any(|path| by_path.contains_key(path))
+    };
+    let is_of_claim = |node: &Node| {
+        let Some(part) =
+            key::parent(node.key()).filter(|part| [CLAIMS_NAME, WORKERS_NAME].contains(&key::name(part)))
+        else {
+            return false;
+        };
+        root.queue_above(part).is_some()
+    };
+    let mut bytes = 0;
+    for node in by_path
+        .values()
+        .copied()
+        .filter(is_topmost)
+        .flat_map(|top| once(top).chain(top.descendants_with_hidden()))
+    {
+        bytes += if is_of_claim(node) { 0 } else { node.bytes() };
+        if bytes >= limit {
+            return limit;
+        }
+    }
+    bytes
 }
 
 /// Returns a cheap upper bound for the memory that `action` can add to any tree. [`v3_growth`] is more exact.
@@ -274,7 +319,7 @@ mod tests {
     use crate::base::model::ids::Timestamp;
     use crate::base::model::key::{KEY_PARTS_MAX, Key};
     use crate::state::tree::nodes::NodeChange;
-    use crate::state::tree::{Command, Condition, Delete, Operation, Transaction, Tree, Value};
+    use crate::state::tree::{Command, Condition, Delete, Facts, Operation, Transaction, Tree, Value};
 
     fn key() -> impl Strategy<Value = Key> {
         vec(select(&["/a", "/bb"][..]), 0..5)
@@ -288,17 +333,17 @@ mod tests {
         let mode = select(vec![PutMode::Set, PutMode::KeepDeadline, PutMode::Create, PutMode::Update, swap]);
         prop_oneof![
             6 => (key(), mode, value(), rarely(), rarely()).prop_map(|(key, mode, value, dir, refresh)| {
-                Operation::Put(PutCommand { key, mode, value, ttl_ms: refresh.then_some(1_000), dir, refresh })
+                Operation::Put(PutCommand { key, mode, value, ttl_ms: refresh.then_some(1_000), dir, refresh, facts: Facts::DATA })
             }),
             2 => key().prop_map(|key| Operation::Delete(Delete { key, dir: true, recursive: true, condition: None })),
             1 => (key(), value(), rarely()).prop_map(|(directory, value, dir)| {
-                Operation::CreateInOrder(CreateInOrder { directory, value, ttl_ms: None, dir })
+                Operation::CreateInOrder(CreateInOrder { directory, value, ttl_ms: None, dir, facts: Facts::DATA })
             }),
         ]
     }
 
     fn transaction(operations: Vec<Operation>) -> Transaction {
-        Transaction { checks: Vec::new(), operations }
+        Transaction::of(operations)
     }
 
     /// Builds a transaction that succeeds on `tree`, by trying `operations` in order and dropping those that
@@ -387,6 +432,7 @@ mod tests {
                 ttl_ms: None,
                 dir: false,
                 refresh: false,
+                facts: Facts::DATA,
             })
         };
         let one = tree_after(vec![deep(0)]).bytes();

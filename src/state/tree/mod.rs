@@ -83,7 +83,7 @@ pub(crate) use edit_log::is_permanent;
 pub use edit_log::{EditLimits, EditLog, is_edit};
 pub use error::{Mismatch, TreeError};
 pub(crate) use grace::GraceImage;
-pub(crate) use growth::{growth, growth_bound, v3_growth, v3_growth_bound};
+pub(crate) use growth::{freed_bytes, growth, growth_bound, v3_growth, v3_growth_bound};
 pub(crate) use image::{ChangeImage, NodeImage, encode_change};
 pub use image::{Loader, NodeImages, TreeDecodeError};
 #[cfg(any(feature = "connect", feature = "http"))]

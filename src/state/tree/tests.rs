@@ -11,7 +11,15 @@ use crate::base::model::key::KEY_PARTS_MAX;
 
 fn put(path: &str, ttl_ms: Option<u64>, dir: bool) -> PutCommand {
     let key = Key::parse(path).unwrap();
-    PutCommand { key, mode: PutMode::Set, value: Value::default(), ttl_ms, dir, refresh: false }
+    PutCommand {
+        key,
+        mode: PutMode::Set,
+        value: Value::default(),
+        ttl_ms,
+        dir,
+        refresh: false,
+        facts: Facts::DATA,
+    }
 }
 
 fn apply(tree: &mut Tree, time: u64, command: Command) -> Result<Vec<Effect>, TreeError> {
@@ -23,7 +31,7 @@ fn apply(tree: &mut Tree, time: u64, command: Command) -> Result<Vec<Effect>, Tr
 fn a_refused_transaction_returns_the_restored_index() {
     let mut tree = Tree::new();
     let operations = vec![Operation::Put(put("/a", None, false)), Operation::Put(put("/a/b", None, false))];
-    let refused = apply(&mut tree, 1, Command::Transaction(Transaction { checks: Vec::new(), operations }));
+    let refused = apply(&mut tree, 1, Command::Transaction(Transaction::of(operations)));
     let key = Key::parse("/a").unwrap();
     assert_eq!(refused.unwrap_err(), TreeError::NotADirectory { key, index: Index::new(0) });
     assert_eq!(tree.index(), Index::new(0));
@@ -44,7 +52,13 @@ fn in_order_creation_respects_the_maximum_depth() {
     let mut tree = Tree::new();
     let create = |depth: usize| {
         let directory = Key::parse(&"/d".repeat(depth)).unwrap();
-        Command::CreateInOrder(CreateInOrder { directory, value: Value::default(), ttl_ms: None, dir: false })
+        Command::CreateInOrder(CreateInOrder {
+            directory,
+            value: Value::default(),
+            ttl_ms: None,
+            dir: false,
+            facts: Facts::DATA,
+        })
     };
     assert!(apply(&mut tree, 1, create(KEY_PARTS_MAX - 1)).is_ok());
     let refused = apply(&mut tree, 1, create(KEY_PARTS_MAX)).unwrap_err();
@@ -192,7 +206,7 @@ fn a_large_directory_disappears_at_once() {
         }
         let delete = Delete { key: key("/d"), dir: true, recursive: true, condition: None };
         let operations = vec![Operation::Delete(delete), Operation::Put(again())];
-        let transaction = Command::Transaction(Transaction { checks: Vec::new(), operations });
+        let transaction = Command::Transaction(Transaction::of(operations));
         tree.apply_to_nodes(time, transaction, &mut Vec::new()).unwrap();
         let mut pauses = 0;
         while tree.update_derived(budget) == 0 {

@@ -107,8 +107,8 @@ impl History {
     /// The changes come from a disk or a peer, so they are validated. A change that is out of order drops all
     /// changes before it, and one that is newer than the tree is dropped with them.
     pub(crate) fn push_saved(&mut self, change: Arc<Change>) {
-        // Earlier versions of Spinney also saved TTL renewals.
-        if change.refresh {
+        // Earlier versions of Spinney saved all TTL renewals.
+        if !change.reaches_mirrors() {
             return;
         }
         if change.index() > self.last {
@@ -131,7 +131,7 @@ impl History {
     pub(crate) fn push(&mut self, change: Arc<Change>) {
         assert_eq!(change.index(), self.last.next(), "changes come in the order of their indexes");
         self.last = change.index();
-        if !change.refresh {
+        if change.reaches_mirrors() {
             self.store(change);
         }
     }

@@ -35,7 +35,7 @@ impl<T> EntryCodec<T> {
         T: Serialize + DeserializeOwned,
     {
         Self {
-            read: Arc::new(|node| de::read_entry(node)),
+            read: Arc::new(|node| de::read_entry(node).map_err(|error| without_secret(node, error))),
             write: Box::new(|key, value| {
                 ser::content_with_marked_secrets(value).map_err(|error| error.refusal(key))
             }),
@@ -78,7 +78,7 @@ impl<T> EntryCodec<T> {
         };
 
         Self {
-            read: Arc::new(read_entry),
+            read: Arc::new(move |node| read_entry(node).map_err(|error| without_secret(node, error))),
             write: Box::new(move |key, value| write(key, value)),
             advice: "change the value, or give `Store::table_with` a format that preserves it \
                 (for fractions, serde_json needs its feature `float_roundtrip`)",
@@ -157,6 +157,18 @@ fn altered(content: Content, value: &str) -> Content {
     let Content::Directory(children) = content else { return Content::untyped(value) };
     let added = (children.len().to_string(), Content::untyped(value));
     Content::directory(children.into_iter().map(|(name, child)| (name, altered(child, value))).chain([added]))
+}
+
+/// Removes the reason from an `error` about a secret part of `entry`, because it may quote the value. The reader's type need
+/// not know that the value is secret.
+fn without_secret(entry: &Node, error: Error) -> Error {
+    let Error::Unreadable { key, .. } = &error else { return error };
+    let is_quoted = |node: &Node| node.is_secret() && node.key().is_nested_with(key);
+    if std::iter::once(entry).chain(entry.descendants_with_hidden()).any(is_quoted) {
+        Error::Unreadable { key: key.clone(), reason: secret::UNREADABLE.to_owned() }
+    } else {
+        error
+    }
 }
 
 fn unreadable(entry: &Node, reason: impl fmt::Display) -> Error {

@@ -10,7 +10,6 @@
 //! | --- | --- |
 //! | [`transact`], [`turns`] | run a closure until its writes commit, and let rival callers retry one at a time |
 //! | [`transaction`] | collects the reads and writes of one run |
-//! | [`overwrite`], [`in_flight`] | send inserts and removals, and keep their order |
 //! | [`replacement`] | builds the operations that replace an entry |
 //! | [`iter`], [`order`] | iterate in the order of the names |
 //! | [`changes`] | follows each change |
@@ -32,11 +31,9 @@ mod changes;
 mod codec;
 mod current_run;
 mod edit_result;
-mod in_flight;
 mod iter;
 mod order;
 mod overdue;
-mod overwrite;
 mod replacement;
 pub(crate) mod secret_marks;
 pub(crate) mod single_value;
@@ -58,12 +55,12 @@ use super::entries::{Entries, EntryScope};
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
+use crate::state::tree::{Purpose, Role};
 use crate::store::{IntoValue, Store, Waiter, parse};
 use crate::typed::convert::content::Content;
 use codec::EntryCodec;
 use iter::EntryReader;
-use overwrite::Overwrites;
-use replacement::Expiry;
+use replacement::{Expiry, Replacement, add_marks};
 
 pub use changes::{Changes, TableEvent};
 pub use edit_result::EditResult;
@@ -102,8 +99,8 @@ pub struct Table<T> {
     dir: Key,
     codec: Arc<EntryCodec<T>>,
     ttl: Option<Duration>,
-    /// Shared by all tables of the store.
-    overwrites: Arc<Overwrites>,
+    /// The role that the nodes of its entries record.
+    role: Role,
 }
 
 /// # Use a directory as a map
@@ -166,8 +163,12 @@ impl<T> Table<T> {
     fn new(store: &Store, dir: &str, codec: EntryCodec<T>) -> Result<Self, Error> {
         let dir = parse(dir)?;
         store.engine().check_mirrored(&dir)?;
-        let overwrites = Overwrites::of(store)?;
-        Ok(Self { store: store.clone(), dir, codec: Arc::new(codec), ttl: None, overwrites })
+        Ok(Self { store: store.clone(), dir, codec: Arc::new(codec), ttl: None, role: Role::Data })
+    }
+
+    /// Returns this table as the one in which a queue keeps its tasks.
+    pub(crate) fn of_queue(self) -> Self {
+        Self { role: Role::InQueue, ..self }
     }
 
     /// Returns a handle of the same table whose entries expire after `ttl`, each as a whole.
@@ -180,8 +181,7 @@ impl<T> Table<T> {
     /// | `update` or [`TableTransaction::insert`] without | permanent | is refused | stays permanent |
     ///
     /// An expiry is a write, and does not reach a member or mirror that is cut off. There, reading an entry fails with
-    /// [`Error::Unavailable`] once its time has been up for a second. Registrations stay readable. A mirror cannot
-    /// tell them from other entries that are a single value, so readers should call `with_ttl`, too.
+    /// [`Error::Unavailable`] once its time has been up for a second. Registrations stay readable.
     ///
     /// ```
     /// let store = spinney::Store::in_memory();
@@ -200,6 +200,11 @@ impl<T> Table<T> {
 
     pub(crate) fn store(&self) -> &Store {
         &self.store
+    }
+
+    /// Whether this table has ever written a secret.
+    pub(crate) fn has_secret_marks(&self) -> bool {
+        self.store.get(&self.dir).is_ok_and(|dir| secret_marks::patterns(&dir).next().is_some())
     }
 
     /// Decodes the stored `entry`.
@@ -302,10 +307,11 @@ impl<T> Table<T> {
     ///
     /// The errors of [`Store::set`].
     pub fn remove(&self, name: &str) -> Waiter<bool> {
-        match current_run::refuse_write(&self.store).and_then(|()| self.key(name)) {
-            Ok(key) => self.overwrites.remove(&self.store, key),
-            Err(error) => Waiter::new(future::ready(Err(error))),
-        }
+        let removal = current_run::refuse_write(&self.store).and_then(|()| self.key(name)).and_then(|key| {
+            self.store.txn().purpose(Purpose::Entries).remove(key, |delete| delete.recursive()).into_command()
+        });
+        let store = self.store.clone();
+        Waiter::new(async move { Ok(if_found(store.engine().submit::<()>(removal?).await)?.is_some()) })
     }
 }
 
@@ -315,8 +321,7 @@ impl<T: PartialEq> Table<T> {
     /// Nothing remains of an earlier entry: neither its TTL, nor hidden keys, nor fields that `T` does not know.
     ///
     /// The inserts and removals of a store take effect in the order in which they start, which is when they are first
-    /// polled. So you can have many in flight. [Guarantees](crate::manual::reference::guarantees#writes-that-can-overtake)
-    /// has the exception.
+    /// polled. So you can have many in flight.
     ///
     /// # Errors
     ///
@@ -329,10 +334,13 @@ impl<T: PartialEq> Table<T> {
             let key = self.key(name)?;
             let content = self.codec.encode(&key, value)?;
             self.verify(&key, value, &content)?;
-            let marks = self.missing_marks(&content);
-            Ok(self.overwrites.insert(&self.store, key, content, marks, self.expiry()))
+            let marks = add_marks(self.store.txn().purpose(Purpose::Entries), &self.missing_marks(&content));
+            let entry = Replacement { key: &key, content: &content, expiry: self.expiry(), role: self.role };
+            entry.add_to(marks, true)?.into_command()
         };
-        prepare().unwrap_or_else(|error| Waiter::new(future::ready(Err(error))))
+        let insert = prepare();
+        let store = self.store.clone();
+        Waiter::new(async move { store.engine().submit(insert?).await })
     }
 
     /// Fails unless `content` fits into a transaction, and reads back as `value`.
@@ -393,7 +401,7 @@ impl<T> Clone for Table<T> {
             dir: self.dir.clone(),
             codec: Arc::clone(&self.codec),
             ttl: self.ttl,
-            overwrites: Arc::clone(&self.overwrites),
+            role: self.role,
         }
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::base::node::Node;
+use crate::base::node::unrecorded::may_be_renewed;
 use crate::error::Error;
 use crate::store::Store;
 
@@ -20,8 +21,9 @@ pub(super) fn check(store: &Store, has_ttl: bool, entry: &Node) -> Result<(), Er
     let engine = store.engine();
     let is_overdue = || engine.now() > deadline.after(TOLERANCE);
     let fails = if engine.is_mirror() {
-        // A mirror receives no renewals, so any file may be a registration, and any deadline may be outdated.
-        (has_ttl || entry.is_dir()) && is_overdue() && engine.is_behind()
+        // Only the reader can tell what a key of 0.11 is. The deadline of a directory may have been renewed unnoticed.
+        let is_data = if may_be_renewed(entry) { has_ttl } else { !entry.is_kept_alive() };
+        is_data && is_overdue() && engine.is_behind()
     } else {
         engine.is_member() && !entry.is_kept_alive() && is_overdue()
     };

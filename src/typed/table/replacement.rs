@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use crate::base::model::key::Key;
 use crate::error::Error;
-use crate::store::Transaction;
+use crate::state::tree::Role;
+use crate::store::{Put, Transaction};
 use crate::typed::convert::content::{self, Content};
 
 /// When a written entry expires.
@@ -16,44 +17,52 @@ pub(super) enum Expiry {
     AsBefore,
 }
 
-/// Adds the operations that write `content` at `key`. With `is_dir`, they fail if `key` is missing. Without it,
-/// they fail if `key` is a directory.
-pub(super) fn add_replacement<'a>(
-    mut transaction: Transaction<'a>,
-    key: &Key,
-    is_dir: bool,
-    content: &Content,
-    expiry: Expiry,
-) -> Result<Transaction<'a>, Error> {
-    if is_dir {
-        transaction = transaction.remove(key, |delete| delete.entry());
-    }
-    // A table of single values need not pay for the paths of a walk.
-    if let Content::Value(_) = content {
-        return Ok(add_node(transaction, key, content, expiry));
-    }
-
-    // Each directory comes before its children.
-    for (path, part) in content.parts().filter(|(_, part)| part.existing().is_some()) {
-        let expiry = if path.is_empty() { expiry } else { Expiry::Never };
-        transaction = add_node(transaction, &content::below(key, &path)?, part, expiry);
-    }
-    Ok(transaction)
+/// A new entry.
+pub(super) struct Replacement<'a> {
+    pub(super) key: &'a Key,
+    pub(super) content: &'a Content,
+    pub(super) expiry: Expiry,
+    pub(super) role: Role,
 }
 
-/// Adds the put of a file, or of a directory without its children.
-fn add_node<'a>(transaction: Transaction<'a>, key: &Key, node: &Content, expiry: Expiry) -> Transaction<'a> {
-    transaction.put_key(key.clone(), |put| {
-        let put = match node {
-            Content::Value(leaf) => put.value(&leaf.bytes),
-            _ => put.dir(),
-        };
-        match expiry {
-            Expiry::Never => put,
-            Expiry::After(ttl) => put.ttl(ttl),
-            Expiry::AsBefore => put.keep_deadline(),
+impl Replacement<'_> {
+    /// Adds the operations that write the entry. They fail if a directory is at its key, unless `replaces_any` is set, which
+    /// cannot be combined with [`Expiry::AsBefore`].
+    pub(super) fn add_to<'a>(
+        &self,
+        transaction: Transaction<'a>,
+        replaces_any: bool,
+    ) -> Result<Transaction<'a>, Error> {
+        let mut transaction = transaction.put_key(self.key.clone(), |put| {
+            let put = self.describe(if replaces_any { put.replace() } else { put }, self.content);
+            match self.expiry {
+                Expiry::Never => put,
+                Expiry::After(ttl) => put.ttl(ttl),
+                Expiry::AsBefore => put.keep_deadline(),
+            }
+        });
+        // A table of single values need not pay for the paths of a walk.
+        if let Content::Value(_) = self.content {
+            return Ok(transaction);
         }
-    })
+
+        // Each directory comes before its children.
+        for (path, part) in
+            self.content.parts().filter(|(path, part)| !path.is_empty() && part.existing().is_some())
+        {
+            transaction =
+                transaction.put_key(content::below(self.key, &path)?, |put| self.describe(put, part));
+        }
+        Ok(transaction)
+    }
+
+    /// Makes `put` write a file, or a directory without its children.
+    fn describe<'a>(&self, put: Put<'a>, node: &Content) -> Put<'a> {
+        match node {
+            Content::Value(leaf) => put.role(self.role).value(&leaf.bytes).secret_if(leaf.is_secret),
+            _ => put.role(self.role).dir(),
+        }
+    }
 }
 
 /// Returns a lower bound of the size of the operations that write `content` at a key of `key_bytes`.

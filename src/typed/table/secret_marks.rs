@@ -1,4 +1,5 @@
-//! Records which fields of a table hold a [`Secret`](crate::settings::Secret), so that the CLI and the web page mask them.
+//! Declares which fields of a table hold a [`Secret`](crate::settings::Secret). The values that the table writes record that
+//! themselves, but those that an operator adds, and announced entries, have to be masked, too.
 //!
 //! The first write of such a field also writes the empty file `_secrets/FIELD` in the table's directory. The name `*`
 //! stands for whole entries.

@@ -11,14 +11,14 @@ use std::{fmt, iter, ptr};
 use super::EditResult;
 use super::current_run::{self, CurrentRun};
 use super::iter::EntryReader;
-use super::replacement::{Expiry, add_marks, add_replacement};
+use super::replacement::{Expiry, Replacement, add_marks};
 use super::unknown::{EntryUpdate, with_descendants};
 use super::{Table, TableIter, if_found, refused};
 use crate::base::model::codec;
 use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::error::Error;
-use crate::state::tree::{self, AttributedTransaction, Check, Command, Operation, Purpose};
+use crate::state::tree::{self, AttributedTransaction, Check, Command, Operation, Purpose, Role};
 use crate::store::{Store, Transaction, View};
 use crate::typed::convert::content::Content;
 
@@ -42,6 +42,8 @@ pub struct TableTransaction {
     applied: usize,
     /// The keys that the other operations write.
     unapplied: BTreeMap<Key, ()>,
+    /// The number of tasks that the transaction pushes, less those that it finishes.
+    added_tasks: isize,
 }
 
 /// What a transaction has done last with a key.
@@ -60,6 +62,7 @@ struct NewEntry<'a> {
     /// See [`secret_marks`](super::secret_marks).
     marks: &'a [Key],
     expiry: Expiry,
+    role: Role,
 }
 
 impl TableTransaction {
@@ -76,6 +79,7 @@ impl TableTransaction {
             root,
             applied: 0,
             unapplied: BTreeMap::new(),
+            added_tasks: 0,
         }
     }
 
@@ -164,7 +168,13 @@ impl TableTransaction {
         self.replace(
             &key,
             old.as_ref(),
-            &NewEntry { content: &content, unknown: &[], marks: &table.missing_marks(&content), expiry },
+            &NewEntry {
+                content: &content,
+                unknown: &[],
+                marks: &table.missing_marks(&content),
+                expiry,
+                role: table.role,
+            },
         )
     }
 
@@ -224,6 +234,7 @@ impl TableTransaction {
                     unknown: &unknown,
                     marks: &table.missing_marks(&content),
                     expiry,
+                    role: table.role,
                 },
             )?;
         } else {
@@ -264,6 +275,11 @@ impl TableTransaction {
             self.applied = 0;
             self.unapplied.insert(Key::root(), ());
         })
+    }
+
+    /// Records that the writes so far have pushed a task, or with a negative `count` have finished one.
+    pub(crate) fn count_tasks(&mut self, count: isize) {
+        self.added_tasks += count;
     }
 
     /// Adds `writes`, without making the transaction depend on their keys.
@@ -327,11 +343,15 @@ impl TableTransaction {
     }
 
     fn replace(&mut self, key: &Key, old: Option<&Node>, new: &NewEntry<'_>) -> Result<(), Error> {
-        let writes = add_marks(self.store.txn(), new.marks);
-        let mut writes =
-            add_replacement(writes, key, old.is_some_and(Node::is_dir), new.content, new.expiry)?;
+        let mut writes = add_marks(self.store.txn(), new.marks);
+        if old.is_some_and(Node::is_dir) {
+            writes = writes.remove(key, |delete| delete.recursive());
+        }
+        writes = Replacement { key, content: new.content, expiry: new.expiry, role: new.role }
+            .add_to(writes, false)?;
         for node in new.unknown.iter().flat_map(|node| with_descendants(node)) {
             writes = writes.put_key(node.key().clone(), |put| {
+                let put = put.role(new.role).secret_if(node.is_secret());
                 if node.is_dir() { put.dir() } else { put.value(node.value()) }
             });
         }
@@ -339,7 +359,7 @@ impl TableTransaction {
     }
 
     fn delete(&mut self, key: &Key) -> Result<(), Error> {
-        let writes = self.store.txn().remove(key, |delete| delete.entry());
+        let writes = self.store.txn().remove(key, |delete| delete.recursive());
         self.add(key, KeyUse::Removed, writes.into_operations()?)
     }
 
@@ -366,8 +386,8 @@ impl TableTransaction {
             return Ok(None);
         }
 
-        let writes =
-            tree::Transaction { checks: self.checks, operations: self.operations, purpose: Purpose::Edit };
+        let purpose = if self.added_tasks > 0 { Purpose::Push } else { Purpose::Entries };
+        let writes = tree::Transaction { checks: self.checks, operations: self.operations, purpose };
         let writes = AttributedTransaction { transaction: writes, ..AttributedTransaction::default() };
         let mut transaction = Transaction::resume(&self.store, writes);
         for key in self.keys.keys() {

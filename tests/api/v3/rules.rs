@@ -4,7 +4,8 @@ use spinney::Timestamp;
 use spinney::internals::codec;
 use spinney::internals::tree::v3::{self, Action, CommandOutput, Error, KeyRange, Op, PARTS_MAX, Txn};
 use spinney::internals::tree::{
-    Check, Command, Delete, Expect, NodeImages, Operation, PutCommand, PutMode, Transaction, Tree, Value,
+    Check, Command, Delete, Expect, Facts, NodeImages, Operation, PutCommand, PutMode, Transaction, Tree,
+    Value,
 };
 
 use crate::support::hex;
@@ -34,6 +35,7 @@ fn directory(tree: &mut Tree, path: &str, mode: PutMode, ttl_ms: Option<u64>) {
         ttl_ms,
         dir: true,
         refresh: false,
+        facts: Facts::DATA,
     };
     tree.apply(Timestamp::new(0), Command::Put(put), &mut Vec::new()).unwrap();
 }
@@ -109,6 +111,7 @@ fn set(path: &str) -> PutCommand {
         ttl_ms: None,
         dir: false,
         refresh: false,
+        facts: Facts::DATA,
     }
 }
 
@@ -129,7 +132,7 @@ fn a_put_has_the_revision_even_if_its_transaction_removes_the_directory() {
     for (directory, revisions) in [("/d", [3, 3]), ("/without_old_keys", [0, 0])] {
         let remove = Delete { key: directory.parse().unwrap(), dir: true, recursive: true, condition: None };
         let operations = vec![Operation::Put(set(&format!("{directory}/new"))), Operation::Delete(remove)];
-        let command = Command::Transaction(Transaction { checks: Vec::new(), operations });
+        let command = Command::Transaction(Transaction::of(operations));
         tree.apply(Timestamp::new(0), command, &mut effects).unwrap();
         assert_eq!(effects.drain(..).map(|effect| effect.revision).collect::<Vec<_>>(), revisions);
     }

@@ -14,7 +14,9 @@ use spinney::internals::mirror::{
     MirrorCall, Position, Prefixes, Report, ReportedSettings, Request, SavedState, SentEdit, SentError,
     SentNode, SettingsProgress, StateSource, ToMember, ToMirror, Welcome,
 };
-use spinney::internals::tree::{Attribution, Command, EditLimits, EditLog, PutCommand, PutMode, Tree, Value};
+use spinney::internals::tree::{
+    Attribution, Command, EditLimits, EditLog, Facts, PutCommand, PutMode, Tree, Value,
+};
 use spinney::{Author, Error, Index, Key, Timestamp};
 
 /// Returns a line with `bytes` in hexadecimal.
@@ -64,6 +66,7 @@ fn frames_and_the_cache_keep_their_bytes() {
         ttl_ms: Some(2),
         dir: false,
         refresh: false,
+        facts: Facts::UNRECORDED,
     };
     let (mut tree, mut effects) = (Tree::new(), Vec::new());
     tree.apply(time, Command::Put(put.clone()), &mut effects).unwrap();
@@ -178,8 +181,15 @@ fn the_additions_of_version_2_keep_their_bytes() {
 
     let mut tree = Tree::new();
     let value = Value::new(*b"v");
-    let put =
-        PutCommand { key: key.clone(), mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
+    let put = PutCommand {
+        key: key.clone(),
+        mode: PutMode::Set,
+        value,
+        ttl_ms: None,
+        dir: false,
+        refresh: false,
+        facts: Facts::UNRECORDED,
+    };
     tree.apply(time, Command::Put(put), &mut Vec::new()).unwrap();
     let prefixes = Prefixes::try_from(vec![key.clone()]).unwrap();
     let position = Position { cluster: ClusterId::new(5), index, newest: None };

@@ -3,7 +3,7 @@
 use std::thread;
 
 use spinney::internals::mirror::{CallOutput, Fence, Hello, MirrorCall};
-use spinney::internals::tree::{Check, Command, Delete, Expect, Transaction};
+use spinney::internals::tree::{Check, Command, Delete, Expect, Purpose, Transaction};
 use spinney::{Error, Index};
 
 use super::wire::{Wire, basic, hello, set};
@@ -48,7 +48,11 @@ fn mirror_as(member: &Member, user: Option<&str>, prefixes: &[&str]) -> Wire {
 
 fn check(path: &str, expect: Expect) -> MirrorCall {
     let checks = vec![Check { key: key(path), expect }];
-    MirrorCall::Write(Command::Transaction(Transaction { checks, operations: Vec::new() }))
+    MirrorCall::Write(Command::Transaction(Transaction {
+        checks,
+        operations: Vec::new(),
+        purpose: Purpose::Edit,
+    }))
 }
 
 #[test]

@@ -10,7 +10,7 @@ use spinney::internals::mirror::{
     self, CallOutput, ConnectionId, FRAME_BYTES_MAX, Hello, Image, ImageLoader, MirrorCall, Position,
     Prefixes, Request, ToMember, ToMirror, Welcome,
 };
-use spinney::internals::tree::{Command, PutCommand, PutMode, Value};
+use spinney::internals::tree::{Command, Facts, PutCommand, PutMode, Value};
 use spinney::{Change, Error, Index, Timestamp};
 
 use super::key;
@@ -54,6 +54,7 @@ pub(super) fn put(path: &str, value: impl AsRef<[u8]>) -> PutCommand {
         ttl_ms: None,
         dir: false,
         refresh: false,
+        facts: Facts::DATA,
     }
 }
 

@@ -4,8 +4,8 @@ use spinney::Key;
 use spinney::internals::Random;
 use spinney::internals::tree::v3::{self, Action, Compare, KeyRange, Op, Relation, Target, Txn};
 use spinney::internals::tree::{
-    Check, Command, Condition, CreateInOrder, Delete, Expect, Operation, PutCommand, PutMode, Transaction,
-    Value,
+    Check, Command, Condition, CreateInOrder, Delete, Expect, Facts, Operation, Purpose, PutCommand, PutMode,
+    Transaction, Value,
 };
 
 use crate::random::RandomExt;
@@ -43,6 +43,7 @@ impl Workload {
                 value: value(self.count, 0),
                 ttl_ms: Some(self.random.in_range(1..=3_000)),
                 dir: false,
+                facts: Facts::DATA,
             }),
             2 => {
                 let recent = self.count.saturating_sub(self.random.below(8) as usize);
@@ -82,11 +83,11 @@ impl Workload {
         if self.random.one_in(5) {
             return Command::Put(put);
         }
-        let mut renewal = PutCommand { mode: PutMode::Update, refresh: true, ..put.clone() };
-        renewal.mark_as_registration();
+        let renewal = PutCommand { mode: PutMode::Update, refresh: true, ..put.clone() };
         Command::Transaction(Transaction {
             checks: Vec::new(),
             operations: vec![Operation::Put(put), Operation::Put(renewal)],
+            purpose: Purpose::Registration,
         })
     }
 
@@ -129,7 +130,7 @@ impl Workload {
         let expect = if self.random.one_in(2) { Expect::Present } else { Expect::Absent };
         let checks = if self.random.one_in(2) { vec![Check { key: self.key(), expect }] } else { Vec::new() };
         let operations = (0..self.random.in_range(1..=3)).map(|_| Operation::Put(self.put())).collect();
-        Transaction { checks, operations }
+        Transaction { checks, operations, purpose: Purpose::Edit }
     }
 
     fn key(&mut self) -> Key {
@@ -145,7 +146,15 @@ pub(crate) fn is_unique(command: &Command) -> bool {
 
 pub(crate) fn put(key: &str, number: usize) -> PutCommand {
     let key = Key::parse(key).unwrap();
-    PutCommand { key, mode: PutMode::Set, value: value(number, 0), ttl_ms: None, dir: false, refresh: false }
+    PutCommand {
+        key,
+        mode: PutMode::Set,
+        value: value(number, 0),
+        ttl_ms: None,
+        dir: false,
+        refresh: false,
+        facts: Facts::DATA,
+    }
 }
 
 /// Returns a write of about `bytes` bytes that needs nothing but space to succeed.

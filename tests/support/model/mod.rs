@@ -176,7 +176,9 @@ impl Model {
                 Ok(self.event("update", path, entry, Some(previous), put.refresh))
             }
             PutMode::KeepLease => unreachable!("`steps` makes no such write: see `tests/http/browsing/`"),
-            PutMode::KeepDeadline => unreachable!("`steps` makes no such write: see `tests/api/tables/`"),
+            PutMode::KeepDeadline | PutMode::Replace => {
+                unreachable!("`steps` makes no such write: see `tests/api/tables/`")
+            }
             PutMode::Swap(condition) => {
                 let previous = self.meets(path, &condition)?;
                 Ok(self.rewrite("compareAndSwap", path, previous, value, deadline, put.refresh))

@@ -2,8 +2,8 @@
 
 use arbitrary::{Result, Unstructured};
 use spinney::internals::tree::{
-    AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Operation, PutCommand, PutMode,
-    Transaction, Value,
+    AdvanceIndex, Check, Command, Condition, CreateInOrder, Delete, Expect, Facts, Operation, PutCommand,
+    PutMode, Transaction, Value,
 };
 use spinney::{Index, Key};
 
@@ -42,7 +42,10 @@ pub(crate) fn initial_file_count(bytes: &mut Unstructured<'_>) -> Result<u64> {
 pub(crate) fn create_initial_file(number: u64) -> Step {
     let key = Key::parse(&format!("/a/{number}")).unwrap();
     let (mode, value, ttl_ms) = (PutMode::Set, Value::default(), number.is_multiple_of(5).then_some(number));
-    Step::Apply(0, Command::Put(PutCommand { key, mode, value, ttl_ms, dir: false, refresh: false }))
+    Step::Apply(
+        0,
+        Command::Put(PutCommand { key, mode, value, ttl_ms, dir: false, refresh: false, facts: Facts::DATA }),
+    )
 }
 
 /// Mostly now; sometimes a little later, just at or before a deadline, far off, or in the past.
@@ -87,6 +90,7 @@ fn operation(bytes: &mut Unstructured<'_>, model: &Model) -> Result<Operation> {
             value: value(bytes)?,
             ttl_ms: ttl_ms(bytes)?,
             dir: bytes.ratio(1, 4)?,
+            facts: Facts::DATA,
         }),
         _ => {
             let key = key(bytes)?;
@@ -104,6 +108,7 @@ fn operation(bytes: &mut Unstructured<'_>, model: &Model) -> Result<Operation> {
                 ttl_ms,
                 dir: bytes.ratio(1, 4)?,
                 refresh: bytes.ratio(1, 5)?,
+                facts: Facts::DATA,
             })
         }
     })

@@ -181,6 +181,7 @@ pub(super) fn start(
     })?;
 
     Ok(Arc::new(ClusterEngine {
+        has_facts: false.into(),
         shared,
         event_queue,
         next_latch,

@@ -2,13 +2,13 @@
 //! reachable.
 //!
 //! ```text
-//!   file   │ "spinney cache 2\n" │ lineage │ header │ part │ part │ … │ state │ state │ … │ crc32 u32 │
+//!   file   │ "spinney cache 3\n" │ lineage │ header │ part │ part │ … │ state │ state │ … │ crc32 u32 │
 //! ```
 //! Each item between the first line and the checksum is encoded as a protocol frame. The parts make up an
 //! image, and each state contains the active values of some settings. The checksum is little-endian and
 //! covers all bytes before it. The file is replaced atomically by a rename.
 //!
-//! Format 1, which is only read, lacks the lineage.
+//! Formats 1 and 2 are only read. Their nodes have no facts, and format 1 also lacks the lineage.
 //!
 //! A mirror usually gets its data from a member, and must not hold a second copy meanwhile. So a start only validates
 //! the file, and loads the image later if no member responds: see [`CacheFile`].
@@ -33,10 +33,11 @@ use crate::engine::mirror::protocol::{
 };
 use crate::state::watch::HistoryLimits;
 
-/// Every cache file starts with these bytes. The format number follows, as in `MAGIC_1` and `MAGIC_2`.
+/// Every cache file starts with these bytes. The format number follows, as in `MAGIC_1`.
 const NAME: &[u8] = b"spinney cache ";
 const MAGIC_1: &[u8] = b"spinney cache 1\n";
 const MAGIC_2: &[u8] = b"spinney cache 2\n";
+const MAGIC_3: &[u8] = b"spinney cache 3\n";
 
 /// The version of the encoding of [`CachedSettings`]. It is stored as the first byte of each such frame.
 const STATE_FORMAT: u8 = 1;
@@ -78,7 +79,7 @@ impl Cache {
     pub fn encode(&self, file: &mut impl Write) -> io::Result<()> {
         let mut checksum = crc32fast::Hasher::new();
         let mut bytes = Vec::new();
-        bytes.extend(MAGIC_2);
+        bytes.extend(MAGIC_3);
         protocol::encode(&self.lineage.clone().unwrap_or_default(), &mut bytes).map_err(io::Error::other)?;
         protocol::encode(&self.header, &mut bytes).map_err(io::Error::other)?;
 
@@ -253,10 +254,10 @@ impl<R: Read> CacheReader<R> {
     }
 
     fn read_header(&mut self) -> io::Result<(Option<Lineage>, CacheHeader)> {
-        self.append(MAGIC_2.len())?;
+        self.append(MAGIC_3.len())?;
         let lineage = match &self.buffer[..] {
             MAGIC_1 => None,
-            MAGIC_2 => Some(self.read_frame()?.ok_or_else(damaged)?).filter(Lineage::is_known),
+            MAGIC_2 | MAGIC_3 => Some(self.read_frame()?.ok_or_else(damaged)?).filter(Lineage::is_known),
             _ => return Err(damaged()),
         };
         Ok((lineage, self.read_frame()?.ok_or_else(damaged)?))

@@ -16,7 +16,7 @@ use crate::base::options::USER;
 use crate::base::os::sockets::unless_reset;
 use crate::engine::Clock;
 use crate::engine::mirror::protocol::{
-    self, HELLO_BYTES_MAX, PATH, PROGRESS_TIMEOUT, ToMember, ToMirror, UPGRADE,
+    self, HELLO_BYTES_MAX, PATH, PREVIOUS_UPGRADE, PROGRESS_TIMEOUT, ToMember, ToMirror, UPGRADE,
 };
 use crate::error::excerpt;
 #[cfg(feature = "connect-tls")]
@@ -116,7 +116,7 @@ impl Connection {
         on_socket: impl Fn(&Socket),
     ) -> Result<(Self, Greeting), ConnectError> {
         let Attempt { timeout, hello, .. } = attempt;
-        let mut headers = format!("Connection: Upgrade\r\nUpgrade: {UPGRADE}\r\n");
+        let mut headers = format!("Connection: Upgrade\r\nUpgrade: {UPGRADE}, {PREVIOUS_UPGRADE}\r\n");
         if let Some((user, password)) = &credentials.user {
             // An advertised address may belong to another server by now, which must not get the password.
             if let Some(cluster) = attempt.advertised_by {

@@ -16,11 +16,9 @@ use std::time::Duration;
 
 use crate::base::model::codec;
 use crate::base::model::ids::Timestamp;
-use crate::engine::mirror::protocol::{
-    self, CallOutput, MemberResponse, MirrorCall, Request, ToMember, Welcome,
-};
+use crate::engine::mirror::protocol::{self, CallOutput, MemberResponse, MirrorCall, Request, ToMember};
 use crate::error::Error;
-use crate::state::tree::{OperationRef, VERSION_WITH_BASIC_COMMANDS};
+use crate::state::tree::{OperationRef, VERSION_WITH_FACTS};
 
 /// Limits on the number and the total size of sent requests that are still unanswered. A member is willing to
 /// read at least this much, so the socket does not fill up.
@@ -87,41 +85,8 @@ pub(super) struct SendContext<'a> {
     pub(super) log_time: Timestamp,
     /// True if new writes must be held back, because a write of a broken connection could still be applied.
     pub(super) holds_writes: bool,
-    pub(super) member: MemberVersions<'a>,
-}
-
-/// What a member can decode. It closes the connection if it receives any other request.
-pub(super) struct MemberVersions<'a> {
-    pub(super) welcome: &'a Welcome,
-    /// The version that the member has reported last: see [`Changes::version`](protocol::Changes::version).
-    pub(super) common_version: u16,
-}
-
-impl MemberVersions<'_> {
-    /// Fails with [`Error::NotUpgraded`] unless the member is known to decode `call`.
-    fn check(&self, call: &MirrorCall) -> Result<(), Error> {
-        let name = &self.welcome.member;
-        match call {
-            MirrorCall::Write(command) => {
-                if command.protocol_version() <= self.common_version.max(VERSION_WITH_BASIC_COMMANDS) {
-                    return Ok(());
-                }
-                // Only a cluster has elections.
-                let is_standalone = self.welcome.election_timeout_ms == 0;
-                let member = if is_standalone { name.clone() } else { format!("{name} or one of its peers") };
-                Err(Error::NotUpgraded { member })
-            }
-            MirrorCall::Latest
-            | MirrorCall::Node(_)
-            | MirrorCall::Revert(..)
-            | MirrorCall::Members(_)
-            | MirrorCall::Applied(..)
-            | MirrorCall::Edits(_)
-            | MirrorCall::NodeAt(..)
-            | MirrorCall::Fallback(_)
-            | MirrorCall::SavedState(..) => Ok(()),
-        }
-    }
+    /// See [`Changes::version`](protocol::Changes::version).
+    pub(super) member_version: u16,
 }
 
 /// Whether `call` only renews TTLs.
@@ -152,6 +117,17 @@ fn is_valid_output(call: &MirrorCall, output: &CallOutput) -> bool {
 }
 
 impl<T> PendingRequest<T> {
+    /// Returns the request in a form that a member of this `version` can decode. It would close the connection otherwise.
+    fn for_version(mut self, version: u16) -> Self {
+        if version < VERSION_WITH_FACTS
+            && let MirrorCall::Write(command) = self.call
+        {
+            self.call = MirrorCall::Write(command.without_statements(|_| None));
+            self.bytes = codec::encoded_len(&self.call) + HEADER_BYTES_MAX;
+        }
+        self
+    }
+
     fn is_write(&self) -> bool {
         matches!(self.call, MirrorCall::Write(_) | MirrorCall::Revert(..))
     }
@@ -170,7 +146,9 @@ impl<T> PendingRequest<T> {
         let mut keys = command.operations().map(OperationRef::key);
         keys.any(|key| match &earlier.call {
             MirrorCall::Write(earlier) => earlier.operations().any(|operation| match operation {
-                OperationRef::Put(put) => put.key == *key,
+                OperationRef::Put(put) => {
+                    put.key == *key || operation.is_recursive() && key.is_below(&put.key)
+                }
                 OperationRef::Delete(delete) => delete.key == *key || key.is_below(&delete.key),
                 OperationRef::CreateInOrder(_) => false,
             }),
@@ -237,12 +215,11 @@ impl<T> RequestTracker<T> {
             && self.sent_bytes < SENT_BYTES_MAX
             && let Some(entry) = self.unsent.pop_front()
         {
+            let entry = entry.for_version(context.member_version);
             let actual = entry.bytes;
             let limit = context.frame_bytes_max;
             if actual > limit {
                 let error = Error::TooLarge { what: "write", actual, limit, setting: "transaction_bytes" };
-                self.complete(entry.caller, Err(error));
-            } else if let Err(error) = context.member.check(&entry.call) {
                 self.complete(entry.caller, Err(error));
             } else if entry.deadline <= now {
                 self.fail(entry.caller, false, Error::TimedOut);
@@ -428,7 +405,7 @@ mod tests {
     use super::*;
     use crate::base::model::ids::Index;
     use crate::base::model::key::Key;
-    use crate::state::tree::{Command, Delete, PutCommand, PutMode, Value};
+    use crate::state::tree::{Command, Delete, Facts, PutCommand, PutMode, Value};
 
     #[test]
     fn a_write_follows_what_may_change_its_key_and_nothing_else() {
@@ -442,6 +419,7 @@ mod tests {
                 ttl_ms: None,
                 dir: false,
                 refresh: false,
+                facts: Facts::DATA,
             }))
         };
         let delete = |path| {

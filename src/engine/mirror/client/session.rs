@@ -30,7 +30,7 @@ use std::time::Duration;
 use super::Address;
 use super::failure_detector::FailureDetector;
 use super::provenance::Provenance;
-use super::requests::{FENCE_MARGIN, MemberVersions, RequestTracker, SendContext};
+use super::requests::{FENCE_MARGIN, RequestTracker, SendContext};
 use super::search::{ConnectError, EndpointSearch, RunningAttempt, Urgency};
 use crate::base::model::ids::{ClusterId, Timestamp, millis};
 use crate::base::model::key::Key;
@@ -41,6 +41,7 @@ use crate::engine::mirror::protocol::{
 };
 use crate::error::Error;
 use crate::state::tree::OperationRef;
+use crate::state::tree::VERSION_WITH_FACTS;
 
 /// When its member has stalled and another member has responded to a probe, the mirror gives its current
 /// member this much longer to recover. If an election caused the delay, all members recover at about the same
@@ -81,7 +82,7 @@ pub struct Session<T> {
     /// The time at which the last of the TTLs that this mirror has written runs out. Until then it may have
     /// leases to renew, so it reconnects more eagerly.
     leases_until: Duration,
-    /// The newest version of the member-to-member protocol that all members support. `None` until a member
+    /// The newest version of the member-to-member protocol that the member accepts. `None` until a member
     /// has reported it.
     version: Option<u16>,
     /// The directory and the state of each instance of live settings in this process, keyed by the id of the
@@ -186,6 +187,11 @@ impl<T> Session<T> {
     pub fn set_cache_position(&mut self, position: Position, lineage: Option<Lineage>) {
         self.lineage = lineage;
         self.cached = Some(position);
+    }
+
+    /// Whether the last member that has served this mirror runs 0.11.
+    pub(super) fn has_member_without_facts(&self) -> bool {
+        self.version.is_some_and(|version| version < VERSION_WITH_FACTS)
     }
 
     /// Queues a request. Its result is available from [`Session::take_done`] by `deadline`, or shortly
@@ -716,10 +722,10 @@ impl<T> Session<T> {
 
         let frame_bytes_max = FRAME_BYTES_MAX.min(link.welcome.frame_bytes_max as usize);
         let holds_writes = self.fence.is_some();
-        let member =
-            MemberVersions { welcome: &link.welcome, common_version: self.version.unwrap_or_default() };
+        let member_version = self.version.unwrap_or_default();
         let outbox = &mut link.outbox;
-        self.requests.send(now, SendContext { outbox, frame_bytes_max, log_time, holds_writes, member });
+        self.requests
+            .send(now, SendContext { outbox, frame_bytes_max, log_time, holds_writes, member_version });
         if self.requests.awaits_response() {
             link.detector.expect(now);
         }

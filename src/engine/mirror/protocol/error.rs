@@ -33,6 +33,18 @@ pub struct SentError {
     reason: Reason,
 }
 
+impl SentError {
+    /// The node that this error shows, if any.
+    #[cfg(feature = "http")]
+    pub(super) fn node_mut(&mut self) -> Option<&mut Node> {
+        if let Reason::CompareFailed(_, _, Some(Childless(node)), _) = &mut self.reason {
+            Some(node)
+        } else {
+            None
+        }
+    }
+}
+
 /// Serializable copies of the [`Error`] variants that callers match on. The fields are in the same order as
 /// in `Error`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

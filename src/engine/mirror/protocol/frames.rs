@@ -155,7 +155,7 @@ pub struct Changes {
     pub time: Timestamp,
     /// Whether the member knows a leader.
     pub has_leader: bool,
-    /// The newest version of the member-to-member protocol that all members of the cluster support.
+    /// The newest version of the member-to-member protocol whose commands the member accepts.
     pub version: u16,
 }
 

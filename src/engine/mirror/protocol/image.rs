@@ -26,7 +26,7 @@ use crate::state::watch::HistoryLimits;
 const PART_BYTES: usize = 64 << 10;
 
 /// The tag byte that starts each chunk of encoded nodes. Snapshots use the same tag.
-const NODES: u8 = 2;
+pub(super) const NODES: u8 = 2;
 
 /// A complete copy of the mirrored keys at one position, together with their recent changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -202,7 +202,7 @@ impl ImageLoader {
 }
 
 /// Returns the encoded nodes that follow the tag of `chunk`.
-fn untagged(chunk: &[u8]) -> Result<&[u8], TreeDecodeError> {
+pub(super) fn untagged(chunk: &[u8]) -> Result<&[u8], TreeDecodeError> {
     match chunk.split_first() {
         Some((&NODES, nodes)) => Ok(nodes),
         _ => Err(TreeDecodeError::Unknown),

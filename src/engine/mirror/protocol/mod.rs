@@ -20,7 +20,7 @@
 //! - A position in a [`Changes`] frame always lies between two commands, so a mirror never shows half a
 //!   transaction.
 //! - Keys below `/_spinney` are never sent. Neither are TTL renewals, except in the response to the renewal
-//!   itself.
+//!   itself, and the first one of a key, by which the mirror learns that the key is kept alive.
 //! - The member sends a [`MemberResponse`] only after the changes that the request has made or seen, so a
 //!   mirror can read its own writes.
 //! - The member sends [`ToMirror::Goodbye`] only after it has responded to every write that it ran. It runs
@@ -52,6 +52,8 @@ mod frames;
 mod image;
 mod prefixes;
 mod succession;
+#[cfg(feature = "http")]
+mod without_facts;
 
 use std::fmt;
 use std::time::Duration;
@@ -79,7 +81,10 @@ use crate::error::Error;
 pub const PATH: &str = "/spinney/v1/mirror";
 
 /// Name and version of the protocol, in the header `Upgrade`.
-pub const UPGRADE: &str = "spinney-mirror/2";
+pub const UPGRADE: &str = "spinney-mirror/3";
+
+/// The version of 0.11, in which nodes have no facts. A mirror offers both versions, and a member accepts both.
+pub const PREVIOUS_UPGRADE: &str = "spinney-mirror/2";
 
 /// When a mirror reports a problem with its settings, it truncates the explanation to this many characters.
 /// Otherwise the frame could exceed the member's size limit, and the member would close the connection.

@@ -49,11 +49,12 @@ impl Prefixes {
     }
 
     /// Returns true if `change` must be sent to the mirror, because it affects a mirrored key or removes a
-    /// directory that contains a prefix. TTL renewals are never sent.
+    /// directory that contains a prefix. Of the renewals of a key, only the first is sent.
     #[must_use]
     pub fn matches(&self, change: &Change) -> bool {
         let removes_directory = change.action.is_removal() && change.node.is_dir();
-        !change.refresh && (self.contains(change.key()) || (removes_directory && self.is_above(change.key())))
+        change.reaches_mirrors()
+            && (self.contains(change.key()) || (removes_directory && self.is_above(change.key())))
     }
 
     /// Removes the conditions and operations of `transaction` that neither read nor change a mirrored key.

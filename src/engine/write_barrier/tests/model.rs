@@ -20,7 +20,8 @@ use crate::engine::write_barrier::queue::{
 };
 use crate::engine::{Clock, Deadline};
 use crate::state::tree::{
-    self, AdvanceIndex, Check, Command, Delete, Expect, Operation, PutCommand, PutMode, Transaction, Value,
+    self, AdvanceIndex, Check, Command, Delete, Expect, Facts, Operation, PutCommand, PutMode, Transaction,
+    Value,
 };
 use crate::store::View;
 use crate::test_sizes::quick_and_long;
@@ -95,11 +96,19 @@ fn key(path: &str) -> Key {
 
 fn put(path: &str, refresh: bool) -> Operation {
     let (mode, ttl_ms) = if refresh { (PutMode::Update, Some(1 << 30)) } else { (PutMode::Set, None) };
-    Operation::Put(PutCommand { key: key(path), mode, value: Value::default(), ttl_ms, dir: false, refresh })
+    Operation::Put(PutCommand {
+        key: key(path),
+        mode,
+        value: Value::default(),
+        ttl_ms,
+        dir: false,
+        refresh,
+        facts: Facts::DATA,
+    })
 }
 
 fn set(path: &str) -> Transaction {
-    Transaction { checks: Vec::new(), operations: vec![put(path, false)] }
+    Transaction::of(vec![put(path, false)])
 }
 
 impl World<'_> {

@@ -101,7 +101,7 @@ impl ChangesBody {
             return None;
         }
 
-        let past = self.store.history_from(after.next(), CHANGES_MAX + 1);
+        let mut past = self.store.history_from(after.next(), CHANGES_MAX + 1);
         self.after = after.max(past.last);
         let is_complete = past.first <= after.next() && past.changes.len() <= CHANGES_MAX;
         if !is_complete {
@@ -114,6 +114,7 @@ impl ChangesBody {
             return None;
         }
 
+        past.changes.retain(|change| !change.refresh);
         self.visible_keys(&past.changes)
     }
 
@@ -180,7 +181,7 @@ impl http_body::Body for ChangesBody {
                 let body = json!({
                     "index": self.after.get(),
                     "now": self.store.now().get(),
-                    "has_leader": self.store.leader_and_version().0,
+                    "has_leader": self.store.works_with_leader(),
                     "reset": keys.is_none().then_some(true),
                     "keys": keys.unwrap_or_default(),
                     "edited": edited,

@@ -53,7 +53,8 @@ fn page(store: &Store, key: &Key, mut visible: Visibility, query: Option<&str>) 
     let has_more = edits.len() > limit;
     edits.truncate(limit);
 
-    let nodes = NodeFormat { root: view.root(), settings: &Outline::read(&view, key), visible: &visible };
+    let nodes =
+        NodeFormat { root: view.root(), settings: &Outline::with_history(store, key), visible: &visible };
     let mut format = ChangeFormat::new(nodes, parameters.flag("reveal")?);
     let mut described = Vec::new();
     for edit in &edits {

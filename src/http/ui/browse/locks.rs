@@ -33,8 +33,7 @@ pub(super) fn list(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
             registrations.push(preview(request, &file));
             continue;
         };
-        let shown_value =
-            if settings.is_secret(file.key()) { None } else { Some(format!("{value:.PREVIEW_BYTES$}")) };
+        let shown_value = if settings.masks(&file) { None } else { Some(format!("{value:.PREVIEW_BYTES$}")) };
         let lease_deadline = file.lease().and_then(|id| v3::lease(root, id)).map(|lease| lease.deadline);
         locks.entry(key).or_default().push(json!({
             "key": file.key().as_str(),

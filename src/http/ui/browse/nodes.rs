@@ -230,7 +230,7 @@ fn describe(format: NodeFormat<'_>, node: &Node, value_bytes: usize, reveal: boo
         return fields;
     }
 
-    let is_secret = format.settings.is_secret(node.key());
+    let is_secret = format.settings.masks(node);
     fields["v3"] = v3::other_key(key).map(|key| key_encoding::to_tree(&key).into_owned()).into();
     fields["size"] = node.value().len().into();
     fields["leased"] = is_kept_alive(node).then_some(true).into();
@@ -256,8 +256,8 @@ fn name_only(node: &Node) -> Value {
     json!({"key": node.key().as_str(), "dir": node.is_dir().then_some(true), "unreadable": true})
 }
 
-/// Whether a running process keeps `node` alive. The record of a periodic job looks like such a key, because it
-/// has a TTL and is rewritten, but it outlives the job's processes.
+/// Whether a running process keeps `node` alive. Reverts and exports treat the record of a periodic job like
+/// such a key, but it outlives the job's processes.
 pub(super) fn is_kept_alive(node: &Node) -> bool {
     node.is_kept_alive() && node.name() != "_done"
 }
@@ -286,15 +286,6 @@ impl<'a> ChangeFormat<'a> {
     /// Describes a node of the store. If the user may not read it, the result only says that it exists.
     pub(super) fn stored(&mut self, node: &Node) -> Value {
         if self.nodes.visible.contains(node) { self.version(node) } else { name_only(node) }
-    }
-
-    /// Treats a node that has already been described as a secret.
-    pub(super) fn mark_secret(&self, fields: &mut Value) {
-        fields["secret"] = true.into();
-        if !self.reveal {
-            fields["value"] = Value::Null;
-            fields["base64"] = Value::Null;
-        }
     }
 
     fn version(&mut self, node: &Node) -> Value {

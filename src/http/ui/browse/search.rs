@@ -45,7 +45,7 @@ pub(super) fn search(request: &BrowseRequest<'_>) -> Result<Value, ApiError> {
 
         // Ignore matches in secret values, because repeated searches would let a client guess the secret.
         let mut excerpt = excerpt(node, &text);
-        if excerpt.is_some() && request.format.settings.is_secret(node.key()) {
+        if excerpt.is_some() && request.format.settings.masks(node) {
             excerpt = None;
         }
         if excerpt.is_none() && !ends_in_name(node, &text) {

@@ -19,7 +19,9 @@ use crate::http::v3::wire::messages::{
 };
 use crate::state::replica::{BATCH_BYTES_MAX, KeysAt, RevisionLog, Revisions};
 use crate::state::tree::v3::{self, Action, KeyRange, Op, Revision, Txn};
-use crate::state::tree::{Command, Delete, Effect, Operation, PutCommand, PutMode, Transaction, Tree, Value};
+use crate::state::tree::{
+    Command, Delete, Effect, Facts, Operation, PutCommand, PutMode, Transaction, Tree, Value,
+};
 use crate::state::watch::HistoryLimits;
 use crate::test_sizes::quick_and_long;
 
@@ -77,9 +79,10 @@ fn random_library_write(random: &mut Random) -> Command {
             ttl_ms,
             dir,
             refresh,
+            facts: Facts::DATA,
         })
     };
-    Command::Transaction(Transaction { checks: Vec::new(), operations: (0..count).map(operation).collect() })
+    Command::Transaction(Transaction::of((0..count).map(operation).collect()))
 }
 
 /// Whether the task of the stream has to be polled.

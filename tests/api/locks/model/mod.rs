@@ -270,7 +270,7 @@ impl World {
         let keys = match self.leases[&id].kind {
             LeaseKind::Keys => 4,
             LeaseKind::Registration => 1,
-            LeaseKind::Contender => return,
+            LeaseKind::Contender | LeaseKind::Worker => return,
         };
         for _ in 0..=self.random.below(3) {
             let value = match self.random.below(20) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use spinney::internals::ledger::{WriteId, WriteResult};
 use spinney::internals::tree::{
-    AdvanceIndex, Command, Delete, Operation, PutCommand, PutMode, Transaction, Tree, Value,
+    AdvanceIndex, Command, Delete, Facts, Operation, PutCommand, PutMode, Transaction, Tree, Value,
 };
 use spinney::{Change, Error, Index, Key, Node, Timestamp};
 
@@ -211,7 +211,7 @@ impl Store {
         };
         let put = |mode, value: &[u8], refresh| {
             let (key, value, ttl_ms) = (key.clone(), Value::new(value), Some(ttl.as_millis() as u64));
-            Command::Put(PutCommand { key, mode, value, ttl_ms, dir: false, refresh })
+            Command::Put(PutCommand { key, mode, value, ttl_ms, dir: false, refresh, facts: Facts::DATA })
         };
         let command = match interference {
             Interference::Delete => {

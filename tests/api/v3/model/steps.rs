@@ -3,7 +3,7 @@
 use spinney::Key;
 use spinney::internals::tree::v3::{self, Action, Compare, KeyRange, Op, Relation, Target, Txn};
 use spinney::internals::tree::{
-    Command, CreateInOrder, Delete, Operation, PutCommand, PutMode, Transaction, Value,
+    Command, CreateInOrder, Delete, Facts, Operation, PutCommand, PutMode, Transaction, Value,
 };
 
 use super::flat::{Flat, encode};
@@ -182,7 +182,7 @@ impl Steps {
                 let path = steps.pick(&paths);
                 steps.operation(path)
             });
-            return Command::Transaction(Transaction { checks: Vec::new(), operations });
+            return Command::Transaction(Transaction::of(operations));
         }
         match self.operation(path) {
             Operation::Put(put) => Command::Put(put),
@@ -196,7 +196,13 @@ impl Steps {
         let ttl_ms = self.random.one_in(3).then(|| 1000 * (1 + self.random.below(4)));
         let (dir, value) = (self.random.one_in(6), self.value());
         match self.random.below(12) {
-            0 => Operation::CreateInOrder(CreateInOrder { directory: key, value, ttl_ms, dir }),
+            0 => Operation::CreateInOrder(CreateInOrder {
+                directory: key,
+                value,
+                ttl_ms,
+                dir,
+                facts: Facts::DATA,
+            }),
             1..5 => {
                 Operation::Delete(Delete { key, dir, recursive: !self.random.one_in(4), condition: None })
             }
@@ -210,7 +216,15 @@ impl Steps {
                     PutMode::Update,
                     swap,
                 ]);
-                Operation::Put(PutCommand { key, mode, value, ttl_ms, dir, refresh: self.random.one_in(5) })
+                Operation::Put(PutCommand {
+                    key,
+                    mode,
+                    value,
+                    ttl_ms,
+                    dir,
+                    refresh: self.random.one_in(5),
+                    facts: Facts::DATA,
+                })
             }
         }
     }

@@ -10,7 +10,7 @@ use spinney::internals::mirror::{
     self, Attempt, CallOutput, Changes, ConnectError, FRAME_BYTES_MAX, MemberResponse, MirrorCall, Prefixes,
     Request, Session, ToMember,
 };
-use spinney::internals::tree::{Command, PutCommand, PutMode, Value};
+use spinney::internals::tree::{Command, Facts, PutCommand, PutMode, Value};
 use spinney::{Change, Error, Key, Store, Timestamp};
 
 use super::{greeting, port_of, position, time};
@@ -252,8 +252,15 @@ impl World {
     fn submit(&mut self, call: Call, key: &str, ttl_ms: Option<u64>) {
         let key = Key::parse(key).unwrap();
         let refresh = call == Call::Renewal;
-        let put =
-            PutCommand { key, mode: PutMode::Set, value: Value::default(), ttl_ms, dir: false, refresh };
+        let put = PutCommand {
+            key,
+            mode: PutMode::Set,
+            value: Value::default(),
+            ttl_ms,
+            dir: false,
+            refresh,
+            facts: Facts::DATA,
+        };
         let deadline = time(self.now + self.request_timeout);
         self.session.submit(time(self.now), MirrorCall::Write(Command::Put(put)), deadline, call).unwrap();
     }

@@ -19,7 +19,7 @@ use spinney::internals::mirror::{
     self, Address, Attempt, CallOutput, Changes, ConnectError, ConnectionId, FRAME_BYTES_MAX, Greeting,
     MemberResponse, MirrorCall, Position, Prefixes, Request, SentError, Session, ToMember, ToMirror, Welcome,
 };
-use spinney::internals::tree::{Command, PutCommand, PutMode, Value};
+use spinney::internals::tree::{Command, Facts, PutCommand, PutMode, Value};
 use spinney::{Change, Error, Index, Key, Store, Timestamp};
 
 use crate::support::{Random, quick_and_long, seeds};
@@ -193,7 +193,15 @@ impl World {
     fn submit(&mut self, kind: Kind) {
         let key = Key::parse(if kind == Kind::Renewal { "/lease" } else { "/a" }).unwrap();
         let value = Value::new(self.calls.len().to_le_bytes());
-        let put = PutCommand { key, mode: PutMode::Set, value, ttl_ms: None, dir: false, refresh: false };
+        let put = PutCommand {
+            key,
+            mode: PutMode::Set,
+            value,
+            ttl_ms: None,
+            dir: false,
+            refresh: false,
+            facts: Facts::DATA,
+        };
         let request = match kind {
             Kind::Read => MirrorCall::Latest,
             Kind::Renewal | Kind::Refresh => {

@@ -8,7 +8,7 @@ use super::request::{Draft, DraftKind, Intent, Relocation, ReviewRequest, invali
 use crate::base::model::codec;
 use crate::base::model::event::Effect;
 use crate::base::model::ids::Index;
-use crate::base::model::key::Key;
+use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
 use crate::compat::key_encoding;
 use crate::error::Error;
@@ -16,7 +16,7 @@ use crate::http::auth::{Access, EffectivePermissions};
 use crate::http::v2::error::ApiError;
 use crate::http::v2::keys::undo::permitted_edit;
 use crate::settings::Outline;
-use crate::state::tree::{self, Command, Operation, Transaction, is_permanent};
+use crate::state::tree::{self, Command, Operation, Role, Transaction, is_permanent};
 use crate::store::{Put, Store, View, block_on, parts};
 
 /// Maximum memory of the nodes that one copy or rename creates. The dry run holds all of them at once.
@@ -165,7 +165,7 @@ impl Planner<'_> {
             && let Some(source) = self.node(from)
         {
             let settings = Outline::read(self.view, from);
-            if subtree(source).any(|node| settings.is_secret(node.key())) {
+            if subtree(source).any(|node| settings.masks(node)) {
                 let reason = "the reason is not shown, because it could quote a secret".to_owned();
                 return Error::Refused { key: key.clone(), reason };
             }
@@ -287,7 +287,8 @@ impl Planner<'_> {
         Ok(transaction.into_operations()?)
     }
 
-    /// Plans a copy or a rename. Leased keys are left out, because no process would keep their copies alive.
+    /// Plans a copy or a rename. Keys that are kept alive are left out, because no process would renew their copies. The
+    /// copy of a masked value is secret, and the copy of a whole queue is a queue.
     fn copy(
         &self,
         Relocation { from, to }: &Relocation,
@@ -303,6 +304,7 @@ impl Planner<'_> {
         let now = self.store.now();
         let mut transaction = self.store.txn();
         let mut bytes = 0;
+        let settings = Outline::read(self.view, from);
         for node in subtree(&source).filter(|node| !node.is_kept_alive()) {
             self.permissions.require(!self.permissions.hides(node))?;
             bytes += node.bytes() - from.len() + to.len();
@@ -313,7 +315,14 @@ impl Planner<'_> {
                 )));
             }
 
-            transaction = transaction.put(format!("{to}{}", &node.key()[from.len()..]), |put| {
+            let below = &node.key()[from.len()..];
+            let role = match source.queue_above(below) {
+                Some(queue) if key::parent(node.key()) == Some(queue.key().as_str()) => Role::QueuePart,
+                Some(_) => Role::InQueue,
+                None => Role::Data,
+            };
+            transaction = transaction.put(format!("{to}{below}"), |put| {
+                let put = put.role(role).secret_if(!node.is_dir() && settings.masks(node));
                 with_ttl(if node.is_dir() { put.dir() } else { put.value(node.value()) }, node.ttl_at(now))
             });
         }

@@ -37,8 +37,6 @@ struct ReviewTotals {
     later: usize,
     /// For a copy or rename, the files that are not copied because a process keeps them alive.
     skipped: usize,
-    /// For a copy or rename, the secrets that are not declared as secrets under their new key.
-    exposed: usize,
 }
 
 /// Builds the response to a request for a review.
@@ -49,7 +47,11 @@ pub(super) fn describe(
     visible: &Visibility,
 ) -> Result<Value, ApiError> {
     let (PlanOutcome::Ready(WritePlan { view, .. }) | PlanOutcome::Conflicts { view, .. }) = planned;
-    let nodes = NodeFormat { root: view.root(), settings: &Outline::read(view, "/"), visible };
+    let settings = match request.intent {
+        Intent::Undo { .. } | Intent::Revert { .. } => Outline::with_history(store, "/"),
+        _ => Outline::read(view, "/"),
+    };
+    let nodes = NodeFormat { root: view.root(), settings: &settings, visible };
 
     let mut body = match planned {
         PlanOutcome::Ready(plan) => describe_plan(store, request, plan, nodes)?,
@@ -81,15 +83,8 @@ fn describe_plan(
     listed.sort_by_key(|(effect, later)| (*later == 0, effect.removed.is_none()));
     totals.later = listed.iter().map(|(_, later)| later).sum();
 
-    let relocation = match &request.intent {
-        Intent::Copy(relocation) | Intent::Rename(relocation) => Some(relocation),
-        _ => None,
-    };
-    let is_exposed =
-        |node: &Node| relocation.is_some_and(|relocation| exposes(relocation, node, nodes.settings));
-    if let Some(Relocation { from, .. }) = relocation {
+    if let Intent::Copy(Relocation { from, .. }) | Intent::Rename(Relocation { from, .. }) = &request.intent {
         totals.skipped = subtree(&plan.view.get(from)?).filter(|node| node.is_kept_alive()).count();
-        totals.exposed = plan.effects.iter().filter(|effect| is_exposed(&effect.change.node)).count();
     }
 
     let mut format = ChangeFormat::new(nodes, request.reveal);
@@ -98,9 +93,6 @@ fn describe_plan(
         listed.into_iter().skip(request.offset).take(read_limit(request.limit)?)
     {
         let mut fields = format.change(change);
-        if is_exposed(&change.node) {
-            format.mark_secret(&mut fields["after"]);
-        }
         if later > 0 {
             fields["later"] = later.into();
         }
@@ -175,18 +167,8 @@ fn describe_ending(file: &Node, view: &View, settings: &Outline) -> Value {
         return json!({"key": file.key().as_str(), "state": listing::LockRole::Registered});
     };
 
-    let value =
-        if settings.is_secret(file.key()) { None } else { Some(format!("{:.PREVIEW_BYTES$}", entry.value)) };
+    let value = if settings.masks(file) { None } else { Some(format!("{:.PREVIEW_BYTES$}", entry.value)) };
     json!({"key": entry.key.as_str(), "state": entry.state, "value": value})
-}
-
-/// Whether `copy` is a copy of a secret that is not a secret itself.
-fn exposes(Relocation { from, to }: &Relocation, copy: &Node, settings: &Outline) -> bool {
-    let key = copy.key();
-    !copy.is_dir()
-        && key.is_within(to)
-        && !settings.is_secret(key)
-        && settings.is_secret(&format!("{from}{}", &key[to.len()..]))
 }
 
 /// Whether the edit log would keep all that is needed to undo `plan`. This is found out by recording the plan

@@ -230,7 +230,7 @@ function planBody({ subject, offset, isRenewed, hasFailed }, review, dangers, lo
     isHarmless && notice("good", "Ready to save.",
       "The server has checked these changes. They will be written together, or not at all."),
     !review.recorded && notice("info", "The history will not record this write or its note.",
-      "It leaves out keys with a TTL or a lease, so you cannot undo this write."),
+      "It leaves out the keys that processes keep alive, so you cannot undo this write."),
     h("div.row", totalsLine(review), pager(offset, CHANGES_PER_PAGE, total, loadPage, "changes")),
     changes.map((change, i) => {
       const id = `review ${offset + i} ${change.key}`;

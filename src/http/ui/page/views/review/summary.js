@@ -50,10 +50,6 @@ export function dangersOf(review, intent = {}) {
     dangers.push(notice("warn", `${formatCount(keys.skipped, "key is", "keys are")} left out.`,
       "Locks and registrations belong to running processes, which would not keep a copy alive."));
   }
-  if (keys.exposed > 0) {
-    dangers.push(notice("warn", `${formatCount(keys.exposed, "secret")} will no longer be masked.`,
-      "No program has declared the new key as a secret."));
-  }
   if (transactions > 1) {
     dangers.push(notice("warn", `This is written in ${transactions} transactions, because of its size.`,
       "Other clients can see a part of the changes before the rest."));
