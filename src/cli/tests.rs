@@ -19,6 +19,35 @@ fn the_surface_of_commands_and_flags_is_as_listed() {
     crate::test_surface::compare("commands.txt", heading, lines);
 }
 
+#[path = "../../tests/cli/meaning/catalogue.rs"]
+#[expect(dead_code, reason = "only the model runs the kinds and tools")]
+mod catalogue;
+
+/// Returns the tool as which `tests/cli/meaning/` covers a command that has to know what keys are. A new command does not
+/// compile until it is listed here.
+#[expect(dead_code, reason = "only the compiler checks this match")]
+fn tool_of(command: &super::args::Command) -> Option<catalogue::Tool> {
+    use catalogue::Tool;
+
+    use super::args::Command::*;
+    match command {
+        History(_) | Diff(_) | Tree(_) => Some(Tool::History),
+        Undo(_) => Some(Tool::Undo),
+        Revert(_) => Some(Tool::Revert),
+        // An edit is an export and an import.
+        Export(_) | Import(_) | Edit(_) => Some(Tool::ExportAndImport),
+        Snapshot(_) => Some(Tool::RestorePrefix),
+        Backup(_) | Recover(_) => Some(Tool::RestoreWhole),
+        // These read through a mirror.
+        Run(_) | Render(_) => Some(Tool::CutOffMirror),
+        // These treat all keys alike, create keys of a kind that the model has, or concern no keys.
+        Get(_) | Ls(_) | Set(_) | Mk(_) | Update(_) | Rm(_) | Rmdir(_) | Mkdir(_) | Setdir(_)
+        | Updatedir(_) | Watch(_) | ExecWatch(_) | Lock(_) | Register(_) | Locks(_) | Settings(_)
+        | Serve(_) | Proxy(_) | ClusterHealth(_) | Member(_) | MoveLeader(_) | User(_) | Role(_)
+        | Auth(_) | Completions(_) => None,
+    }
+}
+
 /// Adds a line for `command`, and one for each of its flags and arguments. Then does the same for its subcommands.
 fn describe_command(path: &str, command: &Command, lines: &mut Vec<String>) {
     let mut facts = vec![path.to_owned()];

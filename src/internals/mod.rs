@@ -109,6 +109,12 @@ pub fn role_of(node: &Node) -> Role {
     if node.is_kept_alive() { Role::KeptAlive } else { node.facts().role().unwrap_or(Role::Data) }
 }
 
+/// Whether `node` records what it is, which the nodes of 0.11 do not.
+#[must_use]
+pub fn has_facts(node: &Node) -> bool {
+    node.facts().is_recorded()
+}
+
 /// Returns the index just before the watch history begins, and the history's changes at and below `key`.
 #[must_use]
 pub fn recorded_changes(store: &Store, key: &Key) -> (Index, Vec<Arc<Change>>) {

@@ -21,6 +21,7 @@ mod lists;
 mod manual;
 #[cfg(target_os = "linux")]
 mod manual_clusters;
+mod meaning;
 mod migration;
 mod operating;
 mod outgoing;

@@ -366,7 +366,7 @@ fn grace_periods() {
     let paths = fs::read_dir(directory.path()).unwrap().map(|file| file.unwrap().path());
     let newest = paths.filter(|path| path.extension().is_some_and(|extension| extension == "snap")).max();
     let snapshot = fs::read(newest.unwrap()).unwrap();
-    assert_eq!(snapshot[8], 6, "the number of the format");
+    assert_eq!(snapshot[8], 7, "the number of the format");
 
     // Each key is followed by its TTL, the grace periods that it has received, and the checks that are left.
     let keys = "02 022f61 fc80ee3600 00 02 022f62 fc80ee3600 00 02";
@@ -375,6 +375,6 @@ fn grace_periods() {
     assert!(hex(&snapshot).contains(&block.replace(' ', "")), "{}", hex(&snapshot));
 
     let backup = backup_of(&store);
-    assert_eq!(backup[8], 6, "the number of the format");
+    assert_eq!(backup[8], 7, "the number of the format");
     assert!(!hex(&backup).contains(&name));
 }

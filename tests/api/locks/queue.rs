@@ -299,3 +299,75 @@ fn workers_on_members_and_a_mirror_share_the_tasks() {
         );
     });
 }
+
+#[test]
+fn a_worker_learns_that_an_operator_has_taken_its_task() {
+    for part in ["order", "claims"] {
+        let store = any_store();
+        let queue = store.queue::<u32>("/mail").unwrap();
+        queue.push(&1).wait().unwrap();
+        let held = claim(&queue);
+        store.remove(format!("/mail/{part}")).recursive().send().unwrap();
+        assert!(held.lock().lost().wait_timeout(TIMEOUT).unwrap().is_some(), "{part}");
+    }
+}
+
+#[test]
+fn a_copied_claim_holds_nothing_when_the_store_issues_its_token_again() {
+    let store = Store::in_memory();
+    let queue = store.queue::<u32>("/mail").unwrap();
+    queue.push(&1).wait().unwrap();
+    let ticket = store.list("/mail/order").unwrap().remove(0);
+    let next_token = store.index().get() + 2;
+    store.set(format!("/mail/claims/{}", ticket.name()), format!("1 1 {next_token}")).unwrap();
+
+    let held = claim(&queue);
+    assert_eq!((held.lock().token().get(), held.attempts()), (next_token, 2));
+}
+
+#[test]
+fn the_warning_about_an_unreadable_task_quotes_no_secret() {
+    #[derive(PartialEq, Serialize, Deserialize)]
+    struct Task<T> {
+        pin: T,
+    }
+    let store = Store::in_memory();
+    let secret = Task { pin: spinney::settings::Secret::new("hunter2".to_owned()) };
+    store.queue("/mail").unwrap().push(&secret).wait().unwrap();
+    let queue = store.queue::<Task<u32>>("/mail").unwrap();
+    queue.push(&Task { pin: 7 }).wait().unwrap();
+
+    let _held = claim(&queue);
+    let warnings = format!("{:?}", store.status().warnings);
+    assert!(warnings.contains("/pin") && !warnings.contains("hunter2"), "{warnings}");
+}
+
+/// A claim in a full store lies in the reserve. If a result could take its place, the reserve would run out.
+#[test]
+fn results_do_not_use_up_the_reserve_of_claims() {
+    let store = Store::builder().tree_bytes(64 << 10).open().unwrap();
+    let (queue, results) = (store.queue::<u32>("/mail").unwrap(), store.table::<String>("/sent").unwrap());
+    (0..2).for_each(|number| queue.push(&number).wait().unwrap());
+    assert!((0..1_000).any(|number| results.insert(&number.to_string(), &String::new()).wait().is_err()));
+
+    let held = claim(&queue);
+    let finish_with = |bytes| {
+        store
+            .transact(|txn| txn.finish(&held).and_then(|()| txn.insert(&results, "new", &"x".repeat(bytes))))
+            .wait()
+    };
+    assert!(matches!(finish_with(500), Err(Error::NoSpace { .. })));
+    finish_with(200).unwrap();
+    finish(&store, &claim(&queue)).unwrap();
+}
+
+#[test]
+fn a_directory_with_the_name_order_is_no_queue() {
+    let [order, carts] = ["/shop/order", "/shop/carts"].map(|dir| {
+        let store = Store::builder().tree_bytes(64 << 10).open().unwrap();
+        (0..1_000)
+            .take_while(|_| store.txn().put(dir, |put| put.value("x").in_order()).commit().is_ok())
+            .count()
+    });
+    assert_eq!(order, carts);
+}

@@ -74,6 +74,19 @@ fn an_insert_that_another_writer_surprises_does_not_undo_a_removal() {
 }
 
 #[test]
+fn an_insert_into_a_child_table_does_not_survive_the_later_removal_of_its_parent() {
+    let (cluster, store) = one_member();
+    let (parents, children) = (store.table::<()>(DIR).unwrap(), store.table("/routes/acme").unwrap());
+    let (insert, removal) = while_blocked(&cluster, || {
+        drop(store.put("/routes/acme/a/Paid/seats").value(1).submit());
+        (Started::new(children.insert("a", &Plan::Free)), Started::new(parents.remove("acme")))
+    });
+
+    insert.wait().unwrap();
+    assert!(removal.wait().unwrap() && store.get("/routes/acme").is_err());
+}
+
+#[test]
 fn a_burst_keeps_its_order_while_another_writer_creates_and_removes_its_entries() {
     let (cluster, store) = one_member();
     let plans = store.table(DIR).unwrap();
@@ -167,7 +180,7 @@ fn a_caller_that_waits_for_its_turn_times_out_without_a_write() {
 
 #[cfg(all(feature = "connect", feature = "http"))]
 #[test]
-fn an_insert_that_is_sent_again_undoes_no_later_removal_of_its_directory() {
+fn an_insert_that_a_mirror_sends_over_an_unknown_entry_undoes_no_later_removal() {
     let cluster = start_cluster(1, |builder| builder);
     let mirror = cluster.mirror().unwrap();
     let (member, store) = (cluster.store(0), mirror.store());
@@ -176,7 +189,7 @@ fn an_insert_that_is_sent_again_undoes_no_later_removal_of_its_directory() {
 
     let insert = super::Started::new(store.table(DIR).unwrap().insert("a", &vec![2]));
     store.remove(DIR).recursive().send().unwrap();
-    let _ = insert.wait();
+    insert.wait().unwrap();
     assert!(member.get_latest("/routes/a").is_err());
 }
 

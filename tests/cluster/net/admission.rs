@@ -72,9 +72,9 @@ fn foreign_members_are_refused_with_the_reason_and_counted() {
     assert_eq!(challenge_to(&open, hello(0, 1, 1)).refusal, Some(Refusal::Member));
     let newer = Hello { version_min: VERSION_MAX + 1, version_max: VERSION_MAX + 2, ..hello(2, 1, 1) };
     assert_eq!(challenge_to(&open, newer).refusal, Some(Refusal::Version));
-    // Version 0.9 speaks the protocols 1 to 7.
-    let older = challenge_to(&open, Hello { version_max: 7, ..hello(2, 1, 1) }).refusal.unwrap();
-    assert!(older == Refusal::Version && older.to_string().contains("go through 0.10"), "{older}");
+    // Version 0.10 speaks the protocols up to 8.
+    let older = challenge_to(&open, Hello { version_max: 8, ..hello(2, 1, 1) }).refusal.unwrap();
+    assert!(older == Refusal::Version && older.to_string().contains("go through 0.11"), "{older}");
     // The refusal does not show the identity of the member.
     let refused = challenge_to(&open, newer);
     assert_eq!((refused.cluster, refused.from, refused.boot), (ClusterId::new(0), id(0), BootId::new(0)));

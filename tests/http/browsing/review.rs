@@ -247,3 +247,32 @@ fn an_edit_keeps_a_v3_lease_unless_it_sets_a_ttl() {
     site.post("/v3/lease/revoke", json!({"ID": 26}));
     assert_eq!(["/a", "/b"].map(|key| site.store.get(key).is_ok()), [false, true]);
 }
+
+#[test]
+fn a_renamed_secret_stays_masked_and_a_renamed_queue_stays_a_queue() {
+    #[derive(serde::Deserialize)]
+    struct App {
+        #[serde(rename = "password")]
+        _password: Option<spinney::settings::Secret<String>>,
+    }
+    let site = Site::with(&[]);
+    site.store.set("/app/password", "hunter2").unwrap();
+    let _settings = site.store.settings::<App>("/app").start().wait().unwrap();
+    wait_until("the secret is known", || site.get("nodes/app/password")["node"]["secret"] == true);
+    site.store.queue("/mail").unwrap().push(&7).wait().unwrap();
+
+    for (from, to) in [("/app/password", "/app/pasword"), ("/mail", "/shop/mail")] {
+        let intent = json!({"rename": {"from": from, "to": to}});
+        let review = site.review(&intent);
+        assert!(!review.to_string().contains("hunter2"), "{review}");
+        assert_eq!(site.confirm(&intent, &review), 200);
+    }
+    site.store.delete("/app/pasword").unwrap();
+    let history = site.get("edits/app").to_string();
+    assert!(history.contains("pasword") && !history.contains("hunter2"), "{history}");
+
+    let index = site.store.index();
+    let claim = site.store.queue::<u32>("/shop/mail").unwrap().claim().wait().unwrap();
+    site.store.transact(|txn| txn.finish(&claim)).wait().unwrap();
+    assert_eq!(site.store.revert("/shop", index).wait().unwrap(), []);
+}

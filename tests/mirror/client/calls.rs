@@ -119,8 +119,10 @@ fn only_the_member_lets_a_key_expire() {
     let mirror = member.mirror("/");
     let (second, hour) = (Duration::from_secs(1), Duration::from_secs(3600));
     let created =
-        member.store.txn().put("/a", |put| put.ttl(second)).put("/a", |put| put.ttl(hour).refresh());
-    let [created, renewed] = &created.commit().unwrap()[..] else { panic!("there are two operations") };
+        member.store.txn().put("/a", |put| put.ttl(second)).put("/a", |put| put.ttl(second).refresh());
+    // A mirror receives only the first renewal.
+    let changes = created.put("/a", |put| put.ttl(hour).refresh()).commit().unwrap();
+    let [_, created, renewed] = &changes[..] else { panic!("there are three operations") };
     wait_until("the first TTL is over", || member.store.now() > created.time.after(second));
     mirror.set("/b", 1).unwrap();
     assert_eq!(mirror.get("/a").unwrap(), created.node);

@@ -202,6 +202,13 @@ fn the_additions_of_version_2_keep_their_bytes() {
     };
     let mut bytes = Vec::new();
     cache.encode(&mut bytes).unwrap();
+    assert_eq!(Cache::decode(&bytes).as_ref(), Some(&cache));
+
+    // Without facts, format 3 of the cache differs from format 2 only in its number, and so in its checksum.
+    let mut bytes = bytes[..bytes.len() - 4].to_vec();
+    assert!(bytes.starts_with(b"spinney cache 3\n"));
+    bytes[14] = b'2';
+    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
     assert_eq!(Cache::decode(&bytes), Some(cache));
     lines += &line(&bytes);
     assert!(lines == include_str!("golden-2.txt"), "the bytes are now:\n{lines}");

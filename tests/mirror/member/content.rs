@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use spinney::cluster::ClusterId;
 use spinney::http::Limits;
-use spinney::internals::mirror::{CallOutput, Hello, MirrorCall, Position, ToMirror};
+use spinney::internals::has_facts;
+use spinney::internals::mirror::{
+    CallOutput, Hello, MirrorCall, PREVIOUS_UPGRADE, Position, ToMirror, UPGRADE,
+};
 use spinney::testing::Cluster;
 use spinney::{Index, Store};
 
-use super::wire::{Wire, hello};
+use super::wire::{Wire, hello, set};
 use super::{Member, key};
 use crate::support::{quick_and_long, wait_until};
 
@@ -55,7 +58,7 @@ fn no_position_is_within_a_transaction(transactions: u64) {
 quick_and_long!(no_position_is_within_a_transaction, 1_000, 50_000);
 
 #[test]
-fn renewals_and_other_keys_only_advance_the_position() {
+fn later_renewals_and_other_keys_only_advance_the_position() {
     let member = Member::of(Store::builder().history(3).open().unwrap(), Limits::default());
     let ttl = Duration::from_secs(600);
     member.store.put("/app/here").ttl(ttl).send().unwrap();
@@ -65,7 +68,8 @@ fn renewals_and_other_keys_only_advance_the_position() {
         member.store.put("/app/here").ttl(ttl).refresh().send().unwrap();
     }
     assert_eq!(wire.call(MirrorCall::Latest).unwrap(), CallOutput::Done);
-    assert_eq!((wire.position().index, wire.changes.len()), (member.store.index(), 0));
+    assert_eq!((wire.position().index, wire.changes.len()), (member.store.index(), 1));
+    assert!(wire.changes[0].refresh, "the first renewal tells that the key is kept alive");
     assert!(resume(&member, wire.position()).images.is_empty(), "a quiet prefix needs no image");
     assert_eq!(
         wire.call(MirrorCall::Node(key("/app"))).unwrap(),
@@ -127,5 +131,35 @@ fn a_member_without_a_leader_says_so_and_lets_no_mirror_go_back() {
         let mut wire = Wire::upgrade(member.address, None).unwrap();
         assert!(!wire.greet(Hello { position, timeout_ms: 10, ..hello(&["/app"]) }).unwrap().has_leader);
         assert_eq!(wire.next() != Some(ToMirror::Goodbye(None)), is_served, "{position:?}");
+    }
+}
+
+#[test]
+fn only_a_current_mirror_receives_facts_and_first_renewals() {
+    for (protocol, reads_facts) in [(UPGRADE, true), (PREVIOUS_UPGRADE, false)] {
+        let member = Member::start();
+        let renew = |key: &str, bytes| {
+            let put = || member.store.put(key).ttl(Duration::from_secs(600));
+            put().value(vec![b'x'; bytes]).send().unwrap();
+            put().refresh().send().unwrap();
+        };
+        renew("/app/in-image", 1);
+        let mut wire = Wire::upgrade_to(protocol, member.address, None).unwrap().ready(hello(&["/app"]));
+        renew("/app/small", 1);
+        renew("/app/large", 100_000);
+
+        let Ok(CallOutput::Node(read)) = wire.call(MirrorCall::Node(key("/app"))) else {
+            panic!("{protocol}")
+        };
+        let Ok(CallOutput::Changes(written)) = wire.call(set("/other", "1")) else { panic!("{protocol}") };
+        let image = &wire.images[0];
+        let changes = || image.history.iter().chain(&wire.changes).chain(&written);
+        assert_eq!(changes().filter(|change| change.refresh).count(), if reads_facts { 3 } else { 0 });
+
+        let nodes =
+            image.root.descendants().chain(read.descendants()).chain(changes().map(|change| &change.node));
+        for file in nodes.filter(|node| !node.is_dir()) {
+            assert_eq!(has_facts(file), reads_facts, "{protocol}: {}", file.key());
+        }
     }
 }

@@ -3,10 +3,12 @@
 use std::thread;
 
 use spinney::internals::mirror::{CallOutput, Fence, Hello, MirrorCall};
-use spinney::internals::tree::{Check, Command, Delete, Expect, Purpose, Transaction};
+use spinney::internals::tree::{
+    Check, Command, Delete, Expect, Operation, Purpose, PutCommand, PutMode, Transaction,
+};
 use spinney::{Error, Index};
 
-use super::wire::{Wire, basic, hello, set};
+use super::wire::{Wire, basic, hello, put, set};
 use super::{Member, key};
 use crate::support::http_client::Client;
 use crate::support::quick_and_long;
@@ -183,3 +185,20 @@ fn a_herd_of_one_user_is_admitted(mirrors: usize) {
 }
 
 quick_and_long!(a_herd_of_one_user_is_admitted, 50, 400);
+
+#[test]
+fn an_insert_replaces_a_directory_only_with_the_permission_for_its_content() {
+    let member = member_with_authentication();
+    administer(&member, "PUT", "roles/web", r#"{"role": "web", "grant": {"kv": {"write": ["/limits/a"]}}}"#);
+    let mut wire = mirror_as(&member, Some(WEB), &["/app"]);
+    let mut replace = |path| {
+        let put = Operation::Put(PutCommand { mode: PutMode::Replace, ..put(path, "1") });
+        wire.call(MirrorCall::Write(Command::Transaction(Transaction::of(vec![put]))))
+    };
+    replace("/limits/a").unwrap();
+
+    member.store.txn().delete("/limits/a").set("/limits/a/other", 1).set("/app/a/own", 1).commit().unwrap();
+    assert!(matches!(replace("/limits/a"), Err(Error::Unauthorized { .. })));
+    replace("/app/a").unwrap();
+    assert!(member.store.get("/limits/a/other").is_ok() && !member.store.get("/app/a").unwrap().is_dir());
+}

@@ -18,14 +18,14 @@ use crate::support::http_client::Client;
 fn a_request_without_a_known_protocol_is_told_which_to_use() {
     let member = Member::start();
     let mut client = Client::new(member.address).unwrap();
-    for headers in [&[][..], &[("Upgrade", "spinney-mirror/3, h2c")]] {
+    for headers in [&[][..], &[("Upgrade", "spinney-mirror/4, h2c")]] {
         client.send("GET", PATH, headers, None).unwrap();
         let response = client.read_response("GET").unwrap();
         assert_eq!((response.head.status, response.head.header("Upgrade")), (426, Some(UPGRADE)));
     }
     assert_eq!(client.call("POST", PATH, None).unwrap().head.status, 405);
     client
-        .send("GET", PATH, &[("Upgrade", "spinney-mirror/3, spinney-mirror/2, spinney-mirror/1")], None)
+        .send("GET", PATH, &[("Upgrade", "spinney-mirror/4, spinney-mirror/3, spinney-mirror/2")], None)
         .unwrap();
     let head = client.head().unwrap();
     assert_eq!((head.status, head.header("Upgrade")), (101, Some(UPGRADE)));

@@ -121,7 +121,7 @@ fn reordered_repeated_and_missing_chunks_are_detected() {
 fn newer_versions_and_other_files_are_refused() {
     let mut bytes = written(b"abc");
     bytes[8] = 9;
-    assert!(matches!(read(&bytes), Err(WalError::UnknownVersion { found: 9, known: 6, .. })));
+    assert!(matches!(read(&bytes), Err(WalError::UnknownVersion { found: 9, known: 7, .. })));
     bytes[0] = b'X';
     assert!(matches!(read(&bytes), Err(WalError::NotAFileOfOurs { .. })));
 }

@@ -129,8 +129,10 @@ async fn read(
         };
 
         let view = store.view_with_edits();
-        let format =
-            NodeFormat { root: view.root(), settings: &Outline::read(&view, &key), visible: &visible };
+        let is_current = view.root().descendant(&key).is_some_and(|current| current.is_same(&node));
+        let settings =
+            if is_current { Outline::read(&view, &key) } else { Outline::with_history(&store, &key) };
+        let format = NodeFormat { root: view.root(), settings: &settings, visible: &visible };
         let request = BrowseRequest { node: &node, now, store: &store, format, parameters, limit };
         let mut body = describe(&request)?;
         body["index"] = index.get().into();

@@ -1,0 +1,385 @@
+//! A store with every kind of data, and the random work of the programs that own that data.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use spinney::http::Running;
+use spinney::internals::tree::{Value, v3};
+use spinney::internals::{Random, role_of, submit_v3};
+use spinney::locks::{Claim, Lease, Lock, Queue, Registration, Schedule};
+use spinney::settings::{Live, Secret};
+use spinney::{Node, Store, Table, Timestamp};
+
+use super::{Kind, Tool, kind_with_role};
+use crate::history::serve;
+use crate::own::{Outcome, run};
+use crate::servers::spinney;
+use crate::support::wait_until;
+
+/// Every secret contains this word, and no other value does.
+pub(super) const SECRET_WORD: &str = "hunter";
+
+/// So long that nothing expires or is renewed during a run.
+pub(super) const HOUR: Duration = Duration::from_secs(3_600);
+
+/// The number of edits that the history keeps.
+pub(super) const EDITS: usize = 1_000;
+
+const V3_LEASE: i64 = 7;
+
+/// How the tools have to treat a kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Class {
+    Data,
+    KeptAlive,
+    Queue,
+}
+
+impl Kind {
+    pub(super) fn class(self) -> Class {
+        match self {
+            Self::Plain
+            | Self::WithTtl
+            | Self::Settings
+            | Self::FieldTable
+            | Self::JsonTable
+            | Self::Secrets => Class::Data,
+            Self::Renewed | Self::Registration | Self::Lease | Self::Lock | Self::V3Lease | Self::Job => {
+                Class::KeptAlive
+            }
+            Self::Queue => Class::Queue,
+        }
+    }
+
+    pub(super) fn dir(self) -> String {
+        format!("/shop/{self:?}").to_lowercase()
+    }
+
+    pub(super) fn of_class(class: Class) -> impl Iterator<Item = Self> {
+        Self::ALL.iter().copied().filter(move |kind| kind.class() == class)
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Account {
+    pub(super) number: u64,
+    password: Secret<String>,
+}
+
+impl Account {
+    pub(super) fn new(number: u64) -> Self {
+        Self { number, password: format!("{SECRET_WORD}{number:04}").into() }
+    }
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+enum Plan {
+    Free,
+    Paid { seats: u64 },
+}
+
+/// The value and the deadline of each file, by its key.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Files(pub(super) BTreeMap<String, (String, Option<Timestamp>)>);
+
+impl Files {
+    /// Returns the files of the kinds of one `class`. The marks of secrets are left out, because an undo keeps them.
+    pub(super) fn of(store: &Store, class: Class) -> Self {
+        let dirs = Vec::from_iter(Kind::of_class(class).filter_map(|kind| store.get(kind.dir()).ok()));
+        let files = dirs.iter().flat_map(Node::descendants_with_hidden);
+        let files = files.filter(|node| !node.is_dir() && !node.key().contains("/_secrets/"));
+        Self(
+            files
+                .map(|file| (file.key().to_string(), (file.text().unwrap().to_owned(), file.deadline())))
+                .collect(),
+        )
+    }
+
+    /// A tool writes the remaining TTL, so a deadline may move by the time that it takes. TTLs differ by far more.
+    #[track_caller]
+    pub(super) fn assert_is(&self, expected: &Self, what: &str) {
+        let shown = |files: &Self| {
+            Vec::from_iter(
+                files.0.iter().map(|(key, (value, ttl))| (key.clone(), value.clone(), ttl.is_some())),
+            )
+        };
+        assert_eq!(shown(self), shown(expected), "{what}");
+        for ((key, (_, found)), (_, wanted)) in self.0.iter().zip(expected.0.values()) {
+            let shift =
+                found.zip(*wanted).map(|(found, wanted)| found.since(wanted).max(wanted.since(found)));
+            assert!(shift < Some(HOUR / 4), "{what}: the deadline of {key} has moved by {shift:?}");
+        }
+    }
+}
+
+/// A store that the CLI can reach.
+pub(super) struct Served {
+    pub(super) store: Store,
+    pub(super) url: String,
+    pub(super) server: Option<Running>,
+}
+
+impl Served {
+    pub(super) fn new(store: Store) -> Self {
+        let (server, url) = serve(&store);
+        Self { store, url, server: Some(server) }
+    }
+
+    pub(super) fn run(&self, words: &[&str]) -> Outcome {
+        run(
+            spinney(),
+            &[&["--endpoints", &self.url, "--timeout", "1m", "--total-timeout", "1m"], words].concat(),
+            "",
+        )
+    }
+
+    /// Runs a command that must succeed, and show no secret. Returns all its output.
+    #[track_caller]
+    pub(super) fn masked(&self, words: &[&str]) -> String {
+        let (code, out, err) = self.run(words);
+        let shown = out + &err;
+        assert!(code == 0 && !shown.contains(SECRET_WORD), "{words:?} has the status {code}: {shown}");
+        shown
+    }
+
+    pub(super) fn queue(&self) -> Queue<Account> {
+        queue_of(&self.store)
+    }
+}
+
+pub(super) fn queue_of(store: &Store) -> Queue<Account> {
+    store.queue(Kind::Queue.dir()).unwrap().with_claim_ttl(HOUR)
+}
+
+/// Finishes all tasks that nobody holds, and returns their numbers.
+pub(super) fn drain(store: &Store, count: usize) -> Vec<u64> {
+    let queue = queue_of(store);
+    let finish_next = |_| {
+        let claim = queue.claim().wait_timeout(Duration::from_secs(60)).unwrap().expect("a task is free");
+        store.transact(|txn| txn.finish(&claim)).wait().unwrap();
+        claim.task().number
+    };
+    (0..count).map(finish_next).collect()
+}
+
+pub(super) struct World {
+    pub(super) served: Served,
+    pub(super) store: Store,
+    pub(super) random: Random,
+    /// Makes each value new. It has four digits, so that values keep their size.
+    number: u64,
+    /// The numbers of the unfinished tasks, in order.
+    pub(super) tasks: Vec<u64>,
+    pub(super) claims: Vec<Claim<Account>>,
+    pub(super) lock: Option<Lock>,
+    registration: Registration,
+    lease: Lease,
+    settings: Live<Account>,
+}
+
+impl World {
+    pub(super) fn new(seed: u64, tool: Tool) -> Self {
+        let tree_bytes = if tool == Tool::FullStore { 256 << 10 } else { 64 << 20 };
+        // A short watch history makes some runs depend on the edits alone.
+        let history = if seed.is_multiple_of(2) { 5 } else { 1_000 };
+        let store = Store::builder().tree_bytes(tree_bytes).edits(EDITS).history(history).open().unwrap();
+        store.enable_v3().unwrap();
+        submit_v3(&store, v3::Action::Grant { id: V3_LEASE, ttl_s: HOUR.as_secs() }, None)
+            .wait()
+            .unwrap()
+            .unwrap();
+        store.txn().write(Kind::Settings.dir(), &Account::new(0)).commit().unwrap();
+        let renewed = format!("{}/a", Kind::Renewed.dir());
+        store.put(&renewed).value("0000").ttl(HOUR).send().unwrap();
+        store.put(&renewed).refresh().ttl(HOUR).send().unwrap();
+
+        let mut world = Self {
+            served: Served::new(store.clone()),
+            random: Random::new(seed),
+            number: 1_000,
+            tasks: Vec::new(),
+            claims: Vec::new(),
+            lock: None,
+            registration: store.announce(format!("{}/a", Kind::Registration.dir()), "0000", HOUR).unwrap(),
+            lease: store.lease(HOUR).wait().unwrap(),
+            settings: store.settings(Kind::Settings.dir()).start().wait().unwrap(),
+            store,
+        };
+        world.run_job();
+        Kind::ALL.iter().for_each(|kind| world.step(*kind));
+        world.work(30);
+        world.hold_a_claim();
+        world
+    }
+
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.number += 1;
+        self.number
+    }
+
+    pub(super) fn files(&self, class: Class) -> Files {
+        Files::of(&self.store, class)
+    }
+
+    /// Takes `steps` steps of random kinds.
+    pub(super) fn work(&mut self, steps: usize) {
+        for _ in 0..steps {
+            let kind = *self.random.pick(Kind::ALL);
+            self.step(kind);
+        }
+        assert_roles(&self.store);
+    }
+
+    /// Does what a program or an operator does with data of this `kind`. A change of data is one write.
+    pub(super) fn step(&mut self, kind: Kind) {
+        let store = self.store.clone();
+        let number = self.next_number();
+        let name = *self.random.pick(&["a", "b", "c"]);
+        let key = format!("{}/{name}", kind.dir());
+        let current = store.get(&key).ok();
+        let ttl = HOUR * self.random.between(1, 9);
+        let choice = self.random.below(4);
+
+        match kind {
+            Kind::Plain => match (choice, current) {
+                (0, Some(_)) => {
+                    let expiring = format!("{}/{name}", Kind::WithTtl.dir());
+                    let both = store.txn().delete(&key);
+                    let both = if store.get(&expiring).is_ok() {
+                        both.delete(expiring)
+                    } else {
+                        both.put(expiring, |put| put.value(number).ttl(ttl))
+                    };
+                    both.commit().unwrap();
+                }
+                _ => drop(store.set(&key, number).unwrap()),
+            },
+            Kind::WithTtl => {
+                let put = store.put(&key).value(number).ttl(ttl);
+                match (choice, current) {
+                    (0, Some(_)) => store.delete(&key),
+                    (1, Some(old)) => put.if_value(old.value()).send(),
+                    (2, Some(_)) => put.if_exists().send(),
+                    _ => put.send(),
+                }
+                .unwrap();
+            }
+            Kind::Renewed => {
+                let old = store.get(format!("{}/a", kind.dir())).unwrap();
+                let put = store.put(old.key()).ttl(ttl);
+                match choice {
+                    0 => put.refresh(),
+                    1 => put.value(old.value()).if_index(old.modified()),
+                    _ => put.value(number).if_value(old.value()),
+                }
+                .send()
+                .unwrap();
+            }
+            Kind::Registration => self.registration.set(number).wait().unwrap(),
+            Kind::Lease => drop(self.lease.put(&key, number).wait().unwrap()),
+            Kind::Lock => {
+                self.lock.take().into_iter().for_each(|lock| lock.release().wait().unwrap());
+                self.lock = Some(store.lock(kind.dir()).ttl(HOUR).acquire().wait().unwrap());
+            }
+            Kind::V3Lease => {
+                let value = Some(Value::new(number.to_string().into_bytes()));
+                let success =
+                    vec![v3::Op::Put(v3::Put { key: key.into_bytes(), value, lease: Some(V3_LEASE) })];
+                submit_v3(&store, v3::Action::Txn(v3::Txn { success, ..v3::Txn::default() }), None)
+                    .wait()
+                    .unwrap()
+                    .unwrap();
+            }
+            Kind::Settings if choice == 0 => {
+                drop(
+                    store.set(format!("{}/password", kind.dir()), format!("{SECRET_WORD}{number}")).unwrap(),
+                );
+            }
+            Kind::Settings => {
+                drop(self.settings.update(move |account| *account = Account::new(number)).wait().unwrap())
+            }
+            Kind::FieldTable => {
+                let plans = store.table::<Plan>(kind.dir()).unwrap();
+                let plans = if choice == 1 { plans.with_ttl(ttl) } else { plans };
+                let plan = if self.random.one_in(3) { Plan::Free } else { Plan::Paid { seats: number } };
+                write_entry(&plans, name, (choice != 0 || current.is_none()).then_some(&plan));
+            }
+            Kind::JsonTable => {
+                let read = |node: &Node| serde_json::from_slice::<Vec<u64>>(node.value());
+                let lists = store.table_with(kind.dir(), read, serde_json::to_vec).unwrap().with_ttl(ttl);
+                if choice == 1 {
+                    lists.update(name, move |list| *list = Some(vec![number])).wait().unwrap();
+                } else {
+                    write_entry(&lists, name, (choice != 0 || current.is_none()).then_some(&vec![number]));
+                }
+            }
+            // A child table, which goes with its parent.
+            Kind::Secrets if choice == 0 && current.is_some() => {
+                write_entry(&store.table::<()>(kind.dir()).unwrap(), name, None)
+            }
+            Kind::Secrets => write_entry(&store.table(&key).unwrap(), "main", Some(&Account::new(number))),
+            // The job has run when the world began, and its next period is far away.
+            Kind::Job => {}
+            Kind::Queue if choice == 0 && !self.claims.is_empty() => {
+                let claim = self.claims.swap_remove(self.random.index(self.claims.len()));
+                store.transact(|txn| txn.finish(&claim)).wait().unwrap();
+                self.tasks.retain(|task| *task != claim.task().number);
+            }
+            Kind::Queue if choice == 1 => self.hold_a_claim(),
+            Kind::Queue => self.push(),
+        }
+    }
+
+    pub(super) fn push(&mut self) {
+        let number = self.next_number();
+        self.served.queue().push(&Account::new(number)).wait().unwrap();
+        self.tasks.push(number);
+    }
+
+    pub(super) fn hold_a_claim(&mut self) {
+        self.push();
+        self.claims.push(self.served.queue().claim().wait().unwrap());
+    }
+
+    /// Completes one period of the job, and leaves only its record.
+    fn run_job(&self) {
+        let job = self.store.job(Kind::Job.dir(), Schedule::every(HOUR * 24 * 3_650)).unwrap();
+        let has_only_record = || {
+            let dir = self.store.get(Kind::Job.dir());
+            dir.is_ok_and(|dir| dir.descendants_with_hidden().map(Node::name).eq(["_done"]))
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let running = job.run(|_| async { Ok(()) });
+        let finished = async {
+            while !has_only_record() {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        };
+        runtime.block_on(async {
+            tokio::select! {
+                result = running => panic!("the job has ended: {result:?}"),
+                result = tokio::time::timeout(Duration::from_secs(60), finished) => result.expect("the job runs"),
+            }
+        });
+        wait_until("the job has released its lock", has_only_record);
+    }
+}
+
+fn write_entry<T: PartialEq>(table: &Table<T>, name: &str, value: Option<&T>) {
+    match value {
+        Some(value) => table.insert(name, value).wait().unwrap(),
+        None => assert!(table.remove(name).wait().unwrap()),
+    }
+}
+
+/// Checks that each file in `store` records the role of its kind.
+#[track_caller]
+pub(super) fn assert_roles(store: &Store) {
+    for class in [Class::Data, Class::KeptAlive, Class::Queue] {
+        for key in Files::of(store, class).0.keys() {
+            let expected = if key.contains("/workers/") { Class::KeptAlive } else { class };
+            assert_eq!(kind_with_role(role_of(&store.get(key).unwrap())).class(), expected, "{key}");
+        }
+    }
+}
