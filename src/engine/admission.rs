@@ -21,7 +21,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::lost_writes::LostWrites;
 use super::{QUEUED_WRITE_BYTES, StoreConfig};
 use crate::base::model::codec;
+use crate::base::model::key;
 use crate::base::node::Node;
+use crate::base::node::meaning::{CLAIMS_NAME, TICKETS_NAME, WORKERS_NAME};
 use crate::base::options::{TREE_BYTES, hint};
 use crate::error::Error;
 use crate::state::replica::StateMachine;
@@ -52,6 +54,13 @@ const DRAIN_DIVISOR: usize = 16;
 /// The space that only claims may use, beyond the write that fills the tree. It is enough for about 1,500 workers.
 const CLAIM_RESERVE_BYTES: usize = 1 << 20;
 
+/// Even without space in the reserve, a queue that has tasks may have this many workers, and twice as many claim records.
+/// Ordinary data can fill the reserve, for example after `tree_bytes` was lowered.
+const WORKERS_MIN: usize = 8;
+
+/// Enough for the key of a worker or a claim record, with its directory, at the default limit for keys.
+const CLAIM_BYTES_MAX: usize = 16 << 10;
+
 /// The deletions of a write count up to this size, so that admission never walks a huge directory.
 const FREED_BYTES_MAX: usize = 64 << 20;
 
@@ -70,6 +79,8 @@ pub(super) struct Admission {
     renewals: ReservedBytes,
     /// The bytes that pending writes are expected to add to the tree.
     growth: ReservedBytes,
+    /// The bytes that pending writes add in place of nodes that they delete. Several of them may count on the same nodes.
+    credited: ReservedBytes,
     /// The bytes that previews (dry runs of writes) add to their temporary copies of the tree. They are
     /// counted separately, so that previews take no space away from real writes.
     previews: ReservedBytes,
@@ -110,6 +121,7 @@ impl Admission {
             writes: ReservedBytes::default(),
             renewals: ReservedBytes::default(),
             growth: ReservedBytes::default(),
+            credited: ReservedBytes::default(),
             previews: ReservedBytes::default(),
         })
     }
@@ -168,13 +180,34 @@ impl Admission {
         // Space is tight, so work out what the command really needs.
         let root = self.state.tree().root().clone();
         let purpose = command.purpose();
-        let bytes = match command.v3_action() {
-            Some(action) => self.needed_by_v3(&root, action)?,
-            None => self.needed_bytes(&root, purpose, command.operations())?,
+        let needed = match command.v3_action() {
+            Some(action) => {
+                self.needed_by_v3(&root, action).map(|bytes| NeededBytes { added: bytes, net: bytes })
+            }
+            None => self.needed_bytes(&root, purpose, command.operations()),
         };
-        let fits =
-            |reserved: usize| reserved.saturating_add(bytes) <= self.room_for(purpose, command.operations());
-        self.growth.reserve(bytes, fits).map_err(|reserved| self.no_space(purpose, bytes, reserved))
+        let reserve = |bytes: usize| {
+            let fits = |reserved: usize| {
+                reserved.saturating_add(bytes) <= self.room_for(purpose, command.operations())
+            };
+            self.growth.reserve(bytes, fits).map_err(|reserved| self.no_space(purpose, bytes, reserved))
+        };
+
+        // A write that fails if its keys have changed cannot count on nodes that an earlier write deletes.
+        let is_conditional = command.checks().iter().any(|check| check.expect.is_recursive());
+        let reserved = needed.and_then(|NeededBytes { added, net }| {
+            if is_conditional || net == added {
+                return reserve(net);
+            }
+            let fits = |credited: usize| credited == 0 || credited.saturating_add(added) <= EXCESS_BYTES_MAX;
+            reserve(added).or_else(|_| self.credited.reserve(added, fits).map_err(|_| Error::Busy))
+        });
+        match reserved {
+            Err(_) if purpose == Purpose::Claim && is_among_first_claims(&root, command) => {
+                Ok(Reservation::default())
+            }
+            reserved => reserved,
+        }
     }
 
     /// Reserves the memory for a preview (a dry run) of `transaction` on the tree `root`.
@@ -186,7 +219,7 @@ impl Admission {
         root: &Node,
         transaction: &Transaction,
     ) -> Result<Reservation, Error> {
-        self.reserve_preview_bytes(self.needed_bytes(root, transaction.purpose, transaction.iter())?)
+        self.reserve_preview_bytes(self.needed_bytes(root, transaction.purpose, transaction.iter())?.net)
     }
 
     /// Reserves the memory for a dry run of `action`, a write of etcd's v3 API, on the tree `root`. Fails if
@@ -202,29 +235,34 @@ impl Admission {
         self.previews.reserve(bytes, fits).map_err(|_| Error::Busy)
     }
 
-    /// Returns by how many bytes `operations` would make the tree larger. Fails if they would not fit, even without any
-    /// other pending writes.
+    /// Measures `operations`. Fails if they would not fit, even without any other pending writes.
     fn needed_bytes<'a>(
         &self,
         root: &'a Node,
         purpose: Purpose,
         operations: impl Iterator<Item = OperationRef<'a>> + Clone,
-    ) -> Result<usize, Error> {
+    ) -> Result<NeededBytes, Error> {
         let room = self.room_for(purpose, operations.clone());
-        let mut bytes = growth(root, operations.clone(), room.max(self.excess_bytes()));
-        if operations.clone().all(|operation| operation.is_delete() || operation.is_renewal())
-            && bytes <= self.excess_bytes()
+        let lasting = operations.clone().filter(|operation| !operation.is_renewal());
+        let mut added = growth(root, lasting.clone(), room);
+        let freed = if added > 0 { freed_bytes(root, lasting.clone(), FREED_BYTES_MAX) } else { 0 };
+        let added_max = room.saturating_add(freed);
+        if added > room && freed > 0 {
+            added = growth(root, lasting, added_max);
+        }
+        if added > added_max {
+            return Err(self.no_space(purpose, added - freed, 0));
+        }
+
+        // Renewing a key that the transaction has written already copies it, until the command has run.
+        let peak_max = added_max.saturating_add(self.excess_bytes());
+        if operations.clone().any(OperationRef::is_renewal)
+            && let peak = growth(root, operations, peak_max)
+            && peak > peak_max
         {
-            // Renewing one key repeatedly in a transaction creates copies, which are freed once the command has run.
-            return Ok(0);
+            return Err(self.no_space(purpose, peak, 0));
         }
-        if bytes > 0 {
-            let freed = freed_bytes(root, operations.clone(), FREED_BYTES_MAX);
-            if freed > 0 {
-                bytes = growth(root, operations, room.saturating_add(freed)).saturating_sub(freed);
-            }
-        }
-        if bytes <= room { Ok(bytes) } else { Err(self.no_space(purpose, bytes, 0)) }
+        Ok(NeededBytes { added, net: added.saturating_sub(freed) })
     }
 
     /// Like [`Admission::needed_bytes`], for a write of etcd's v3 API.
@@ -301,6 +339,29 @@ impl Admission {
             hint(&[TREE_BYTES])
         )
     }
+}
+
+/// What a write does to the size of the tree.
+struct NeededBytes {
+    added: usize,
+    /// `added`, less the nodes that the write deletes.
+    net: usize,
+}
+
+/// Whether the claim `command` is small, and its queue has tasks but hardly any workers. See [`WORKERS_MIN`].
+fn is_among_first_claims(root: &Node, command: &Command) -> bool {
+    let mut operations = command.operations();
+    let (Some(operation), None) = (operations.next(), operations.next()) else { return false };
+    let Some(queue) = root.queue_above(operation.key()) else { return false };
+    let count = |part| queue.child(part).and_then(Node::entries).map_or(0, |children| children.len());
+    let (part, count_max) = match operation {
+        OperationRef::CreateInOrder(_) => (WORKERS_NAME, WORKERS_MIN),
+        OperationRef::Put(_) | OperationRef::Delete(_) => (CLAIMS_NAME, 2 * WORKERS_MIN),
+    };
+    let is_in_part =
+        key::below(operation.key(), queue.key()).is_some_and(|below| key::parts(below).next() == Some(part));
+    let is_small = growth(root, command.operations(), CLAIM_BYTES_MAX) <= CLAIM_BYTES_MAX;
+    count(TICKETS_NAME) > 0 && count(part) < count_max && is_in_part && is_small
 }
 
 /// The total number of bytes that are currently reserved for one purpose.

@@ -18,9 +18,6 @@ pub(crate) const REDACTED: &str = "[secret]";
 /// probably comes from redacted output, and must not replace the real secret.
 pub(super) const REDACTED_ERROR: &str = "[secret] stands for a value that was hidden: write the value itself";
 
-/// The reason why a value that may be secret cannot be read.
-pub(crate) const UNREADABLE: &str = "it does not fit the type, and the details could show a secret";
-
 /// A setting that must not be printed, such as a password. It deserializes like `T`, and only
 /// [`Secret::expose`] reveals the value: `Debug` and serializers write `[secret]`.
 ///

@@ -129,7 +129,7 @@ impl Dispatcher {
     }
 
     /// Follows a claim that the local tree has applied, until [`Dispatcher::forget_claim`].
-    pub(super) fn follow_claim(&self, worker: &Key, ticket: &Key, record: ClaimRecord) {
+    pub(super) fn follow_claim(self: &Arc<Self>, worker: &Key, ticket: &Key, record: ClaimRecord) {
         self.state.lock().held.insert(worker.clone(), (ticket.clone(), record));
         // The callback may have missed a change just after the claim.
         if !self.layout.view(self.store.view().root()).has_claim(ticket.name(), record) {
@@ -144,9 +144,9 @@ impl Dispatcher {
     }
 
     /// Deletes the workers whose ticket or claim record another writer has removed, so that their locks report the loss.
-    /// The claim stays in `held`, so the next change tries again if a deletion fails.
-    fn end_void_claims(&self) {
-        let state = self.state.lock();
+    /// The next tick tries again, in case a deletion fails.
+    fn end_void_claims(self: &Arc<Self>) {
+        let mut state = self.state.lock();
         if state.held.is_empty() {
             return;
         }
@@ -162,6 +162,9 @@ impl Dispatcher {
                 .filter(|(worker, claim)| is_void(worker, claim))
                 .map(|(worker, _)| worker.clone()),
         );
+        if !void.is_empty() && state.next_tick.is_none() {
+            self.schedule_tick(&mut state);
+        }
         drop(state);
 
         for worker in void {
@@ -225,5 +228,6 @@ impl Dispatcher {
         state.next_tick = None;
         state.matcher.tick(&self.layout.view(self.store.view().root()));
         self.dispatch(state);
+        self.end_void_claims();
     }
 }

@@ -39,7 +39,6 @@ use crate::error::{Error, ErrorKind};
 use crate::state::tree::{Command, Role};
 use crate::store::{IntoValue, Store, Waiter, parse};
 use crate::typed::convert::content::below;
-use crate::typed::secret;
 use crate::typed::table::{Table, TableTransaction};
 use dispatcher::{Decoder, Dispatcher};
 use layout::{ClaimRecord, FreeTask, Layout};
@@ -274,13 +273,7 @@ impl<T> Queue<T> {
             free.entry.as_ref().ok_or_else(|| unreadable(free.ticket.key(), "its task was removed"))?;
         // No claim counts this attempt, so a panic would end one worker after the other.
         let task = catch_unwind(AssertUnwindSafe(|| self.tasks.decode(entry)))
-            .map_err(|_| unreadable(entry.key(), "its decoder has panicked"))?;
-
-        // A task of 0.11 does not record its secrets, so only the marks beside it tell.
-        let may_have_secret = || !entry.facts().is_recorded() && self.tasks.has_secret_marks();
-        let task = task.map_err(|error| {
-            if may_have_secret() { unreadable(entry.key(), secret::UNREADABLE) } else { error }
-        })?;
+            .map_err(|_| unreadable(entry.key(), "its decoder has panicked"))??;
         Ok((entry.key().clone(), task))
     }
 }

@@ -58,8 +58,8 @@ impl Command {
     /// Returns this command in the form that 0.11 understands. `is_dir` tells whether the local tree has a directory at a
     /// key, or returns `None` if it has no node there.
     ///
-    /// Version 0.11 cannot replace whatever is at a key. So such a put fails, and changes nothing, if another writer
-    /// meanwhile turns a file there into a directory, or the reverse.
+    /// Version 0.11 cannot replace whatever is at a key. So such a put fails, and changes nothing, if it finds a
+    /// file where the local tree had a directory or nothing, or the reverse.
     #[must_use]
     pub fn without_statements(self, is_dir: impl Fn(&Key) -> Option<bool>) -> Self {
         match self {

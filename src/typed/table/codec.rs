@@ -7,10 +7,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::refused;
+use super::secret_marks::without_secret;
 use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::error::Error;
-use crate::store::IntoValue;
+use crate::store::{IntoValue, WeakStore};
 use crate::typed::convert::content::{self, Content};
 use crate::typed::convert::{de, ser};
 use crate::typed::entries::ReadEntry;
@@ -30,12 +31,14 @@ type WriteEntry<T> = dyn Fn(&Key, &T) -> Result<Content, Error> + Send + Sync;
 
 impl<T> EntryCodec<T> {
     /// The format of [`Store::table`](crate::Store::table), with one key per field.
-    pub(super) fn fields() -> Self
+    pub(super) fn fields(store: WeakStore) -> Self
     where
         T: Serialize + DeserializeOwned,
     {
         Self {
-            read: Arc::new(|node| de::read_entry(node).map_err(|error| without_secret(node, error))),
+            read: Arc::new(move |node| {
+                de::read_entry(node).map_err(|error| without_secret(&store, node, error))
+            }),
             write: Box::new(|key, value| {
                 ser::content_with_marked_secrets(value).map_err(|error| error.refusal(key))
             }),
@@ -46,6 +49,7 @@ impl<T> EntryCodec<T> {
 
     /// The format of [`Store::table_with`](crate::Store::table_with), with one value per entry.
     pub(super) fn custom<V: IntoValue, R: fmt::Display, W: fmt::Display>(
+        store: WeakStore,
         read: impl Fn(&Node) -> Result<T, R> + Send + Sync + 'static,
         write: impl Fn(&T) -> Result<V, W> + Send + Sync + 'static,
     ) -> Self {
@@ -78,7 +82,7 @@ impl<T> EntryCodec<T> {
         };
 
         Self {
-            read: Arc::new(move |node| read_entry(node).map_err(|error| without_secret(node, error))),
+            read: Arc::new(move |node| read_entry(node).map_err(|error| without_secret(&store, node, error))),
             write: Box::new(move |key, value| write(key, value)),
             advice: "change the value, or give `Store::table_with` a format that preserves it \
                 (for fractions, serde_json needs its feature `float_roundtrip`)",
@@ -157,18 +161,6 @@ fn altered(content: Content, value: &str) -> Content {
     let Content::Directory(children) = content else { return Content::untyped(value) };
     let added = (children.len().to_string(), Content::untyped(value));
     Content::directory(children.into_iter().map(|(name, child)| (name, altered(child, value))).chain([added]))
-}
-
-/// Removes the reason from an `error` about a secret part of `entry`, because it may quote the value. The reader's type need
-/// not know that the value is secret.
-fn without_secret(entry: &Node, error: Error) -> Error {
-    let Error::Unreadable { key, .. } = &error else { return error };
-    let is_quoted = |node: &Node| node.is_secret() && node.key().is_nested_with(key);
-    if std::iter::once(entry).chain(entry.descendants_with_hidden()).any(is_quoted) {
-        Error::Unreadable { key: key.clone(), reason: secret::UNREADABLE.to_owned() }
-    } else {
-        error
-    }
 }
 
 fn unreadable(entry: &Node, reason: impl fmt::Display) -> Error {

@@ -10,6 +10,7 @@
 //! | --- | --- |
 //! | [`transact`], [`turns`] | run a closure until its writes commit, and let rival callers retry one at a time |
 //! | [`transaction`] | collects the reads and writes of one run |
+//! | [`insert`] | sends a write without a condition |
 //! | [`replacement`] | builds the operations that replace an entry |
 //! | [`iter`], [`order`] | iterate in the order of the names |
 //! | [`changes`] | follows each change |
@@ -31,6 +32,7 @@ mod changes;
 mod codec;
 mod current_run;
 mod edit_result;
+mod insert;
 mod iter;
 mod order;
 mod overdue;
@@ -59,8 +61,9 @@ use crate::state::tree::{Purpose, Role};
 use crate::store::{IntoValue, Store, Waiter, parse};
 use crate::typed::convert::content::Content;
 use codec::EntryCodec;
+use insert::Insert;
 use iter::EntryReader;
-use replacement::{Expiry, Replacement, add_marks};
+use replacement::Expiry;
 
 pub use changes::{Changes, TableEvent};
 pub use edit_result::EditResult;
@@ -125,7 +128,7 @@ impl Store {
     /// # Ok::<(), spinney::Error>(())
     /// ```
     pub fn table<T: Serialize + DeserializeOwned>(&self, dir: impl AsRef<str>) -> Result<Table<T>, Error> {
-        Table::new(self, dir.as_ref(), EntryCodec::fields())
+        Table::new(self, dir.as_ref(), EntryCodec::fields(self.downgrade()))
     }
 
     /// Like [`Store::table`], but stores each entry as one value in a format of your choice. `write` sees the real
@@ -155,7 +158,7 @@ impl Store {
         read: impl Fn(&Node) -> Result<T, R> + Send + Sync + 'static,
         write: impl Fn(&T) -> Result<V, W> + Send + Sync + 'static,
     ) -> Result<Table<T>, Error> {
-        Table::new(self, dir.as_ref(), EntryCodec::custom(read, write))
+        Table::new(self, dir.as_ref(), EntryCodec::custom(self.downgrade(), read, write))
     }
 }
 
@@ -200,11 +203,6 @@ impl<T> Table<T> {
 
     pub(crate) fn store(&self) -> &Store {
         &self.store
-    }
-
-    /// Whether this table has ever written a secret.
-    pub(crate) fn has_secret_marks(&self) -> bool {
-        self.store.get(&self.dir).is_ok_and(|dir| secret_marks::patterns(&dir).next().is_some())
     }
 
     /// Decodes the stored `entry`.
@@ -334,13 +332,18 @@ impl<T: PartialEq> Table<T> {
             let key = self.key(name)?;
             let content = self.codec.encode(&key, value)?;
             self.verify(&key, value, &content)?;
-            let marks = add_marks(self.store.txn().purpose(Purpose::Entries), &self.missing_marks(&content));
-            let entry = Replacement { key: &key, content: &content, expiry: self.expiry(), role: self.role };
-            entry.add_to(marks, true)?.into_command()
+            let marks = self.missing_marks(&content);
+            Ok(Insert {
+                store: self.store.clone(),
+                key,
+                content,
+                marks,
+                expiry: self.expiry(),
+                role: self.role,
+            })
         };
-        let insert = prepare();
-        let store = self.store.clone();
-        Waiter::new(async move { store.engine().submit(insert?).await })
+        let insert: Result<_, Error> = prepare();
+        Waiter::new(async move { insert?.send().await })
     }
 
     /// Fails unless `content` fits into a transaction, and reads back as `value`.

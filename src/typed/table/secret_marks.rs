@@ -4,8 +4,12 @@
 //! The first write of such a field also writes the empty file `_secrets/FIELD` in the table's directory. The name `*`
 //! stands for whole entries.
 
-use crate::base::model::key::{Key, SECRET_MARKS_NAME};
+use std::iter::once;
+
+use crate::base::model::key::{self, Key, SECRET_MARKS_NAME};
 use crate::base::node::Node;
+use crate::error::Error;
+use crate::store::WeakStore;
 use crate::typed::convert::content::Content;
 
 const WHOLE_ENTRY: &str = "*";
@@ -45,6 +49,31 @@ pub(super) fn has_secret(content: &Content) -> bool {
         Content::List(items) => items.iter().any(has_secret),
         _ => false,
     }
+}
+
+/// Removes the reason from an `error` about a secret part of `entry`, because it may quote the value. The reader's type need
+/// not know that the value is secret.
+pub(super) fn without_secret(store: &WeakStore, entry: &Node, error: Error) -> Error {
+    let Error::Unreadable { key, .. } = &error else { return error };
+    let marks = entry
+        .key()
+        .parent()
+        .and_then(|dir| store.upgrade_in_background()?.get(dir.join(SECRET_MARKS_NAME).ok()?).ok());
+    let is_marked = |name: &str| marks.as_ref().is_some_and(|marks| marks.child(name).is_some());
+    let is_secret = |node: &Node| {
+        let field = key::below(node.key(), entry.key()).and_then(|below| key::parts(below).next());
+        node.is_secret() || is_marked(WHOLE_ENTRY) || field.is_some_and(is_marked)
+    };
+
+    // An error about a directory can quote any value in it, if serde has buffered its fields.
+    if once(entry)
+        .chain(entry.descendants_with_hidden())
+        .any(|node| node.key().is_within(key) && is_secret(node))
+    {
+        let reason = "it does not fit the type, and the details could show a secret".to_owned();
+        return Error::Unreadable { key: key.clone(), reason };
+    }
+    error
 }
 
 /// Returns the patterns of the secret keys of the table `dir`, in which `*` matches any name.

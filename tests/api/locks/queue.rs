@@ -371,3 +371,21 @@ fn a_directory_with_the_name_order_is_no_queue() {
     });
     assert_eq!(order, carts);
 }
+
+#[test]
+fn a_queue_can_be_drained_in_a_store_that_is_far_above_its_limit() {
+    let directory = directory();
+    let store = Store::open(directory.path()).unwrap();
+    (0..3).for_each(|number| drop(store.set(format!("/large/{number}"), vec![0; 900_000]).unwrap()));
+    (0..20).for_each(|number| store.queue("/mail").unwrap().push(&number).wait().unwrap());
+    store.shutdown().wait().unwrap();
+
+    let open = || Store::builder().dir(directory.path()).tree_bytes(64 << 10).open();
+    let store = crate::support::retry_while_locked(open).unwrap();
+    let queue = store.queue::<u32>("/mail").unwrap();
+    (0..20).for_each(|_| finish(&store, &claim(&queue)).unwrap());
+    assert!(
+        matches!(queue.claim().wait(), Err(Error::NoSpace { .. })),
+        "an empty queue has nothing to drain"
+    );
+}
