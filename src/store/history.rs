@@ -8,7 +8,7 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use super::revert::Revert;
+use super::revert::{Revert, queues_below};
 use super::{Store, View, Waiter, block_on, parse, parts};
 use crate::base::collections::sort;
 use crate::base::model::codec;
@@ -363,6 +363,13 @@ impl Store {
             }
             Err(if changes.is_empty() { failure } else { parts::interrupted(failure) })
         })
+    }
+
+    /// Returns the queues below `dir` that a revert to `index` skips, whether they exist now or existed then, in the order of
+    /// their keys. If the local history does not reach back to `index`, only the current queues are listed.
+    pub(crate) fn queues_left_alone(&self, dir: &Key, index: Index) -> Vec<Key> {
+        let earlier = self.earlier_node(dir, index).ok().and_then(|earlier| earlier.node);
+        Vec::from_iter(queues_below(self.view().root().descendant(dir), earlier.as_ref()))
     }
 
     /// Returns the operations that turn `dir` in `view` into what it was after the change `index`.

@@ -196,6 +196,12 @@ impl Revert<'_> {
     }
 }
 
+/// Returns the queues below either version of a directory.
+pub(super) fn queues_below(current: Option<&Node>, wanted: Option<&Node>) -> BTreeSet<Key> {
+    let below = current.into_iter().chain(wanted).flat_map(Node::descendants_with_hidden);
+    below.filter(|node| node.is_queue()).map(|queue| queue.key().clone()).collect()
+}
+
 /// Iterates over the children of `node`, including hidden ones.
 fn children(node: &Node) -> impl Iterator<Item = &Node> {
     node.entries().into_iter().flat_map(|children| children.iter())
