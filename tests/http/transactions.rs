@@ -173,3 +173,28 @@ fn a_transaction_needs_write_permission_for_every_key() {
     }
     assert!(store.get("/b").is_err());
 }
+
+#[test]
+fn a_write_states_facts_and_only_a_client_that_asks_sees_them() {
+    let store = Store::in_memory();
+    let server = serve(&store);
+    let get = |header, key: &str| send_as(&server, header, "GET", &format!("/v2/keys{key}"), "").1;
+    let facts = |key| get("X-Spinney-Facts: ask\r\n", key);
+
+    let operations = r#"[{"set": "/word", "value": "a", "secret": true}, {"set": "/word", "value": "b", "secret": false},
+        {"mkdir": "/mail/order", "queue": true}, {"set": "/host", "value": "up", "ttl": 600}]"#;
+    assert_eq!(transact(&server, &format!(r#"{{"operations": {operations}}}"#)).0, 200);
+    assert!(facts("/word").contains(r#""value":"b","role":"data","secret":true,"#), "{}", facts("/word"));
+    assert!(facts("/mail").contains(r#""role":"queue""#));
+    assert!(facts("/host").contains(r#""role":"data""#));
+    store.put("/host").ttl(std::time::Duration::from_secs(600)).refresh().send().unwrap();
+    assert!(facts("/host").contains(r#""role":"keptAlive""#));
+    assert!(!get("", "/").contains("role") && !get("", "/").contains("secret"));
+
+    for operation in
+        [r#"{"mkdir": "/other", "queue": true}"#, r#"{"set": "/order", "value": "", "queue": true}"#]
+    {
+        let (status, body) = transact(&server, &format!(r#"{{"operations": [{operation}]}}"#));
+        assert!(status == 400 && body.contains("cannot belong to a queue"), "{body}");
+    }
+}

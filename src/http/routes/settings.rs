@@ -40,6 +40,10 @@ async fn body(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<Vec<u8
 
     let body = if is_outline {
         let mut outline = Outline::with_history(context.store(), &key);
+        // The error of a failed comparison quotes the value without its facts, so the client asks here.
+        if context.store().get(&key).is_ok_and(|node| node.is_secret()) {
+            outline.secrets.insert(key.clone());
+        }
         if permissions.refresh(context.store()).check_v2_path(Access::ReadAll, path).is_err() {
             // The user may not read the keys below this one, so reveal only whether the key itself is secret.
             let secrets = if outline.is_secret(&key) { BTreeSet::from([key]) } else { BTreeSet::new() };

@@ -8,14 +8,26 @@ use std::sync::Arc;
 use std::vec;
 
 use axum::body::Bytes;
+use axum::http::HeaderName;
+use axum::http::request::Parts;
 use parking_lot::Mutex;
 
 use crate::base::model::edit::Edit;
 use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::{Index, Timestamp};
+use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::compat::{json_writer, key_encoding};
 use crate::http::transport::chunks::{CHUNK_BYTES, Encoder, JsonChunks, JsonOutput};
+
+/// A client sends this header to learn [what each node is](crate::base::node::meaning). Other clients get exactly
+/// etcd's response.
+const X_SPINNEY_FACTS: HeaderName = HeaderName::from_static("x-spinney-facts");
+
+/// Whether the nodes in the response to `request` have the fields `role` and `secret`.
+pub(crate) fn asks_for_facts(request: &Parts) -> bool {
+    request.headers.contains_key(X_SPINNEY_FACTS)
+}
 
 /// Caches the JSON of the most recently encoded change, so that all watches that report the change share one
 /// copy.
@@ -38,7 +50,7 @@ impl EncodedEventCache {
             return Some(json.clone());
         }
 
-        let json = Bytes::from(self::change(change).concat(usize::MAX));
+        let json = Bytes::from(self::change(change, false).concat(usize::MAX));
         *last = Some((Arc::clone(change), json.clone()));
         Some(json)
     }
@@ -46,9 +58,9 @@ impl EncodedEventCache {
 
 /// Encodes a change for the response to a write or a watch. Remaining TTLs are computed as of the time of the
 /// change.
-pub(crate) fn change(change: &Change) -> JsonChunks<LineEnd> {
+pub(crate) fn change(change: &Change, has_facts: bool) -> JsonChunks<LineEnd> {
     let mut out = JsonOutput::for_values(value_bytes(change));
-    begin_change(&mut out, change);
+    begin_change(&mut out, change, has_facts);
     JsonChunks::new(out, LineEnd)
 }
 
@@ -62,16 +74,44 @@ impl Encoder for LineEnd {
     }
 }
 
-/// Encodes `{"NAME":INDEX,"changes":[…]}`. If `has_times` is true, each change includes a `time` field.
+/// The optional fields of a response that lists changes.
+#[derive(Default)]
+pub(crate) struct OptionalFields {
+    /// Whether each change has a `time`.
+    pub(crate) has_times: bool,
+    /// See [`asks_for_facts`].
+    pub(crate) has_facts: bool,
+    /// The queues that a revert has left alone.
+    pub(crate) queues_left_alone: Vec<Key>,
+}
+
+impl OptionalFields {
+    /// Returns the fields that `request` asks for.
+    pub(crate) fn of(request: &Parts) -> Self {
+        Self { has_facts: asks_for_facts(request), ..Self::default() }
+    }
+}
+
+/// Encodes `{"NAME":INDEX,"changes":[…]}`.
 pub(crate) fn changes(
     name: &str,
     index: Index,
     changes: Vec<Arc<Change>>,
-    has_times: bool,
+    OptionalFields { has_times, has_facts, queues_left_alone }: OptionalFields,
 ) -> JsonChunks<ChangesEncoder> {
     let mut out = JsonOutput::for_values(0);
-    write!(out.text(), r#"{{"{name}":{index},"changes":["#).expect("writing to a vector succeeds");
-    JsonChunks::new(out, ChangesEncoder { changes: changes.into_iter(), has_times })
+    let text = out.text();
+    write!(text, r#"{{"{name}":{index}"#).expect("writing to a vector succeeds");
+    if !queues_left_alone.is_empty() {
+        field(text, "queuesLeftAlone");
+        for (position, queue) in queues_left_alone.iter().enumerate() {
+            text.push(if position == 0 { b'[' } else { b',' });
+            json_writer::string(text, &key_encoding::to_wire(queue));
+        }
+        text.push(b']');
+    }
+    field(text, "changes").push(b'[');
+    JsonChunks::new(out, ChangesEncoder { changes: changes.into_iter(), has_times, has_facts })
 }
 
 /// An encoder that writes one change of a JSON list per step, and then closes the list and its enclosing
@@ -79,12 +119,13 @@ pub(crate) fn changes(
 pub(crate) struct ChangesEncoder {
     changes: vec::IntoIter<Arc<Change>>,
     has_times: bool,
+    has_facts: bool,
 }
 
 impl Encoder for ChangesEncoder {
     fn step(&mut self, out: &mut JsonOutput) -> bool {
         if let Some(change) = self.changes.next() {
-            begin_change(out, &change);
+            begin_change(out, &change, self.has_facts);
             if self.has_times {
                 json_writer::string(field(out.text(), "time"), change.time.to_string().as_bytes());
             }
@@ -98,11 +139,16 @@ impl Encoder for ChangesEncoder {
 }
 
 /// Encodes `{"oldest":INDEX,"more":BOOL,"edits":[…]}`.
-pub(crate) fn edits(oldest: Index, has_more: bool, edits: Vec<Edit>) -> JsonChunks<EditsEncoder> {
+pub(crate) fn edits(
+    oldest: Index,
+    has_more: bool,
+    edits: Vec<Edit>,
+    has_facts: bool,
+) -> JsonChunks<EditsEncoder> {
     let mut out = JsonOutput::for_values(0);
     write!(out.text(), r#"{{"oldest":{oldest},"more":{has_more},"edits":["#)
         .expect("writing to a vector succeeds");
-    JsonChunks::new(out, EditsEncoder { edits: edits.into_iter(), current: None })
+    JsonChunks::new(out, EditsEncoder { edits: edits.into_iter(), current: None, has_facts })
 }
 
 /// An encoder that writes a JSON list of edits, and then closes the response. An edit is the group of changes
@@ -111,6 +157,7 @@ pub(crate) struct EditsEncoder {
     edits: vec::IntoIter<Edit>,
     /// The changes of the current edit that are still to be written. `None` before the first edit.
     current: Option<ChangesEncoder>,
+    has_facts: bool,
 }
 
 impl Encoder for EditsEncoder {
@@ -140,18 +187,24 @@ impl Encoder for EditsEncoder {
         }
 
         field(text, "changes").push(b'[');
-        self.current = Some(ChangesEncoder { changes: changes.into_iter(), has_times: false });
+        self.current = Some(ChangesEncoder {
+            changes: changes.into_iter(),
+            has_times: false,
+            has_facts: self.has_facts,
+        });
         true
     }
 }
 
 /// Writes the JSON object of a change without its closing brace, so that the caller can add fields.
-fn begin_change(out: &mut JsonOutput, change: &Change) {
+fn begin_change(out: &mut JsonOutput, change: &Change, has_facts: bool) {
     write!(out.text(), r#"{{"action":"{}","node":"#, change.action).expect("writing to a vector succeeds");
-    node(out, &change.node, !change.action.is_removal(), change.time);
+    begin_node(out, &change.node, !change.action.is_removal(), change.time);
+    end_node(out.text(), &change.node, has_facts);
     if let Some(previous) = &change.prev_node {
         out.text().extend_from_slice(br#","prevNode":"#);
-        node(out, previous, true, change.time);
+        begin_node(out, previous, true, change.time);
+        end_node(out.text(), previous, has_facts);
     }
 }
 
@@ -164,14 +217,8 @@ pub(crate) fn action_only(action: Action) -> Vec<u8> {
     format!("{{\"action\":\"{action}\"}}\n").into_bytes()
 }
 
-/// Writes `node` as a JSON object, without its children. `with_value` is false for a removed file, whose
-/// value is omitted.
-fn node(out: &mut JsonOutput, node: &Node, with_value: bool, now: Timestamp) {
-    begin_node(out, node, with_value, now);
-    end_node(out.text(), node);
-}
-
 /// Opens the JSON object of `node`, and writes the fields that etcd puts before the list of children.
+/// `with_value` is false for a removed file, whose value is omitted.
 pub(crate) fn begin_node(out: &mut JsonOutput, node: &Node, with_value: bool, now: Timestamp) {
     let text = out.text();
     text.push(b'{');
@@ -199,7 +246,10 @@ fn deadline(out: &mut Vec<u8>, node: &Node, now: Timestamp) {
 }
 
 /// Writes the fields of `node` that etcd puts after the list of children, and closes its JSON object.
-pub(crate) fn end_node(out: &mut Vec<u8>, node: &Node) {
+pub(crate) fn end_node(out: &mut Vec<u8>, node: &Node, has_facts: bool) {
+    if has_facts {
+        facts(out, node);
+    }
     // A key that is attached to a v3 lease carries no TTL of its own. Without this marker, `import` and
     // `export` would mistake it for a permanent key.
     if node.lease().is_some() {
@@ -211,6 +261,21 @@ pub(crate) fn end_node(out: &mut Vec<u8>, node: &Node) {
         }
     }
     out.push(b'}');
+}
+
+/// Adds what `node` is. Every node gets a `role`, so that a client can tell this server from one that has no facts.
+fn facts(out: &mut Vec<u8>, node: &Node) {
+    let role = if node.is_kept_alive() {
+        "keptAlive"
+    } else if node.is_queue() {
+        "queue"
+    } else {
+        "data"
+    };
+    json_writer::string(field(out, "role"), role.as_bytes());
+    if node.is_secret() {
+        field(out, "secret").extend_from_slice(b"true");
+    }
 }
 
 /// Returns the seconds until `deadline`, rounded up. After the deadline they are negative, rounded towards 0.

@@ -37,9 +37,12 @@ pub(super) enum TxnAction {
         value: Vec<u8>,
         ttl: Option<u64>,
         keeps_ttl: bool,
+        is_secret: bool,
+        is_in_queue: bool,
     },
     Mkdir {
         ttl: Option<u64>,
+        is_in_queue: bool,
     },
     Remove {
         dir: bool,
@@ -65,10 +68,10 @@ impl TxnAction {
         match self {
             Self::Check { value: Some(_), index: _, absent: _ } => Some(Access::Read),
             Self::Set { .. } => Some(Access::Write),
-            Self::Mkdir { ttl: Some(_) } => Some(Access::WriteAll),
+            Self::Mkdir { ttl: Some(_), is_in_queue: _ } => Some(Access::WriteAll),
             Self::Check { value: None, index: _, absent: _ }
             | Self::Unchanged(_)
-            | Self::Mkdir { ttl: None }
+            | Self::Mkdir { ttl: None, is_in_queue: _ }
             | Self::Remove { .. } => None,
         }
     }
@@ -227,7 +230,21 @@ fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<TxnItem, A::Error> {
     let mut keep_ttl = None;
     let mut dir = None;
     let mut recursive = None;
-    let names = &["set", "mkdir", "remove", "value", "base64", "ttl", "keep_ttl", "dir", "recursive"];
+    let mut secret = None;
+    let mut queue = None;
+    let names = &[
+        "set",
+        "mkdir",
+        "remove",
+        "value",
+        "base64",
+        "ttl",
+        "keep_ttl",
+        "dir",
+        "recursive",
+        "secret",
+        "queue",
+    ];
 
     each_field(object, names, |name, object| {
         match name {
@@ -239,6 +256,8 @@ fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<TxnItem, A::Error> {
             "ttl" => ttl = number(object)?,
             "keep_ttl" => keep_ttl = flag(object)?,
             "dir" => dir = flag(object)?,
+            "secret" => secret = flag(object)?,
+            "queue" => queue = flag(object)?,
             _ => recursive = flag(object)?,
         }
         Ok(())
@@ -254,9 +273,14 @@ fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<TxnItem, A::Error> {
             if keeps_ttl && ttl.is_some() {
                 return Err(de::Error::custom("expected only one of the fields `ttl` and `keep_ttl`"));
             }
-            ("set", key, TxnAction::Set { value, ttl: ttl.take(), keeps_ttl })
+            let is_secret = secret.take().unwrap_or(false);
+            let is_in_queue = queue.take().unwrap_or(false);
+            ("set", key, TxnAction::Set { value, ttl: ttl.take(), keeps_ttl, is_secret, is_in_queue })
         }
-        (None, Some(key), None) => ("mkdir", key, TxnAction::Mkdir { ttl: ttl.take() }),
+        (None, Some(key), None) => {
+            let is_in_queue = queue.take().unwrap_or(false);
+            ("mkdir", key, TxnAction::Mkdir { ttl: ttl.take(), is_in_queue })
+        }
         (None, None, Some(key)) => {
             let dir = dir.take().unwrap_or(false);
             let recursive = recursive.take().unwrap_or(false);
@@ -272,6 +296,8 @@ fn operation<'de, A: MapAccess<'de>>(object: A) -> Result<TxnItem, A::Error> {
         ("keep_ttl", keep_ttl.is_some()),
         ("dir", dir.is_some()),
         ("recursive", recursive.is_some()),
+        ("secret", secret.is_some()),
+        ("queue", queue.is_some()),
     ];
     match left.into_iter().find(|(_, is_left)| *is_left) {
         Some((name, _)) => Err(de::Error::custom(format_args!("field `{name}` does not belong to `{kind}`"))),
@@ -393,8 +419,17 @@ mod tests {
         let options = parse(body.as_bytes(), |TxnItem { key, action }| items.push((key, action)));
         assert_eq!(options, Ok(TxnOptions { index: Some(7), dry_run: false, note: None }));
         let expected = [
-            ("/a", TxnAction::Set { value: b"A".to_vec(), ttl: None, keeps_ttl: false }),
-            ("/b", TxnAction::Mkdir { ttl: Some(3) }),
+            (
+                "/a",
+                TxnAction::Set {
+                    value: b"A".to_vec(),
+                    ttl: None,
+                    keeps_ttl: false,
+                    is_secret: false,
+                    is_in_queue: false,
+                },
+            ),
+            ("/b", TxnAction::Mkdir { ttl: Some(3), is_in_queue: false }),
             ("/c", TxnAction::Remove { dir: true, recursive: false }),
             ("/d", TxnAction::Check { index: None, value: None, absent: Some(false) }),
         ];

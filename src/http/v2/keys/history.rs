@@ -7,6 +7,8 @@
 //!   GET  /spinney/v1/history/KEY?index=7    the node after change 7, as from /v2/keys
 //!   POST /spinney/v1/revert/KEY?index=7     {"index": 9, "changes": [{"action": "set", "node": {…}}, …]}
 //! ```
+//! The response to a revert also lists the queues below the key in `queuesLeftAlone`, if there are any.
+//!
 //! These routes take the same parameters and require the same permissions as `/v2/keys`. A revert requires
 //! both write and read permission.
 
@@ -32,7 +34,7 @@ use crate::http::auth::{
 use crate::http::context::ApiContext;
 use crate::http::routes::verdict;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
-use crate::http::v2::encode;
+use crate::http::v2::encode::{self, OptionalFields};
 use crate::http::v2::error::ApiError;
 use crate::state::watch::Filter;
 use crate::store::{Store, Waiter};
@@ -78,9 +80,10 @@ async fn read_history(context: &ApiContext, parts: &Parts, path: &[u8]) -> Resul
         return Err(ApiError::without_index(209, "a history cannot be watched: use /v2/keys with waitIndex"));
     };
 
+    let has_facts = encode::asks_for_facts(parts);
     let response = match at {
-        Some(index) => read_at(context, &mut authorization.permissions, key, scope, index).await,
-        None => list_changes(context, &mut authorization.permissions, key, scope, &read),
+        Some(index) => read_at(context, &mut authorization.permissions, key, scope, index, has_facts).await,
+        None => list_changes(context, &mut authorization.permissions, key, scope, &read, has_facts),
     };
     authorization.confirm(context.store())?;
     response
@@ -93,6 +96,7 @@ fn list_changes(
     key: Key,
     scope: ListingScope,
     read: &ParameterReader<'_>,
+    has_facts: bool,
 ) -> Result<ApiResponse, ApiError> {
     let store = context.store();
     let filter = Filter { key, recursive: scope.recursive, hidden: scope.hidden };
@@ -113,14 +117,15 @@ fn list_changes(
         edits.retain_mut(|edit| permissions.keeps_readable_part(edit));
         let has_more = edits.len() > limit;
         edits.truncate(limit);
-        encode::edits(oldest, has_more, edits).into()
+        encode::edits(oldest, has_more, edits, has_facts).into()
     } else {
         // The edit log can reach further back than the history of recent changes, so combine the two.
         let recent = store.recorded_changes(&filter.key, scope.recursive);
         let (oldest, edits) = store.newest_edits(&Filter { hidden: false, ..filter }, index, usize::MAX);
         let oldest = oldest.min(recent.0);
         let changes = Store::prepend_edits(edits.into_iter().rev(), recent);
-        encode::changes("oldest", oldest, permissions.refresh(store).readable_changes(changes), true).into()
+        let fields = OptionalFields { has_times: true, has_facts, ..OptionalFields::default() };
+        encode::changes("oldest", oldest, permissions.refresh(store).readable_changes(changes), fields).into()
     };
     Ok(success(context, StatusCode::OK, body, index))
 }
@@ -132,6 +137,7 @@ async fn read_at(
     key: Key,
     scope: ListingScope,
     index: Index,
+    has_facts: bool,
 ) -> Result<ApiResponse, ApiError> {
     let store = context.store().clone();
     let wanted = key.clone();
@@ -140,7 +146,7 @@ async fn read_at(
 
     let found =
         permissions.refresh(context.store()).readable_node(found).ok_or_else(ApiError::unauthorized)?;
-    let body = listing::encode(found, scope, context.store().now());
+    let body = listing::encode(found, scope, context.store().now(), has_facts);
     Ok(success(context, StatusCode::OK, body, index))
 }
 
@@ -158,6 +164,9 @@ async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<
     let mut permissions = requester.latest_permissions().await?;
     check_revert(&permissions, path)?;
     let request = RevertRequest { key: parse_key(path)?, index: Index::new(index), note, is_dry_run, since };
+
+    let (reader, key, index) = (store.clone(), request.key.clone(), request.index);
+    let queues_left_alone = context.threads().run(move || reader.queues_left_alone(&key, index)).await?;
 
     let mut retries = WriteRetries::default();
     let changes = loop {
@@ -179,7 +188,12 @@ async fn revert_key(context: &ApiContext, parts: &Parts, path: &[u8]) -> Result<
         Some(last) if !is_dry_run => last.index(),
         _ => context.store().index(),
     };
-    let body = encode::changes("index", index, permissions.readable_changes(changes.clone()), false);
+    let body = encode::changes(
+        "index",
+        index,
+        permissions.readable_changes(changes.clone()),
+        OptionalFields { queues_left_alone, ..OptionalFields::of(parts) },
+    );
     let mut response = success(context, StatusCode::OK, body, index);
     if !is_dry_run {
         verdict::add_hint(context.store(), parts, &changes, &mut response);

@@ -33,10 +33,15 @@ impl ListingScope {
 }
 
 /// Encodes the response to a read of `found`.
-pub(super) fn encode(found: Node, scope: ListingScope, now: Timestamp) -> JsonChunks<Listing> {
+pub(super) fn encode(
+    found: Node,
+    scope: ListingScope,
+    now: Timestamp,
+    has_facts: bool,
+) -> JsonChunks<Listing> {
     let mut out = JsonOutput::for_values(found.value().len());
     out.text().extend_from_slice(br#"{"action":"get","node":"#);
-    let mut listing = Listing { open: Vec::new(), scope, now };
+    let mut listing = Listing { open: Vec::new(), scope, now, has_facts };
     listing.add(&mut out, found, true);
     JsonChunks::new(out, listing)
 }
@@ -47,6 +52,7 @@ pub(super) struct Listing {
     open: Vec<DirectoryCursor>,
     scope: ListingScope,
     now: Timestamp,
+    has_facts: bool,
 }
 
 impl Listing {
@@ -57,7 +63,7 @@ impl Listing {
         if with_children && node.entries().is_some_and(|entries| !entries.is_empty()) {
             self.open.push(DirectoryCursor::new(node));
         } else {
-            end_node(out.text(), &node);
+            end_node(out.text(), &node, self.has_facts);
         }
     }
 }
@@ -83,7 +89,7 @@ impl Encoder for Listing {
                 if directory.has_listed {
                     out.text().push(b']');
                 }
-                end_node(out.text(), &directory.node);
+                end_node(out.text(), &directory.node, self.has_facts);
                 self.open.pop();
             }
         }
@@ -176,7 +182,7 @@ mod tests {
 
     /// Encodes a response in chunks of this size.
     fn encode_in_chunks(node: &Node, scope: ListingScope, chunk: usize) -> String {
-        String::from_utf8(encode(node.clone(), scope, Timestamp::default()).concat(chunk)).unwrap()
+        String::from_utf8(encode(node.clone(), scope, Timestamp::default(), false).concat(chunk)).unwrap()
     }
 
     proptest! {

@@ -149,7 +149,7 @@ async fn execute(
                     Ok(authorization.permissions.readable_node(found).ok_or_else(ApiError::unauthorized)?);
             }
             context.stats().count(RequestKind::Get, node.is_ok());
-            let body = listing::encode(node?, scope, now);
+            let body = listing::encode(node?, scope, now, encode::asks_for_facts(parts));
             Ok(success(context, StatusCode::OK, body, index))
         }
         KeysRequest::Watch(params) => watch(context, params, authorization),
@@ -167,7 +167,9 @@ fn watch(
     let permit = context.watch_permit()?;
     let index = context.store().index();
     match watch::start(context.store(), index, params, authorization, permit, context.event_cache())? {
-        WatchStart::Found(change) => Ok(success(context, StatusCode::OK, encode::change(&change), index)),
+        WatchStart::Found(change) => {
+            Ok(success(context, StatusCode::OK, encode::change(&change, false), index))
+        }
         WatchStart::Open(body) => {
             let mut response = success(context, StatusCode::OK, body, index);
             response.extensions_mut().insert(WaitsForEvents);
@@ -201,7 +203,7 @@ async fn write(
     let body: Body = if no_value && !change.action.is_removal() {
         encode::action_only(change.action).into()
     } else {
-        encode::change(&change).into()
+        encode::change(&change, encode::asks_for_facts(parts)).into()
     };
     let status = if is_created { StatusCode::CREATED } else { StatusCode::OK };
     let mut response = success(context, status, body, change.index());

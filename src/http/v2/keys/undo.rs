@@ -19,7 +19,7 @@ use crate::http::auth::{Access, EffectivePermissions, Requester, WriteRetries, h
 use crate::http::context::ApiContext;
 use crate::http::routes::verdict;
 use crate::http::transport::response::{self, ApiResponse, X_ETCD_CLUSTER_ID};
-use crate::http::v2::encode;
+use crate::http::v2::encode::{self, OptionalFields};
 use crate::http::v2::error::ApiError;
 use crate::store::{Store, Waiter};
 
@@ -63,7 +63,12 @@ async fn undo(context: &ApiContext, parts: &Parts) -> Result<ApiResponse, ApiErr
         Some(last) if !is_dry_run => last.index(),
         _ => store.index(),
     };
-    let body = encode::changes("index", index, permissions.readable_changes(changes.clone()), false);
+    let body = encode::changes(
+        "index",
+        index,
+        permissions.readable_changes(changes.clone()),
+        OptionalFields::of(parts),
+    );
     let mut response = success(context, StatusCode::OK, body, index);
     if !is_dry_run {
         verdict::add_hint(store, parts, &changes, &mut response);

@@ -203,7 +203,9 @@ impl WatchBody {
     /// Returns the JSON of a change. For a large change, returns the first chunk and keeps the rest in
     /// `self.large`.
     fn encode_change(&mut self, change: &Arc<Change>) -> Bytes {
-        self.event_cache.encode(change).unwrap_or_else(|| self.next_chunk(Box::new(encode::change(change))))
+        self.event_cache
+            .encode(change)
+            .unwrap_or_else(|| self.next_chunk(Box::new(encode::change(change, false))))
     }
 
     fn next_chunk(&mut self, mut large: Box<JsonChunks<LineEnd>>) -> Bytes {

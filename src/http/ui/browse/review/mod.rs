@@ -70,7 +70,7 @@ pub(super) async fn handle(
     let index = changes.last().map_or_else(|| store.index(), |change| change.index());
     let mut response = response::json(StatusCode::OK, Body::empty());
     verdict::add_hint(&store, parts, &changes, &mut response);
-    *response.body_mut() = encode::changes("index", index, changes, false).into();
+    *response.body_mut() = encode::changes("index", index, changes, encode::OptionalFields::of(parts)).into();
     Ok(response)
 }
 
