@@ -39,6 +39,7 @@ mod terminal;
 #[cfg(all(test, feature = "cli"))]
 mod tests;
 mod transfer;
+mod unrecorded;
 mod variables;
 mod verdict;
 mod wrap;

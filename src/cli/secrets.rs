@@ -1,19 +1,22 @@
-//! Redacts secret values in the output of commands, unless `--reveal` is set. A key is secret if an application's
-//! settings declare it with the type `Secret`.
+//! Redacts secret values in the output of commands, unless `--reveal` is set. A value is secret if it was written as a
+//! secret, which the server reports with its node, or if settings or a table declare its key as one.
 
 use super::client::{ClientError, ClusterClient, ErrorBody, KeysResponse, ResponseNode};
 use super::context::CommandContext;
 use super::terminal;
+use crate::base::model::key::Key;
 use crate::settings::Outline;
 use crate::store::Store;
 use crate::typed::secret::REDACTED;
 
-/// The set of keys whose values are redacted in the output. The default mask redacts nothing.
+/// Decides which values are redacted in the output. The default mask redacts only those that were written as secrets.
 #[derive(Default)]
 pub(crate) struct SecretMask {
     outline: Outline,
     /// True if it is unknown which keys are secret.
     hides_all: bool,
+    /// True with `--reveal`.
+    reveals: bool,
 }
 
 impl SecretMask {
@@ -21,34 +24,43 @@ impl SecretMask {
     /// may only write, the mask redacts every value.
     pub(crate) fn new(context: &CommandContext, cluster: &ClusterClient, key: &[u8]) -> Self {
         if context.global.reveal {
-            return Self::default();
+            return Self::of(context, Outline::default());
         }
         match cluster.outline(key, context.deadline()) {
-            Ok(outline) => Self { outline, hides_all: false },
+            Ok(outline) => Self::of(context, outline),
             Err(_) => Self { hides_all: true, ..Self::default() },
         }
     }
 
     /// Like [`SecretMask::new`], but finds the secret keys in a local `store` instead of querying a server.
-    pub(crate) fn of_store(context: &CommandContext, store: &Store, key: &str) -> Self {
-        if context.global.reveal {
-            return Self::default();
+    pub(crate) fn of_store(context: &CommandContext, store: &Store, key: &Key) -> Self {
+        let view = store.view();
+        let mut outline = Outline::read(&view, key);
+        // The error of a failed comparison quotes the value without its facts.
+        if view.get(key).is_ok_and(|node| node.is_secret()) {
+            outline.secrets.insert(key.clone());
         }
-        Self { outline: Outline::read(&store.view(), key), hides_all: false }
+        Self::of(context, outline)
     }
 
-    pub(crate) fn hides(&self, key: &str) -> bool {
-        self.hides_all || self.outline.is_secret(key)
+    /// Returns the mask for the keys that `outline` declares as secret.
+    pub(crate) fn of(context: &CommandContext, outline: Outline) -> Self {
+        Self { outline, hides_all: false, reveals: context.global.reveal }
     }
 
-    /// Returns `value` quoted and shortened for display, or a placeholder if `key` is secret.
-    pub(crate) fn excerpt(&self, key: &str, value: &[u8]) -> String {
-        if self.hides(key) { REDACTED.to_owned() } else { terminal::excerpt(value) }
+    /// Whether to redact a value of `key`. `is_secret` tells whether the value was written as a secret.
+    pub(crate) fn hides(&self, key: &str, is_secret: bool) -> bool {
+        !self.reveals && (is_secret || self.hides_all || self.outline.is_secret(key))
+    }
+
+    /// Returns `value` quoted and shortened for display, or a placeholder if the mask [hides](Self::hides) it.
+    pub(crate) fn excerpt(&self, key: &str, is_secret: bool, value: &[u8]) -> String {
+        if self.hides(key, is_secret) { REDACTED.to_owned() } else { terminal::excerpt(value) }
     }
 
     /// Replaces the secret values in `node` and its descendants with a placeholder.
     pub(crate) fn redact(&self, node: &mut ResponseNode) {
-        if !node.dir && self.hides(&node.key) {
+        if !node.dir && self.hides(&node.key, node.is_secret) {
             REDACTED.clone_into(&mut node.value);
         }
         for child in &mut node.nodes {
@@ -71,7 +83,7 @@ impl SecretMask {
     pub(crate) fn redact_comparison(&self, key: &str, error: &mut ClientError) {
         // Code 101 is etcd's "Compare failed".
         if let ClientError::Refused(ErrorBody { code: 101, cause, .. }) = error
-            && self.hides(key)
+            && self.hides(key, false)
         {
             REDACTED.clone_into(cause);
         }

@@ -147,6 +147,8 @@ fn differences_are_shown_by_key_and_by_line() {
     good(&server, &["set", "/app/conf", "a\nB\u{1b}\nc\n"]);
     good(&server, &["mkdir", "/app/empty"]);
     good(&server, &["set", "--ttl", "900", "/app/web", "up"]);
+    // A write of the same value keeps the key alive.
+    good(&server, &["update", "--ttl", "900", "/app/web", "up"]);
     let lines = "      1: a\n    - 2: b\n    + 2: B\\x1b\n      3: c\n";
     assert_eq!(
         good(&server, &["diff", "/app", "--from", "4"]),

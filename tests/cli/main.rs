@@ -12,6 +12,7 @@
 mod daemon;
 mod data_dir;
 mod endpoints;
+mod facts;
 mod faults;
 mod files;
 mod files_of_programs;

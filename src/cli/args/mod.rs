@@ -82,7 +82,7 @@ pub(crate) struct GlobalFlags {
     /// Output format: simple, extended or json
     #[arg(long, short, value_name = "FORMAT", default_value = "simple")]
     pub(crate) output: String,
-    /// Show secret settings, which all commands but get, ls, watch and export otherwise mask
+    /// Show secret values, which all commands but get, ls, watch and export otherwise mask
     #[arg(long)]
     pub(crate) reveal: bool,
     /// User and password, also from ETCDCTL_USER and ETCDCTL_PASSWORD; prompts for the password if none is given

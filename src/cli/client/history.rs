@@ -6,7 +6,6 @@ use super::cluster::{self, ClusterClient};
 use super::error::ClientError;
 use super::keys::{KeysResponse, ResponseNode, parse_keys_response, path_in};
 use super::request::{Deadline, Request, Response};
-use super::settings::whole_directory;
 use crate::compat::url::escape_query;
 use crate::settings::Verdict;
 
@@ -54,6 +53,9 @@ pub(crate) struct RecordedChange {
 pub(crate) struct RevertResponse {
     /// The index of the last change that the revert made, or the store's current index if it changed nothing.
     pub(crate) index: u64,
+    /// The queues below the reverted directory. A revert changes only a queue that it names.
+    #[serde(default, rename = "queuesLeftAlone", skip_serializing_if = "Vec::is_empty")]
+    pub(crate) queues_left_alone: Vec<String>,
     pub(crate) changes: Vec<RecordedChange>,
 }
 
@@ -119,19 +121,10 @@ impl ClusterClient {
         verdict: &Verdict,
         deadline: Deadline,
     ) -> Result<RevertResponse, ClientError> {
-        let Verdict { directory, index, previous, .. } = verdict;
+        let index = verdict.index;
         // The note omits why the replicas refused the edit, because that reason can quote a value.
         let note = escape_query(format!("Take back edit {index}, which replicas refuse").as_bytes());
-        let response = self.send(&restoring(UNDO_PATH, format!("index={index}&note={note}")), deadline)?;
-        if response.status != 404 {
-            return parse(&response);
-        }
-
-        // During a rolling upgrade, the member may run 0.10, which has no undo. A revert of the directory has the same
-        // effect as long as no other edit has followed.
-        let path = path_in("/spinney/v1/revert", &whole_directory(directory));
-        let query = format!("index={previous}&unchanged_since={index}&note={note}");
-        parse(&self.send(&restoring(path, query), deadline)?)
+        parse(&self.send(&restoring(UNDO_PATH, format!("index={index}&note={note}")), deadline)?)
     }
 }
 

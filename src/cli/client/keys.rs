@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use hyper::header::HeaderName;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -10,7 +11,23 @@ use super::cluster::ClusterClient;
 use super::error::{ClientError, ErrorBody};
 use super::request::{Deadline, Request, Response};
 use crate::base::model::key::KEY_PARTS_MAX;
+use crate::cli::unrecorded;
 use crate::compat::url::{encode_form, escape_query};
+
+/// Asks the server what each node in its response is. It is a header, so that the URLs stay those of etcdctl.
+pub(super) const X_SPINNEY_FACTS: HeaderName = HeaderName::from_static("x-spinney-facts");
+
+/// What a node is used for: see [`meaning`](crate::base::node::meaning).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum NodeRole {
+    /// A process keeps the key alive.
+    KeptAlive,
+    /// The directory of a queue.
+    Queue,
+    #[serde(other)]
+    Data,
+}
 
 /// A successful response of the keys API. With `-o json`, the command prints this structure.
 #[derive(Debug, Deserialize, Serialize)]
@@ -49,6 +66,12 @@ pub(crate) struct ResponseNode {
     /// Whether the key belongs to a lease of etcd's v3 API.
     #[serde(skip)]
     pub(crate) leased: bool,
+    /// `None` if the server has sent no facts. In the response to a read, [`unrecorded`] then fills it in.
+    #[serde(skip)]
+    pub(crate) role: Option<NodeRole>,
+    /// Whether the value was written as a secret.
+    #[serde(skip)]
+    pub(crate) is_secret: bool,
     /// True if the stored key is not valid UTF-8. `key` then contains U+FFFD in place of each invalid byte.
     #[serde(skip)]
     pub(crate) is_key_lossy: bool,
@@ -80,6 +103,9 @@ struct RawNode<'a> {
     ttl: i64,
     #[serde(default)]
     leased: bool,
+    role: Option<NodeRole>,
+    #[serde(default)]
+    secret: bool,
 }
 
 impl ResponseNode {
@@ -108,7 +134,7 @@ impl ResponseNode {
             nodes.push(Self::parse_at(child.get(), level + 1)?);
         }
 
-        let RawNode { dir, created_index, modified_index, expiration, ttl, leased, .. } = raw;
+        let RawNode { dir, created_index, modified_index, expiration, ttl, leased, role, secret, .. } = raw;
         Ok(Self {
             key,
             dir,
@@ -119,6 +145,8 @@ impl ResponseNode {
             expiration,
             ttl,
             leased,
+            role,
+            is_secret: secret,
             is_key_lossy,
             is_value_lossy,
         })
@@ -406,8 +434,9 @@ pub(super) fn parse_keys_response(response: Response) -> Result<KeysResponse, Cl
     match response.status {
         200 | 201 if response.body.is_empty() => Err(ClientError::EmptyBody),
         200 | 201 => {
-            let parsed: KeysResponse =
+            let mut parsed: KeysResponse =
                 serde_json::from_slice(&response.body).map_err(|_| ClientError::InvalidJson)?;
+            unrecorded::infer_roles(&mut parsed);
             Ok(KeysResponse { index: response.index.unwrap_or_default(), ..parsed })
         }
         _ => match serde_json::from_slice(&response.body) {

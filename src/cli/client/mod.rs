@@ -37,10 +37,10 @@ pub(crate) use endpoint::{Credentials, Endpoint};
 pub(crate) use error::{ClientError, ConnectionFault, ErrorBody};
 pub(crate) use history::{HistoryResponse, RecordedChange, RevertResponse};
 pub(crate) use keys::{
-    GetRequest, KeysResponse, PrevExist, PutRequest, RemoveRequest, ResponseNode, Watcher,
+    GetRequest, KeysResponse, NodeRole, PrevExist, PutRequest, RemoveRequest, ResponseNode, Watcher,
 };
 pub(crate) use members::Member;
-pub(crate) use request::{Deadline, Request};
+pub(crate) use request::{Deadline, Request, Response};
 pub(crate) use settings::{ChangeRange, VerdictResponse, whole_directory};
 pub(crate) use tls::ClientTlsFiles;
 pub(crate) use transport::Transport;

@@ -25,6 +25,7 @@ use super::endpoint::{Credentials, Endpoint};
 use super::error::{
     ClientError, ConnectionFault, dial_error, explain, misdirected, unix_dial_error, unusable,
 };
+use super::keys::X_SPINNEY_FACTS;
 use super::proxies::{HttpProxy, Proxies};
 use super::request::{Deadline, Request, Response};
 use super::settings::{VerdictHint, X_SPINNEY_VERDICT};
@@ -327,6 +328,9 @@ impl Transport {
         }
         if request.is_edit {
             add(X_SPINNEY_VERDICT, "ask");
+        }
+        if request.wait_index.is_none() {
+            add(X_SPINNEY_FACTS, "ask");
         }
 
         // For plain HTTP, the proxy reads the request, which must contain the full URL and the proxy's

@@ -177,6 +177,7 @@ fn response_node(node: &Node, now: Timestamp) -> ResponseNode {
         modified_index: node.modified().get(),
         expiration: node.deadline().map(|deadline| deadline.to_string()),
         ttl: seconds_left.try_into().unwrap_or(i64::MAX),
+        is_secret: node.is_secret(),
         ..ResponseNode::default()
     }
 }

@@ -9,7 +9,7 @@ use similar::{ChangeTag, TextDiff};
 
 use super::history::at_index_failure;
 use crate::cli::args::Diff;
-use crate::cli::client::{GetRequest, ResponseNode};
+use crate::cli::client::{GetRequest, NodeRole, ResponseNode};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CommandFailure;
 use crate::cli::secrets::SecretMask;
@@ -33,7 +33,8 @@ enum DiffLeaf {
 pub(crate) fn run(context: &CommandContext, diff: &Diff) -> Result<(), CommandFailure> {
     let cluster = context.cluster()?;
     let key = diff.key.as_encoded_bytes();
-    let state = |at: Option<u64>| {
+    let mut secrets = BTreeSet::new();
+    let mut state = |at: Option<u64>| {
         let get = |recursive| GetRequest {
             key,
             recursive,
@@ -46,7 +47,7 @@ pub(crate) fn run(context: &CommandContext, diff: &Diff) -> Result<(), CommandFa
         // Read recursively only if the key is a directory. A recursive read requires permission for the keys
         // below it, and the user may be allowed to read only the key itself.
         match read(false).and_then(|response| if response.node.dir { read(true) } else { Ok(response) }) {
-            Ok(response) => Ok(flatten(response.node)),
+            Ok(response) => Ok(flatten(response.node, &mut secrets)),
             // "Key not found" and "Not a directory" both mean that the key did not exist at that index.
             Err(error) if matches!(error.code(), Some(100 | 104)) => Ok(BTreeMap::new()),
             Err(error) => Err(at_index_failure(&error, &diff.key)),
@@ -65,9 +66,10 @@ pub(crate) fn run(context: &CommandContext, diff: &Diff) -> Result<(), CommandFa
         }
 
         let name = terminal::name(key);
+        let is_hidden = mask.hides(key, secrets.contains(key));
         if let (Some(DiffLeaf::Value(old)), Some(DiffLeaf::Value(new))) = (old, new)
             && has_lines(old, new)
-            && !mask.hides(key)
+            && !is_hidden
         {
             writeln!(out, "~ {name}")?;
             show_lines(&mut out, old, new)?;
@@ -76,7 +78,7 @@ pub(crate) fn run(context: &CommandContext, diff: &Diff) -> Result<(), CommandFa
 
         for (sign, value) in [('-', old), ('+', new)] {
             let rest = match value {
-                Some(DiffLeaf::Value(_)) if mask.hides(key) => format!(" = {REDACTED}"),
+                Some(DiffLeaf::Value(_)) if is_hidden => format!(" = {REDACTED}"),
                 Some(DiffLeaf::Value(value)) => format!(" = {}", terminal::quoted(value.as_bytes())),
                 Some(DiffLeaf::EmptyDirectory) => "/".to_owned(),
                 None => continue,
@@ -87,12 +89,16 @@ pub(crate) fn run(context: &CommandContext, diff: &Diff) -> Result<(), CommandFa
     Ok(out.flush()?)
 }
 
-/// Returns the values and empty directories at and below `root`, by key. Nodes with a TTL are left out.
-fn flatten(root: ResponseNode) -> BTreeMap<String, DiffLeaf> {
+/// Returns the values and empty directories at and below `root`, by key, without those that a process keeps alive.
+/// Adds the keys of the values that were written as secrets to `secrets`.
+fn flatten(root: ResponseNode, secrets: &mut BTreeSet<String>) -> BTreeMap<String, DiffLeaf> {
     let mut values = BTreeMap::new();
     let mut stack = vec![root];
     while let Some(mut node) = stack.pop() {
-        if node.nodes.is_empty() && node.expiration.is_none() && !node.key.is_empty() {
+        if node.is_secret {
+            secrets.insert(node.key.clone());
+        }
+        if node.nodes.is_empty() && node.role != Some(NodeRole::KeptAlive) && !node.key.is_empty() {
             let leaf = if node.dir { DiffLeaf::EmptyDirectory } else { DiffLeaf::Value(node.value) };
             values.insert(node.key, leaf);
         }

@@ -19,6 +19,7 @@ use crate::cli::client::{ClusterClient, GetRequest, PrevExist, PutRequest};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit};
 use crate::cli::output::{after_change, before_change};
+use crate::cli::secrets::SecretMask;
 use crate::cli::signals;
 use crate::cli::terminal;
 use crate::cli::transfer::apply::{ApplyOptions, transactions};
@@ -31,7 +32,7 @@ use crate::cli::verdict::{self, Undo, VerdictFailure};
 use crate::compat::url::clean_path;
 
 const HEADING: &str = "# Your changes are saved as one edit. A key that you remove here is deleted.\n\
-    # Hidden keys, keys with a TTL or a lease, and binary values are not shown, and stay as they are.\n";
+    # Hidden keys, keys with a TTL or a lease, queues and binary values are not shown, and stay as they are.\n";
 
 const NEW_HEADING: &str = "# This directory is new. Write its keys as YAML, such as `port: 8080`.\n";
 
@@ -81,7 +82,9 @@ pub(crate) fn run(context: &CommandContext, edit: &Edit) -> Result<(), CommandFa
     let path = String::from_utf8_lossy(&clean_path(key)).into_owned();
     let target = EditTarget { context, backend, cluster, key, shown: &terminal::name(&path) };
 
-    match cluster.get(&GetRequest { key, quorum: true, ..GetRequest::default() }, context.deadline()) {
+    match cluster
+        .get(&GetRequest { key, quorum: true, hidden: true, ..GetRequest::default() }, context.deadline())
+    {
         Ok(response) if response.node.dir => {
             target.edit(EditedDirectory::read(&target, normalize_key(&edit.key)?)?)
         }
@@ -272,8 +275,8 @@ impl Editable for EditedValue<'_> {
                 "nothing was changed: {shown} does not exist, and the text is empty; use `spinney set {shown} ''` for an empty \
                  value"
             )))),
-            // A compare-and-swap counts as a renewal of the TTL, which would turn a setting into a registration.
-            Some(node) if node.ttl.is_some() && !node.is_renewed() && !node.is_key_lossy => {
+            // Only a transaction keeps the exact deadline. A key that is kept alive needs a compare-and-swap to stay so.
+            Some(node) if node.ttl.is_some() && !node.is_kept_alive() && !node.is_key_lossy => {
                 Ok(Some(self.target.backend.apply(&[ImportStep::overwrite(node, value)], false, None)?))
             }
             _ => self.compare_and_swap(value).map(Some),
@@ -283,8 +286,10 @@ impl Editable for EditedValue<'_> {
     fn refresh_indexes(&mut self) {
         let &EditTarget { context, cluster, key, .. } = self.target;
         if let Some(before) = &mut self.before
-            && let Ok(current) =
-                cluster.get(&GetRequest { key, quorum: true, ..GetRequest::default() }, context.deadline())
+            && let Ok(current) = cluster.get(
+                &GetRequest { key, quorum: true, hidden: true, ..GetRequest::default() },
+                context.deadline(),
+            )
             && current.node.value.as_bytes() == before.value()
         {
             *before = current.node.into();
@@ -356,7 +361,8 @@ impl<'a> EditedDirectory<'a> {
 
     /// Fails if another client has changed what the user has changed in `wanted`. The transaction checks only the
     /// keys that it writes, so it would miss that a list was renumbered, or that their directory was removed.
-    fn check_conflicts(&self, wanted: &Document) -> Result<(), SaveError> {
+    /// Returns the store's index.
+    fn check_conflicts(&self, wanted: &Document) -> Result<u64, SaveError> {
         let stored = self.target.backend.read(&below(&self.key, ""), true).map_err(SaveError::Refused)?;
         let current = stored.node.and_then(|node| editable_document(&self.key, node));
         let shown = self.before.as_ref().map(|_| &self.document);
@@ -365,7 +371,7 @@ impl<'a> EditedDirectory<'a> {
                 format_args!("{} is no longer what the editor has shown", terminal::name(&key)),
                 exit::SERVER_ERROR,
             ))),
-            None => Ok(()),
+            None => Ok(stored.index),
         }
     }
 
@@ -375,11 +381,12 @@ impl<'a> EditedDirectory<'a> {
         wanted: &Document,
         lists: BTreeSet<String>,
         notes: &[String],
+        index: u64,
     ) -> Result<ImportPlan, CommandFailure> {
         if let Some(key) = self.before.as_ref().and_then(|before| find_unseen(before, &self.document, wanted))
         {
             return Err(CommandFailure::plain(format_args!(
-                "{} exists, but was not shown, because it is hidden or binary, or has a TTL or a lease; remove it \
+                "{} exists, but was not shown, because it is hidden or binary, has a TTL or a lease, or belongs to a queue; remove it \
                  from the text, and change that key by itself",
                 terminal::name(key)
             )));
@@ -387,18 +394,19 @@ impl<'a> EditedDirectory<'a> {
 
         let mut before = self.before.clone();
         before.iter_mut().for_each(leave_out_hidden);
-        let whole_directory = below(&self.key, "");
-        let settings = self.target.backend.settings_directories(&whole_directory)?;
-        let rules = ImportRules { prune: true, settings, lists, ..ImportRules::default() };
-        let plan =
+        let outline = self.target.backend.outline(&self.key)?;
+        let settings = outline.directories.clone();
+        let rules = ImportRules { prune: true, settings, lists, index, ..ImportRules::default() };
+        let mut plan =
             ImportPlan::new(&self.key, before.as_ref(), wanted, rules).map_err(CommandFailure::plain)?;
+        plan.keep_secrets(&BTreeSet::new(), self.before.as_ref(), &outline);
         if transactions(&plan.steps, ApplyOptions { one_by_one: false, with_hidden: false }) > 1 {
             return Err(CommandFailure::plain(
                 "the changes do not fit into one transaction; save the text with `spinney import --prune`",
             ));
         }
 
-        let mask = self.target.backend.mask(self.target.context, &whole_directory);
+        let mask = SecretMask::of(self.target.context, outline);
         let show = || {
             let mut out = io::BufWriter::new(anstream::stdout().lock());
             for note in notes {
@@ -446,8 +454,8 @@ impl Editable for EditedDirectory<'_> {
             return Ok(None);
         }
 
-        self.check_conflicts(&wanted)?;
-        let plan = self.plan(&wanted, content.lists, &content.notes).map_err(SaveError::Refused)?;
+        let index = self.check_conflicts(&wanted)?;
+        let plan = self.plan(&wanted, content.lists, &content.notes, index).map_err(SaveError::Refused)?;
         if plan.steps.is_empty() {
             return Ok(None);
         }

@@ -1,5 +1,6 @@
 //! `export`: prints the keys below a directory in a file format.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 
 use crate::base::model::key::SECRET_MARKS_NAME;
@@ -13,8 +14,10 @@ use crate::cli::terminal::{self, list};
 use crate::cli::transfer::backend::{Backend, StoredSubtree};
 use crate::cli::transfer::document::{Children, Document, FormatError, below, name};
 use crate::cli::transfer::formats::{self, ExportedVariables, Metadata, Selection};
+use crate::cli::transfer::queues;
 use crate::cli::transfer::stored::{StoredContent, StoredNode};
 use crate::compat::url::clean_path;
+use crate::settings::Outline;
 use crate::state::tree::v3::ESCAPE;
 use crate::typed::write::{BINDING_NAME, WHOLE_LIST};
 
@@ -48,13 +51,14 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Comma
         lists: export.writes_lists(),
         has_entries: export.entries,
         omits_hidden: export.entries,
-        // Only Spinney can list hidden keys, so this tells it apart from etcd.
-        has_leases: has_hidden,
+        omits_queues: false,
+        outline: backend.outline(&key)?,
+        secrets: BTreeSet::new(),
         metadata: Metadata { index: Some(index), ..Metadata::default() },
         omitted: OmittedKeys::default(),
     };
     let document = exporter.document(node).ok_or_else(|| CommandFailure::plain("the key is not UTF-8"))?;
-    let Exporter { metadata, omitted, .. } = exporter;
+    let Exporter { metadata, secrets, omitted, .. } = exporter;
     let ExportedFile { text, mut notes, mut losses } = format_file(export, &key, &document, &metadata)
         .map_err(|error| CommandFailure::plain(error.at(&key)))?;
     notes.extend(omitted.notes());
@@ -65,7 +69,8 @@ pub(crate) fn run(context: &CommandContext, export: &Export) -> Result<(), Comma
             "{lines}nothing was exported; use --partial to export the rest"
         )));
     }
-    io::stdout().write_all(text.as_bytes())?;
+    io::stdout()
+        .write_all(formats::mark_secrets(text, export.format, export.entries, &secrets).as_bytes())?;
 
     // Tell the user what the file lacks. This goes to stderr, so that it does not end up in the file.
     for note in &notes {
@@ -95,7 +100,9 @@ pub(super) fn editable_document(key: &str, node: StoredNode) -> Option<Document>
         lists: true,
         has_entries: false,
         omits_hidden: true,
-        has_leases: false,
+        omits_queues: true,
+        outline: Outline::default(),
+        secrets: BTreeSet::new(),
         metadata: Metadata::default(),
         omitted: OmittedKeys::default(),
     };
@@ -200,8 +207,8 @@ pub(super) fn reject_empty_key(argument: &std::ffi::OsStr) -> Result<(), Command
     Ok(())
 }
 
-/// Converts the keys read from a store into a document to export, and records their TTLs and the keys that it
-/// leaves out.
+/// Converts the keys read from a store into a document to export, and records their TTLs, the secrets and the keys
+/// that it leaves out.
 struct Exporter<'a> {
     /// Exported directory, without a slash at the end.
     directory: &'a str,
@@ -213,9 +220,11 @@ struct Exporter<'a> {
     /// Whether the keys are the entries of a table.
     has_entries: bool,
     omits_hidden: bool,
-    /// Whether keys with a renewed TTL are marked in the metadata as belonging to a running process. This is
-    /// true for an export from Spinney, and false for an export from etcd.
-    has_leases: bool,
+    omits_queues: bool,
+    /// Declares secrets, in addition to the values that were written as such.
+    outline: Outline,
+    /// The paths of the secret values in the document.
+    secrets: BTreeSet<String>,
     metadata: Metadata,
     omitted: OmittedKeys,
 }
@@ -225,8 +234,7 @@ struct Exporter<'a> {
 struct OmittedKeys {
     /// The number of keys that were left out because they have a TTL.
     with_ttl: usize,
-    /// The number of keys that were left out because they belong to a running process that holds a lock or renews
-    /// their TTL.
+    /// The number of keys that were left out because a process keeps them alive.
     held: usize,
     /// The number of keys that were left out because they are attached to a lease of etcd's v3 API. Importing
     /// them would make them permanent.
@@ -247,10 +255,14 @@ impl Exporter<'_> {
         if let Some(ttl) = node.ttl {
             self.metadata.ttl.insert(self.path(&node), ttl);
         }
-        if self.has_leases && node.is_renewed() {
+        if node.is_kept_alive() {
             self.metadata.renewed.push(self.path(&node));
         }
+        if node.is_masked(&self.outline) {
+            self.secrets.insert(self.path(&node));
+        }
 
+        let is_queue = node.is_queue();
         match node.content {
             StoredContent::Directory(nodes) => {
                 let mut children = Children::new();
@@ -258,25 +270,30 @@ impl Exporter<'_> {
                     let name = name(&node.key).to_owned();
                     if self.has_entries && name == SECRET_MARKS_NAME {
                         // The marks are no entry. The table writes them again with its next secret.
+                    } else if is_queue
+                        && queues::is_part(&name)
+                        && (self.omits_queues || queues::belongs_to_workers(&name))
+                    {
+                        // No file has claims or workers, and `edit` shows no part of a queue.
                     } else if node.has_lease {
                         self.omitted.leased += 1;
                     } else if self.omits_hidden && is_hidden(&name) && !is_settings_record(&name) {
                         self.omitted.hidden.push(node.key);
                     } else if self.format == TextFormat::Env && name.starts_with(ESCAPE) {
                         self.omit(&node, "a variable cannot have the name of this v3 key; use --format yaml");
+                    } else if !self.all && node.is_kept_alive() {
+                        self.omitted.held += 1;
                     } else if !self.all && node.ttl.is_some() {
-                        // An entry that was updated looks like a renewed key, too.
-                        if node.is_contender() || node.is_renewed() && !self.has_entries {
-                            self.omitted.held += 1;
-                        } else {
-                            self.omitted.with_ttl += 1;
-                        }
+                        self.omitted.with_ttl += 1;
                     } else if let Some(document) = self.document(node) {
                         children.insert(name, document);
                     }
                 }
                 if !self.all {
                     self.remove_settings_records(&mut children);
+                }
+                if is_queue && !self.omits_queues {
+                    queues::mark(&mut children);
                 }
                 Some(Document::Directory(children))
             }

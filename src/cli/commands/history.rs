@@ -66,7 +66,7 @@ pub(crate) fn history(context: &CommandContext, history: &History) -> Result<(),
     }
 
     // There are no edits to show, so fall back to the list of recent changes. No edits are recorded for keys
-    // with a TTL.
+    // that a process keeps alive.
     let found = read(false)?;
     show(&mut out, &found.changes, "", false)?;
     out.flush()?;
@@ -96,6 +96,8 @@ pub(crate) fn revert(context: &CommandContext, revert: &Revert) -> Result<(), Co
         let found = cluster.get(&GetRequest { key, ..GetRequest::default() }, context.deadline());
         if found.is_err_and(|error| error.code() == Some(100)) {
             format!("{shown} does not exist, and did not exist at index {}", revert.to)
+        } else if !reverted.queues_left_alone.is_empty() {
+            format!("the other keys of {shown} are as they were at index {} already", revert.to)
         } else {
             format!("{shown} is as it was at index {} already", revert.to)
         }
@@ -169,6 +171,13 @@ fn show_reverted(
             let keys = count(count_values(&deleted.node), "key", "keys");
             writeln!(out, "{keys} deleted with {}/", terminal::name(&change.node.key))?;
         }
+    }
+    for queue in &reverted.queues_left_alone {
+        let queue = terminal::name(queue);
+        writeln!(
+            out,
+            "left the queue {queue} alone: to bring back its earlier tasks, revert {queue} itself"
+        )?;
     }
     let changes = count(reverted.changes.len(), "change", "changes");
     match state {

@@ -12,6 +12,7 @@ use crate::cli::args::{Import, ImportMode};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit};
 use crate::cli::output::{after_change, before_change, count};
+use crate::cli::secrets::SecretMask;
 use crate::cli::terminal;
 use crate::cli::transfer::apply::{ApplyOptions, IndexChange, apply, check, transactions};
 use crate::cli::transfer::backend::{Backend, StoredSubtree};
@@ -20,7 +21,9 @@ use crate::cli::transfer::formats::{self, FileContent, Incompleteness, Metadata,
 use crate::cli::transfer::plan::{
     ImportPlan, ImportRules, RemainingTtls, follow_moves, left_behind, show_left_behind,
 };
+use crate::cli::transfer::queues;
 use crate::cli::transfer::stored::{StoredContent, StoredNode};
+use crate::cli::unrecorded;
 use crate::cli::verdict::{self, Undo};
 
 /// Everything that an import needs to know about a file, apart from its keys and values.
@@ -45,8 +48,10 @@ pub(super) struct ImportSource {
     pub(super) scope: Option<String>,
     /// The keys that the export left out of the file, because their name or value is not UTF-8.
     pub(super) omitted: Vec<String>,
-    /// The keys in the file that a client was keeping alive by renewing their TTL at the time of the export.
+    /// The keys in the file that a process was keeping alive at the time of the export.
     pub(super) renewed: BTreeSet<String>,
+    /// The keys in the file whose values were masked in their source.
+    pub(super) secrets: BTreeSet<String>,
     /// Whether the names in the file take the spelling of matching keys in the store. This is needed for
     /// names derived from environment variables, which have lost their original case.
     pub(super) adapts_names: bool,
@@ -68,11 +73,12 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Comma
         incompleteness,
         scope,
         has_variable_names,
+        secrets,
         ..
     } = read(import, &key)?;
     let complete = import.mode.complete;
     let file = shown(&import.file);
-    let wanted = match document {
+    let mut wanted = match document {
         Some(document) => document,
         None if complete => Document::Directory(Children::new()),
         None => {
@@ -87,6 +93,8 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Comma
             )));
         }
     };
+
+    unrecorded::mark_queues(&mut wanted);
 
     let mut backend = Backend::open_for_import(context, import)?;
     // A file with metadata comes from `export --all`, which writes variables only if they preserve every name
@@ -106,6 +114,7 @@ pub(crate) fn run(context: &CommandContext, import: &Import) -> Result<(), Comma
         scope,
         omitted,
         renewed,
+        secrets: secrets.iter().map(|path| absolute(&key, path)).collect(),
         adapts_names,
         has_entries: import.entries,
         is_no_table: import.no_entries,
@@ -134,11 +143,16 @@ pub(super) fn import_source(
         scope,
         omitted,
         renewed,
+        secrets,
         adapts_names,
         has_entries,
         is_no_table,
     } = source;
     let ImportMode { prune, yes, dry_run, one_by_one, hidden, complete, partial } = *mode;
+
+    if let Some(queue) = backend.queue_above(key)? {
+        return Err(inside_queue(key, queue));
+    }
 
     // Read the stored keys, and adjust both sides so that they can be compared name by name.
     let StoredSubtree { node: mut current, index, has_hidden } = backend.read(key, true)?;
@@ -156,27 +170,26 @@ pub(super) fn import_source(
     }
     let left_behind = left_behind(omitted, current.as_ref());
 
-    // In Spinney, a key with a renewed TTL belongs to a lease, and is left alone. etcd's v2 API has no
-    // leases, so such keys are copied there: after a migration back to etcd, the clients continue to renew
-    // them.
-    let has_renewed =
-        !renewed.is_empty() || current.iter().flat_map(StoredNode::leaves).any(StoredNode::is_renewed);
-    let changes_renewed = has_renewed && backend.is_etcd();
-    // If the file is an earlier export of this store, the owners of its renewed keys may be gone, so those
-    // keys are skipped. A file whose index is ahead of the store cannot be such an export.
-    let stale = if changes_renewed || source_index > Some(index) { BTreeSet::new() } else { renewed };
+    // If the file is an earlier export of this store, the processes that kept keys alive may be gone, so those keys are
+    // skipped. A file whose index is ahead of the store, or that goes to etcd, is a migration. Its clients move, too, and
+    // go on renewing their keys.
+    let is_migration = || source_index > Some(index) || backend.is_etcd();
+    let stale = if renewed.is_empty() || is_migration() { BTreeSet::new() } else { renewed };
+    let outline = backend.outline(key)?;
     let rules = ImportRules {
         prune,
         prunes_hidden: hidden,
-        settings: if lists.is_empty() { Vec::new() } else { backend.settings_directories(key)? },
+        settings: outline.directories.clone(),
         lists,
         ttls,
         copies_store: source_index.is_some(),
-        changes_renewed,
         stale,
         has_entries,
+        named: Some(key.to_owned()),
+        index,
     };
-    let plan = ImportPlan::new(key, current.as_ref(), &wanted, rules).map_err(CommandFailure::plain)?;
+    let mut plan = ImportPlan::new(key, current.as_ref(), &wanted, rules).map_err(CommandFailure::plain)?;
+    plan.keep_secrets(&secrets, current.as_ref(), &outline);
     losses.extend(plan.losses());
 
     // The store's index must reach the index of the source, and any index in the name of an in-order key.
@@ -186,7 +199,7 @@ pub(super) fn import_source(
 
     // Show the plan to the user.
     let options = ApplyOptions { one_by_one, with_hidden: hidden };
-    let mask = backend.mask(context, key);
+    let mask = SecretMask::of(context, outline);
     let show = || {
         let mut out = io::BufWriter::new(anstream::stdout().lock());
         for note in &notes {
@@ -205,7 +218,10 @@ pub(super) fn import_source(
             Some(to) => writeln!(out, "the index changes from {index} to {to}, as in the source")?,
             // Some keys were skipped, so do not claim that the store matches the file.
             None if plan.steps.is_empty()
-                && !(left_behind.is_empty() && plan.leased.is_empty() && losses.is_empty()) => {}
+                && !(left_behind.is_empty()
+                    && plan.leased.is_empty()
+                    && plan.kept_queues.is_empty()
+                    && losses.is_empty()) => {}
             None if plan.steps.is_empty() => {
                 let is_same = plan.kept.is_empty() && plan.kept_bytes.is_empty();
                 let state =
@@ -259,6 +275,14 @@ pub(super) fn import_source(
     backend.create()?;
     let index_change = IndexChange { from: index, to, ends_history: source_index.is_some() };
     apply_and_report(context, backend, key, &plan, options, index_change)
+}
+
+/// Returns the refusal to copy `key`, which belongs to `queue`.
+pub(super) fn inside_queue(key: &str, queue: &str) -> CommandFailure {
+    let [key, queue] = [key, queue].map(terminal::name);
+    CommandFailure::plain(format_args!(
+        "nothing was changed: {key} belongs to the queue {queue}, which is written only as a whole; name {queue} instead"
+    ))
 }
 
 /// Applies the plan and prints the result. If service replicas read their settings from the changed keys,
@@ -376,8 +400,9 @@ fn absolute(key: &str, path: &str) -> String {
 
 /// Returns the highest index among the names of the in-order keys in `document`, or `None` if there are none.
 ///
-/// An in-order key, as used in queues, is named after the index at which it was created, padded to 20 digits.
-/// The store's index must be raised to this number, so that new keys sort after the imported ones.
+/// An in-order key is named after the index at which it was created, padded to 20 digits.
+/// The store's index must be raised to this number, so that new keys sort after the imported ones. The tickets
+/// of a queue do not count, because they get new names.
 fn last_created_in_order(document: &Document) -> Option<u64> {
     const DIGITS: usize = 20;
     // The first range covers ordinary indexes, and the second covers stores that were restored from a backup.
@@ -387,7 +412,8 @@ fn last_created_in_order(document: &Document) -> Option<u64> {
     let Document::Directory(children) = document else { return None };
 
     let mut highest = None;
-    for (name, child) in children {
+    let is_queue = queues::is_marked(children);
+    for (name, child) in children.iter().filter(|(name, _)| !(is_queue && queues::is_part(name))) {
         if name.len() == DIGITS
             && let Ok(index) = name.parse()
             && is_index(&index)

@@ -1,15 +1,11 @@
 //! `run`: runs a command with the keys of directories as its environment variables. [`Environment`] chooses
 //! the keys below the `--env` directories that become variables.
 //!
-//! Locks and registrations are left out, because a service that takes a lock below its own directory would
-//! otherwise cause its own restart, again and again.
+//! Keys that a process keeps alive and the parts of queues are left out, because a service that takes a lock or pushes a
+//! task below its own directory would otherwise cause its own restart, again and again.
 //!
-//! A registration is recognized by its renewed TTL, so a setting whose TTL was refreshed looks the same. To
-//! avoid losing such a setting, a file that was once a variable remains a variable, `--allow` overrides the
-//! decision, and the first read names what it has left out.
-//!
-//! Only the cluster knows whether a TTL was renewed. So a start from `--cache` leaves out the keys that have
-//! expired, but may mistake a recent registration for a setting.
+//! A client that refreshes the TTL of a setting keeps that key alive, too. To avoid losing such a setting, a file that
+//! was once a variable remains a variable, `--allow` overrides the decision, and the first read names what it has left out.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -25,7 +21,8 @@ use crate::base::model::ids::Index;
 use crate::base::model::key::Key;
 use crate::base::model::key::SECRET_MARKS_NAME;
 use crate::base::node::Node;
-use crate::base::node::unrecorded::is_contender;
+use crate::base::node::contender::decode_contender;
+use crate::base::node::unrecorded::may_be_renewed;
 use crate::base::problem::ProblemKind;
 use crate::cli::args::{OnChange, Run, Supervision};
 use crate::cli::bookkeeping::{JOB_RECORD_NAME, is_settings_record};
@@ -287,7 +284,7 @@ impl<'a> Environment<'a> {
         self.lacks_response.get() && store.status().mirror.is_some_and(|mirror| mirror.member.is_some())
     }
 
-    /// Returns the variables of all directories at one index. Each new key with a TTL costs one request.
+    /// Returns the variables of all directories at one index.
     async fn read(&self, store: &Store) -> Result<Variables, String> {
         let view = store.view();
         self.decisions
@@ -306,7 +303,8 @@ impl<'a> Environment<'a> {
 
             let mut files = Vec::new();
             for file in node.descendants_with_hidden() {
-                if file.is_dir() || is_bookkeeping(file) {
+                let path = file.key().as_str().trim_prefix(directory.as_str());
+                if file.is_dir() || is_bookkeeping(file) || node.queue_above(path).is_some() {
                     continue;
                 }
 
@@ -326,7 +324,7 @@ impl<'a> Environment<'a> {
         variables::read(&layers, self.allowed)
     }
 
-    /// Returns true if `file` does not belong to a registration or a lease.
+    /// Returns true unless a process keeps `file` alive.
     async fn is_setting(&self, store: &Store, file: &Node) -> Result<bool, Error> {
         let identity = (file.key().clone(), file.created());
         let earlier_decision = self.decisions.borrow().get(&identity).copied();
@@ -335,13 +333,13 @@ impl<'a> Environment<'a> {
             (None, _) => !file.is_kept_alive(),
             (Some(_), Some(decision)) => decision,
             (Some(_), None) if file.is_kept_alive() => false,
-            // After a start from the cache, no server is reachable, so this is only a guess. The first
-            // deadline of a registration has usually passed by then.
+            // After a start from the cache, no server is reachable to delete the keys that have expired.
             (Some(deadline), None) if awaits_cluster(store) => {
                 self.lacks_response.set(true);
                 return Ok(store.now() < deadline);
             }
-            // A mirror receives no renewals, so only the cluster knows whether the file was renewed.
+            (Some(_), None) if !may_be_renewed(file) => true,
+            // Version 0.11 has written the file, so only the cluster knows whether it was renewed.
             (Some(_), None) => match store.get_latest_async(file.key()).await {
                 Ok(latest) => !latest.is_kept_alive(),
                 Err(error) if error.kind() == ErrorKind::NotFound => false,
@@ -359,7 +357,7 @@ impl<'a> Environment<'a> {
 /// Returns true if the library or the server has written `file` for its own use.
 fn is_bookkeeping(file: &Node) -> bool {
     let name = file.name();
-    is_contender(name, file.value())
+    decode_contender(name, file.value()).is_some()
         || is_settings_record(name)
         || name == JOB_RECORD_NAME
         || file.key().parts().any(|part| part == SECRET_MARKS_NAME)

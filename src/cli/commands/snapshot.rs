@@ -3,6 +3,7 @@
 //! As in etcdctl, a *snapshot* here is a backup of the whole store in a single file. [`save`] downloads one,
 //! [`status`] verifies it, and [`restore`] writes it to a new data directory or back to a running server.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Seek as _, Write as _};
 use std::path::Path;
@@ -12,7 +13,7 @@ use serde_json::json;
 use tempfile::NamedTempFile;
 
 use super::export::{normalize_key, reject_empty_key};
-use super::import::{ImportSource, import_source};
+use super::import::{ImportSource, import_source, inside_queue};
 use crate::base::model::ids::Timestamp;
 use crate::base::model::lineage::{Lineage, Relation};
 use crate::base::node::{Children as Nodes, Node};
@@ -28,10 +29,12 @@ use crate::cli::terminal;
 use crate::cli::transfer::backend::Backend;
 use crate::cli::transfer::document::{Children, Document};
 use crate::cli::transfer::plan::RemainingTtls;
+use crate::cli::transfer::queues;
 use crate::compat::key_encoding;
 use crate::consensus::wal::WalError;
 use crate::engine::verify_backup;
 use crate::error::Error;
+use crate::settings::Outline;
 use crate::store::{BackupInfo, Store};
 
 pub(crate) fn run(context: &CommandContext, command: &SnapshotCommand) -> Result<(), CommandFailure> {
@@ -271,9 +274,18 @@ fn restore_to_server(
         error => CommandFailure::plain(explain(&error)),
     })?;
 
+    if let Some(queue) = view.root().queue_above(node.key()) {
+        return Err(inside_queue(key, queue.key()));
+    }
+
     let now = Timestamp::default().after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
-    let mut saved =
-        SavedKeys { time: now.max(view.time()), ttls: RemainingTtls::new(), not_utf8: Vec::new() };
+    let mut saved = SavedKeys {
+        time: now.max(view.time()),
+        outline: Outline::read(&view, node.key()),
+        ttls: RemainingTtls::new(),
+        secrets: BTreeSet::new(),
+        not_utf8: Vec::new(),
+    };
     let Some(wanted) = saved.document(&node) else {
         let why = if holds_only_leases(&node) {
             "had only locks or registrations, which belong to running programs and are not restored"
@@ -284,7 +296,7 @@ fn restore_to_server(
     };
 
     let mut backend = Backend::connect(context)?;
-    let source = ImportSource { ttls: Some(saved.ttls), ..ImportSource::default() };
+    let source = ImportSource { ttls: Some(saved.ttls), secrets: saved.secrets, ..ImportSource::default() };
     // `read_backup` has verified that the file is complete.
     import_source(context, &mut backend, key, path, wanted, source, &ImportMode { complete: true, ..*mode })?;
 
@@ -306,11 +318,14 @@ fn holds_only_leases(node: &Node) -> bool {
     }
 }
 
-/// Converts the keys in a backup into a document that can be imported, and collects their TTLs.
+/// Converts the keys in a backup into a document that can be imported, and collects their TTLs and secrets.
 struct SavedKeys {
     /// The present, so that keys keep their deadlines.
     time: Timestamp,
+    /// What the settings and tables in the backup declare as secret.
+    outline: Outline,
     ttls: RemainingTtls,
+    secrets: BTreeSet<String>,
     /// Keys that are skipped because their name is not UTF-8, which a transaction cannot express.
     not_utf8: Vec<Vec<u8>>,
 }
@@ -339,6 +354,10 @@ impl SavedKeys {
             self.ttls.insert(key.to_owned(), seconds);
         }
 
+        if !node.is_dir() && self.outline.masks(node) {
+            self.secrets.insert(key.to_owned());
+        }
+
         let Some(nodes) = node.entries() else { return Some(Document::Value(node.value().to_vec())) };
         let mut children = Children::new();
         for child in Nodes::iter(nodes) {
@@ -348,6 +367,9 @@ impl SavedKeys {
             {
                 children.insert(name, document);
             }
+        }
+        if node.is_queue() {
+            queues::mark(&mut children);
         }
         Some(Document::Directory(children))
     }

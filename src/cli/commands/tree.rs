@@ -143,7 +143,7 @@ fn describe(
     } else {
         write!(out, "{name}")?;
         if !tree.keys_only {
-            write!(out, " = {}", mask.excerpt(&node.key, node.value.as_bytes()))?;
+            write!(out, " = {}", mask.excerpt(&node.key, node.is_secret, node.value.as_bytes()))?;
         }
     }
     if !node.dir

@@ -18,6 +18,7 @@ use crate::cli::secrets::SecretMask;
 use crate::cli::terminal::shell_word;
 use crate::cli::verdict::{self, Undo, VerdictFailure};
 use crate::compat::url::clean_path;
+use crate::settings::Outline;
 
 pub(crate) fn set(context: &CommandContext, set: &Set) -> Result<(), CommandFailure> {
     let prev_value = set.swap_with_value.as_ref().map_or(&b""[..], |value| value.as_encoded_bytes());
@@ -86,7 +87,7 @@ fn write_failure(error: &ClientError) -> CommandFailure {
 }
 
 /// Redacts the result of a write to `key` if that key is secret. Most writes need no further request for this,
-/// because the server says whether it has touched settings or the secrets of a table.
+/// because the server says whether a value was written as a secret, and whether it is in settings or a table with secrets.
 fn redact_secrets(
     context: &CommandContext,
     cluster: &ClusterClient,
@@ -97,11 +98,12 @@ fn redact_secrets(
     let mask = || SecretMask::new(context, cluster, key);
     match result {
         Ok(response) if cluster.has_changed_settings() => mask().redact_write(response),
+        Ok(response) => SecretMask::of(context, Outline::default()).redact_write(response),
         // Code 101 is etcd's "Compare failed".
         Err(error) if error.code() == Some(101) && !compared_value.is_empty() => {
             mask().redact_comparison(&String::from_utf8_lossy(&clean_path(key)), error);
         }
-        _ => {}
+        Err(_) => {}
     }
 }
 

@@ -64,7 +64,7 @@ pub(crate) fn check(
 ) -> Result<(), CommandFailure> {
     // A dry run is a transaction, so it has to stop at the first change that a transaction cannot express.
     // The server validates the remaining changes when they are applied.
-    let steps = &steps[..steps.iter().take_while(|step| step.fits_json()).count()];
+    let steps = &steps[..steps.iter().take_while(|step| step.fits_transaction()).count()];
     check_large_values(backend, steps)?;
 
     let mut end = 0;
@@ -216,18 +216,20 @@ fn raise_index(backend: &Backend<'_>, from: u64, to: u64) -> Result<u64, Command
 }
 
 /// Returns how many changes from the start of `steps` fit into one transaction. The result is at least 1,
-/// because a change that fits into no transaction is sent by itself.
+/// because a change that fits into no transaction is sent by itself. A queue is split only if it is too large
+/// for a transaction of its own.
 fn batch_len(steps: &[ImportStep], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let mut len = 0;
     for step in steps {
         bytes += step.size();
-        if bytes > bytes_max || !step.fits_json() {
+        if bytes > bytes_max || !step.fits_transaction() {
             break;
         }
         len += 1;
     }
-    len.max(1)
+    let splits_no_queue = |len: &usize| steps.get(*len).is_none_or(|next| !next.continues_queue);
+    (1..=len).rev().find(splits_no_queue).unwrap_or(len.max(1))
 }
 
 /// Builds the error message for an import that failed after `done` of its `all` changes were applied.

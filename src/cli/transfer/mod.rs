@@ -10,6 +10,7 @@
 //! - A [`backend`] is the store: a running server, or a data directory. [`stored`] represents its keys.
 //! - A [`plan`] lists the changes that make the store match the document, and the keys that are left alone.
 //!   [`apply`] makes these changes.
+//! - A queue is copied as a whole, or not at all. [`queues`] has its form in a file.
 //!
 //! Parsing and planning never access a file or a store. Start reading at `import_source` in
 //! `cli/commands/import.rs`, which calls the modules in order.
@@ -19,6 +20,7 @@ pub(super) mod backend;
 pub(super) mod document;
 pub(super) mod formats;
 pub(super) mod plan;
+pub(super) mod queues;
 pub(super) mod stored;
 
 use std::path::Path;

@@ -3,9 +3,9 @@
 use super::document::name;
 use crate::base::model::ids::Timestamp;
 use crate::base::node;
-use crate::base::node::unrecorded::{is_contender, is_renewed};
-use crate::cli::client;
+use crate::cli::client::{self, NodeRole};
 use crate::compat::key_encoding;
+use crate::settings::Outline;
 
 /// A key as it was read from the store, together with all keys below it.
 #[derive(Clone, Debug)]
@@ -15,14 +15,15 @@ pub(crate) struct StoredNode {
     /// bytes, and cannot be used in requests.
     pub(crate) is_key_lossy: bool,
     pub(crate) content: StoredContent,
-    /// Index of the change that created the key.
-    pub(crate) created: u64,
     /// Index of the last change.
     pub(crate) modified: u64,
     /// Remaining TTL in seconds, rounded up; `None` for a key without one.
     pub(crate) ttl: Option<u64>,
     /// Whether the key belongs to a lease of etcd's v3 API.
     pub(crate) has_lease: bool,
+    pub(crate) role: NodeRole,
+    /// Whether the value was written as a secret. See also [`StoredNode::is_masked`].
+    pub(crate) is_secret: bool,
 }
 
 /// The value of a stored key, or its children if it is a directory.
@@ -49,10 +50,11 @@ impl From<client::ResponseNode> for StoredNode {
             key: node.key,
             is_key_lossy: node.is_key_lossy,
             content,
-            created: node.created_index,
             modified: node.modified_index,
             ttl,
             has_lease: node.leased,
+            role: node.role.unwrap_or(NodeRole::Data),
+            is_secret: node.is_secret,
         }
     }
 }
@@ -74,13 +76,20 @@ impl StoredNode {
             } else {
                 StoredContent::Value(node.value().to_vec())
             },
-            created: node.created().get(),
             modified: node.modified().get(),
             // Rounded up, so that no key expires too early.
             ttl: node
                 .ttl_at(now)
                 .map(|left| u64::try_from(left.as_millis().div_ceil(1000)).unwrap_or(u64::MAX).max(1)),
             has_lease: node.lease().is_some(),
+            role: if node.is_kept_alive() {
+                NodeRole::KeptAlive
+            } else if node.is_queue() {
+                NodeRole::Queue
+            } else {
+                NodeRole::Data
+            },
+            is_secret: node.is_secret(),
         }
     }
 
@@ -88,15 +97,31 @@ impl StoredNode {
         matches!(self.content, StoredContent::Directory(_))
     }
 
-    /// Returns whether the key is a value whose TTL a client has renewed, as a service does to stay
-    /// registered.
-    pub(crate) fn is_renewed(&self) -> bool {
-        !self.is_dir() && is_renewed(self.ttl.is_some(), self.created, self.modified)
+    /// Returns whether a process keeps the key alive, for example for a lock or a registration.
+    pub(crate) fn is_kept_alive(&self) -> bool {
+        self.role == NodeRole::KeptAlive
     }
 
-    /// Returns whether the key represents a process that holds a lock or is waiting for one.
-    pub(crate) fn is_contender(&self) -> bool {
-        is_contender(name(&self.key), self.value())
+    /// Returns whether this is the directory of a queue.
+    pub(crate) fn is_queue(&self) -> bool {
+        self.role == NodeRole::Queue
+    }
+
+    /// Returns whether the value was written as a secret, or the settings or tables in `outline` declare it as one.
+    pub(crate) fn is_masked(&self, outline: &Outline) -> bool {
+        self.is_secret || !self.value().is_empty() && outline.is_secret(&self.key)
+    }
+
+    /// Returns the children of a directory. A value has none.
+    pub(crate) fn children(&self) -> &[Self] {
+        match &self.content {
+            StoredContent::Directory(nodes) => nodes,
+            StoredContent::Value(_) | StoredContent::Lossy(_) => &[],
+        }
+    }
+
+    pub(crate) fn child(&self, wanted: &str) -> Option<&Self> {
+        self.children().iter().find(|child| name(&child.key) == wanted)
     }
 
     /// Returns the values and empty directories at and below this node.

@@ -128,7 +128,10 @@ fn check_edit(
             let reason = "this user may not read the whole directory of the settings; grant that with `spinney role grant`";
             report.lines.push(messages::not_verified(reason));
         }
-    } else if undo == Undo::Impossible && response.verdicts.is_empty() {
+    } else if undo == Undo::Impossible
+        && response.verdicts.is_empty()
+        && may_have_settings(context, cluster, key)
+    {
         // The server uses its history to find out which directories an edit has changed. This command has
         // cleared the history, so the lack of verdicts proves nothing.
         report.is_accepted = false;
@@ -157,6 +160,12 @@ fn check_edit(
         }
     }
     Ok(report)
+}
+
+/// Returns false if there are no settings at, above or below `key`. The server also announces a verdict for a write to a
+/// table with secrets.
+fn may_have_settings(context: &CommandContext, cluster: &ClusterClient, key: &[u8]) -> bool {
+    !cluster.outline(key, context.deadline()).is_ok_and(|outline| outline.directories.is_empty())
 }
 
 /// Fetches how the replicas have reacted to `changes`. With the default `--timeout`, this sends one request.

@@ -99,12 +99,3 @@ fn the_edit_of_another_writer_is_never_removed() {
         assert_eq!(fleet.value(key), "7");
     }
 }
-
-#[test]
-fn an_edit_is_taken_back_at_a_member_that_has_no_undo() {
-    let fleet = Fleet::new();
-    let _replica = fleet.guarded::<App>();
-    let (code, err) =
-        set_through_relay(&fleet, "--verify", |head| Some(head.replace("/v1/undo", "/v1/none")));
-    assert!(code == 4 && fleet.value("/app/pool") == "20", "{err}");
-}

@@ -117,9 +117,10 @@ fn several_directories_are_followed_and_the_later_one_wins() {
 }
 
 #[test]
-fn locks_and_registrations_are_no_variables_but_a_setting_with_a_ttl_is() {
+fn locks_registrations_and_queues_are_no_variables_but_a_setting_with_a_ttl_is() {
     let site = Site::new();
     site.store.set("/app/a", 1).unwrap();
+    site.store.queue::<u32>("/app/mail").unwrap().push(&7).wait().unwrap();
     let _early = register(&site.store, "/app/early", "h:80", LONG);
     site.script("job", "echo $(env | grep ^APP__ | sort) >> log; idle");
     let _job = site.start(
@@ -158,7 +159,9 @@ fn a_setting_whose_ttl_is_renewed_is_not_lost_silently() {
     assert_eq!(site.run("spinney update --ttl 600 /app/token two").0, 0);
     site.wait_for("log", "token one\ntoken two\n");
 
-    // A wrapper that starts now cannot tell the key from a registration.
+    // An edited key is data, but a write of the same value renews it.
+    assert_eq!(site.run("spinney run --env /app -- printenv APP__TOKEN"), (0, "two\n".to_owned()));
+    assert_eq!(site.run("spinney update --ttl 600 /app/token two").0, 0);
     let (code, said) = site.run("spinney run --env /app -- printenv APP__TOKEN");
     assert!(code == 1 && said.contains("left out /app/token,"), "{said}");
     let allowed = site.run("spinney run --env /app --allow APP__TOKEN -- printenv APP__TOKEN");
@@ -183,11 +186,14 @@ fn an_edit_leaves_a_setting_with_a_ttl_a_setting_and_a_registration_a_registrati
 }
 
 #[test]
-fn signals_are_forwarded_while_a_request_about_a_new_key_is_pending() {
+fn signals_are_forwarded_while_a_new_key_arrives_from_a_server_that_then_freezes() {
     let site = Site::new();
     site.store.set("/app/a", 1).unwrap();
-    site.script("job", "trap 'echo signal >> log' USR1; echo start $APP__TOKEN >> log; idle");
-    let job = site.start("spinney run --total-timeout 5m --env /app --on-change restart -- sh job");
+    site.script(
+        "job",
+        "trap 'echo signal >> log' USR1; trap 'echo changed >> changes' HUP; echo start >> log; idle",
+    );
+    let job = site.start("spinney run --total-timeout 5m --env /app --on-change HUP -- sh job");
     site.wait_for("log", "start");
 
     // The wrapper is frozen during the write, so that it sees the key only when the server cannot respond.
@@ -202,7 +208,7 @@ fn signals_are_forwarded_while_a_request_about_a_new_key_is_pending() {
         site.wait_for("log", &"signal\n".repeat(count));
     }
     site.server.signal("CONT");
-    site.wait_for("log", "start t");
+    site.wait_for("changes", "changed");
 }
 
 #[test]

@@ -47,7 +47,8 @@ pub(crate) enum SnapshotCommand {
         cluster. Stop all members of the old cluster first, and keep their directories, which may hold the only copy of \
         some writes. Other members join with new directories and --initial-cluster-state existing. The index jumps \
         ahead.\n\nWith --prefix, the command restores the keys below one directory, with hidden keys, to the servers in \
-        --endpoints. It shows the changes and asks for confirmation, like `spinney import`.\n\nKeys with a TTL keep \
+        --endpoints. It shows the changes and asks for confirmation, like `spinney import`. It replaces an existing queue only if \
+        --prefix is the queue's own directory.\n\nKeys with a TTL keep \
         their deadline, unless a program renews them. With --data-dir, such keys get the time that they had left when \
         the backup was saved. With --prefix, they are left out.\n\nExamples:\n  spinney snapshot restore backup.snap --data-dir ./data\n  \
         spinney snapshot restore backup.snap --prefix /app"

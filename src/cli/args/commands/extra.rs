@@ -33,20 +33,20 @@ pub(crate) struct Tree {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The server keeps the last 10,000 edits: see --edits of `spinney serve`. Changes to keys with a TTL do not count as edits.\
+    after_help = "The server keeps the last 10,000 edits: see --edits of `spinney serve`. Changes to keys that a process keeps alive do not count as edits.\
         \n\nExamples:\n  spinney history /app\n  spinney -o json history /app/port"
 )]
 pub(crate) struct History {
     /// Key or directory whose edits are listed
     pub(crate) key: OsString,
-    /// List individual changes instead of edits, including recent changes to keys with a TTL
+    /// List individual changes instead of edits, including recent changes to keys that a process keeps alive
     #[arg(long)]
     pub(crate) changes: bool,
 }
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Keys with a TTL are omitted. To preview a revert, use `spinney revert --dry-run`.\n\nExamples:\n  spinney diff /app --from 1234\n  \
+    after_help = "Keys that a process keeps alive, such as locks and registrations, are omitted. To preview a revert, use `spinney revert --dry-run`.\n\nExamples:\n  spinney diff /app --from 1234\n  \
         spinney diff /app --from 1234 --to 1240"
 )]
 pub(crate) struct Diff {
@@ -73,7 +73,7 @@ pub(crate) struct Undo {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "All changes are made in one transaction, unless they are too large for one. A revert can be reverted, too. It also changes keys with a TTL, which `diff` and `history` omit, unless a running process keeps them alive.\n\nExamples:\n  spinney \
+    after_help = "All changes are made in one transaction, unless they are too large for one. A revert can be reverted, too. It leaves alone the keys that a process keeps alive, and the queues below the directory. To revert a queue, name its own directory.\n\nExamples:\n  spinney \
         history /app\n  spinney revert /app --to 1234 --dry-run\n  spinney revert /app --to 1234"
 )]
 pub(crate) struct Revert {
@@ -142,7 +142,8 @@ fn document_number(text: &str) -> Result<NonZeroUsize, &'static str> {
 #[command(
     after_help = "A directory becomes an object, and a value becomes a string. The command fails if the file cannot hold \
         a key: a key with a TTL needs --all, and a value that is not UTF-8 needs --data-dir and --format yaml. The keys \
-        of locks, leases and registrations are omitted, and reported on stderr.\n\nExamples:\n  \
+        of locks, leases and registrations are omitted, and reported on stderr. A queue is written without its claims.\n\nThe file has \
+        secrets in clear text. It marks them, so that they stay masked after an import.\n\nExamples:\n  \
         spinney export /app > app.json\n  spinney export --format toml /app > app.toml\n  spinney export --all / > \
         all.json\n  spinney export --data-dir ./data /"
 )]
@@ -195,7 +196,8 @@ impl Export {
         even without --prune. Dumps of etcd and Consul are recognised: responses \
         of etcd's API, `etcdctl -o json ls -r`, `consul kv export`. To keep the names of their keys, import them into \
         /.\n\nA file of `export --all` or a dump of etcd also sets the remaining TTLs, and raises the index of the store to \
-        that of the source.\n\nExamples:\n  spinney import /app app.toml\n  spinney import --prune --yes /app app.json\n  spinney export /app | \
+        that of the source.\n\nA queue is written as a whole, and only if the key is the queue's own directory, or the \
+        target has no such queue. Otherwise it is left alone, even with --prune.\n\nExamples:\n  spinney import /app app.toml\n  spinney import --prune --yes /app app.json\n  spinney export /app | \
         spinney --endpoints http://n2:2379 import --yes /app -\n  spinney import --data-dir ./data / all.json"
 )]
 pub(crate) struct Import {

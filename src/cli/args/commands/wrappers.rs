@@ -31,8 +31,8 @@ pub(crate) struct Run {
     /// Prefix of the variable names; '' for none [default: each directory's name]
     #[arg(long, value_name = "NAME", value_parser = prefix)]
     pub(crate) prefix: Vec<String>,
-    /// Allow a key to set this variable even though it changes how programs run, as PATH does, or the key
-    /// looks like a registration; may be repeated
+    /// Allow a key to set this variable even though it changes how programs run, as PATH does, or a process
+    /// keeps the key alive; may be repeated
     #[arg(long, value_name = "VARIABLE")]
     pub(crate) allow: Vec<String>,
     /// Restart the command when the variables change, or send it a signal such as HUP

@@ -100,6 +100,10 @@ pub(super) fn read(
     Ok(StoredSubtree { node, index: view.index().get(), has_hidden: hidden })
 }
 
+pub(super) fn is_queue(store: &Store, key: &str) -> bool {
+    store.get(key_encoding::to_tree(key.as_bytes())).is_ok_and(|dir| dir.is_queue())
+}
+
 /// Returns the names of all users, followed by the names of all roles.
 pub(super) fn users_and_roles(store: &Store) -> [Vec<String>; 2] {
     [USERS_DIR, ROLES_DIR].map(|directory| names_in(store, directory))
@@ -145,7 +149,7 @@ fn transaction<'a>(store: &'a Store, steps: &[ImportStep], with_hidden: bool) ->
         };
     }
 
-    for ImportStep { key, is_dir, after, ttl, keeps_deadline, precondition, .. } in steps {
+    for ImportStep { key, is_dir, after, ttl, keeps_deadline, precondition, role, is_secret, .. } in steps {
         let key = tree(key);
         let expiring = |put: PutBuilder<'a>| match ttl {
             Some(_) if *keeps_deadline => put.keep_deadline(),
@@ -156,8 +160,9 @@ fn transaction<'a>(store: &'a Store, steps: &[ImportStep], with_hidden: bool) ->
             (Some(_), true) if *precondition == Precondition::Directory => {
                 transaction.put(key, |put| expiring(put.dir().if_exists()))
             }
-            (Some(_), true) => transaction.put(key, |put| expiring(put.dir().if_absent())),
-            (Some(value), false) => transaction.put(key, |put| expiring(put.value(value.as_slice()))),
+            (Some(_), true) => transaction.put(key, |put| expiring(put.dir().if_absent().role(*role))),
+            (Some(value), false) => transaction
+                .put(key, |put| expiring(put.value(value.as_slice()).role(*role).secret_if(*is_secret))),
             (None, true) if with_hidden => transaction.remove(key, |remove| remove.recursive()),
             (None, true) => transaction.remove(key, |remove| remove.dir()),
             (None, false) => transaction.delete(key),

@@ -11,13 +11,12 @@ use std::path::{Path, PathBuf};
 
 use super::plan::{ImportStep, Precondition};
 use super::stored::StoredNode;
-use crate::base::model::key::Key;
+use crate::base::node::meaning::is_name_of_queue_part;
 use crate::cli::args::Import;
 use crate::cli::client::{ClientError, ClusterClient};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit, explain};
 use crate::cli::ownership;
-use crate::cli::secrets::SecretMask;
 use crate::cli::terminal;
 use crate::cli::transfer::reject_etcd_directory;
 use crate::consensus::wal::WalError;
@@ -118,25 +117,32 @@ impl<'a> Backend<'a> {
         }
     }
 
-    /// Returns a mask that redacts the secret values at and below `key` when they are printed.
-    pub(crate) fn mask(&self, context: &CommandContext, key: &str) -> SecretMask {
+    /// Returns the settings, and the keys that are declared as secret, at, above and below `key`.
+    pub(crate) fn outline(&self, key: &str) -> Result<Outline, CommandFailure> {
         match self {
-            Self::Server(server) => SecretMask::new(context, &server.cluster, key.as_bytes()),
-            Self::Directory(store) => SecretMask::of_store(context, store, key),
-            Self::Missing(_) => SecretMask::default(),
+            Self::Server(server) => server.outline(key),
+            Self::Directory(store) => Ok(Outline::with_history(store, key)),
+            Self::Missing(_) => Ok(Outline::default()),
         }
     }
 
-    /// Returns the directories at, above and below `key` from which applications read their settings.
-    pub(crate) fn settings_directories(&self, key: &str) -> Result<Vec<Key>, CommandFailure> {
-        let outline = match self {
-            Self::Server(Server { context, cluster }) => cluster
-                .outline(key.as_bytes(), context.deadline())
-                .map_err(|error| CommandFailure::server(&error))?,
-            Self::Directory(store) => Outline::read(&store.view(), key),
-            Self::Missing(_) => Outline::default(),
-        };
-        Ok(outline.directories)
+    /// Returns the queue to which `key` belongs, whether or not the key exists.
+    pub(crate) fn queue_above<'k>(&self, key: &'k str) -> Result<Option<&'k str>, CommandFailure> {
+        for (slash, _) in key.match_indices('/') {
+            if !key[slash + 1..].split('/').next().is_some_and(is_name_of_queue_part) {
+                continue;
+            }
+            let dir = &key[..slash.max(1)];
+            let is_queue = match self {
+                Self::Server(server) => server.is_queue(dir)?,
+                Self::Directory(store) => directory::is_queue(store, dir),
+                Self::Missing(_) => false,
+            };
+            if is_queue {
+                return Ok(Some(dir));
+            }
+        }
+        Ok(None)
     }
 
     /// Creates the data directory if it is missing.

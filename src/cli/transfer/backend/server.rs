@@ -1,15 +1,20 @@
 //! Reads and writes the keys of a running server through its HTTP API.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 
 use super::{ApplyError, ImportStep, Precondition, StoredSubtree, checks, value_too_large};
+use crate::base::node::meaning::Role;
 use crate::cli::client::{
-    ClientError, ClusterClient, ConnectionFault, ErrorBody, GetRequest, KeysResponse, PrevExist, PutRequest,
-    RemoveRequest, Request,
+    ClientError, ClusterClient, ConnectionFault, ErrorBody, GetRequest, KeysResponse, NodeRole, PrevExist,
+    PutRequest, RemoveRequest, Request, Response,
 };
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CommandFailure, exit};
+use crate::cli::transfer::document::below;
 use crate::error::Error;
+use crate::settings::Outline;
 
 /// A connection to the servers given on the command line.
 pub(crate) struct Server<'a> {
@@ -51,6 +56,32 @@ impl Server<'_> {
         }
     }
 
+    pub(super) fn outline(&self, key: &str) -> Result<Outline, CommandFailure> {
+        let outline = |key: &str| self.cluster.outline(key.as_bytes(), self.context.deadline());
+        // The usual permission `/app/*` covers only `/app/`, and the permission for a value only `/app`.
+        match outline(&below(key, "")) {
+            Err(refusal) if refusal.code() == Some(110) => outline(key),
+            result => result,
+        }
+        .map_err(|error| timeout_hint(&error))
+    }
+
+    /// Returns whether `key` is the directory of a queue. Returns false if the user may not read it.
+    pub(super) fn is_queue(&self, key: &str) -> Result<bool, CommandFailure> {
+        let key = below(key, "");
+        let looks_like_queue = |recursive| {
+            let get = GetRequest { key: key.as_bytes(), recursive, quorum: true, ..GetRequest::default() };
+            match self.cluster.get(&get, self.context.deadline()) {
+                Ok(response) => Ok(response.node.role == Some(NodeRole::Queue)),
+                // These codes are etcd's "Key not found", "Not a directory" and "Unauthorized".
+                Err(error) if matches!(error.code(), Some(100 | 104 | 110)) => Ok(false),
+                Err(error) => Err(timeout_hint(&error)),
+            }
+        };
+        // The directory may be large, but with a server that sends no facts, only its whole content can confirm a queue.
+        Ok(looks_like_queue(false)? && looks_like_queue(true)?)
+    }
+
     /// Returns whether the server is etcd. Only Spinney can list hidden keys, so this requests them and
     /// checks whether the server ignored that parameter.
     pub(super) fn is_etcd(&self) -> bool {
@@ -67,15 +98,14 @@ impl Server<'_> {
     }
 
     pub(super) fn check(&self, steps: &[ImportStep], with_hidden: bool) -> Result<(), ApplyError> {
-        let request = transaction_request(steps, with_hidden, None, None, true);
+        let body = TransactionBody { dry_run: true, ..TransactionBody::new(steps, with_hidden) };
         // Skip the dry run if it cannot be sent. This includes a read-only proxy, whose status 501 `send`
         // returns as an error.
-        let Ok(response) = self.cluster.send(&request, self.context.import_deadline()) else { return Ok(()) };
+        let Ok(response) = body.send(self.context, &self.cluster) else { return Ok(()) };
         match (response.status, serde_json::from_slice(&response.body)) {
             // Besides success, accept the responses that mean that no dry run is possible. 401: the user may
-            // only read, which is enough for --dry-run. 400: an older Spinney does not know the field
-            // `dry_run`. 404 and 405: etcd does not have this route.
-            (200 | 401, _) | (400, Ok(ErrorBody { code: 210, .. })) | (404 | 405, Err(_)) => Ok(()),
+            // only read, which is enough for --dry-run. 404 and 405: etcd does not have this route.
+            (200 | 401, _) | (404 | 405, Err(_)) => Ok(()),
             (status, body) => Err(classify_response(status, body.ok(), steps)),
         }
     }
@@ -90,23 +120,24 @@ impl Server<'_> {
         let transact = |index| transact(context, cluster, steps, with_hidden, index);
         let [step] = steps else { return transact(index) };
 
-        // Prefer a transaction for overwriting a key that gets a TTL. A compare-and-swap keeps the key's
-        // creation index, so the key would look as if a client had renewed it, and later imports would skip
-        // it.
+        // Prefer a transaction for overwriting a key that gets a TTL, because a compare-and-swap can count as a renewal.
         let overwrites_with_ttl = step.ttl.is_some() && matches!(step.precondition, Precondition::Index(_));
+        // Only a transaction can state what a key is.
+        let needs_transaction =
+            overwrites_with_ttl || step.after.is_some() && (step.is_secret || step.role != Role::Data);
         // Only a transaction can raise the index together with the change, and etcd has no transactions.
         let raises_index = index.is_some() && !self.is_etcd();
-        if step.fits_json() && (overwrites_with_ttl || raises_index) {
+        if step.fits_transaction() && (needs_transaction || raises_index) {
             match transact(index) {
                 Err(ApplyError::NoTransactions) => {}
                 // A value that is too large for a transaction may still fit into a plain request.
-                Err(ApplyError::TooLarge(_) | ApplyError::ValueTooLarge(_)) if !overwrites_with_ttl => {}
+                Err(ApplyError::TooLarge(_) | ApplyError::ValueTooLarge(_)) if !needs_transaction => {}
                 applied => return applied,
             }
         }
 
-        // Send a single change as a plain v2 request, which can carry values that are not UTF-8 and also
-        // works with etcd. It cannot raise the index, so the caller does that afterwards.
+        // Send a single change as a plain v2 request, which also works with etcd.
+        // It cannot raise the index, so the caller does that afterwards.
         write(context, cluster, step, with_hidden).map_err(|error| classify_error(&error, steps))
     }
 
@@ -196,16 +227,23 @@ struct TransactionCheck<'a> {
 enum TransactionOperation<'a> {
     Set {
         set: &'a str,
-        value: &'a str,
+        #[serde(flatten)]
+        value: TransactionValue<'a>,
         #[serde(skip_serializing_if = "Option::is_none")]
         ttl: Option<u64>,
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         keep_ttl: bool,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        secret: bool,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        queue: bool,
     },
     Mkdir {
         mkdir: &'a str,
         #[serde(skip_serializing_if = "Option::is_none")]
         ttl: Option<u64>,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        queue: bool,
     },
     Remove {
         remove: &'a str,
@@ -214,44 +252,84 @@ enum TransactionOperation<'a> {
     },
 }
 
-/// Returns the request for a transaction.
-fn transaction_request(
-    steps: &[ImportStep],
-    with_hidden: bool,
-    index: Option<u64>,
-    note: Option<&str>,
-    dry_run: bool,
-) -> Request {
-    let body = TransactionBody {
-        checks: checks(steps)
-            .map(|(key, index)| TransactionCheck { key, index, absent: index.is_none().then_some(true) })
-            .collect(),
-        operations: steps
-            .iter()
-            .map(|&ImportStep { ref key, is_dir, ref after, ttl, keeps_deadline, .. }| match after {
-                Some(_) if is_dir => TransactionOperation::Mkdir { mkdir: key, ttl },
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+enum TransactionValue<'a> {
+    Value(&'a str),
+    Base64(String),
+}
+
+impl<'a> TransactionBody<'a> {
+    fn new(steps: &'a [ImportStep], with_hidden: bool) -> Self {
+        let check = |(key, index): (_, Option<u64>)| TransactionCheck {
+            key,
+            index,
+            absent: index.is_none().then_some(true),
+        };
+        let operation = |step: &'a ImportStep| {
+            let &ImportStep { ref key, is_dir, ttl, keeps_deadline, .. } = step;
+            let queue = step.role != Role::Data;
+            match &step.after {
+                Some(_) if is_dir => TransactionOperation::Mkdir { mkdir: key, ttl, queue },
                 Some(value) => TransactionOperation::Set {
                     set: key,
-                    value: str::from_utf8(value).unwrap_or_default(),
+                    value: str::from_utf8(value).map_or_else(
+                        |_| TransactionValue::Base64(STANDARD.encode(value)),
+                        TransactionValue::Value,
+                    ),
                     ttl: ttl.filter(|_| !keeps_deadline),
                     keep_ttl: keeps_deadline,
+                    secret: step.is_secret,
+                    queue,
                 },
                 None => TransactionOperation::Remove {
                     remove: key,
                     dir: is_dir,
                     recursive: is_dir && with_hidden,
                 },
-            })
-            .collect(),
-        index,
-        dry_run,
-        note,
-    };
-    let body = serde_json::to_string(&body).expect("text and numbers can be written as JSON");
+            }
+        };
+        Self {
+            checks: checks(steps).map(check).collect(),
+            operations: steps.iter().map(operation).collect(),
+            index: None,
+            dry_run: false,
+            note: None,
+        }
+    }
 
-    // Only a dry run may be retried at another server. If the first server has applied a real transaction,
-    // the preconditions of the retry would fail.
-    Request::new("POST", "/spinney/v1/txn").json(body).at_most_once(!dry_run).without_header_timeout()
+    /// Sends the transaction. A server of 0.11 refuses the fields that state facts, and then gets it again without them.
+    fn send(mut self, context: &CommandContext, cluster: &ClusterClient) -> Result<Response, ClientError> {
+        let response = cluster.send(&self.request(), context.import_deadline())?;
+        let lacks_field = response.status == 400
+            && serde_json::from_slice(&response.body).is_ok_and(|refusal: ErrorBody| {
+                refusal.code == 210 && refusal.cause.contains("unknown field")
+            });
+        if !lacks_field {
+            return Ok(response);
+        }
+
+        for operation in &mut self.operations {
+            match operation {
+                TransactionOperation::Set { secret, queue, .. } => {
+                    *secret = false;
+                    *queue = false;
+                }
+                TransactionOperation::Mkdir { queue, .. } => *queue = false,
+                TransactionOperation::Remove { .. } => {}
+            }
+        }
+        cluster.send(&self.request(), context.import_deadline())
+    }
+
+    fn request(&self) -> Request {
+        let body = serde_json::to_string(self).expect("text and numbers can be written as JSON");
+        let request = Request::new("POST", "/spinney/v1/txn").json(body).without_header_timeout();
+
+        // Only a dry run may be retried at another server. If the first server has applied a real transaction,
+        // the preconditions of the retry would fail.
+        if self.dry_run { request } else { request.at_most_once(true).edit() }
+    }
 }
 
 /// Applies `steps` in one transaction, and returns the server's new index.
@@ -262,14 +340,13 @@ fn transact(
     with_hidden: bool,
     index: Option<u64>,
 ) -> Result<u64, ApplyError> {
-    let request = transaction_request(steps, with_hidden, index, cluster.note.as_deref(), false).edit();
-    let response =
-        cluster.send(&request, context.import_deadline()).map_err(|error| classify_error(&error, steps))?;
+    let body =
+        TransactionBody { index, note: cluster.note.as_deref(), ..TransactionBody::new(steps, with_hidden) };
+    let response = body.send(context, cluster).map_err(|error| classify_error(&error, steps))?;
     match (response.status, serde_json::from_slice(&response.body)) {
         (200, _) => Ok(response.index.unwrap_or_default()),
-        // Either the server is an older Spinney that does not know the field `index`, or another member of
-        // its cluster is too old to raise its index.
-        (400 | 409, Ok(ErrorBody { code: 210 | 300, .. })) if index.is_some() => Err(ApplyError::FixedIndex),
+        // Another member of the cluster is too old to raise its index.
+        (409, Ok(ErrorBody { code: 300, .. })) if index.is_some() => Err(ApplyError::FixedIndex),
         (401, Ok(refusal)) if index.is_some() => Err(ApplyError::Failed(CommandFailure::with_code(
             format_args!(
                 "{}\nThe file comes from a store with a higher index. Raising the index needs write permission for all keys.",

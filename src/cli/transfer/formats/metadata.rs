@@ -44,7 +44,7 @@ pub(crate) struct Metadata {
     /// path are replaced with U+FFFD, so different keys may have the same path here.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) omitted: Vec<String>,
-    /// The paths of the keys that a client was keeping alive by renewing their TTL, such as service
+    /// The paths of the keys that a process was keeping alive, such as service
     /// registrations. They are recorded only in exports from Spinney.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) renewed: Vec<String>,
@@ -68,6 +68,11 @@ pub(super) fn from_comments(text: &str) -> Result<Option<Metadata>, FormatError>
         metadata.renewed.extend(renewed);
     }
     Ok(found)
+}
+
+/// Returns the length in bytes of the comments with metadata at the start of a file.
+pub(super) fn comments_len(text: &str) -> usize {
+    text.split_inclusive('\n').take_while(|line| line.starts_with(COMMENT)).map(str::len).sum()
 }
 
 /// Returns whether the file was truncated: its opening comments announce an `# end` line, but there is none.

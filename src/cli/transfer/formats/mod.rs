@@ -22,6 +22,7 @@ mod nested;
 #[cfg(feature = "cli")]
 pub(crate) mod plain;
 mod properties;
+mod secrets;
 mod toml;
 mod variables;
 mod yaml;
@@ -41,6 +42,7 @@ use nested::Converter;
 pub(crate) use encoding::decode;
 pub(crate) use entries::write as write_entries;
 pub(crate) use metadata::Metadata;
+pub(crate) use secrets::mark as mark_secrets;
 pub(crate) use variables::{ExportedVariables, adapt as adapt_variables, default_prefix};
 
 /// The result of parsing a file for an import.
@@ -59,6 +61,8 @@ pub(crate) struct FileContent {
     pub(crate) without_value: Vec<String>,
     /// The keys that the file writes as lists. In `document`, they look like maps with numbers as names.
     pub(crate) lists: BTreeSet<String>,
+    /// The paths of the values that the file marks as secret.
+    pub(crate) secrets: BTreeSet<String>,
     /// Set if the file shows signs of being incomplete.
     pub(crate) incompleteness: Option<Incompleteness>,
     /// If the file is a dump of only one key or subdirectory within the import's target directory, this is
@@ -116,6 +120,12 @@ pub(crate) fn read_selected(
     content.notes.extend(converter.notes(key, content.metadata.is_some()));
     content.without_value = converter.null_keys(key);
     content.lists = converter.list_keys(key);
+    content.secrets = secrets::read(text, format, selection.as_entries);
+    if content.has_variable_names {
+        // A key that the target lacks is created in this spelling.
+        let respelled = content.secrets.iter().map(|path| path.to_ascii_lowercase().replace('-', "_"));
+        content.secrets.extend(Vec::from_iter(respelled));
+    }
     Ok(content)
 }
 

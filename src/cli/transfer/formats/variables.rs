@@ -11,6 +11,7 @@ use crate::base::model::key::Key;
 use crate::cli::output::count;
 use crate::cli::terminal::{self, list};
 use crate::cli::transfer::document::{Children, Document, FormatError, add, name};
+use crate::cli::transfer::queues;
 use crate::cli::transfer::stored::{StoredContent, StoredNode};
 use crate::settings::variable_key;
 use crate::typed::convert::source::is_variable_for;
@@ -189,7 +190,10 @@ pub(crate) fn adapt(wanted: &mut Document, current: &StoredNode) {
         {
             child = wanted.remove(&name_in_file);
         }
-        if let Some(mut child) = child.or_else(|| empty_content(node)) {
+        if child.is_none() && !(current.is_queue() && queues::is_part(name)) {
+            child = empty_content(node);
+        }
+        if let Some(mut child) = child {
             adapt(&mut child, node);
             wanted.insert(name.to_owned(), child);
         }

@@ -1,20 +1,25 @@
 //! Plans an import: compares the keys in the store with the keys in a file, and lists and prints the changes
 //! to make and the keys to leave alone.
 
+mod queue;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use anstyle::AnsiColor;
 
 use super::document::{self, Children, Document, below, name};
+use super::queues;
 use super::stored::{StoredContent, StoredNode};
 use crate::base::model::key::{Key, SECRET_MARKS_NAME};
 use crate::base::node::list::item_rank;
-use crate::base::node::unrecorded::is_contender;
+use crate::base::node::meaning::Role;
 use crate::cli::bookkeeping::{is_hidden, is_settings_record};
 use crate::cli::output::count;
 use crate::cli::secrets::SecretMask;
 use crate::cli::terminal::{self, list};
+use crate::cli::unrecorded;
+use crate::settings::Outline;
 use crate::state::tree::v3::OWN_VALUE;
 use crate::typed::write::{BINDING_NAME, WHOLE_LIST};
 
@@ -48,14 +53,15 @@ pub(crate) struct ImportRules {
     /// Whether the import makes an exact copy of another store, as with a file written by `export --all`. If
     /// so, stored TTLs are adjusted to match the file, and `prune` also removes keys with a TTL.
     pub(crate) copies_store: bool,
-    /// Whether the import may change stored keys whose TTL a client has renewed. This is allowed only in
-    /// etcd. In Spinney, such keys belong to the lease of a running process, and are left alone.
-    pub(crate) changes_renewed: bool,
     /// Keys in the file that must not be written, because the process that kept them alive may have stopped
     /// since the export.
     pub(crate) stale: BTreeSet<String>,
     /// Whether the keys are the entries of a table. An entry that is changed keeps its TTL, as it does in an update.
     pub(crate) has_entries: bool,
+    /// The directory that the user has named. Of the stored queues, only one at this key may be replaced.
+    pub(crate) named: Option<String>,
+    /// The store's index when its keys were read.
+    pub(crate) index: u64,
 }
 
 impl ImportRules {
@@ -93,9 +99,10 @@ pub(crate) struct ImportPlan {
     pub(crate) kept_bytes: Vec<String>,
     /// Stored keys that would be removed if they were not hidden.
     kept_hidden: Vec<String>,
-    /// Keys that differ between the file and the store, but are skipped because they belong to a lock or a
-    /// lease.
+    /// Keys that differ between the file and the store, but are skipped because a process keeps them alive.
     pub(crate) leased: Vec<String>,
+    /// The stored queues that differ from the file, but are left alone.
+    pub(crate) kept_queues: Vec<String>,
     /// The keys in `leased` for which an ordinary file has a value.
     unwritten: Vec<String>,
     /// Keys that are not written as JSON values, although their directory seems to be a table of such values.
@@ -119,6 +126,12 @@ pub(crate) struct ImportStep {
     /// Whether `ttl` is only what is left of the stored deadline, which stays exactly as it is.
     pub(crate) keeps_deadline: bool,
     pub(crate) precondition: Precondition,
+    /// What the write states about its key.
+    pub(crate) role: Role,
+    /// Whether the old or the new value is a secret. The write then states that, too.
+    pub(crate) is_secret: bool,
+    /// Whether this change and the one before it write the same queue.
+    pub(crate) continues_queue: bool,
 }
 
 /// The state that a key must be in for a change to be applied. It prevents an import from overwriting what
@@ -136,7 +149,7 @@ pub(crate) enum Precondition {
 }
 
 impl ImportStep {
-    /// Returns the change that gives the stored value `node` a new `value`, and keeps its TTL.
+    /// Returns the change that gives the stored value `node` a new `value`, and keeps its deadline.
     pub(crate) fn overwrite(node: &StoredNode, value: &[u8]) -> Self {
         Self {
             key: node.key.clone(),
@@ -145,8 +158,11 @@ impl ImportStep {
             after: Some(value.to_vec()),
             ttl_before: node.ttl,
             ttl: node.ttl,
-            keeps_deadline: false,
+            keeps_deadline: node.ttl.is_some(),
             precondition: Precondition::Index(node.modified),
+            role: Role::Data,
+            is_secret: false,
+            continues_queue: false,
         }
     }
 
@@ -154,11 +170,10 @@ impl ImportStep {
         self.after.is_none()
     }
 
-    /// Returns whether the change can be part of a transaction, which is sent to a server as JSON. Writing a
-    /// value that is not UTF-8 requires a separate request, and so does changing the TTL of a directory.
-    pub(crate) fn fits_json(&self) -> bool {
-        let is_text = self.after.as_ref().is_none_or(|value| str::from_utf8(value).is_ok());
-        is_text && self.precondition != Precondition::Directory
+    /// Returns whether the change can be part of a transaction. Changing the TTL of a directory requires a separate
+    /// request.
+    pub(crate) fn fits_transaction(&self) -> bool {
+        self.precondition != Precondition::Directory
     }
 
     /// Estimates how many bytes the change and its precondition take in a transaction, erring on the high
@@ -180,6 +195,31 @@ impl ImportPlan {
         let mut plan = Self { rules, ..Self::default() };
         plan.compare(key, stored, wanted)?;
         Ok(plan)
+    }
+
+    /// Keeps masked values masked. A change is secret if the file marks its key in `marked`, if it replaces a secret, or
+    /// if it writes a value that is masked somewhere in `stored`, as the rename of a key does.
+    pub(crate) fn keep_secrets(
+        &mut self,
+        marked: &BTreeSet<String>,
+        stored: Option<&StoredNode>,
+        outline: &Outline,
+    ) {
+        let mut keys = BTreeSet::new();
+        let mut values = BTreeSet::new();
+        for leaf in stored.into_iter().flat_map(StoredNode::leaves).filter(|leaf| leaf.is_masked(outline)) {
+            if leaf.is_secret {
+                keys.insert(&leaf.key);
+            }
+            if !leaf.value().is_empty() {
+                values.insert(leaf.value());
+            }
+        }
+
+        for step in self.steps.iter_mut().filter(|step| !step.is_dir) {
+            let has_masked_value = step.after.as_deref().is_some_and(|value| values.contains(value));
+            step.is_secret = marked.contains(&step.key) || keys.contains(&step.key) || has_masked_value;
+        }
     }
 
     /// Returns the number of changes that remove a key.
@@ -215,8 +255,8 @@ impl ImportPlan {
 
     /// Plans the changes for `key` and everything below it. `stored` is `None` if the key is not in the store.
     fn compare(&mut self, key: &str, stored: Option<&StoredNode>, wanted: &Document) -> Result<(), String> {
-        // The keys of locks and leases are never changed. They are only reported if they differ.
-        if stored.is_some_and(|node| self.is_leased(node)) || self.is_leased_in_file(key, wanted) {
+        // Changing a key that a process keeps alive would take it away from its holder. It is only reported if it differs.
+        if stored.is_some_and(StoredNode::is_kept_alive) || self.was_kept_alive(key, wanted) {
             let is_same =
                 |node: &StoredNode| matches!(wanted, Document::Value(value) if value == node.value());
             if !stored.is_some_and(is_same) {
@@ -254,6 +294,8 @@ impl ImportPlan {
         let mut existing: BTreeMap<&str, &StoredNode> = BTreeMap::new();
         let mut lossy = BTreeSet::new();
         let earlier_steps = self.steps.len();
+        let has_queue = stored.is_some_and(StoredNode::is_queue) || queues::is_marked(children);
+        let is_in_queue = |name: &str| has_queue && queues::is_part(name);
         match stored.map(|stored| &stored.content) {
             Some(StoredContent::Directory(nodes)) => {
                 let mut visible = nodes.iter().filter(|node| !is_hidden(name(&node.key))).peekable();
@@ -264,7 +306,7 @@ impl ImportPlan {
                         children.iter().filter(|(name, child)| !is_hidden(name) && !is_json_value(child));
                     self.not_json.extend(others.map(|(name, _)| below(key, name)));
                 }
-                for node in nodes {
+                for node in nodes.iter().filter(|node| !is_in_queue(name(&node.key))) {
                     let name = document::name(&node.key);
                     if node.is_key_lossy {
                         lossy.insert(name);
@@ -291,10 +333,15 @@ impl ImportPlan {
             self.add_step(key, true, None, stored.ttl, Some(Vec::new()), Precondition::Directory);
         }
 
+        if has_queue {
+            self.compare_queue(key, stored, children)?;
+        }
+
         // If a stored name is not UTF-8, an exported file may contain it with U+FFFD in place of the invalid
         // bytes. Skip such a name, so that it does not create a second key.
-        for (name, child) in
-            document::in_order(children).into_iter().filter(|(name, _)| !lossy.contains(name))
+        for (name, child) in document::in_order(children)
+            .into_iter()
+            .filter(|(name, _)| !lossy.contains(name) && !is_in_queue(name))
         {
             self.compare(&document::below(key, name), existing.get(name).copied(), child)?;
         }
@@ -382,7 +429,7 @@ impl ImportPlan {
         }
         if !self.remove_or_keep(node) {
             return Err(format!(
-                "{key} is a {stored}, but a {wanted} in the file; --prune keeps its keys that have a TTL, are hidden or are not UTF-8; use \
+                "{key} is a {stored}, but a {wanted} in the file; --prune keeps its keys that have a TTL, are hidden, are not UTF-8 or belong to a queue; use \
                  `spinney rm --recursive {key}` to remove it"
             ));
         }
@@ -401,7 +448,7 @@ impl ImportPlan {
             self.kept_hidden.push(node.key.clone());
             return false;
         }
-        if self.is_leased(node) {
+        if node.is_kept_alive() {
             self.leased.push(node.key.clone());
             return false;
         }
@@ -418,8 +465,12 @@ impl ImportPlan {
         let (records, children): (Vec<_>, Vec<_>) =
             nodes.iter().partition(|child| !child.is_dir() && is_settings_record(name(&child.key)));
         let mut becomes_empty = true;
+        if node.is_queue() {
+            self.kept_queues.push(node.key.clone());
+        }
         for child in children {
-            if !self.remove_or_keep(child) {
+            let is_in_queue = node.is_queue() && queues::is_part(name(&child.key));
+            if is_in_queue || !self.remove_or_keep(child) {
                 becomes_empty = false;
             }
         }
@@ -443,17 +494,11 @@ impl ImportPlan {
             && is_json(node.value())
     }
 
-    /// Returns whether a stored key belongs to a lock or a lease. Changing such a key would take it away from
-    /// its holder.
-    fn is_leased(&self, node: &StoredNode) -> bool {
-        node.has_lease || node.is_contender() || node.is_renewed() && !self.rules.changes_renewed
-    }
-
-    /// Returns whether a key in the file belonged to a lock or a lease when it was exported. Importing such a
-    /// key would make it look held by a process that may no longer exist.
-    fn is_leased_in_file(&self, key: &str, wanted: &Document) -> bool {
+    /// Returns whether a process kept a key in the file alive when it was exported. Importing such a key would make it
+    /// look held by a process that may no longer exist.
+    fn was_kept_alive(&self, key: &str, wanted: &Document) -> bool {
         let Document::Value(value) = wanted else { return false };
-        is_contender(document::name(key), value) || self.rules.stale.contains(key)
+        unrecorded::is_key_of_lock(key, value) || self.rules.stale.contains(key)
     }
 
     /// Returns the TTL of a key in the file, in seconds.
@@ -493,6 +538,9 @@ impl ImportPlan {
             ttl,
             keeps_deadline: !is_dir && ttl.is_some() && self.ttl(key).is_none(),
             precondition,
+            role: Role::Data,
+            is_secret: false,
+            continues_queue: false,
         });
     }
 
@@ -502,8 +550,10 @@ impl ImportPlan {
         let green = AnsiColor::Green.on_default();
         let seconds = |ttl: &Option<u64>| ttl.map_or_else(String::new, |ttl| format!(" ({ttl} s left)"));
 
-        for ImportStep { key, is_dir, before, after, ttl_before, ttl, precondition, .. } in &self.steps {
-            let excerpt = |value| mask.excerpt(key, value);
+        for ImportStep { key, is_dir, before, after, ttl_before, ttl, precondition, is_secret, .. } in
+            &self.steps
+        {
+            let excerpt = |value| mask.excerpt(key, *is_secret, value);
             let key = terminal::name(key);
             let left_before = seconds(ttl_before);
             let left = seconds(ttl);
@@ -577,6 +627,13 @@ impl ImportPlan {
             writeln!(
                 out,
                 "skipped {number} of locks and leases ({keys}): only the holder writes or removes such a key"
+            )?;
+        }
+        for queue in &self.kept_queues {
+            let queue = terminal::name(queue);
+            writeln!(
+                out,
+                "left the queue {queue} alone: to replace its tasks, import or restore {queue} itself"
             )?;
         }
         let hidden = self.new_hidden_keys(key);
@@ -681,6 +738,7 @@ pub(crate) fn show_left_behind(out: &mut impl Write, keys: &[String]) -> io::Res
 mod tests {
     use super::*;
     use crate::cli::args::TextFormat;
+    use crate::cli::client::NodeRole;
     use crate::cli::transfer::formats;
 
     fn file(key: &str, value: &[u8], modified: u64) -> StoredNode {
@@ -689,10 +747,11 @@ mod tests {
             key: key.to_owned(),
             is_key_lossy: false,
             content,
-            created: modified,
             modified,
             ttl: None,
             has_lease: false,
+            role: NodeRole::Data,
+            is_secret: false,
         }
     }
 
@@ -758,12 +817,11 @@ mod tests {
     }
 
     #[test]
-    fn renewed_keys_are_left_alone_unless_the_rules_allow_a_change() {
-        let renewed = |key| StoredNode { ttl: Some(9), created: 6, ..file(key, b"me", 7) };
-        let stored = directory(
-            "/d",
-            vec![renewed("/d/a"), renewed("/d/b"), directory("/d/e", vec![renewed("/d/e/f")])],
-        );
+    fn keys_with_a_ttl_are_left_alone_only_if_they_are_kept_alive() {
+        let stored = |role| {
+            let key = |key| StoredNode { ttl: Some(9), role, ..file(key, b"me", 7) };
+            directory("/d", vec![key("/d/a"), key("/d/b"), directory("/d/e", vec![key("/d/e/f")])])
+        };
         let text = r#"{"a": "me", "b": "you", "g": {"h": "gone"}}"#;
         let wanted = formats::read(text, TextFormat::Json, "/d").unwrap().document.unwrap();
         let copy = || ImportRules {
@@ -773,12 +831,10 @@ mod tests {
             ..ImportRules::default()
         };
         let rules = ImportRules { stale: ["/d/g/h".to_owned()].into(), ..copy() };
-        let plan = ImportPlan::new("/d", Some(&stored), &wanted, rules).unwrap();
+        let plan = ImportPlan::new("/d", Some(&stored(NodeRole::KeptAlive)), &wanted, rules).unwrap();
         assert_eq!(plan.steps, []);
         assert_eq!(plan.leased, ["/d/e/f", "/d/b", "/d/g/h"]);
-        let plan =
-            ImportPlan::new("/d", Some(&stored), &wanted, ImportRules { changes_renewed: true, ..copy() })
-                .unwrap();
+        let plan = ImportPlan::new("/d", Some(&stored(NodeRole::Data)), &wanted, copy()).unwrap();
         assert_eq!((plan.steps.len(), plan.leased.len()), (5, 0));
     }
 
