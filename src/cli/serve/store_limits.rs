@@ -362,12 +362,15 @@ mod tests {
         (0..8).for_each(|key| drop(store.set(format!("/{key}"), "v".repeat(200_000)).unwrap()));
         drop(store);
 
-        for (words, takes_writes) in [(&[][..], true), (&["--tree-bytes", "1M"], false)] {
+        // Each write makes the value larger, because even a full store admits a write that does not.
+        for (words, bytes, takes_writes) in
+            [(&[][..], 200_100, true), (&["--tree-bytes", "1M"], 200_200, false)]
+        {
             let flags = parse(words).unwrap();
             let chosen = flags.choose(&ClientOptions::default(), false, machine(16, 100_000));
             let store = chosen.apply(Store::builder().dir(directory.path())).open().unwrap();
             assert_eq!(chosen.make_room_for(&store).is_some(), takes_writes);
-            assert_eq!(store.set("/0", "w".repeat(200_100)).is_ok(), takes_writes);
+            assert_eq!(store.set("/0", "w".repeat(bytes)).is_ok(), takes_writes);
             assert!((0..3).any(|key| store.set(format!("/more/{key}"), "v".repeat(200_000)).is_err()));
         }
     }

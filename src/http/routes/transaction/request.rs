@@ -440,12 +440,12 @@ mod tests {
     fn a_message_names_the_field_and_the_position_but_no_string() {
         for (operation, message) in [
             ("[[0]]", "invalid type: list, expected an object"),
-            (r#""secret""#, "invalid type: string, expected an object"),
+            (r#""hunter""#, "invalid type: string, expected an object"),
             ("{}", "expected exactly one of the fields `set`, `mkdir` and `remove`"),
             (r#"{"set": "/a", "remove": "/a"}"#, "expected exactly one of"),
             (r#"{"set": "/a"}"#, "missing field `value`"),
             (r#"{"set": "/a", "value": 1}"#, "field `value`: invalid type: integer `1`, expected a string"),
-            (r#"{"mkdir": "/a", "ttl": "secret"}"#, "field `ttl`: expected a whole number"),
+            (r#"{"mkdir": "/a", "ttl": "hunter"}"#, "field `ttl`: expected a whole number"),
             (r#"{"mkdir": "/a", "ttl": -1}"#, "field `ttl`: expected a whole number"),
             (r#"{"remove": "/a", "dir": 1}"#, "field `dir`: expected true or false"),
             (r#"{"remove": "/a", "ttl": 1}"#, "field `ttl` does not belong to `remove`"),
@@ -455,7 +455,7 @@ mod tests {
             let body = format!("{{\"operations\": [{{\"mkdir\": \"/d\"}},\n{operation}]}}");
             let error = parse(body.as_bytes(), drop).unwrap_err();
             assert!(error.starts_with(&format!("field `operations`: operation 2: {message}")), "{error}");
-            assert!(error.matches(" at line 2 column ").count() == 1 && !error.contains("secret"), "{error}");
+            assert!(error.matches(" at line 2 column ").count() == 1 && !error.contains("hunter"), "{error}");
         }
         let long = format!("{{\"{}\": 1}}", "x".repeat(10_000));
         assert!(parse(long.as_bytes(), drop).unwrap_err().len() < 200);
