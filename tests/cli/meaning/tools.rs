@@ -47,9 +47,9 @@ impl Earlier {
 
 /// Writes [`SHORT_LIVED`], and edits it once.
 fn write_short_lived(store: &Store) {
-    let put = |put: spinney::Put<'_>, value| put.value(value).ttl(Duration::from_millis(300));
-    let first = store.txn().put(SHORT_LIVED, |new| put(new, "new"));
-    first.put(SHORT_LIVED, |edit| put(edit, "sent").if_value("new")).commit().unwrap();
+    let ttl = Duration::from_millis(300);
+    let first = store.txn().put(SHORT_LIVED, |put| put.value("new").ttl(ttl));
+    first.put(SHORT_LIVED, |put| put.value("sent").ttl(ttl).if_value("new")).commit().unwrap();
 }
 
 fn wait_for_short_lived(store: &Store) {
@@ -353,7 +353,12 @@ fn assert_copies_to_new_store(earlier: &Earlier, words: &[&str]) {
     let target = Served::new(Store::in_memory());
     target.masked(words);
     Files::of(&target.store, Class::Data).assert_is(&earlier.data, "in a new store");
-    assert_eq!(Files::of(&target.store, Class::KeptAlive), Files::default());
+
+    // `export --all` serves to move a whole store, whose clients go on to renew their keys. Even then, no lock is copied.
+    for (key, (_, deadline)) in Files::of(&target.store, Class::KeptAlive).0 {
+        assert!(words[0] == "import" && deadline.is_some() && !key.starts_with(&Kind::Lock.dir()), "{key} was copied");
+        target.store.delete(key).unwrap();
+    }
     assert_is_whole_copy(&target, earlier);
 }
 
