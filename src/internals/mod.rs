@@ -120,3 +120,9 @@ pub fn has_facts(node: &Node) -> bool {
 pub fn recorded_changes(store: &Store, key: &Key) -> (Index, Vec<Arc<Change>>) {
     store.recorded_changes(key, true)
 }
+
+/// Whether a process keeps the file `node` alive.
+#[must_use]
+pub fn is_kept_alive(node: &crate::Node) -> bool {
+    node.is_kept_alive()
+}

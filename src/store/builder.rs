@@ -91,12 +91,15 @@ impl Builder {
         self.with_option(options::HISTORY_BYTES, &bytes.into())
     }
 
-    /// Maximum number of [edits](Store::edits), the writes to keys without a TTL, that the store remembers.
-    /// Default: 10,000. Edits also have a memory limit of their own, which is half of
-    /// [`Builder::history_bytes`]. That limit covers old and new values, notes, and about 200 bytes per node.
+    /// Maximum number of [edits](Store::edits) that the store remembers. Default: 10,000. The work of tables, queues and
+    /// keys with a TTL is counted apart, up to the same number, so it pushes out no other edit. Beyond this number, the
+    /// store keeps up to a tenth more of each sort for quiet directories, if the number is at least 1,000.
+    ///
+    /// Edits also have a memory limit of their own, which is half of [`Builder::history_bytes`]. That limit covers old and
+    /// new values, notes, and about 200 bytes per node. Work gets what the other edits leave unused, and at least a quarter.
     ///
     /// A deleted directory that needs more than half of that memory is recorded without its content, so it
-    /// cannot be restored. If one transaction exceeds the whole limit, all edits are dropped.
+    /// cannot be restored. A transaction that exceeds the whole limit is not remembered.
     ///
     /// Snapshots and backups contain the edits, but a snapshot taken on a full disk leaves them out. A member
     /// with smaller limits keeps fewer edits, and so does any member that receives a snapshot from that

@@ -1,7 +1,7 @@
 //! Reading and restoring earlier content: [`Store::edits`], [`Store::get_at`] and [`Store::revert`].
 //!
 //! Earlier content is computed by undoing changes, which come from two sources. The *watch history* contains
-//! all recent changes. The *edit log* contains only the changes of keys without a TTL, but reaches much
+//! all recent changes. The *edit log* leaves out the keys that a process keeps alive, and reaches much
 //! further back. A mirror keeps only a watch history, and queries its member for anything that requires the
 //! edit log.
 
@@ -19,7 +19,10 @@ use crate::base::model::key::Key;
 use crate::base::node::Node;
 use crate::base::os::waiting;
 use crate::error::Error;
-use crate::state::tree::{AttributedTransaction, Command, Operation, Purpose, Transaction, undo, undo_edits};
+use crate::state::tree::{
+    AttributedTransaction, Command, ForgottenKeys, Operation, Purpose, RebuiltNode, Transaction,
+    possible_queues, undo,
+};
 use crate::state::watch::{Filter, UndoableHistory};
 
 /// Maximum number of attempts that [`Store::revert`] makes while other writers keep changing the directory.
@@ -29,12 +32,24 @@ const ATTEMPTS_MAX: usize = 200;
 /// this many attempts, the revert drops that condition, so that it can succeed in a busy directory.
 const STRICT_ATTEMPTS: usize = 100;
 
-/// A node as it was at an earlier index.
+/// A node as it was at an earlier index, and what the history has forgotten about it.
+#[derive(Default)]
 struct EarlierNode {
     /// `None` if the node did not exist at that index.
     node: Option<Node>,
-    /// False if the node was rebuilt from the edit log, which does not record files with a TTL.
-    includes_ttl_files: bool,
+    /// The files with a TTL that `node` may lack.
+    forgotten: ForgottenKeys,
+    /// See [`RebuiltNode::lacks_edited_file`].
+    lacks_edited_file: bool,
+    /// If this is set, the parts of queues in `node` are wrong. They can only be rebuilt from this index on.
+    queues_known_from: Option<Index>,
+}
+
+impl EarlierNode {
+    /// Returns the node, unless the parts of queues in it are wrong.
+    fn with_queues(self) -> Result<Option<Node>, Error> {
+        self.queues_known_from.map_or(Ok(self.node), |oldest| Err(Error::HistoryGone { oldest }))
+    }
 }
 
 /// # See and undo edits
@@ -43,16 +58,18 @@ struct EarlierNode {
 /// [`previous`](Edit::previous) of an edit to [`Store::get_at`] to read what it has replaced, or to [`Store::revert`] to
 /// restore a whole directory as it was then.
 impl Store {
-    /// Returns the edits at and below `key`, oldest first. An edit is a write or transaction that changes
-    /// keys without a TTL. [`Builder::edits`](crate::Builder::edits) sets how many the store remembers. As in a
+    /// Returns the edits at and below `key`, oldest first. An edit is a write or transaction that changes keys, with or
+    /// without a TTL. [`Builder::edits`](crate::Builder::edits) sets how many the store remembers. As in a
     /// recursive watch, deletions of directories above `key` are included, while hidden keys are not.
     ///
-    /// It also counts as an edit if a permanent key gets a TTL, if a key with a TTL becomes permanent, or if
-    /// a directory with permanent keys expires. It does not count if an empty directory is deleted with a
-    /// condition on its index and without a note, because this is how locks clean up. Nor do users, roles and
-    /// the store's own settings records count.
+    /// These changes are no edits:
     ///
-    /// For the recent changes of keys with a TTL, start a watch [at an earlier index](crate::WatchBuilder::since).
+    /// - Those of keys that a process keeps alive, such as locks, leases and registrations, unless such a key replaces data.
+    /// - A refresh or a write of the same value that only renews a TTL.
+    /// - An expiry, except that of a directory with permanent keys.
+    /// - Those of users, roles and the store's own settings records.
+    ///
+    /// To see all recent changes, start a watch [at an earlier index](crate::WatchBuilder::since).
     ///
     /// # Errors
     ///
@@ -114,7 +131,8 @@ impl Store {
     /// then.
     ///
     /// If `index` is older than the [recent changes](crate::Builder::history), the node is rebuilt from the
-    /// [edits](Store::edits), and lacks all files with a TTL. In that case, a mirror blocks while it queries
+    /// [edits](Store::edits), and lacks the files that are kept alive. It also lacks files with a TTL in directories
+    /// where so many of them have changed that the store has forgotten those edits. In that case, a mirror blocks while it queries
     /// its member. After a restart, the recent changes lack the content of deleted directories, so only the
     /// edits reach back before such a deletion.
     ///
@@ -142,20 +160,20 @@ impl Store {
 
     /// Implements [`Store::get_at`] for a key that is already parsed.
     pub(crate) async fn node_at(&self, key: &Key, index: Index) -> Result<Option<Node>, Error> {
-        let found = self.earlier_node(key, index);
+        let found = self.earlier_node(key, index).and_then(EarlierNode::with_queues);
         #[cfg(feature = "connect")]
         if let (Err(Error::HistoryGone { .. }), Some(mirror)) = (&found, self.engine().mirror())
             && self.engine().is_connected()
         {
             return mirror.node_at(key.clone(), index).await;
         }
-        found.map(|earlier| earlier.node)
+        found
     }
 
     /// Like [`Store::node_at`], but never queries a member. Returns `None` as well if the history is too
     /// short.
     pub(crate) fn local_node_at(&self, key: &Key, index: Index) -> Option<Node> {
-        self.earlier_node(key, index).ok()?.node
+        self.earlier_node(key, index).ok()?.with_queues().ok()?
     }
 
     /// Whether a directory above `key` had a TTL at `index`, and is gone now. Writing `key` would create it without a TTL.
@@ -183,25 +201,65 @@ impl Store {
         } else {
             // The watch history omits refreshes. Take the refreshes that gave a permanent key a TTL from the
             // edit log.
-            let mut changes = self.engine().state().edits().refreshes(key, index, view.index());
+            let log = self.engine().state().edits();
+            let is_wanted = |change: &Change| change.refresh && change.key().is_nested_with(key);
+            let refreshes = log.known_between(index, view.index()).filter(|effect| is_wanted(&effect.change));
+            let mut changes = Vec::from_iter(refreshes.cloned());
+            drop(log);
             changes.extend(recorded.changes);
             sort::by_key(&mut changes, |effect| effect.change.index());
             match undo(view.root().clone(), changes.iter().rev()) {
                 Ok(root) => {
-                    return Ok(EarlierNode { node: root.descendant(key).cloned(), includes_ttl_files: true });
+                    return Ok(EarlierNode { node: root.descendant(key).cloned(), ..EarlierNode::default() });
                 }
                 Err(oldest) => oldest,
             }
         };
 
         // The watch history does not reach back far enough, so fall back to the edit log.
-        let edits = self.engine().state().edits().between(key, index, view.index());
-        match edits.and_then(|edits| undo_edits(view.root().clone(), &edits, key, index)) {
-            Ok(node) => Ok(EarlierNode { node, includes_ttl_files: false }),
-            Err(oldest_in_edits) => {
-                Err(Error::HistoryGone { oldest: oldest_in_edits.min(oldest_in_history) })
+        let gone = |oldest: Index| Error::HistoryGone { oldest: oldest.min(oldest_in_history) };
+        let later =
+            self.engine().state().edits().between(key, index, view.root(), view.index()).map_err(gone)?;
+        let RebuiltNode { node, lacks_edited_file } = later.undo(view.root(), key).map_err(gone)?;
+
+        // A gap can be wider than the queues that have caused it.
+        let mut earlier =
+            EarlierNode { node, forgotten: later.forgotten, lacks_edited_file, queues_known_from: None };
+        let current = view.root().descendant(key);
+        if later.queues_complete_after.is_some() {
+            let has_queue = current.into_iter().chain(&earlier.node).any(Node::is_queue)
+                || !queues_below(current, earlier.node.as_ref()).is_empty()
+                || possible_queues(key).next().is_some();
+            let oldest = later.queues_complete_after.filter(|_| has_queue);
+            earlier.queues_known_from = oldest.map(|oldest| oldest.min(oldest_in_history));
+        }
+        Ok(earlier)
+    }
+
+    /// Returns what a revert of `dir` to `index` has to restore, or the reason why there can be no such revert.
+    fn revert_target(&self, dir: &Key, index: Index) -> Result<EarlierNode, Error> {
+        let view = self.view();
+        let is_queue_now = |path: &str| view.root().descendant(path).is_some_and(Node::is_queue);
+        for queue in possible_queues(dir).map(Key::from_canonical) {
+            let earlier = || self.earlier_node(&queue, index).ok()?.node;
+            if is_queue_now(&queue) || earlier().is_some_and(|node| node.is_queue()) {
+                let reason = format!(
+                    "it is a part of the queue {queue}, which is reverted as a whole: revert {queue}"
+                );
+                return Err(Error::Refused { key: dir.clone(), reason });
             }
         }
+
+        let mut wanted = self.earlier_node(dir, index)?;
+        if let Some(oldest) = wanted.queues_known_from
+            && (is_queue_now(dir) || wanted.node.as_ref().is_some_and(Node::is_queue))
+        {
+            return Err(Error::HistoryGone { oldest });
+        }
+        if wanted.node.is_some() && self.has_lost_expiring_parent(dir, index)? {
+            wanted.node = None;
+        }
+        Ok(wanted)
     }
 
     /// Returns a view of the current tree, once the edit log contains all edits that have led to it.
@@ -242,9 +300,15 @@ impl Store {
     ///
     /// Some keys belong to a process that keeps them alive: the keys of locks, registrations and leases
     /// (including those of etcd's v3 API), and any other file whose TTL was renewed. A revert does not
-    /// restore, overwrite or delete such keys, and keeps the directories above them. If `index` is older than
-    /// the [recent changes](crate::Builder::history), it also leaves alone all files that have always had a
-    /// TTL.
+    /// restore, overwrite or delete such keys, and keeps the directories above them.
+    ///
+    /// A revert writes a [queue](Store::queue) only if `dir` is the queue's own directory. It leaves the queues below `dir`
+    /// alone, whether they exist now or existed then, so finished tasks do not run again and new ones stay. Other keys in
+    /// the directory of such a queue are restored.
+    ///
+    /// If so many keys with a TTL have changed in a directory that the store has forgotten those edits, the revert leaves
+    /// alone those of them whose earlier state is unknown. It restores all other keys, and then fails if one of the unknown
+    /// keys certainly existed at `index` and has been edited since.
     ///
     /// [Guards](Store::guard) check the result like any other edit. A mirror asks its member to run the
     /// revert. The mirror's own guards check the revert first, which requires `dir` to be mirrored. If the
@@ -259,6 +323,7 @@ impl Store {
     /// - The errors of [`Store::get_at`] and [`Transaction::commit`](crate::Transaction::commit).
     /// - [`Error::Unavailable`] with `may_have_applied` if only some of several transactions have succeeded.
     ///   Retry the revert to finish it.
+    /// - [`Error::Refused`] if `dir` lies in a queue.
     /// - [`Error::Busy`] if two hundred attempts conflicted with other writers.
     /// - [`Error::NotADirectory`] if a directory with permanent keys cannot be restored, because a key with a
     ///   v3 lease has taken its place.
@@ -327,13 +392,9 @@ impl Store {
             if let Some(read) = store.engine().start_linearizable_read::<()>() {
                 read.await?;
             }
-            let mut wanted = store.earlier_node(&dir, index)?;
-            if wanted.node.is_some() && store.has_lost_expiring_parent(&dir, index)? {
-                wanted.node = None;
-            }
+            let wanted = store.revert_target(&dir, index)?;
 
             let mut changes = Vec::new();
-
             let mut failure = Error::Busy;
             'attempts: for attempt in 0..ATTEMPTS_MAX {
                 let is_strict = attempt < STRICT_ATTEMPTS;
@@ -359,6 +420,10 @@ impl Store {
                         }
                     }
                 }
+                if wanted.lacks_edited_file {
+                    failure = Error::HistoryGone { oldest: wanted.forgotten.complete_after() };
+                    break;
+                }
                 return Ok(changes);
             }
             Err(if changes.is_empty() { failure } else { parts::interrupted(failure) })
@@ -374,7 +439,11 @@ impl Store {
 
     /// Returns the operations that turn `dir` in `view` into what it was after the change `index`.
     pub(crate) fn plan_revert(&self, dir: &Key, index: Index, view: &View) -> Result<Vec<Operation>, Error> {
-        self.revert_operations(dir, &self.earlier_node(dir, index)?, view, true)
+        let wanted = self.revert_target(dir, index)?;
+        if wanted.lacks_edited_file {
+            return Err(Error::HistoryGone { oldest: wanted.forgotten.complete_after() });
+        }
+        self.revert_operations(dir, &wanted, view, true)
     }
 
     fn revert_operations(
@@ -384,9 +453,19 @@ impl Store {
         view: &View,
         is_strict: bool,
     ) -> Result<Vec<Operation>, Error> {
-        let restores_ttls = wanted.includes_ttl_files;
-        let revert = Revert { transaction: self.txn(), now: self.now(), is_strict, restores_ttls };
-        revert.restore(view.root().descendant(dir), wanted.node.as_ref()).transaction.into_operations()
+        let current = view.root().descendant(dir);
+        let skipped_queues = queues_below(current, wanted.node.as_ref());
+        let own_queue = wanted.node.as_ref().filter(|node| node.is_queue()).map(Node::key);
+        let forgotten = &wanted.forgotten;
+        let revert = Revert {
+            transaction: self.txn(),
+            now: self.now(),
+            is_strict,
+            forgotten,
+            skipped_queues,
+            own_queue,
+        };
+        revert.restore(current, wanted.node.as_ref()).transaction.into_operations()
     }
 
     /// Returns the transactions of at most `bytes_max` that turn the current `dir` into `wanted`.
@@ -433,7 +512,7 @@ impl Store {
         self.latest().await?;
 
         // Guards do not care whether files with a TTL are restored, because guarded directories contain none.
-        let wanted = EarlierNode { node: self.node_at(dir, index).await?, includes_ttl_files: true };
+        let wanted = EarlierNode { node: self.node_at(dir, index).await?, ..EarlierNode::default() };
         for _ in 0..ATTEMPTS_MAX {
             let view = self.view();
             let operations = self.revert_operations(dir, &wanted, &view, true)?;

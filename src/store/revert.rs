@@ -1,7 +1,7 @@
 //! Builds the transaction that restores the earlier content of a directory.
 //!
-//! The current tree and the wanted tree are walked side by side. *Leased* keys, which a process keeps alive
-//! for a lock, a lease or a registration, are left alone.
+//! The current tree and the wanted tree are walked side by side. Keys that a process keeps alive are left
+//! alone, and so are the parts of the queues below the directory.
 //!
 //! In etcd's v3 API, a key can hold a value and also have keys below it. The tree then stores it as a
 //! directory, with the value in a hidden file named [`OWN_VALUE`].
@@ -10,11 +10,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::base::model::ids::Timestamp;
-use crate::base::model::key::Key;
+use crate::base::model::key::{self, Key};
 use crate::base::node::Node;
+use crate::base::node::meaning::{Role, is_name_of_queue_part};
 use crate::engine::OWN_DIRECTORY;
-use crate::state::tree::is_permanent;
 use crate::state::tree::v3::OWN_VALUE;
+use crate::state::tree::{ForgottenKeys, is_permanent};
 use crate::store::Transaction;
 
 /// Two deadlines count as equal if they differ by at most this much. A revert cannot restore a deadline
@@ -28,9 +29,12 @@ pub(super) struct Revert<'a> {
     /// Whether the transaction fails if the directory has changed since it was read. If not, it must avoid
     /// recursive deletes, because they could remove a key that a lock or lease has created in the meantime.
     pub(super) is_strict: bool,
-    /// Whether files with a TTL are restored. False if the record of the earlier content lacks such files, in
-    /// which case the current files are kept.
-    pub(super) restores_ttls: bool,
+    /// The files with a TTL that the record of the earlier content may lack. They are kept.
+    pub(super) forgotten: &'a ForgottenKeys,
+    /// The queues whose parts are left alone.
+    pub(super) skipped_queues: BTreeSet<Key>,
+    /// The reverted directory, if it is restored as a queue.
+    pub(super) own_queue: Option<&'a Key>,
 }
 
 /// Pending work in the walk over the tree. The walk uses an explicit stack, because a key can consist of a
@@ -81,6 +85,9 @@ impl Revert<'_> {
         wanted: Option<&'n Node>,
         next: &mut Vec<RevertStep<'n>>,
     ) -> Self {
+        if current.or(wanted).is_some_and(|node| self.is_skipped_part(node)) {
+            return self;
+        }
         if let Some(node) = current
             && self.must_keep(node, wanted)
         {
@@ -96,10 +103,11 @@ impl Revert<'_> {
             return self;
         }
 
-        // Do not bring back a node that has expired by now, or that existed only for a lock or a lease.
+        // Do not bring back a node that has expired by now, or that existed only for a lock, a lease or a skipped queue.
         let wanted = wanted.filter(|wanted| {
             let stays_dir = wanted.is_dir() && current.is_some_and(Node::is_dir);
-            wanted.ttl_at(self.now) != Some(Duration::ZERO) && (stays_dir || !has_only_leased_keys(wanted))
+            wanted.ttl_at(self.now) != Some(Duration::ZERO)
+                && (stays_dir || !self.has_only_skipped_keys(wanted))
         });
 
         if let Some(node) = current
@@ -109,7 +117,7 @@ impl Revert<'_> {
         }
 
         let Some(wanted) = wanted else { return self };
-        if current.is_none_or(|node| node.value() != wanted.value() || !has_equal_deadline(node, wanted)) {
+        if current.is_none_or(|node| !has_same_content(node, wanted)) {
             self = self.put(current.unwrap_or(wanted).key(), wanted, current.is_some());
         }
 
@@ -132,8 +140,9 @@ impl Revert<'_> {
         next: &mut Vec<RevertStep<'n>>,
     ) -> Self {
         // A directory must stay if it contains keys that the revert leaves alone.
-        let stays =
-            node.descendants_with_hidden().any(|node| node.is_kept_alive() || self.is_unrecorded(node));
+        let stays = node
+            .descendants_with_hidden()
+            .any(|node| node.is_kept_alive() || self.forgotten.contains(node) || self.is_skipped_part(node));
         let is_recursive = self.is_strict && !stays;
         if !is_recursive {
             for child in children(node) {
@@ -158,13 +167,26 @@ impl Revert<'_> {
     /// Whether the revert must leave the node `current` as it is. `wanted` is its earlier version, if any.
     fn must_keep(&self, current: &Node, wanted: Option<&Node>) -> bool {
         let belongs_to_lease = current.is_kept_alive() && !was_permanent(current, wanted);
-        belongs_to_lease || (self.is_unrecorded(current) && wanted.is_none())
+        belongs_to_lease || (self.forgotten.contains(current) && wanted.is_none())
     }
 
-    /// Whether the earlier state of `node` is unknown: it is a file with a TTL, and the record of the earlier
-    /// content lacks such files.
-    fn is_unrecorded(&self, node: &Node) -> bool {
-        !self.restores_ttls && !node.is_dir() && node.deadline().is_some()
+    fn is_skipped_part(&self, node: &Node) -> bool {
+        queue_with_part(node.key()).is_some_and(|queue| self.skipped_queues.contains(queue))
+    }
+
+    /// Whether `node` is kept alive or a part of a skipped queue, or is a directory in which every leaf lies in such a node.
+    /// False for an empty directory.
+    fn has_only_skipped_keys(&self, node: &Node) -> bool {
+        let mut stack = vec![node];
+        while let Some(node) = stack.pop() {
+            if !node.is_kept_alive() && !self.is_skipped_part(node) {
+                if children(node).next().is_none() {
+                    return false;
+                }
+                stack.extend(children(node));
+            }
+        }
+        true
     }
 
     fn delete(mut self, node: &Node, is_recursive: bool) -> Self {
@@ -179,7 +201,11 @@ impl Revert<'_> {
     fn put(mut self, key: &str, node: &Node, exists: bool) -> Self {
         let ttl = node.ttl_at(self.now);
         let is_strict = self.is_strict;
+        let is_part =
+            node.is_dir() && self.own_queue.is_some_and(|queue| queue_with_part(key) == Some(queue));
         self.transaction = self.transaction.put(key, |put| {
+            // The parts of a queue that 0.11 has written have no facts to copy.
+            let put = if is_part { put.role(Role::QueuePart) } else { put.facts_of(node) };
             let put = if node.is_dir() { put.dir() } else { put.value(node.value()) };
             let put = match exists {
                 // Only the TTL of an existing directory can change.
@@ -224,19 +250,16 @@ fn was_permanent(current: &Node, earlier: Option<&Node>) -> bool {
         && earlier.is_some_and(|node| node.created() == current.created() && node.deadline().is_none())
 }
 
-/// Whether `node` belongs to a lock or lease, or is a directory in which every leaf does. False for an empty
-/// directory.
-fn has_only_leased_keys(node: &Node) -> bool {
-    let mut stack = vec![node];
-    while let Some(node) = stack.pop() {
-        if !node.is_kept_alive() {
-            if children(node).next().is_none() {
-                return false;
-            }
-            stack.extend(children(node));
-        }
-    }
-    true
+/// Returns the directory of which `path` would be a part if that directory were a queue.
+fn queue_with_part(path: &str) -> Option<&str> {
+    key::parent(path).filter(|_| is_name_of_queue_part(key::name(path)))
+}
+
+/// Whether writing `wanted` over `current` would change nothing that matters.
+fn has_same_content(current: &Node, wanted: &Node) -> bool {
+    current.value() == wanted.value()
+        && has_equal_deadline(current, wanted)
+        && (current.is_dir() || current.is_secret() || !wanted.is_secret())
 }
 
 /// Whether two nodes expire at about the same time, or are both permanent.

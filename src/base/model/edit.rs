@@ -12,8 +12,8 @@ use super::ids::{Index, Timestamp};
 /// fits into one log record together with the largest write.
 pub const NOTE_BYTES_MAX: usize = 1 << 10;
 
-/// A past write or transaction, as listed by [`Store::edits`](crate::Store::edits). Only changes to keys that
-/// have no TTL count as edits.
+/// A past write or transaction, as listed by [`Store::edits`](crate::Store::edits). It has all keys that the write has
+/// touched, with or without a TTL, except those that a process keeps alive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Edit {
@@ -35,7 +35,7 @@ pub struct Edit {
 /// Who made an [`Edit`], as determined by the member that accepted the write. `Display` prints the kind and
 /// the name, such as `user alice`.
 ///
-/// A member records a user or a mirror only if it expects the write to be an edit. So if a write gives a TTL to
+/// A member records a user or a mirror only if it expects the write to be an edit. So if a refresh gives a TTL to
 /// a permanent key that has not been replicated to this member yet, the member itself appears as the author.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

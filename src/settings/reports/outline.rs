@@ -52,11 +52,13 @@ impl Outline {
         let mut outline = Self::read(&store.view_with_edits(), key);
         let Ok(key) = Key::parse(key) else { return outline };
         let log = store.engine().state().edits();
-        let effects = log.between(&key, log.oldest_for(&key), Index::new(u64::MAX)).unwrap_or_default();
+        let effects = log.known_between(Index::default(), Index::new(u64::MAX));
+        let nested =
+            effects.filter(|effect| effect.removed.is_some() && effect.change.key().is_nested_with(&key));
+        let removed = Vec::from_iter(nested.filter_map(|effect| effect.removed.clone()));
         drop(log);
 
-        let removed = effects.iter().filter_map(|effect| effect.removed.as_ref());
-        let dirs = removed.flat_map(|top| once(top).chain(top.descendants()));
+        let dirs = removed.iter().flat_map(|top| once(top).chain(top.descendants()));
         outline
             .secrets
             .extend(dirs.flat_map(secret_marks::patterns).filter(|pattern| matches(pattern, &key)));

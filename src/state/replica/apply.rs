@@ -22,7 +22,7 @@ use crate::base::model::entry::{Entry, EntryId, Membership, Payload};
 use crate::base::model::event::{Action, Change};
 use crate::base::model::ids::{Index, MemberId, Timestamp};
 use crate::base::model::term_history::{EntryMark, TermHistory};
-use crate::state::tree::{Command, EditLog, Effect, Tree, TreeError, is_edit, v3};
+use crate::state::tree::{Command, EditLog, EditSource, Effect, Tree, TreeError, is_edit, v3};
 use crate::state::watch::History;
 
 /// Maximum number of commands that run before the tree's write lock is released to let readers in.
@@ -187,7 +187,7 @@ struct DecodedCommand {
     time: Timestamp,
     command: Command,
     caller: Option<u64>,
-    attribution: Option<Arc<Attribution>>,
+    attribution: Option<EditSource>,
 }
 
 /// Changes that a write made.
@@ -226,7 +226,7 @@ struct Applier {
     /// The token and result of each waiting caller.
     results: Vec<(u64, CommandResult)>,
     /// For each command of the batch: the range of `effects` that it caused, and its author and note.
-    attributions: Vec<(Range<usize>, Option<Arc<Attribution>>)>,
+    attributions: Vec<(Range<usize>, Option<EditSource>)>,
     /// The tree's new index, if the last command made the index jump forward. The watchers' history restarts
     /// there once `effects` are published.
     advanced: Option<Index>,

@@ -79,8 +79,8 @@ pub use command::{
     Delete, Expect, Operation, Purpose, PutCommand, PutMode, Transaction, VERSION_WITH_ALL_COMMANDS,
     VERSION_WITH_BASIC_COMMANDS, VERSION_WITH_FACTS, Value,
 };
-pub(crate) use edit_log::is_permanent;
-pub use edit_log::{EditLimits, EditLog, is_edit};
+pub(crate) use edit_log::{EditFormat, is_permanent, possible_queues, removes_directory};
+pub use edit_log::{EditLimits, EditLog, EditSource, ForgottenKeys, LaterChanges, is_edit};
 pub use error::{Mismatch, TreeError};
 pub(crate) use grace::GraceImage;
 pub(crate) use growth::{freed_bytes, growth, growth_bound, v3_growth, v3_growth_bound};
@@ -91,8 +91,8 @@ pub(crate) use mirror::graft;
 pub(crate) use shared_files::SharedFiles;
 pub use transaction::newest_and_count;
 pub(crate) use transaction::preview;
+pub use undo::RebuiltNode;
 pub(crate) use undo::undo;
-pub use undo::undo_edits;
 
 /// After many nodes have expired at once, the heap that sorted them is shrunk back to this capacity.
 const DUE_CAPACITY: usize = 64;

@@ -1,6 +1,6 @@
 //! Reconstructs earlier states of the tree by undoing recorded changes.
 
-use super::edit_log::is_permanent;
+use super::edit_log::LaterChanges;
 use super::nodes::{LookupError, Nodes, find};
 use crate::base::model::event::Effect;
 use crate::base::model::ids::Index;
@@ -57,35 +57,56 @@ pub(crate) fn undo<'a>(root: Node, changes: impl Iterator<Item = &'a Effect>) ->
     Ok(nodes.root().clone())
 }
 
-/// Returns the node that was at `key` just after the change `index`, or `None` if there was none. It is
-/// reconstructed by undoing `edits`, the result of [`EditLog::between`](super::EditLog::between).
-///
-/// Files with a TTL or a lease are left out, because the edit log does not record which of them existed at
-/// that time.
-///
-/// # Errors
-///
-/// Returns the index of a change that cannot be undone, because the directory that it deleted was too large
-/// to record.
-pub fn undo_edits(root: Node, edits: &[Effect], key: &Key, index: Index) -> Result<Option<Node>, Index> {
-    let undone = undo(root, edits.iter())?;
-    let top = undone.descendant(key).into_iter();
-    let all = top.flat_map(|top| std::iter::once(top).chain(top.descendants_with_hidden()));
+/// A node as it was at an earlier index, as far as the edit log knows.
+#[derive(Debug)]
+pub struct RebuiltNode {
+    /// `None` if there was no node. Files that are kept alive are left out, and so are the files with a TTL whose earlier
+    /// state is forgotten.
+    pub node: Option<Node>,
+    /// Whether a file with a TTL is left out that existed then and exists now, and has been edited in between.
+    pub lacks_edited_file: bool,
+}
 
-    // Find the nodes that may not have existed at `index`. A directory that is newer than `index` was created
-    // either for keys with a TTL, or just now as the parent of restored nodes.
-    let is_uncertain =
-        |node: &&Node| if node.is_dir() { node.created() > index } else { !is_permanent(node) };
-    let uncertain: Vec<&Node> = all.filter(is_uncertain).collect();
+impl LaterChanges {
+    /// Undoes these changes in the tree below `root`, and returns the node that was at `key`.
+    ///
+    /// # Errors
+    ///
+    /// Returns the index of a change that cannot be undone, because the directory that it deleted was too large
+    /// to record.
+    pub fn undo(&self, root: &Node, key: &Key) -> Result<RebuiltNode, Index> {
+        let index = self.after;
+        let undone = undo(root.clone(), self.effects.iter())?;
+        let top = undone.descendant(key).into_iter();
+        let all = top.flat_map(|top| std::iter::once(top).chain(top.descendants_with_hidden()));
 
-    // Remove these nodes, children first. A directory stays if it still contains something.
-    let mut nodes = Nodes::new(undone.clone());
-    for node in uncertain.into_iter().rev() {
-        if find(nodes.root(), node.key()).is_ok_and(|node| node.entries().is_none_or(Children::is_empty)) {
-            nodes.remove(node.key());
+        // Find the nodes that may not have existed at `index`. A directory that is newer than `index` was created
+        // either for keys that the log leaves out, or just now as the parent of restored nodes.
+        let is_uncertain = |node: &&Node| {
+            if node.is_dir() {
+                node.created() > index
+            } else {
+                node.is_kept_alive() || (node.modified() > index && self.forgotten.contains(node))
+            }
+        };
+        let uncertain: Vec<&Node> = all.filter(is_uncertain).collect();
+        let is_edited_file = |node: &&Node| {
+            node.created() <= index
+                && !node.is_kept_alive()
+                && root.descendant(node.key()).is_some_and(|current| !current.is_kept_alive())
+        };
+        let lacks_edited_file = uncertain.iter().any(is_edited_file);
+
+        // Remove these nodes, children first. A directory stays if it still contains something.
+        let mut nodes = Nodes::new(undone.clone());
+        for node in uncertain.into_iter().rev() {
+            if find(nodes.root(), node.key()).is_ok_and(|node| node.entries().is_none_or(Children::is_empty))
+            {
+                nodes.remove(node.key());
+            }
         }
+        Ok(RebuiltNode { node: nodes.root().descendant(key).cloned(), lacks_edited_file })
     }
-    Ok(nodes.root().descendant(key).cloned())
 }
 
 /// Undoes the creation of the node at `key` by the change `index`. Also removes the parent directories that

@@ -1,6 +1,8 @@
 //! Edits: which writes count, and how far `edits`, `history`, `get_at` and `revert` reach.
 
 mod model;
+mod queues;
+mod quiet;
 mod undo;
 
 use std::time::Duration;
@@ -21,7 +23,7 @@ fn notes(store: &Store, key: &str) -> Vec<String> {
 }
 
 #[test]
-fn locks_registrations_and_settings_records_push_out_no_edit() {
+fn locks_registrations_keys_with_a_ttl_and_settings_records_push_out_no_edit() {
     let store = any_store_with(Store::builder().history(5).edits(2));
     let good = store.txn().set("/app/port", 80).note("good").commit().unwrap()[0].index();
     store.txn().set("/app/port", 81).note("bad").commit().unwrap();
@@ -32,7 +34,7 @@ fn locks_registrations_and_settings_records_push_out_no_edit() {
         store.delete("/app/web").unwrap();
         drop(store.settings::<u16>("/app/port").start().wait().unwrap());
     }
-    assert_eq!(notes(&store, "/"), ["good", "bad"]);
+    assert_eq!(notes(&store, "/"), ["good", "bad", "", ""], "the last two are those of /app/web");
     let ports: Vec<u16> =
         edited(&store, "/app/port").iter().filter_map(|one| one.node.parse::<u16>()).collect();
     assert_eq!(ports, [80, 81]);
@@ -98,20 +100,60 @@ fn a_refresh_that_gives_a_permanent_key_a_ttl_is_an_edit_and_can_be_undone() {
     }
 }
 
-/// The edits do not tell which keys had a TTL, so their holders keep them.
 #[test]
-fn a_revert_beyond_the_last_changes_leaves_keys_with_a_ttl() {
+fn a_revert_restores_keys_with_a_ttl_from_the_history_and_from_the_edits() {
+    for history in [100, 0] {
+        let store = Store::builder().history(history).open().unwrap();
+        for key in ["/app/swapped", "/app/deleted"] {
+            store.put(key).value("good").ttl(TTL).send().unwrap();
+        }
+        let good = store.set("/app/port", 80).unwrap().index();
+        store.put("/app/swapped").value("bad").if_value("good").ttl(TTL).send().unwrap();
+        store.delete("/app/deleted").unwrap();
+        store.put("/app/port").value(81).ttl(TTL).send().unwrap();
+        store.put("/app/new/login").value("ann").ttl(TTL).send().unwrap();
+        store.put("/app/web").value("up").ttl(TTL).send().unwrap();
+        store.put("/app/web").ttl(TTL).refresh().send().unwrap();
+        assert_eq!(store.get_at("/app", good).unwrap().unwrap().descendants().count(), 3);
+
+        store.revert("/app", good).wait().unwrap();
+        let app = store.get("/app").unwrap();
+        let files = Vec::from_iter(
+            app.descendants().map(|node| (node.name(), node.text().unwrap(), node.deadline().is_some())),
+        );
+        assert_eq!(
+            files,
+            [
+                ("deleted", "good", true),
+                ("port", "80", false),
+                ("swapped", "good", true),
+                ("web", "up", true)
+            ]
+        );
+    }
+}
+
+#[test]
+fn an_expiry_and_a_renewal_are_no_edits_and_a_revert_revives_nothing() {
     let store = Store::builder().history(0).open().unwrap();
-    let good = store.set("/app/port", 80).unwrap().index();
-    store.put("/app/port").value(81).ttl(TTL).send().unwrap();
-    store.put("/app/new/web").value("up").ttl(TTL).send().unwrap();
-    store.set("/app/new/name", "x").unwrap();
-    assert_eq!(store.get_at("/app", good).unwrap().unwrap().descendants().count(), 1);
-    store.revert("/app", good).wait().unwrap();
-    let keys: Vec<_> = store.get("/app").unwrap().descendants().map(|node| node.key().to_string()).collect();
-    assert_eq!(keys, ["/app/new", "/app/new/web", "/app/port"]);
-    let port = store.get("/app/port").unwrap();
-    assert_eq!((port.text(), port.deadline()), (Some("80"), None));
+    let txn = store.txn().put("/app/dir", |put| put.dir().ttl(TTL)).put("/app/web", |put| put.ttl(TTL));
+    txn.put("/app/login", |put| put.value("ann").ttl(Duration::from_millis(1))).commit().unwrap();
+    let written = store.edits("/app").wait().unwrap();
+    store.put("/app/dir").dir().if_exists().ttl(TTL).send().unwrap();
+    store.put("/app/web").ttl(TTL).send().unwrap();
+    wait_until("the expiry", || store.get("/app/login").is_err());
+
+    assert_eq!(store.edits("/app").wait().unwrap(), written);
+    assert_eq!(text_at(&store, "/app/login", written[0].index).as_deref(), Some("ann"));
+    assert!(store.revert("/app", written[0].index).wait().unwrap().is_empty());
+}
+
+#[test]
+fn deleting_an_empty_directory_with_a_check_of_its_index_is_an_edit() {
+    let store = Store::in_memory();
+    let created = store.put("/empty").dir().send().unwrap().index();
+    store.txn().check("/empty").at(created).remove("/empty", |delete| delete.dir()).commit().unwrap();
+    assert_eq!(store.edits("/empty").wait().unwrap().len(), 2);
 }
 
 #[test]

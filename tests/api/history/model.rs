@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arbitrary::Unstructured;
-use spinney::internals::tree::{Attribution, Command, EditLimits, EditLog, Tree, undo_edits};
-use spinney::{Edit, Index, Key, Node, Timestamp};
+use spinney::internals::is_kept_alive;
+use spinney::internals::tree::{Attribution, Command, EditLimits, EditLog, RebuiltNode, Tree};
+use spinney::{Change, Edit, Index, Key, Node, Timestamp};
 
 use crate::model::comparison::content_of;
 use crate::model::steps::{self, Step};
@@ -23,6 +24,8 @@ struct Run {
     limited: EditLog,
     limits: EditLimits,
     states: BTreeMap<u64, Content>,
+    /// The indexes of the commands that a table or a queue has sent.
+    work: Vec<u64>,
     /// Whether a command has deleted a directory as a lock does.
     has_cleaned_up: bool,
 }
@@ -39,6 +42,11 @@ impl Run {
         self.complete.record(&effects, own, attribution.clone());
         self.limited.record(&effects, own, attribution.clone());
 
+        let own_effects = &effects[own..];
+        if attribution.as_ref().is_some_and(|source| source.is_work) {
+            self.work.extend(own_effects.iter().map(|effect| effect.change.index().get()));
+        }
+
         let _ = self.model.apply(time, Command::Expire);
         let before = self.model.content.clone();
         self.states.insert(self.model.index, before.clone());
@@ -51,23 +59,45 @@ impl Run {
         if permanent_files(&before) != permanent_files(&self.model.content) {
             assert_eq!(own, 1, "{events:?}");
         }
-        let is_short_lived = |content: &Content, path| {
-            content.get(path).is_none_or(|entry| entry.deadline.is_some() && entry.value.is_some())
-        };
-        if let [event] = &events[..]
-            && [&before, &self.model.content].iter().all(|content| is_short_lived(content, &event.path))
-        {
-            assert_eq!(own, 0, "{event:?}");
+        if let [effect] = own_effects {
+            let change = &effect.change;
+            let written = (!change.action.is_removal()).then_some(&change.node);
+            let has_ttl = |node: &Node| node.deadline().is_some();
+            let is_renewal = written.zip(change.prev_node.as_ref()).is_some_and(|(new, old)| {
+                has_ttl(new) && has_ttl(old) && (new.is_dir(), new.value()) == (old.is_dir(), old.value())
+            });
+            let mut nodes = written.into_iter().chain(&change.prev_node);
+            let is_edit = attribution.is_some() && !is_renewal && !nodes.all(is_kept_alive);
+            assert!(own == usize::from(is_edit) || effect.removed.is_some(), "{change:?}");
         }
     }
 
     /// Checks that the limited log has the newest edits, and as many as its limits allow.
     fn compare_logs(&self) {
         let (all, kept) = (edits(&self.complete), edits(&self.limited));
-        assert_eq!(kept, all[..kept.len()]);
-        assert_eq!(self.limited.oldest(), all.get(kept.len()).map_or(Index::new(0), |edit| edit.index));
+        assert!(kept.iter().all(|edit| all.contains(edit)));
+        let lost = Vec::from_iter(all.iter().filter(|edit| !kept.contains(edit)));
+        assert!(lost.iter().all(|edit| edit.index <= self.limited.complete_after()));
+        let writes_permanent_key = |edit: &&Edit| {
+            edit.changes.iter().any(|change| !change.action.is_removal() && change.node.deadline().is_none())
+        };
+        assert!(
+            lost.into_iter().filter(writes_permanent_key).all(|edit| edit.index <= self.limited.oldest())
+        );
         if self.limits.bytes == usize::MAX {
-            assert_eq!(kept.len(), all.len().min(self.limits.edits));
+            assert!(kept.len() <= 2 * self.limits.edits);
+
+            // Nothing but other plain edits pushes out a plain edit.
+            let plain =
+                all.iter().filter(|edit| edit.note.is_some() && !self.work.contains(&edit.index.get()));
+            let may_be_permanent = |change: &Arc<Change>| {
+                let written = (!change.action.is_removal()).then_some(&change.node);
+                (change.action.is_removal() && change.node.is_dir())
+                    || written.into_iter().chain(&change.prev_node).any(|node| node.deadline().is_none())
+            };
+            let newest =
+                plain.filter(|edit| edit.changes.iter().any(may_be_permanent)).take(self.limits.edits);
+            assert!(newest.filter(writes_permanent_key).all(|edit| kept.contains(edit)));
         }
     }
 
@@ -75,11 +105,15 @@ impl Run {
     fn compare_states(&self, log: &EditLog, key: &Key, may_lack_directories: bool) {
         for (&index, state) in &self.states {
             let at = Index::new(index);
-            let Ok(edits) = log.between(key, at, self.tree.index()) else {
+            let Ok(later) = log.between(key, at, self.tree.root(), self.tree.index()) else {
                 assert!(at < log.oldest());
                 continue;
             };
-            let Ok(node) = undo_edits(self.tree.root().clone(), &edits, key, at) else {
+            if later.queues_complete_after.is_some() {
+                assert!(at < log.oldest());
+                continue;
+            }
+            let Ok(RebuiltNode { node, .. }) = later.undo(self.tree.root(), key) else {
                 assert!(may_lack_directories);
                 continue;
             };
@@ -88,9 +122,9 @@ impl Run {
             state.retain(|path, _| key.is_root() || **key == **path || path.starts_with(&format!("{key}/")));
             assert_eq!(permanent_files(&found), permanent_files(&state), "{key} at {index}");
             for (path, entry) in &found {
-                let is_dir = |content: &Content| content.get(path).is_some_and(|entry| entry.value.is_none());
-                assert!(
-                    if is_dir(&found) { is_dir(&state) } else { entry.deadline.is_none() },
+                assert_eq!(
+                    Some(&entry.value),
+                    state.get(path).map(|entry| &entry.value),
                     "{path} at {index}"
                 );
             }
@@ -135,6 +169,7 @@ fn edits_lead_back_to_each_state(count: u64) {
             limited: EditLog::new(limits, Index::new(0)),
             limits,
             states: BTreeMap::new(),
+            work: Vec::new(),
             has_cleaned_up: false,
         };
         println!("seed {seed}");
@@ -169,8 +204,8 @@ fn check_corruption(run: &Run, random: &mut Random) {
         bytes[at] = random.below(12) as u8;
         if let Ok(log) = EditLog::decode(&bytes, run.tree.index()) {
             edits(&log);
-            let all = log.between(&Key::root(), log.oldest(), LAST).unwrap();
-            let _ = undo_edits(run.tree.root().clone(), &all, &Key::root(), log.oldest());
+            let all = log.between(&Key::root(), log.oldest(), run.tree.root(), LAST).unwrap();
+            let _ = all.undo(run.tree.root(), &Key::root());
         }
     }
 }

@@ -8,12 +8,12 @@ use super::TTL;
 use crate::support::wait_until;
 use crate::{any_store, any_store_with};
 
-fn last_edit(store: &Store, key: &str) -> Edit {
+pub(super) fn last_edit(store: &Store, key: &str) -> Edit {
     store.edits(key).wait().unwrap().pop().unwrap()
 }
 
 /// Lists all keys, as `/file=value` or `/directory/`.
-fn content(store: &Store) -> Vec<String> {
+pub(super) fn content(store: &Store) -> Vec<String> {
     let view = store.latest().wait().unwrap();
     let nodes = view.root().descendants_with_hidden().filter(|node| !node.key().starts_with("/_spinney"));
     let describe = |node: &spinney::Node| {
@@ -26,7 +26,7 @@ fn content(store: &Store) -> Vec<String> {
     nodes.map(describe).collect()
 }
 
-fn assert_conflict(store: &Store, edit: &Edit, expected: &str) {
+pub(super) fn assert_conflict(store: &Store, edit: &Edit, expected: &str) {
     let before = content(store);
     let refused = store.undo(edit).wait();
     assert!(matches!(&refused, Err(Error::CompareFailed { key, .. }) if key == expected), "{refused:?}");
@@ -82,19 +82,109 @@ fn a_later_edit_of_one_of_the_keys_refuses_the_whole_undo() {
     let store = any_store();
     store.txn().set("/app/a", 1).set("/app/b", 1).commit().unwrap();
     let edit = last_edit(&store, "/");
-    store.set("/app/b", 1).unwrap();
+    store.set("/app/b", 2).unwrap();
     assert_conflict(&store, &edit, "/app/b");
 
-    // The key is missing again, as the edit left it.
     store.delete("/app/a").unwrap();
     let edit = last_edit(&store, "/");
     store.set("/app/a", 2).unwrap();
-    store.delete("/app/a").unwrap();
     assert_conflict(&store, &edit, "/app/a");
 
+    store.delete("/app/a").unwrap();
     let edit = last_edit(&store, "/");
     store.remove("/app").recursive().send().unwrap();
-    assert_conflict(&store, &edit, "/app/a");
+    assert_conflict(&store, &edit, "/app");
+}
+
+#[test]
+fn edits_are_undone_from_the_newest_to_the_oldest() {
+    let store = any_store();
+    let rename = |from: &str, to: &str| {
+        store.txn().set(format!("{to}/db/size"), 3).remove(from, |delete| delete.recursive())
+    };
+    let steps = [
+        store.txn().set("/team/db/size", 1),
+        store.txn().set("/team/db/size", 2).set("/team/lead", "ann"),
+        store.txn().put("/team/db/size", |put| put.value(3).ttl(TTL)).delete("/team/lead"),
+        rename("/team", "/crew"),
+        rename("/crew", "/squad"),
+        store.txn().remove("/squad", |delete| delete.recursive()).set("/squad/new/a", 1),
+        store
+            .txn()
+            .set("/squad/brief/deep/a", 1)
+            .remove("/squad/brief", |delete| delete.recursive())
+            .set("/squad/brief", 2),
+        store.txn().set("/brief/a", 1).set("/other", 1).remove("/brief", |delete| delete.recursive()),
+        store.txn().put("/made", |put| put.dir()).remove("/made", |delete| delete.dir()).delete("/other"),
+    ];
+    let done = steps.map(|step| {
+        let before = content(&store);
+        step.commit().unwrap();
+        (before, last_edit(&store, "/"))
+    });
+    for (before, edit) in done.into_iter().rev() {
+        store.undo(&edit).wait().unwrap();
+        assert_eq!(content(&store), before);
+    }
+}
+
+#[test]
+fn keys_with_a_ttl_are_part_of_an_edit_and_keep_their_deadlines() {
+    let store = any_store();
+    store
+        .txn()
+        .set("/team/lead", "ann")
+        .put("/team/invitation", |put| put.value("bob").ttl(TTL))
+        .commit()
+        .unwrap();
+    let before = content(&store);
+    let deadline = || store.get("/team/invitation").unwrap().deadline().unwrap();
+    let first = deadline();
+
+    let long = TTL * 100;
+    for edit in [
+        store.txn().delete("/team/lead").delete("/team/invitation"),
+        store.txn().put("/team/invitation", |put| put.value("eve").if_value("bob").ttl(long)),
+        store.txn().put("/crew/invitation", |put| put.ttl(long)).remove("/team", |delete| delete.recursive()),
+    ] {
+        edit.commit().unwrap();
+        store.undo(&last_edit(&store, "/")).wait().unwrap();
+        assert_eq!(content(&store), before);
+        assert!(deadline().since(first).max(first.since(deadline())) < TTL / 10);
+    }
+}
+
+#[test]
+fn a_key_that_a_process_has_taken_over_returns_only_when_the_process_has_ended() {
+    let store = Store::in_memory();
+    store.set("/app/web", "data").unwrap();
+    let lease = store.lease(TTL).wait().unwrap();
+    lease.put("/app/web", "held").wait().unwrap();
+    let takeover = last_edit(&store, "/");
+    assert_conflict(&store, &takeover, "/app/web");
+
+    lease.revoke().wait().unwrap();
+    store.undo(&takeover).wait().unwrap();
+    assert_eq!(content(&store), ["/app/", "/app/web=data"]);
+}
+
+#[test]
+fn an_undo_restores_many_entries_without_any_earlier_state() {
+    // No earlier state of the table can be rebuilt, so the undo cannot replay the history for each directory.
+    let store = Store::builder().history(0).edits(1).open().unwrap();
+    let keys = || (0..300).map(|number| format!("/frames/{number}"));
+    keys().fold(store.txn(), |txn, key| txn.set(format!("{key}/scene"), "intro")).commit().unwrap();
+    let before = content(&store);
+    keys().fold(store.txn(), |txn, key| txn.remove(key, |delete| delete.recursive())).commit().unwrap();
+    let removal = last_edit(&store, "/");
+    let other = store.table::<u8>("/frames/other").unwrap();
+    for _ in 0..2 {
+        other.insert("a", &1).wait().unwrap();
+    }
+    assert!(matches!(store.get_at("/frames/0", removal.previous), Err(Error::HistoryGone { .. })));
+
+    store.undo(&removal).wait().unwrap();
+    assert!(content(&store).starts_with(&before));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use spinney::internals::mirror::{
     SentNode, SettingsProgress, StateSource, ToMember, ToMirror, Welcome,
 };
 use spinney::internals::tree::{
-    Attribution, Command, EditLimits, EditLog, Facts, PutCommand, PutMode, Tree, Value,
+    Attribution, Command, EditLimits, EditLog, EditSource, Facts, PutCommand, PutMode, Tree, Value,
 };
 use spinney::{Author, Error, Index, Key, Timestamp};
 
@@ -123,7 +123,7 @@ fn frames_and_the_cache_keep_their_bytes() {
     let permanent = PutCommand { ttl_ms: None, ..put };
     tree.apply(time, Command::Put(permanent), &mut effects).unwrap();
     let attribution = Attribution { author: Some(Author::User("u".to_owned())), note: Some("n".to_owned()) };
-    log.record(&effects, 0, Some(Arc::new(attribution)));
+    log.record(&effects, 0, Some(EditSource { attribution: Arc::new(attribution), is_work: false }));
     let edits = CallOutput::Edits(log.edits(tree.index(), |_| true).map(SentEdit).collect());
     for response in [
         CallOutput::Done,

@@ -1,7 +1,5 @@
 //! Describes a planned write: totals for all of it, the reasons for caution, and one page of its changes.
 
-use std::sync::Arc;
-
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -17,7 +15,7 @@ use crate::http::ui::browse::visible::Visibility;
 use crate::http::v2::error::ApiError;
 use crate::locks::listing;
 use crate::settings::Outline;
-use crate::state::tree::{EditLimits, EditLog, is_edit};
+use crate::state::tree::{EditLimits, EditLog, EditSource, is_edit};
 use crate::store::{Store, View};
 
 /// A report names at most this many of the locks and registrations that would end, and counts the others.
@@ -178,7 +176,7 @@ fn fits_history(plan: &WritePlan, limits: EditLimits) -> bool {
     let mut remaining = &plan.effects[..];
     for part in &plan.parts {
         let (effects, rest) = remaining.split_at(part.operations().count());
-        log.record(effects, 0, Some(Arc::default()));
+        log.record(effects, 0, Some(EditSource::default()));
         remaining = rest;
     }
 

@@ -1,0 +1,98 @@
+//! [`Gaps`]: remembers which changes the edit log has dropped, so that no reader takes a partial history for a whole one.
+
+use std::collections::BTreeMap;
+use std::iter::successors;
+
+use serde::{Deserialize, Serialize};
+
+use super::record::{ChangeKind, RecordedChange};
+use crate::base::model::ids::Index;
+use crate::base::model::key::{self, Key};
+
+/// Gaps are merged beyond this number of keys. Up to it, each busy directory has gaps of its own.
+const KEYS_MAX: usize = 1_024;
+
+/// A merge removes about one in this many keys, so that merges are rare.
+const MERGE_DIVISOR: usize = 8;
+
+/// The changes of one kind in one part of the tree may be missing up to an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Gap {
+    pub(super) kind: ChangeKind,
+    /// Whether only the files directly in the directory are concerned, and not everything at and below the key.
+    pub(super) is_shallow: bool,
+    /// This index can lie ahead of the dropped changes. The gap then also takes those that are dropped up to it.
+    pub(super) until: Index,
+}
+
+/// The gaps at each key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Gaps(BTreeMap<Key, Vec<Gap>>);
+
+impl Gaps {
+    pub(super) fn add(&mut self, path: &str, gap: Gap) {
+        let Some(gaps) = self.0.get_mut(path) else {
+            self.0.insert(Key::from_canonical(path), vec![gap]);
+            return;
+        };
+        match gaps.iter_mut().find(|other| (other.kind, other.is_shallow) == (gap.kind, gap.is_shallow)) {
+            Some(same) => same.until = same.until.max(gap.until),
+            None => gaps.push(gap),
+        }
+    }
+
+    /// Adds a gap for all changes at and below `path`.
+    pub(super) fn add_all_kinds(&mut self, path: &str, until: Index) {
+        for kind in ChangeKind::ALL {
+            self.add(path, Gap { kind, is_shallow: false, until });
+        }
+    }
+
+    /// Whether a gap accounts for `change`, which belongs to the edit `index`.
+    pub(super) fn covers(&self, RecordedChange { effect, kind }: &RecordedChange, index: Index) -> bool {
+        let node = &effect.change.node;
+        self.has_around(node.key(), node.is_dir(), |gap| gap.kind == *kind && index <= gap.until)
+    }
+
+    /// Whether the node at `path` lies in a gap that `is_wanted` accepts.
+    pub(super) fn has_around(&self, path: &str, is_dir: bool, is_wanted: impl Fn(&Gap) -> bool) -> bool {
+        let has_gap = |path: &str, may_be_shallow: bool| {
+            let mut gaps = self.0.get(path).into_iter().flatten();
+            gaps.any(|gap| (may_be_shallow || !gap.is_shallow) && is_wanted(gap))
+        };
+        let mut above = successors(key::parent(path), |path| key::parent(path)).enumerate();
+        above.any(|(distance, dir)| has_gap(dir, distance == 0 && !is_dir)) || has_gap(path, false)
+    }
+
+    /// Iterates over the gaps that may hide changes at or below `key`, or the removal of a directory above it.
+    pub(super) fn nested_with<'a>(&'a self, key: &'a Key) -> impl Iterator<Item = (&'a Key, &'a Gap)> {
+        let nested = self.0.iter().filter(|(other, _)| other.is_nested_with(key));
+        nested.flat_map(|(other, gaps)| gaps.iter().map(move |gap| (other, gap))).filter(|(other, gap)| {
+            !gap.is_shallow || other.is_within(key) || key::parent(key) == Some(other.as_str())
+        })
+    }
+
+    /// Merges gaps into those of a directory above them until few enough are left.
+    pub(super) fn limit(&mut self) {
+        while self.0.len() > KEYS_MAX {
+            let dir = self.crowded_directory();
+            let merged = Vec::from_iter(self.0.extract_if(.., |key, _| key.is_below(&dir)));
+            for gap in merged.into_iter().flat_map(|(_, gaps)| gaps) {
+                self.add(&dir, Gap { is_shallow: false, ..gap });
+            }
+        }
+    }
+
+    /// Returns the deepest directory that has many gaps below it.
+    fn crowded_directory(&self) -> Key {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for key in self.0.keys() {
+            for dir in successors(key::parent(key), |path| key::parent(path)) {
+                *counts.entry(dir).or_default() += 1;
+            }
+        }
+        // A directory sorts before its content.
+        let crowded = counts.into_iter().rfind(|(_, count)| *count >= KEYS_MAX / MERGE_DIVISOR);
+        crowded.map_or_else(Key::root, |(dir, _)| Key::from_canonical(dir))
+    }
+}
