@@ -94,6 +94,15 @@ fn large_values() {
 }
 
 #[test]
+fn large_transactions() {
+    quiet_edits_outlast(45, |store, number| {
+        let table = store.table::<(u8, u8)>("/shop/pairs").unwrap();
+        let names = || (0..50).map(|entry| format!("{number}-{entry}"));
+        store.transact(|txn| names().try_for_each(|name| txn.insert(&table, &name, &(1, 2)))).wait().unwrap();
+    });
+}
+
+#[test]
 fn a_table_that_was_busy_keeps_its_last_edits() {
     let store = builder().open().unwrap();
     (0..1_300).for_each(|number| insert(&store, "/plans", number, String::new()));

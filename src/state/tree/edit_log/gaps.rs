@@ -1,6 +1,6 @@
 //! [`Gaps`]: remembers which changes the edit log has dropped, so that no reader takes a partial history for a whole one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 
 use serde::{Deserialize, Serialize};
@@ -12,8 +12,8 @@ use crate::base::model::key::{self, Key};
 /// Gaps are merged beyond this number of keys. Up to it, each busy directory has gaps of its own.
 const KEYS_MAX: usize = 1_024;
 
-/// A merge removes about one in this many keys, so that merges are rare.
-const MERGE_DIVISOR: usize = 8;
+/// The gaps below a directory are merged only if at least this many keys have some.
+const MERGED_KEYS_MIN: usize = 16;
 
 /// The changes of one kind in one part of the tree may be missing up to an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,8 +60,8 @@ impl Gaps {
             let mut gaps = self.0.get(path).into_iter().flatten();
             gaps.any(|gap| (may_be_shallow || !gap.is_shallow) && is_wanted(gap))
         };
-        let mut above = successors(key::parent(path), |path| key::parent(path)).enumerate();
-        above.any(|(distance, dir)| has_gap(dir, distance == 0 && !is_dir)) || has_gap(path, false)
+        ancestors(path).enumerate().any(|(distance, dir)| has_gap(dir, distance == 0 && !is_dir))
+            || has_gap(path, false)
     }
 
     /// Iterates over the gaps that may hide changes at or below `key`, or the removal of a directory above it.
@@ -75,24 +75,32 @@ impl Gaps {
     /// Merges gaps into those of a directory above them until few enough are left.
     pub(super) fn limit(&mut self) {
         while self.0.len() > KEYS_MAX {
-            let dir = self.crowded_directory();
-            let merged = Vec::from_iter(self.0.extract_if(.., |key, _| key.is_below(&dir)));
-            for gap in merged.into_iter().flat_map(|(_, gaps)| gaps) {
-                self.add(&dir, Gap { is_shallow: false, ..gap });
+            let crowded = self.crowded_directories();
+            for (key, gaps) in std::mem::take(&mut self.0) {
+                let merged = ancestors(&key).find(|dir| crowded.contains(*dir));
+                for gap in gaps {
+                    self.add(
+                        merged.unwrap_or(&key),
+                        Gap { is_shallow: gap.is_shallow && merged.is_none(), ..gap },
+                    );
+                }
             }
         }
     }
 
-    /// Returns the deepest directory that has many gaps below it.
-    fn crowded_directory(&self) -> Key {
+    /// Returns the deepest directories that have many gaps below them.
+    fn crowded_directories(&self) -> BTreeSet<Key> {
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-        for key in self.0.keys() {
-            for dir in successors(key::parent(key), |path| key::parent(path)) {
-                *counts.entry(dir).or_default() += 1;
-            }
+        for dir in self.0.keys().flat_map(|key| ancestors(key)) {
+            *counts.entry(dir).or_default() += 1;
         }
-        // A directory sorts before its content.
-        let crowded = counts.into_iter().rfind(|(_, count)| *count >= KEYS_MAX / MERGE_DIVISOR);
-        crowded.map_or_else(Key::root, |(dir, _)| Key::from_canonical(dir))
+        counts.retain(|_, count| *count >= MERGED_KEYS_MIN);
+        let parents = BTreeSet::from_iter(counts.keys().filter_map(|dir| key::parent(dir)));
+        counts.keys().filter(|dir| !parents.contains(*dir)).map(|dir| Key::from_canonical(dir)).collect()
     }
+}
+
+/// Iterates over the directories above `path`, upwards.
+fn ancestors(path: &str) -> impl Iterator<Item = &str> {
+    successors(key::parent(path), |path| key::parent(path))
 }

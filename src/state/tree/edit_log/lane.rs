@@ -24,7 +24,7 @@ const SHARE_DIVISOR: usize = 10;
 const BUDGET_MIN: usize = 100;
 
 /// A key with fewer edits is no place of its own, but counts for the directory above it. So thousands of child tables
-/// are one place.
+/// are one place. A large edit counts as several.
 const PLACE_EDITS_MIN: usize = 16;
 
 /// A busy place keeps its newest edits up to this fraction of the budget, because it may be quiet from now on.
@@ -214,7 +214,7 @@ impl Lane {
         let weight =
             |&position: &usize| cost(position) * if position < spared_count { 1 } else { SHARE_DIVISOR };
 
-        let places = group_by_place(&records, self.kind);
+        let places = group_by_place(&records, self.kind, budget);
         let mut order = Vec::from_iter(places.iter().enumerate().map(|(number, (_, members))| {
             (Reverse(members.iter().map(weight).sum::<usize>()), members[0], number)
         }));
@@ -262,7 +262,11 @@ impl Lane {
 
 /// Assigns each change to the narrowest place that has many edits. Returns the places with the ascending positions of
 /// their `records`.
-fn group_by_place<'a>(records: &[&'a EditRecord], lane: LaneKind) -> Vec<(Place<'a>, Vec<usize>)> {
+fn group_by_place<'a>(
+    records: &[&'a EditRecord],
+    lane: LaneKind,
+    budget: Budget,
+) -> Vec<(Place<'a>, Vec<usize>)> {
     let mut open: BTreeMap<Place<'a>, Vec<usize>> = BTreeMap::new();
     for (position, record) in records.iter().enumerate() {
         for change in record.changes() {
@@ -274,8 +278,9 @@ fn group_by_place<'a>(records: &[&'a EditRecord], lane: LaneKind) -> Vec<(Place<
     while let Some((place, mut members)) = open.pop_last() {
         sort::by_key(&mut members, |position| *position);
         members.dedup();
+        let edits: usize = members.iter().map(|&position| budget.cost(records[position])).sum();
         match place.wider(lane) {
-            Some(wider) if members.len() < PLACE_EDITS_MIN => open.entry(wider).or_default().extend(members),
+            Some(wider) if edits < PLACE_EDITS_MIN => open.entry(wider).or_default().extend(members),
             _ => places.push((place, members)),
         }
     }
