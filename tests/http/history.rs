@@ -68,7 +68,7 @@ fn edits_come_in_pages_with_the_newest_first() {
     let store = Store::in_memory();
     let first = store.set("/app/a", 1).unwrap().index().get();
     store.txn().set("/app/a", 2).set("/app/b", "x".repeat(50_000)).note("two \"keys\"").commit().unwrap();
-    store.put("/app/web").value("up").ttl(Duration::from_secs(900)).send().unwrap();
+    let _web = crate::support::register(&store, "/app/web", "up", Duration::from_secs(900));
     store.delete("/app/a").unwrap();
     let (_server, address) = serve(&store);
     let get = |query: &str| {
@@ -245,10 +245,10 @@ fn the_history_needs_the_permissions_of_reads_and_writes() {
     assert_eq!(
         found["edits"].as_array().unwrap().iter().map(attribution).collect::<Value>(),
         json!([
+            ["user", "amy", null],
             ["user", "root", null],
             ["user", "cat", "txn"],
-            ["user", "amy", "put"],
-            ["user", "amy", null]
+            ["user", "amy", "put"]
         ])
     );
 

@@ -51,19 +51,21 @@ fn a_node_names_the_edit_that_has_written_it() {
     site.store.set("/later", 1).unwrap();
 
     let time = changes[0].time.get();
-    for route in ["nodes/a", "nodes/b"] {
+    for route in ["nodes/a", "nodes/session", "nodes/b"] {
         assert_eq!(
             site.get(route)["edit"],
             json!({"index": changes[2].index(), "time": time, "note": "why"})
         );
     }
-    assert_eq!(site.get("nodes/session")["edit"], json!({"index": changes[1].index(), "time": time}));
+    let renewed = site.store.put("/session").ttl(TTL).send().unwrap();
+    let expected = json!({"index": renewed.index(), "time": renewed.time.get()});
+    assert_eq!(site.get("nodes/session")["edit"], expected, "a renewal is no edit");
 }
 
 #[test]
 fn the_stream_tells_edits_from_heartbeats_even_in_a_reset() {
     let site = Site::with(&["/a"]);
-    let before = site.store.index();
+    let before = site.store.put("/beat").ttl(TTL).send().unwrap().index();
     site.store.set("/b", 1).unwrap();
     for _ in 0..1_001 {
         site.store.put("/beat").ttl(TTL).send().unwrap();

@@ -79,7 +79,7 @@ pub(super) fn origin_of(store: &Store, index: Index) -> Option<Value> {
         return Some(heading(&edit));
     }
 
-    // The write of a key with a TTL is not an edit, but the watch history may still know its time.
+    // A renewal, or the write of a key that is kept alive, is not an edit, but the watch history may still know its time.
     let recent = store.newest_until(index);
     let change = recent.changes.iter().find(|change| change.index() == index)?;
     Some(json!({"index": index.get(), "time": change.time.get()}))

@@ -221,7 +221,7 @@ struct RevertRequest {
 
 impl RevertRequest {
     fn is_outdated(&self, store: &Store) -> bool {
-        self.since.is_some_and(|since| store.view_without_edits(&self.key, since).is_none())
+        self.since.is_some_and(|since| store.is_revert_outdated(&self.key, since))
     }
 
     /// Prepares the revert, on the condition that `permissions` still hold. Waiting for it blocks the thread.
