@@ -158,7 +158,7 @@ impl Cluster {
                 id,
                 name: contact.name.clone(),
                 peer_addresses: contact.peer_addresses.clone(),
-                client_urls: contact.clone().staying_learner(false).client_addresses,
+                client_urls: contact.client_addresses.clone(),
                 is_voter: status.membership.voters.contains(&id),
                 is_leader: status.leader == Some(id),
                 is_reachable: id == me || peer.is_some_and(|peer| peer.is_connected),
@@ -334,7 +334,7 @@ impl Cluster {
                 .membership
                 .contacts
                 .get(&peer.member)
-                .is_none_or(|contact| !contact.clone().staying_learner(false).client_addresses.is_empty())
+                .is_none_or(|contact| !contact.client_addresses.is_empty())
         };
         status.has_published_addresses && status.peers.iter().filter(|peer| peer.is_connected).all(has_url)
     }

@@ -46,8 +46,8 @@ impl Cluster {
         peer_addresses: Vec<String>,
         stays_learner: bool,
     ) -> Result<MemberId, Error> {
-        let contact = MemberAddresses { name, peer_addresses, client_addresses: Vec::new() };
-        let added = block_on(self.change_blocking(Change::Add(contact.staying_learner(stays_learner))))?;
+        let contact = MemberAddresses { name, peer_addresses, client_addresses: Vec::new(), stays_learner };
+        let added = block_on(self.change_blocking(Change::Add(contact)))?;
         added.ok_or_else(|| Error::Unavailable { may_have_applied: true, cause: Arc::new(Error::NoLeader) })
     }
 

@@ -291,6 +291,7 @@ fn membership() -> Membership {
         name: "n1".to_owned(),
         peer_addresses: vec!["a:1".to_owned()],
         client_addresses: vec!["b:2".to_owned()],
+        stays_learner: false,
     };
     Membership {
         voters: [MemberId::new(1)].into(),

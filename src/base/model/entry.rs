@@ -82,35 +82,46 @@ pub struct Membership {
 
 /// Name and addresses of a member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(from = "StoredAddresses", into = "StoredAddresses")]
 pub struct MemberAddresses {
     /// Human-readable name.
     pub name: String,
     /// The addresses at which other members reach this member.
     pub peer_addresses: Vec<String>,
-    /// The addresses at which clients reach this member. Empty if it serves no clients. It may also contain
-    /// [`STAYS_LEARNER`].
+    /// The addresses at which clients reach this member. Empty if it serves no clients.
     pub client_addresses: Vec<String>,
+    /// Whether the member was added as a learner, and gets its vote only when an operator promotes it.
+    pub stays_learner: bool,
 }
 
-/// Marks a member that was added as a learner, and gets its vote only when an operator promotes it. The mark is
-/// stored among the client addresses, because members of 0.10 could not decode another field.
-pub const STAYS_LEARNER: &str = "learner:";
+/// [`MemberAddresses`] in logs, snapshots and messages. This format has no field for `stays_learner`, which is written
+/// as a last client address instead.
+#[derive(Serialize, Deserialize)]
+struct StoredAddresses {
+    name: String,
+    peer_addresses: Vec<String>,
+    client_addresses: Vec<String>,
+}
 
-impl MemberAddresses {
-    /// Whether the member has the mark [`STAYS_LEARNER`].
-    #[must_use]
-    pub fn stays_learner(&self) -> bool {
-        self.client_addresses.iter().any(|address| address == STAYS_LEARNER)
-    }
+impl StoredAddresses {
+    const STAYS_LEARNER: &str = "learner:";
+}
 
-    /// Returns these addresses with or without the mark [`STAYS_LEARNER`].
-    #[must_use]
-    pub fn staying_learner(mut self, stays: bool) -> Self {
-        self.client_addresses.retain(|address| address != STAYS_LEARNER);
-        if stays {
-            self.client_addresses.push(STAYS_LEARNER.to_owned());
+impl From<MemberAddresses> for StoredAddresses {
+    fn from(addresses: MemberAddresses) -> Self {
+        let MemberAddresses { name, peer_addresses, mut client_addresses, stays_learner } = addresses;
+        if stays_learner {
+            client_addresses.push(Self::STAYS_LEARNER.to_owned());
         }
-        self
+        Self { name, peer_addresses, client_addresses }
+    }
+}
+
+impl From<StoredAddresses> for MemberAddresses {
+    fn from(stored: StoredAddresses) -> Self {
+        let StoredAddresses { name, peer_addresses, mut client_addresses } = stored;
+        let mark = client_addresses.pop_if(|address| address == StoredAddresses::STAYS_LEARNER);
+        Self { name, peer_addresses, client_addresses, stays_learner: mark.is_some() }
     }
 }
 
@@ -208,7 +219,7 @@ impl Membership {
     #[must_use]
     pub fn stays_learner(&self, member: MemberId) -> bool {
         self.learners.contains(&member)
-            && self.contacts.get(&member).is_some_and(MemberAddresses::stays_learner)
+            && self.contacts.get(&member).is_some_and(|contact| contact.stays_learner)
     }
 
     /// Whether `member` is a voter or a learner.

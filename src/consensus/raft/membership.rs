@@ -60,7 +60,7 @@ pub(super) fn apply_changes(
                 remove(&mut membership.learners, *member)?;
                 membership.voters.insert(*member);
                 if let Some(known) = membership.contacts.get_mut(member) {
-                    *known = known.clone().staying_learner(false);
+                    known.stays_learner = false;
                 }
             }
             Change::Demote(member) => {
@@ -75,7 +75,7 @@ pub(super) fn apply_changes(
             Change::Update(member, contact) => {
                 check_addresses(&membership, *member, contact)?;
                 let known = membership.contacts.get_mut(member).ok_or(LeaderError::NoSuchMember)?;
-                *known = contact.clone().staying_learner(known.stays_learner());
+                *known = MemberAddresses { stays_learner: known.stays_learner, ..contact.clone() };
             }
         }
     }

@@ -112,9 +112,13 @@ mod tests {
             name: "n4".to_owned(),
             peer_addresses: vec!["h:7".to_owned()],
             client_addresses: vec!["c".to_owned()],
+            stays_learner: false,
         };
         let message = |body| hex(codec::encode(&JoinMessage::new(body)));
+        let learner = MemberAddresses { stays_learner: true, ..addresses.clone() };
         assert_eq!(message(JoinRequestBody::Join(addresses)), "0400026e340103683a37010163");
+        assert_eq!(hex(codec::encode(&learner)), "026e340103683a37020163086c6561726e65723a");
+        assert_eq!(codec::decode::<MemberAddresses>(&codec::encode(&learner)).unwrap(), learner);
         let cluster = ClusterId::new(7);
         let member = MemberId::new(2);
         assert_eq!(

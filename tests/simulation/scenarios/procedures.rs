@@ -218,7 +218,7 @@ impl World {
         let contact = MemberAddresses {
             name: Options::joining(new).name,
             peer_addresses: vec![address_of(new)],
-            client_addresses: Vec::new(),
+            ..MemberAddresses::default()
         };
         self.change(via, Change::Add(contact)).ok().flatten()
     }

@@ -217,7 +217,7 @@ impl JoinState {
         let is_gone = |member| may_evict && member != raft.id() && !local.is_connected(member);
         // A learner that has lost its disk comes back as a learner.
         let stays_learner = place.replaced().is_some_and(|member| raft.membership().stays_learner(member));
-        let addresses = addresses.staying_learner(stays_learner);
+        let addresses = MemberAddresses { stays_learner, ..addresses };
         let changes = match place.changes(raft.membership(), addresses.clone(), is_gone) {
             Ok(changes) => changes,
             Err(refused) => return refuse(connection, refused.to_string()),

@@ -75,7 +75,9 @@ impl OwnEntry {
             // come from our config, and so does not show what the cluster knows.
             return;
         }
-        if !self.has_published_addresses && known.clone().staying_learner(false) == self.addresses {
+        if !self.has_published_addresses
+            && (MemberAddresses { stays_learner: false, ..known.clone() }) == self.addresses
+        {
             self.has_published_addresses = true;
             local.status.update(|status| status.has_published_addresses = true);
         }
@@ -83,7 +85,7 @@ impl OwnEntry {
         let changes = if !self.has_published_addresses {
             self.updates(local)
         } else if membership.learners.contains(&id)
-            && !known.stays_learner()
+            && !known.stays_learner
             && local.votes.requests_promotion(raft)
         {
             vec![Change::Promote(id)]
@@ -183,8 +185,11 @@ mod tests {
         let offered = ["http://0.0.0.0:1", "https://[::]:2", "http://10.0.0.0:3"].map(str::to_owned);
         let published = |client_addresses| {
             let peer_addresses = vec!["web-1:2380".to_owned()];
-            let mut own =
-                OwnEntry::new(MemberAddresses { name: String::new(), peer_addresses, client_addresses });
+            let mut own = OwnEntry::new(MemberAddresses {
+                peer_addresses,
+                client_addresses,
+                ..MemberAddresses::default()
+            });
             own.offer_client_urls(&offered);
             own.addresses.client_addresses
         };

@@ -173,7 +173,7 @@ pub(super) fn initial_members(cluster: &ClusterConfig, addresses: &MemberAddress
         // Leave the client addresses empty. All initial members must derive exactly the same membership, and
         // each knows only its own client addresses, so it publishes them later.
         let addresses =
-            MemberAddresses { name: name.to_owned(), peer_addresses, client_addresses: Vec::new() };
+            MemberAddresses { name: name.to_owned(), peer_addresses, ..MemberAddresses::default() };
         members.push((MemberId::new(id), addresses));
     }
 
@@ -203,6 +203,7 @@ pub(super) fn own_addresses(cluster: &ClusterConfig, address: SocketAddr) -> Res
         name: cluster.name.clone(),
         peer_addresses,
         client_addresses: cluster.client_urls.clone(),
+        stays_learner: false,
     })
 }
 
