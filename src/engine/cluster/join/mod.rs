@@ -189,7 +189,7 @@ impl JoinState {
         if connection.version() < local.replica.state().tree().required_version() {
             return refuse(
                 connection,
-                "all members run 0.11 or later, and the new member cannot apply their log: upgrade it"
+                "all members run 0.12 or later, and the new member cannot apply their log: upgrade it"
                     .to_owned(),
             );
         }
