@@ -4,7 +4,7 @@
 # All releases, each with its commit. Add each release. The last is the previous one.
 earlier_versions=(
     0.1:cc02ac4 0.2:3f602c3 0.3:367879d2 0.4:17b6c70a 0.5:73ab2c3c
-    0.6:13ade79b 0.7:ada949e2 0.8:9963a63a 0.9:05ca57a1 0.10:2f4e8110
+    0.6:13ade79b 0.7:ada949e2 0.8:9963a63a 0.9:05ca57a1 0.10:2f4e8110 0.11:a7ffbc64
 )
 
 # Tests of `tests/cli` that start the CLI in SPINNEY_OLD_PROGRAM. These run with every release:
@@ -25,8 +25,9 @@ old_programs=(
     0.1:tests/cli/processes/upgrades/programs/backup.rs
     0.2:tests/cli/processes/upgrades/programs/settings.rs
     0.3:tests/cli/processes/upgrades/programs/cache.rs
-    0.10:tests/cli/processes/upgrades/programs/counter.rs
-    0.10:tests/cli/processes/deploys/service.rs
+    0.11:tests/cli/processes/upgrades/programs/shop.rs
+    0.11:tests/cli/processes/upgrades/programs/counter.rs
+    0.11:tests/cli/processes/deploys/service.rs
 )
 
 # Builds the CLI and the `old_programs` of `$1`, an item of `earlier_versions`, into target/old/VERSION.

@@ -31,7 +31,7 @@ spec:
            labelSelector: {matchLabels: {app: spinney}}}
       containers:
         - name: spinney
-          image: example.com/spinney:0.11
+          image: example.com/spinney:0.12
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           resources: {requests: {cpu: 500m, memory: 512Mi}, limits: {memory: 512Mi}}
           env: [{name: NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}, {name: MALLOC_ARENA_MAX, value: "1"}]

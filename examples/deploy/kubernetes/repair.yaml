@@ -10,7 +10,7 @@ spec:
   securityContext: {runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000, seccompProfile: {type: RuntimeDefault}}
   containers:
     - name: repair
-      image: example.com/spinney:0.11
+      image: example.com/spinney:0.12
       securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
       resources: {requests: {cpu: 100m, memory: 512Mi}, limits: {memory: 512Mi}}   # as much as a server
       command: [sleep, infinity]

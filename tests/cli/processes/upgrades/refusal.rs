@@ -1,4 +1,4 @@
-//! A rolling upgrade from a release before 0.10 is refused with advice, and loses nothing.
+//! A rolling upgrade from a release before 0.11 is refused with advice, and loses nothing.
 
 use super::content::{Content, assert_same};
 use super::{OldRelease, start_upgraded};
@@ -6,12 +6,12 @@ use crate::processes::cluster::Cluster;
 use crate::support::{becomes_true, wait_until};
 
 fn too_old_release() -> Option<OldRelease> {
-    OldRelease::from_env().filter(|old| old.minor < 10)
+    OldRelease::from_env().filter(|old| old.minor < 11)
 }
 
 #[track_caller]
 fn wait_for_advice(cluster: &Cluster, member: usize) {
-    let has_advice = |line: &str| line.contains("0.10") && line.contains("stop all members");
+    let has_advice = |line: &str| line.contains("0.11") && line.contains("stop all members");
     assert!(becomes_true(|| cluster.said(member).lines().any(has_advice)), "{}", cluster.said(member));
 }
 

@@ -89,7 +89,7 @@ impl<'a> Baseline<'a> {
         for (position, (old, new)) in expected.iter().zip(&actual).enumerate() {
             let steps = &script.steps[..=position];
             for aspect in differing_aspects(old, new) {
-                let difference = Difference { script: self.script, steps, aspect, old, new };
+                let difference = Difference { steps, aspect, old, new };
                 let Some(allowed) = allowed::find(&difference) else {
                     return Ok(Verdict::Different { aspect, details: difference.to_string() });
                 };
@@ -110,8 +110,6 @@ fn differing_aspects(old: &Observation, new: &Observation) -> BTreeSet<Aspect> {
 
 /// An aspect in which this version differs from the previous release, after the last of `steps`.
 pub struct Difference<'a> {
-    /// The script of the baseline. In an upgrade, `steps` have followed that script.
-    pub script: &'a Script,
     pub steps: &'a [Step],
     pub aspect: Aspect,
     pub old: &'a Observation,

@@ -24,7 +24,7 @@ use crate::check::{Baseline, Check, Verdict};
 use crate::process::Release;
 
 const RELEASES: &[Release] = if cfg!(feature = "older") {
-    &[Release::V0_6, Release::V0_7, Release::V0_8, Release::V0_9, Release::V0_10]
+    &[Release::V0_6, Release::V0_7, Release::V0_8, Release::V0_9, Release::V0_10, Release::V0_11]
 } else {
     &[Release::PREVIOUS]
 };

@@ -19,12 +19,13 @@ pub enum Release {
     V0_8,
     V0_9,
     V0_10,
+    V0_11,
     Current,
 }
 
 impl Release {
     /// The release with which CI compares. Those before it need the feature `older`.
-    pub const PREVIOUS: Self = Self::V0_10;
+    pub const PREVIOUS: Self = Self::V0_11;
 }
 
 impl fmt::Display for Release {
@@ -35,6 +36,7 @@ impl fmt::Display for Release {
             Self::V0_8 => "0.8",
             Self::V0_9 => "0.9",
             Self::V0_10 => "0.10",
+            Self::V0_11 => "0.11",
             Self::Current => "current",
         })
     }
